@@ -5,6 +5,9 @@ pidfd tells that to the millisecond. It ends when the next leader was elected, a
 the time itself (`led_at_ns`). So the duration is exact, although the supervisor reads the status of a
 node only one to ten times a second.
 
+On a busy machine, the followers may notice the broken connection before the supervisor runs. Then
+their time counts.
+
 A leader that hands over (`node.raft.transfer`) leads until the other node enters a new term. The new
 leader reports when it did that.
 
@@ -86,15 +89,19 @@ def _effect(before: _Lead | None, group: GroupSnapshot, at_s: float, led_ns: int
     if group.lost_reason in TRANSFERS and group.led_at_ns >= 0:
         # The old process may end long before or after this moment.
         return f"{reason}, in {(group.led_at_ns - group.lost_at_ns) / 1e6:.0f} ms"
-    if before.lost_s is None:
-        return reason or f"after n{before.node} in term {before.term}"
     took_s = at_s - (led_ns or 0) / 1e9
-    gap_ms = max(0.0, took_s - before.lost_s) * 1000
+    noticed_s = [] if before.lost_s is None else [before.lost_s]
+    if group.lost_reason == "connection" and led_ns is not None:
+        noticed_s.append(took_s - (group.led_at_ns - group.lost_at_ns) / 1e9)
+    if not noticed_s:
+        return reason or f"after n{before.node} in term {before.term}"
+    lost_s = min(noticed_s)
+    gap_ms = max(0.0, took_s - lost_s) * 1000
     words = f"{'at most ' if led_ns is None else ''}{gap_ms:.0f} ms leaderless"
     if reason:
         words += f" · {reason}"
     if _commits(group):
-        words += f" · commits again within {max(0.0, at_s - before.lost_s) * 1000:.0f} ms"
+        words += f" · commits again within {max(0.0, at_s - lost_s) * 1000:.0f} ms"
     return words
 
 

@@ -1,5 +1,9 @@
 """How long nobody led, as it can be known (`cluster.supervisor.vacancies`)."""
 
+from dataclasses import replace
+
+import pytest
+
 from cluster.supervisor.events import EventLog
 from cluster.supervisor.vacancies import GROUPS_WATCHED, Takeover, Vacancies
 from node.status.metrics import GroupSnapshot, NodeSnapshot
@@ -89,3 +93,18 @@ def test_a_step_is_the_cause_of_what_its_verb_does_and_of_nothing_else():
     assert [event.step for event in (other, crash, later)] == ["", "", ""]
     assert [event.by for event in (other, crash)] == ["you", "the system"]
     assert (mine.effect, mine.group, log.sequence) == ("exit -9", 1, 4)
+
+
+@pytest.mark.parametrize("reaped_s", [20.19, None])
+def test_a_busy_supervisor_takes_the_end_of_a_leader_from_its_follower(reaped_s):
+    """The nodes may have elected a new leader before the supervisor sees that the old one has ended."""
+    leads = Vacancies()
+    leads.seen(leading(1, 3), 10.0)
+    if reaped_s is not None:
+        leads.lost(1, reaped_s)
+    status = leading(2, 4, led_ms=79)
+    [state] = status.groups
+    lost_at_ns = state.led_at_ns - 12_000_000
+    state = replace(state, lost_reason="connection", lost_leader=1, lost_at_ns=lost_at_ns)
+    [taken] = leads.seen(replace(status, groups=(state,)), 20.2)
+    assert taken.effect.startswith("12 ms leaderless")

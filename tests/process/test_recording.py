@@ -1,6 +1,7 @@
 """What a real cluster's supervisor saw: effects that were measured, and the recording of it."""
 
 import re
+import time
 
 import pytest
 
@@ -28,10 +29,11 @@ def test_a_killed_leader_is_told_with_cause_and_effect_and_is_recorded(tmp_path)
         with cluster.client() as client:
             for number in range(50):
                 client.put(b"key", b"%d" % number)
+        began_s = time.monotonic()
         with cluster.as_step("1: the leader dies"):
             cluster.act("kill", "leader")
         frame = cluster.wait_for(lambda frame: frame.leader() not in (None, first), 60)
-        second = frame.leader()
+        second, waited_ms = frame.leader(), (time.monotonic() - began_s) * 1000
         cluster.act("start", f"n{first}")
         cluster.wait_for(lambda frame: len(frame.caught_up()) == 3, 60)
         frame = cluster.wait_for(lambda frame: round_trips_are_known(frame, second), 60)
@@ -42,7 +44,7 @@ def test_a_killed_leader_is_told_with_cause_and_effect_and_is_recorded(tmp_path)
     assert (killed.step, killed.effect) == ("1: the leader dies", "exit -9 · leader lost")
     gap = re.match(r"(\d+) ms leaderless", led.effect)
     assert gap, led
-    assert 0 < int(gap[1]) <= led.unix_ms - killed.unix_ms + 2
+    assert 0 < int(gap[1]) <= waited_ms + 1
     assert led.cause == "system"
     assert re.fullmatch(r"[\d,]+ frames in \d+ ms( · torn tail .*)?", recovered.effect)
 
