@@ -68,6 +68,8 @@ class Fetch:
     """Bytes that arrived, without a gap."""
     asked: int = 0
     """Bytes that arrived or are under way."""
+    repeated_at: int = 0
+    """When it last asked again for pieces that did not arrive."""
     finished: bool = False
     """Whether nothing more is needed from the sender. The file may still be written and checked."""
 
@@ -164,8 +166,8 @@ class SnapshotTransfer:
         if fetch.sink.queued_bytes > QUEUED_BYTES_MAX:
             fetch.heard_at = now  # the silence is ours
             return []
-        if now - fetch.heard_at >= REPEAT_NS:
-            fetch.asked = fetch.got
+        if now - max(fetch.heard_at, fetch.repeated_at) >= REPEAT_NS:
+            fetch.asked, fetch.repeated_at = fetch.got, now
         leaving: list[Message] = []
         under_way = PIECES_UNDER_WAY * self._piece_bytes
         while fetch.asked < min(fetch.got + under_way, fetch.size or 1):

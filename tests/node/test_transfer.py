@@ -10,9 +10,9 @@ import pytest
 
 from node.kv.machine import KeyValueMachine
 from node.raft.messages import Message, SnapshotFetch, SnapshotOffer, SnapshotPart
-from node.raft.types import Role
+from node.raft.types import Index, NodeId, Role, Term
 from node.storage.compaction import CompactionPolicy
-from node.storage.transfer import SnapshotTransfer
+from node.storage.transfer import REPEAT_NS, SnapshotTransfer
 from tests.node.rig import GROUP, MS, SESSION, Cluster, Node, SnapshotNode, put_entry, write_of
 
 HEARTBEAT = 50 * MS
@@ -120,6 +120,13 @@ def test_writes_go_on_while_the_snapshot_travels(story: Story) -> None:
     story.cluster.settle()
     story.beat(6)
     story.check()
+
+
+def test_a_silent_sender_is_asked_once_in_each_interval_and_not_in_every_turn(story: Story) -> None:
+    offer = SnapshotOffer(GROUP, NodeId(1), NodeId(3), Term(1), Index(50), Term(1))
+    story.transfer.take_offer(offer, 0)
+    asked_at = [now for now in range(0, 3 * REPEAT_NS, MS) if story.transfer.step(now)]
+    assert asked_at == [0, REPEAT_NS, 2 * REPEAT_NS]
 
 
 def test_lost_repeated_and_late_pieces_are_asked_for_again(story: Story) -> None:
