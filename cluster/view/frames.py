@@ -206,8 +206,11 @@ class ClusterFrame:
         for `SILENT_MS`, and that does not follow it, cannot. Without a leader, all nodes that run and
         answer count, because they can elect one.
         """
-        voters = self.voters(group)
-        fresh = tuple(part.node for part in self.nodes if part.fresh and part.node in voters)
+        deciding = self.deciding(group)
+        return tuple(node for node in self._reachable(group) if node in deciding)
+
+    def _reachable(self, group: int) -> tuple[int, ...]:
+        fresh = tuple(part.node for part in self.nodes if part.fresh)
         leader = self.leader(group)
         if leader is None:
             return fresh
@@ -223,12 +226,28 @@ class ClusterFrame:
 
     def voters(self, group: int = 0) -> tuple[int, ...]:
         """Return the nodes that vote in a group, by the newest membership that a node reports."""
+        return self._membership(group)[0]
+
+    def deciding(self, group: int = 0) -> tuple[int, ...]:
+        """Return the voters that `present` and `quorum` count.
+
+        Joint consensus needs a majority of the old voters and one of the new. Then these are the ones
+        that can spare fewer nodes.
+        """
+        voters, outgoing = self._membership(group)
+        if not outgoing:
+            return voters
+        reachable = set(self._reachable(group))
+        return min(voters, outgoing, key=lambda side: len(reachable & {*side}) - len(side) // 2)
+
+    def _membership(self, group: int) -> tuple[tuple[int, ...], tuple[int, ...]]:
+        """Return the newest voters that a node reports, and the old ones during joint consensus."""
         known = [
-            (state.term, state.commit, state.voters)
+            (state.term, state.commit, state.last, state.voters, state.outgoing)
             for part in self.nodes
             if (state := part.group(group)) is not None and state.voters
         ]
-        return max(known)[2] if known else tuple(part.node for part in self.nodes)
+        return max(known)[3:] if known else (tuple(part.node for part in self.nodes), ())
 
     def voters_change(self, group: int = 0) -> str:
         """Say how the voters of a group are changing: "n1 n2 n3 → n2 n3 n4"; empty if they are not."""
@@ -242,7 +261,7 @@ class ClusterFrame:
 
     def quorum(self, group: int = 0) -> int:
         """Return how many voters a decision needs."""
-        return len(self.voters(group)) // 2 + 1
+        return len(self.deciding(group)) // 2 + 1
 
     def healthy(self, group: int = 0) -> tuple[int, ...]:
         """Return the nodes that could save the quorum: they follow the leader (or lead), and can store entries."""

@@ -56,7 +56,7 @@ def headline(frame: ClusterFrame, group: int = 0) -> str:
 
 def lost_quorum(frame: ClusterFrame) -> str | None:
     """Say that too few nodes run, which ones are down, and what to do. None while a quorum runs."""
-    needed, voters = frame.quorum(), frame.voters()
+    needed, voters = frame.quorum(), frame.deciding()
     up = [
         part.node
         for part in frame.nodes

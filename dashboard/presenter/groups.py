@@ -34,7 +34,7 @@ def group_page(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
             (f"{scaled(picture.history.commit_rate(group, picture.now_ms), 9):>9} ", "text"),
             (f"{scaled(pending, 8):>8}  ", "text"),
             (
-                f"{present}/{len(frame.voters(group))} {'' if present >= frame.quorum(group) else 'NO':<5} ",
+                f"{present}/{len(frame.deciding(group))} {'' if present >= frame.quorum(group) else 'NO':<5} ",
                 "text",
             ),
             (word, "text" if state else "bad"),

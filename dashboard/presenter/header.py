@@ -85,7 +85,7 @@ def _silent_ms(picture: Picture) -> int:
 def quorum_spans(frame: ClusterFrame, group: int) -> list[Span]:
     """Say how many more faults the group survives."""
     needed, present = frame.quorum(group), len(frame.present(group))
-    voters = len(frame.voters(group))
+    voters = len(frame.deciding(group))
     margin = present - needed
     if margin < 0:
         return [(f"NO QUORUM {present}/{voters}", "bad"), (f" needs {needed}", "head")]

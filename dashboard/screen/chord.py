@@ -54,11 +54,13 @@ def _outlook(frame: ClusterFrame, node: int, group: int) -> str:
     needed, present = frame.quorum(group), frame.present(group)
     if node not in present:
         return (
-            f"n{node} takes no part now: {len(present)} of {len(frame.voters(group))} do,"
+            f"n{node} takes no part now: {len(present)} of {len(frame.deciding(group))} do,"
             f" {needed} are needed"
         )
     left = len(present) - 1
-    words = f"without n{node}: {left} of {len(frame.voters(group))} take part, {needed} are needed"
+    words = (
+        f"without n{node}: {left} of {len(frame.deciding(group))} take part, {needed} are needed"
+    )
     if left < needed:
         return f"{words}: NO QUORUM"
     falls = ", and the others elect a new leader" if frame.leader(group) == node else ""

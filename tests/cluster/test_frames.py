@@ -281,3 +281,15 @@ def test_a_narrow_terminal_sees_fewer_columns_and_no_line_that_wraps(healthy_fra
     assert max(map(len, whole.splitlines())) > 80 >= max(map(len, narrow))
     assert {"NODE", "ROLE", "TERM", "COMMIT", "LAG", "PROCESS"} <= set(narrow[0].split())
     assert status_table(healthy_frame, width=len(max(whole.splitlines(), key=len))) == whole
+
+
+def test_joint_consensus_needs_a_majority_of_the_old_voters_too(make_frame, make_node):
+    def joint(part):
+        state = replace(part.group(0), voters=(1, 2, 3, 4, 5), outgoing=(1, 2, 3))
+        return replace(part, snapshot=replace(part.snapshot, groups=(state,)))
+
+    dead = [make_node(node, "killed") for node in (1, 2)]
+    frame = make_frame(*dead, *(joint(make_node(node)) for node in (3, 4, 5)))
+    assert frame.voters() == (1, 2, 3, 4, 5)
+    assert (frame.present(), frame.quorum()) == ((3,), 2)
+    assert "NO QUORUM" in headline(frame)
