@@ -3,7 +3,7 @@
 Every tool runs as a child in the locked environment; this module itself needs only the standard
 library. A failing stage does not stop the later ones. The closing line is the last line printed:
 `N passed, N failed`, or with `, N skipped` when something was skipped. Above it are the slowest
-tests and the reason of every skip. A skip for a reason that `EXPECTED_SKIPS` does not hold fails.
+tests, the failed ones, and the reason of every skip. A skip for a reason that `EXPECTED_SKIPS` does not hold fails.
 """
 
 from __future__ import annotations
@@ -60,6 +60,7 @@ class Case:
     name: str
     seconds: float
     skip: str = ""
+    failed: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -147,7 +148,8 @@ def read_cases(report: Path) -> list[Case]:
         skip = case.find("skipped[@type='pytest.skip']")  # an expected failure has another type
         reason = "" if skip is None else skip.get("message") or "no reason"
         name = f"{case.get('classname')}::{case.get('name')}"
-        found.append(Case(name, float(case.get("time", "0")), reason))
+        failed = any(child.tag in ("failure", "error") for child in case)
+        found.append(Case(name, float(case.get("time", "0")), reason, failed))
     return found
 
 
@@ -189,6 +191,9 @@ def _run_all() -> Tally:
     _headline(f"the {SLOWEST_SHOWN} slowest tests")
     print(*slowest(cases), sep="\n", flush=True)
     _headline(f"all stages: {time.monotonic() - started:.1f} s")
+    for case in cases:
+        if case.failed:
+            print(f"FAILED {case.name}", flush=True)
     return total
 
 
