@@ -37,6 +37,7 @@ from cluster.paths import (
     how_to_end,
     list_runs,
     make_private,
+    nodes_of,
     remove_leftover,
     run_dir_of,
 )
@@ -44,6 +45,7 @@ from cluster.spec import SPEC_FILE, ClusterSpec, load_spec
 from cluster.stored import how_to_begin
 from cluster.supervisor.processes import NodeProgram, module_environment
 from cluster.view.frames import ClusterFrame, Event, NodeFrame, ProcessState
+from node.config import lane_endpoint
 from node.exits import NodeExit
 
 if TYPE_CHECKING:
@@ -320,12 +322,9 @@ class LocalCluster:
         from cluster.client.engine import Endpoints
         from node.raft.types import NodeId
 
-        nodes = {
-            NodeId(node): self.spec.node_config(node, self.run_dir).endpoint("client")
-            for node in self.spec.node_ids
-        }
-        others = f"ipc://{self.run_dir}/n{{}}.client"
-        return Endpoints(bytes.fromhex(self.spec.cluster_id), nodes, self.spec.groups, others)
+        members = nodes_of(self.run_dir) or self.spec.node_ids
+        nodes = {NodeId(node): lane_endpoint(self.run_dir, node, "client") for node in members}
+        return Endpoints(bytes.fromhex(self.spec.cluster_id), nodes, self.spec.groups, self.run_dir)
 
     def client(self) -> Client:
         """Return a new client of this cluster. The caller closes it."""

@@ -296,6 +296,18 @@ _OURS = re.compile(
 )
 
 
+def nodes_of(run_dir: Path) -> list[int]:
+    """Return the nodes of a running cluster, alive or not, in order; none if the cluster is down.
+
+    The supervisor keeps one configuration file for each node, until the node leaves the cluster.
+    """
+    try:
+        names = os.listdir(run_dir)
+    except OSError:
+        return []
+    return sorted(int(found[1]) for name in names if (found := re.fullmatch(r"n(\d+)\.json", name)))
+
+
 def remove_run_files(run_dir: Path, *, keep: frozenset[str] = frozenset()) -> list[str]:
     """Delete the sockets and files that raftdeck makes. Return the names of all others.
 

@@ -87,9 +87,7 @@ def _measure(settings: Settings, say: Say) -> dict[tuple[str, str], list[Outage]
         if settings.peers:
             program = find_etcd()
             if program is None:
-                raise CommandError(
-                    Exit.UNFIT, "etcd is not installed; run: pip install 'raftdeck[peers]'"
-                )
+                raise CommandError(Exit.UNFIT, "etcd is not installed; run: pip install '.[peers]'")
             sides["etcd"] = stack.enter_context(EtcdSide(program, settings.directory / "etcd"))
         sides["ours"] = stack.enter_context(OurSide(settings.directory / "ours"))
         for number in range(1, settings.rounds + 1):

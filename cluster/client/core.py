@@ -21,7 +21,6 @@ from cluster.client.bulk import Bulk, BulkPart, Listed
 from cluster.client.gather import Gather
 from cluster.client.lane import NEVER, Lane, Shared
 from cluster.client.request import Pending, Waiting, WriteFlight
-from cluster.client.route import remember
 from cluster.client.types import (
     LINEARIZABLE,
     LOCAL,
@@ -85,10 +84,10 @@ class ClientCore:
         """Number of operations that were submitted and are not completed."""
         return self._shared.pending
 
-    def learn(self, nodes: Sequence[NodeId]) -> None:
-        """Add nodes that joined the cluster. The client also learns them from refusals."""
-        for node in nodes:
-            remember(self._shared.nodes, node)
+    def set_nodes(self, nodes: Sequence[NodeId]) -> None:
+        """Say which nodes the cluster has now; at least one. The client also learns of nodes from hints."""
+        assert nodes
+        self._shared.nodes[:] = sorted(nodes)
 
     # --- operations in ----------------------------------------------------------------
 

@@ -16,15 +16,14 @@ calls at once (`_disown`), while the parent's continue.
 
 from __future__ import annotations
 
-import contextlib
 import os
-import re
 import threading
 import time
 import weakref
 from collections import deque
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Final
 
 import zmq
@@ -37,10 +36,13 @@ from cluster.client.types import (
     Completion,
     DefiniteError,
     IndefiniteError,
+    Outgoing,
     Query,
     ReadMode,
     Ticket,
 )
+from cluster.paths import nodes_of
+from node.config import lane_endpoint
 from node.kv.commands import Operation
 from node.limits import WRITE_DETAILS_BYTES_MAX
 from node.raft.types import NodeId
@@ -62,9 +64,8 @@ class Endpoints:
     cluster_id: bytes
     nodes: Mapping[NodeId, str]
     groups: int = 1
-    others: str = ""
-    """The address of a node that joins later: a socket file, with `{}` for the number of the node. Empty:
-    clients can't reach it."""
+    run_dir: Path | None = None
+    """Tells which nodes the cluster has later, and their addresses. None: clients use only `nodes`."""
 
 
 Subject = Operation | Query | Listed
@@ -129,7 +130,7 @@ class Engine:
         self._ending = "the client was closed"
         """Why the engine accepts no more calls, once `_stopping` is set."""
         self._finished = False
-        self._others = endpoints.others
+        self._run_dir = endpoints.run_dir
         self._context = zmq.Context()
         self._poller = zmq.Poller()
         self._sockets: dict[NodeId, zmq.Socket[bytes]] = {}
@@ -269,6 +270,8 @@ class Engine:
         refused: list[tuple[Call, Completion]] = []
         for _ in range(len(self._inbox)):
             call = self._inbox[0]  # removed below, after the core knows it: `_finish` must find it
+            if call.node is not None and call.node not in self._sockets:
+                self._follow_members()
             try:
                 if isinstance(call.subject, Operation):
                     ticket = core.submit_write(call.subject, now, call.deadline)
@@ -295,27 +298,34 @@ class Engine:
             self._core.receive(node, parts, now)
 
     def _send(self, now: int) -> None:
-        for outgoing in self._core.poll(now):
-            if outgoing.node not in self._sockets:
-                if not self._others:
-                    self._core.not_sent(outgoing, now)
-                    continue
-                self._connect(outgoing.node, self._others.format(outgoing.node))
-            try:
-                # Copying takes 0.1 µs per KiB. The zero-copy mode of pyzmq would need one more thread.
-                self._sockets[outgoing.node].send_multipart(outgoing.parts, zmq.NOBLOCK)
-            except zmq.Again:
-                self._core.not_sent(outgoing, now)
-                self._look_for_others()
+        unsent = [outgoing for outgoing in self._core.poll(now) if not self._try_to_send(outgoing)]
+        if unsent:
+            self._follow_members()
+        for outgoing in unsent:
+            self._core.not_sent(outgoing, now)
 
-    def _look_for_others(self) -> None:
-        """Learn which nodes have a socket now. All that we know may have been removed while we were idle."""
-        before, _, after = self._others.removeprefix("ipc://").partition("{}")
-        directory, prefix = os.path.split(before)
-        found = re.compile(f"{re.escape(prefix)}([0-9]+){re.escape(after)}")
-        with contextlib.suppress(OSError):  # the cluster has ended
-            numbers = [found.fullmatch(name) for name in os.listdir(directory or ".")]
-            self._core.learn(sorted(NodeId(int(each[1])) for each in numbers if each))
+    def _try_to_send(self, outgoing: Outgoing) -> bool:
+        if outgoing.node not in self._sockets:
+            return False
+        try:
+            # Copying takes 0.1 µs per KiB. The zero-copy mode of pyzmq would need one more thread.
+            self._sockets[outgoing.node].send_multipart(outgoing.parts, zmq.NOBLOCK)
+        except zmq.Again:
+            return False
+        return True
+
+    def _follow_members(self) -> None:
+        """Connect to the nodes that joined the cluster, and forget those that left it."""
+        if self._run_dir is None:
+            return
+        members = [NodeId(node) for node in nodes_of(self._run_dir)]
+        if not members:  # the cluster is down, and may come back
+            return
+        self._core.set_nodes(members)
+        for node in self._sockets.keys() - members:
+            self._disconnect(node)
+        for node in members - self._sockets.keys():
+            self._connect(node, lane_endpoint(self._run_dir, node, "client"))
 
     def _complete(self, completed: list[tuple[Call, Completion]]) -> None:
         calls = self._calls
@@ -360,16 +370,20 @@ class Engine:
         self._poller.register(self._monitors[node], zmq.POLLIN)
         socket.connect(address)
 
+    def _disconnect(self, node: NodeId) -> None:
+        self._sockets[node].disable_monitor()
+        for socket in (self._sockets.pop(node), self._monitors.pop(node, None)):
+            if socket is not None:  # `_connect` may have failed before it had a monitor
+                self._poller.register(socket, 0)
+                socket.close(linger=0)
+
     def _close(self) -> None:
         with self._wake_lock:
             self._finished = True
             os.close(self._wake_out)
             os.close(self._wake_in)
-        for socket in self._sockets.values():
-            socket.disable_monitor()
-            socket.close(linger=0)
-        for monitor in self._monitors.values():
-            monitor.close(linger=0)
+        for node in list(self._sockets):
+            self._disconnect(node)
         self._context.term()
 
 

@@ -24,15 +24,6 @@ _AVOIDED_TIMEOUTS: Final = 2
 """For so many request timeouts a silent node is not asked again. By then, the others have replaced a frozen
 leader.
 """
-_NODES_MAX: Final = 64
-"""So many nodes are remembered, the newest ones. Every search for a leader may ask all of them."""
-
-
-def remember(nodes: list[NodeId], node: NodeId) -> None:
-    """Add a node that joined the cluster later to those that all routes share."""
-    if node not in nodes:
-        nodes.append(node)
-        del nodes[:-_NODES_MAX]
 
 
 class Route:
@@ -87,6 +78,7 @@ class Route:
         """`node` answered as a leader. A late answer from an older term does not change the leader."""
         self._silent.pop(node, None)
         if origin.term >= self._term:
+            self._silent.clear()  # the search is over: from now on, a hint to one of them is news
             self._term = origin.term
             self._leader = self._pinned or node
             self.confirmed = True
@@ -108,7 +100,8 @@ class Route:
         known = origin.term >= self._term
         self._term = max(self._term, origin.term)
         if known and hint not in (node, NO_NODE) and not self._pinned:
-            remember(self._nodes, hint)
+            if hint not in self._nodes:
+                self._nodes.append(hint)
             if self._leader == hint:
                 return  # another request in flight already brought this hint
             self._leader = hint

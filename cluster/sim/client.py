@@ -98,7 +98,7 @@ class SimClient:
         All nodes that the client knows may have been removed while it was idle. So it is told the present
         `members`, as a program is that starts now.
         """
-        self._core.learn(members)
+        self._core.set_nodes(members)
         self._limit = max(self._begun, self._world.plan.operations_min)
         self._think_ns = 0
         self._finishing = True

@@ -357,7 +357,7 @@ class Supervisor:
         self._poller.unregister(socket)
         socket.close()
         self._observer.remove(node)
-        del self._processes[node]
+        self._processes.pop(node).remove_run_files()
 
     def _hello(self) -> dict[str, Any]:
         return {

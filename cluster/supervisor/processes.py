@@ -228,6 +228,11 @@ class NodeProcess:
         self._measured = self._cpu_percent = self._rss_bytes = None
         self._become(ProcessState.RUNNING, "user")
 
+    def remove_run_files(self) -> None:
+        """Remove the files of a node that left the cluster. That tells the clients to forget it."""
+        self._config_path.unlink(missing_ok=True)
+        self._remove_sockets()
+
     def _remove_sockets(self) -> None:
         """Remove the sockets of a killed process, so that they do not suggest that the node runs."""
         for path in self._config_path.parent.glob(f"n{self.node}.*"):

@@ -173,7 +173,7 @@ def dashboard_command(quick: bool, data: Path | None, *, as_json: bool) -> int:
     metavar="N",
     help="How often to measure each case. [50]",
 )
-@click.option("--peers", is_flag=True, help="Also measure etcd (pip install 'raftdeck[peers]').")
+@click.option("--peers", is_flag=True, help="Also measure etcd (pip install '.[peers]').")
 @_data_option
 @json_option
 def failover_command(rounds: int, peers: bool, data: Path | None, *, as_json: bool) -> int:

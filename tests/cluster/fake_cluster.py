@@ -50,7 +50,7 @@ class FakeCluster:
         self._lock = threading.Condition()
         """Guards everything below and above; notified for every request that was handled."""
         self._context = zmq.Context()
-        self._directory = directory
+        self.directory = directory
         self._stops: dict[int, threading.Event] = {}
         self._threads: dict[int, threading.Thread] = {}
         self._held: list[tuple[int, Callable[[], object]]] = []
@@ -59,10 +59,11 @@ class FakeCluster:
             CLUSTER, {NodeId(n): self._address(n) for n in range(1, nodes + 1)}, groups
         )
         for node in range(1, nodes + 1):
+            (directory / f"n{node}.json").touch()
             self.start(node)
 
     def _address(self, node: int) -> str:
-        return f"ipc://{self._directory}/n{node}.client"
+        return f"ipc://{self.directory}/n{node}.client"
 
     def start(self, node: int) -> None:
         """Bind and serve; returns once the node listens."""

@@ -166,8 +166,7 @@ def test_a_client_reaches_a_leader_that_joined_after_its_start(cluster, patient_
     """Its address follows from its number."""
     cluster.leader = 3
     known = {node: cluster.endpoints.nodes[node] for node in (NodeId(1), NodeId(2))}
-    pattern = cluster.endpoints.nodes[NodeId(3)].replace("n3.", "n{}.")
-    with Client(Endpoints(CLUSTER, known, 1, pattern)) as client:
+    with Client(Endpoints(CLUSTER, known, 1, cluster.directory)) as client:
         assert client.put(b"k", b"v").revision
         assert cluster.seen[-1][0] == 3
 
@@ -176,8 +175,7 @@ def test_an_idle_client_finds_the_cluster_after_all_its_nodes_were_replaced(clus
     cluster.leader = 3
     address = cluster.endpoints.nodes[NodeId(1)]
     cluster.kill(1)
-    others = address.replace("n1.", "n{}.")
-    with Client(Endpoints(CLUSTER, {NodeId(1): address}, 1, others)) as client:
+    with Client(Endpoints(CLUSTER, {NodeId(1): address}, 1, cluster.directory)) as client:
         assert client.put(b"k", b"v").revision
 
 

@@ -342,6 +342,30 @@ def test_a_node_that_did_not_answer_is_not_asked_again_while_others_answer():
     assert s.poll_one(wait_ns=50 * MS).node == 1, "its old request may be lost"
 
 
+def test_a_node_that_was_silent_is_asked_at_once_if_a_later_leader_hands_over_to_it():
+    s = opened()
+    s.put(timeout_ns=60 * SECOND)
+    assert s.poll_one().node == 1, "the leader, which is frozen"
+    s.sleep()
+    assert s.poll() == []
+    s.ok(s.poll_one(wait_ns=50 * MS), term=2)
+    s.put()
+    s.refuse(s.poll_one(), Status.NOT_LEADER, leader=1, term=3)
+    assert s.poll_one().node == 1
+
+
+def test_nodes_that_left_the_cluster_are_not_asked_again():
+    s = opened()
+    s.core.set_nodes([NodeId(3), NodeId(4)])
+    s.put()
+    nodes = []
+    for _ in range(5):
+        sent = s.poll_one(wait_ns=50 * MS)
+        nodes.append(sent.node)
+        s.refuse(sent, Status.NOT_LEADER)
+    assert nodes == [1, 3, 4, 3, 4], "the last known leader, then only members"
+
+
 def test_when_no_node_answers_all_are_asked_again():
     s = opened()
     s.put(timeout_ns=600 * SECOND)

@@ -4,28 +4,34 @@ from __future__ import annotations
 
 import json
 import threading
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
 
+from cluster.client.types import DefiniteError
 from cluster.exits import CommandError
 from cluster.local import LocalCluster
 from cluster.spec import SPEC_FILE, ClusterSpec
 from cluster.view.frames import ProcessState
+from node.raft.types import NodeId
 
 
 @contextmanager
 def writes(cluster: LocalCluster) -> Iterator[dict[bytes, bytes]]:
-    """Put one key after the other, and yield the acknowledged ones."""
+    """Put one key after the other, and yield the acknowledged ones. Print the longest waits at the end."""
     acknowledged: dict[bytes, bytes] = {}
     ended = threading.Event()
     failures: list[Exception] = []
+    times_s: list[float] = []
+    client = cluster.client()
 
     def write() -> None:
-        with cluster.client() as client:
+        with client:
             number = 0
             while not ended.is_set():
                 number += 1
@@ -36,6 +42,7 @@ def writes(cluster: LocalCluster) -> Iterator[dict[bytes, bytes]]:
                     failures.append(error)
                     return
                 acknowledged[key] = value
+                times_s.append(time.monotonic())
 
     thread = threading.Thread(target=write)
     thread.start()
@@ -45,6 +52,8 @@ def writes(cluster: LocalCluster) -> Iterator[dict[bytes, bytes]]:
         ended.set()
         thread.join()
     assert not failures
+    gaps_ms = sorted(round((later - earlier) * 1000) for earlier, later in pairwise(times_s))
+    print(f"{len(times_s):,} writes; longest waits: {gaps_ms[-5:]} ms")
 
 
 def check(cluster: LocalCluster, expected: dict[bytes, bytes]) -> None:
@@ -92,7 +101,11 @@ def test_a_cluster_grows_and_shrinks_under_load_with_a_kill_at_each_step(
             for number in range(20):
                 for step in ("grow", "grow", "shrink", "shrink"):
                     before = len(acknowledged)
-                    striking = threading.Thread(target=_kill_one, args=(cluster, number))
+                    # The newest node is not about to leave. In every second round, it leads.
+                    victim = f"n{cluster.frame().nodes[-1].node}"
+                    if number % 2 and f"n{cluster.frame().leader()}" != victim:
+                        cluster.act("lead", victim)
+                    striking = threading.Thread(target=_kill_and_start, args=(spec.name, victim))
                     striking.start()
                     if step == "grow":
                         cluster.add_nodes(2)
@@ -106,12 +119,25 @@ def test_a_cluster_grows_and_shrinks_under_load_with_a_kill_at_each_step(
         check(cluster, acknowledged)
 
 
-def _kill_one(cluster: LocalCluster, seed: int) -> None:
-    """Kill a node that is not about to leave, and start it again."""
-    with LocalCluster.attach(cluster.spec.name) as other:
-        newest = max(part.node for part in other.frame().nodes)
-        other.act("kill", f"n{newest}", seed=seed)
-        other.act("start", f"n{newest}")
+def _kill_and_start(name: str, victim: str) -> None:
+    with LocalCluster.attach(name) as other:
+        other.act("kill", victim)
+        other.act("start", victim)
+
+
+def test_a_client_follows_the_members_and_keeps_nothing_of_a_removed_node(
+    spec: ClusterSpec,
+) -> None:
+    with LocalCluster.launch(replace(spec, nodes=1)) as cluster, cluster.client() as client:
+        cluster.wait_ready()
+        client.put(b"k", b"v")
+        cluster.act("replace", "n1")
+        assert not list(cluster.run_dir.glob("n1.*"))
+        assert list(cluster.endpoints().nodes) == [2]
+        assert client.get(b"k", node=NodeId(2)).item is not None
+        with pytest.raises(DefiniteError, match="there is no node 1; nodes are 2"):
+            client.get(b"k", node=NodeId(1))
+        assert client.put(b"k", b"w").revision
 
 
 def test_a_node_that_lost_its_data_is_replaced(spec: ClusterSpec) -> None:
