@@ -87,6 +87,10 @@ class DeckApp(App[int]):
         for number in (signal.SIGTERM, signal.SIGHUP, signal.SIGINT):
             loop.add_signal_handler(number, self._leave_on, number)
         loop.add_signal_handler(signal.SIGCONT, self._continue)
+        # Textual's handler writes to the terminal through a queue. If the signal interrupts a write that
+        # holds the lock of that queue, it waits for ever. So the event loop calls the handler.
+        if callable(stop := signal.getsignal(signal.SIGTSTP)):
+            loop.add_signal_handler(signal.SIGTSTP, stop, signal.SIGTSTP, None)
 
     def _continue(self) -> None:
         """Prepare the terminal again after a stop.

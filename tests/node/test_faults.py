@@ -131,7 +131,7 @@ def test_a_flip_is_drawn_by_its_seed_within_what_is_durable(config: NodeConfig) 
     assert place < log.stats().durable & 0xFFFF_FFFF
     assert f"byte {place} flipped" in first
     disk.apply({"kind": "flip", "seed": 4}, log)
-    assert path.read_bytes() == good
+    assert path.read_bytes().startswith(good), "the log may have prepared more zeros behind it"
     with pytest.raises(FaultError, match=r"00000009\.wal"):
         disk.apply({"kind": "flip", "segment": 9}, log)
     with pytest.raises(FaultError, match="ends before"):

@@ -184,6 +184,27 @@ def state_of(pid: int) -> str:
     return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
 
 
+STOPPED_IN_A_WRITE = """
+import queue, signal, sys
+from dashboard.cli.main import main
+
+def put(self, item, plain=queue.Queue._put):  # a queue calls this while it holds its lock
+    plain(self, item)
+    if isinstance(item, str) and "LEADER" in item:
+        queue.Queue._put = plain
+        signal.raise_signal(signal.SIGTSTP)
+
+queue.Queue._put = put
+sys.exit(main())
+"""
+
+
+def test_a_dashboard_can_be_stopped_in_the_middle_of_a_write_to_its_terminal(cluster, terminal):
+    screen = terminal([sys.executable, "-c", STOPPED_IN_A_WRITE, "dash"])
+    screen.await_that(lambda: state_of(screen.process.pid) == "T", "the stop")
+    screen.await_that(screen.restored, "the terminal as it was")
+
+
 @pytest.mark.parametrize("number", [signal.SIGTSTP, signal.SIGSTOP])
 def test_a_dashboard_that_was_stopped_gives_the_terminal_back_and_paints_all_again(
     cluster, terminal, number
