@@ -299,7 +299,7 @@ _OURS = re.compile(
 def nodes_of(run_dir: Path) -> list[int]:
     """Return the nodes of a running cluster, alive or not, in order; none if the cluster is down.
 
-    The supervisor keeps one configuration file for each node, until the node leaves the cluster.
+    The supervisor keeps one configuration file for each node, from its first start until it leaves the cluster.
     """
     try:
         names = os.listdir(run_dir)

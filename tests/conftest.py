@@ -23,11 +23,7 @@ LONG_SECONDS_MAX = 40 * 60  # for one long test that does not set its own timeou
 
 # Two cores under eleven nodes make any per-example deadline a coin toss; the blob repeats a failure.
 hypothesis.settings.register_profile("raftdeck", deadline=None, print_blob=True)
-# The default run gives one verdict for one commit. `--hypothesis-profile raftdeck` tries new examples.
-hypothesis.settings.register_profile(
-    "repeatable", hypothesis.settings.get_profile("raftdeck"), derandomize=True
-)
-hypothesis.settings.load_profile("repeatable")
+hypothesis.settings.load_profile("raftdeck")
 
 
 CAPABILITIES_V3 = 0x20080522  # linux/capability.h

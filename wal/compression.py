@@ -140,7 +140,7 @@ def _functions(codec: Codec) -> _Functions:
         raise MissingCodecError(
             f"compression with {codec.name.lower()} needs the package"
             f" {name.partition('.')[0]!r}, which is not installed here;"
-            ' install the extra: pip install "raftdeck[compression]"'
+            ' install the extra: pip install ".[compression]"'
         ) from None
 
 

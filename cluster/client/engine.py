@@ -52,6 +52,8 @@ _HIGH_WATER_MARK: Final = 64
 """Messages per node and direction. A core has at most 4 requests in flight per group."""
 _REPLIES_PER_TURN: Final = 64
 """Replies read from one socket before the core runs again."""
+_MEMBERS_NS: Final = 250_000_000
+"""How often a client that has work looks for new members. The nodes that it knows may all be silent."""
 _NS_PER_MS: Final = 1_000_000
 _GOODBYE_NS: Final = 100_000_000
 """How long a closing client waits until the nodes have closed its sessions: many commits."""
@@ -131,6 +133,7 @@ class Engine:
         """Why the engine accepts no more calls, once `_stopping` is set."""
         self._finished = False
         self._run_dir = endpoints.run_dir
+        self._members_at = 0
         self._context = zmq.Context()
         self._poller = zmq.Poller()
         self._sockets: dict[NodeId, zmq.Socket[bytes]] = {}
@@ -271,7 +274,7 @@ class Engine:
         for _ in range(len(self._inbox)):
             call = self._inbox[0]  # removed below, after the core knows it: `_finish` must find it
             if call.node is not None and call.node not in self._sockets:
-                self._follow_members()
+                self._follow_members(now)
             try:
                 if isinstance(call.subject, Operation):
                     ticket = core.submit_write(call.subject, now, call.deadline)
@@ -298,11 +301,12 @@ class Engine:
             self._core.receive(node, parts, now)
 
     def _send(self, now: int) -> None:
-        unsent = [outgoing for outgoing in self._core.poll(now) if not self._try_to_send(outgoing)]
-        if unsent:
-            self._follow_members()
-        for outgoing in unsent:
-            self._core.not_sent(outgoing, now)
+        if now >= self._members_at:
+            self._follow_members(now)
+        for outgoing in self._core.poll(now):
+            if not self._try_to_send(outgoing):
+                self._core.not_sent(outgoing, now)
+                self._members_at = now
 
     def _try_to_send(self, outgoing: Outgoing) -> bool:
         if outgoing.node not in self._sockets:
@@ -314,8 +318,9 @@ class Engine:
             return False
         return True
 
-    def _follow_members(self) -> None:
+    def _follow_members(self, now: int) -> None:
         """Connect to the nodes that joined the cluster, and forget those that left it."""
+        self._members_at = now + _MEMBERS_NS
         if self._run_dir is None:
             return
         members = [NodeId(node) for node in nodes_of(self._run_dir)]
@@ -324,6 +329,7 @@ class Engine:
         self._core.set_nodes(members)
         for node in self._sockets.keys() - members:
             self._disconnect(node)
+            self._core.peer_lost(node, now)
         for node in members - self._sockets.keys():
             self._connect(node, lane_endpoint(self._run_dir, node, "client"))
 

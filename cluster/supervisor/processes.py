@@ -183,8 +183,8 @@ class NodeProcess:
     def spawn(self) -> None:
         """Start a process. OSError if the files of the node cannot be written."""
         assert self._popen is None
-        self._config.data_dir.mkdir(exist_ok=True, mode=0o700)
         write_atomically(self._config_path, self._config.to_json())
+        self._config.data_dir.mkdir(exist_ok=True, mode=0o700)
         self._remove_sockets()
         read_end, write_end = os.pipe()
         output = self.log.open()

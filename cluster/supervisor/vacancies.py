@@ -91,7 +91,7 @@ def _effect(before: _Lead | None, group: GroupSnapshot, at_s: float, led_ns: int
         return f"{reason}, in {(group.led_at_ns - group.lost_at_ns) / 1e6:.0f} ms"
     took_s = at_s - (led_ns or 0) / 1e9
     noticed_s = [] if before.lost_s is None else [before.lost_s]
-    if group.lost_reason == "connection" and led_ns is not None:
+    if (group.lost_reason, group.lost_leader) == ("connection", before.node) and led_ns is not None:
         noticed_s.append(took_s - (group.led_at_ns - group.lost_at_ns) / 1e9)
     if not noticed_s:
         return reason or f"after n{before.node} in term {before.term}"

@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from cluster.view.frames import ClusterFrame, NodeFrame, Obstacle
 from cluster.view.signs import PROCESSES, ending
+from node.raft.quorum import quorum_size
 from node.status.metrics import GroupSnapshot
 
 REASONS: Final[Mapping[str, str]] = {
@@ -93,8 +94,10 @@ def _waits_for(frame: ClusterFrame, part: NodeFrame, group: int) -> str:
 
 def _campaign(frame: ClusterFrame, state: GroupSnapshot, group: int) -> str:
     """Say which votes a candidate has, and who cannot vote for it because its log is older."""
-    votes = ", ".join(f"n{node}" for node in state.votes) or "nobody"
-    text = f"waits for votes: {len(state.votes)} of {frame.quorum(group)} needed ({votes})"
+    voters = frame.deciding(group, state.votes)
+    votes = [f"n{node}" for node in state.votes if node in voters]
+    names = ", ".join(votes) or "nobody"
+    text = f"waits for votes: {len(votes)} of {quorum_size(len(voters))} needed ({names})"
     newer = [
         f"n{part.node}"
         for part in frame.nodes

@@ -11,7 +11,7 @@ On the wire a frame is a map of plain values (msgpack, JSON alike) with `schema`
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from enum import Enum
 from typing import Any, Final, Literal
@@ -19,6 +19,7 @@ from typing import Any, Final, Literal
 import msgspec
 
 from node.raft.progress import ProgressState
+from node.raft.quorum import quorum_size
 from node.status.metrics import GroupSnapshot, NodeSnapshot
 
 FRAME_SCHEMA: Final = "raftdeck.frame/1"
@@ -207,9 +208,10 @@ class ClusterFrame:
         answer count, because they can elect one.
         """
         deciding = self.deciding(group)
-        return tuple(node for node in self._reachable(group) if node in deciding)
+        return tuple(node for node in self.reachable(group) if node in deciding)
 
-    def _reachable(self, group: int) -> tuple[int, ...]:
+    def reachable(self, group: int = 0) -> tuple[int, ...]:
+        """Return the nodes that run, answer, and are not cut off, whether they vote or not."""
         fresh = tuple(part.node for part in self.nodes if part.fresh)
         leader = self.leader(group)
         if leader is None:
@@ -228,16 +230,16 @@ class ClusterFrame:
         """Return the nodes that vote in a group, by the newest membership that a node reports."""
         return self._membership(group)[0]
 
-    def deciding(self, group: int = 0) -> tuple[int, ...]:
+    def deciding(self, group: int = 0, among: Iterable[int] | None = None) -> tuple[int, ...]:
         """Return the voters that `present` and `quorum` count.
 
         Joint consensus needs a majority of the old voters and one of the new. Then these are the ones
-        that can spare fewer nodes.
+        that can spare fewer of the nodes `among` (default: the reachable ones).
         """
         voters, outgoing = self._membership(group)
         if not outgoing:
             return voters
-        reachable = set(self._reachable(group))
+        reachable = set(self.reachable(group) if among is None else among)
         return min(voters, outgoing, key=lambda side: len(reachable & {*side}) - len(side) // 2)
 
     def _membership(self, group: int) -> tuple[tuple[int, ...], tuple[int, ...]]:
@@ -261,7 +263,7 @@ class ClusterFrame:
 
     def quorum(self, group: int = 0) -> int:
         """Return how many voters a decision needs."""
-        return len(self.deciding(group)) // 2 + 1
+        return quorum_size(len(self.deciding(group)))
 
     def healthy(self, group: int = 0) -> tuple[int, ...]:
         """Return the nodes that could save the quorum: they follow the leader (or lead), and can store entries."""

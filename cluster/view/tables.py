@@ -40,12 +40,14 @@ def headline(frame: ClusterFrame, group: int = 0) -> str:
     present = len(frame.present(group))
     state = None if leader is None else frame.node(leader).group(group)
     if state is None:
-        words = f"{present} of {nodes} nodes up, no leader"
+        words = f"{len(frame.reachable(group))} of {nodes} nodes up, no leader"
     else:
         healthy = len(frame.healthy(group))
         words = f"{healthy} of {nodes} nodes healthy, n{leader} leads in term {state.term}"
     if present < frame.quorum(group):
-        words += f"; NO QUORUM: {frame.quorum(group)} nodes are needed"
+        deciding = frame.deciding(group)
+        which = "nodes" if len(deciding) == nodes else "of " + " ".join(f"n{n}" for n in deciding)
+        words += f"; NO QUORUM: {frame.quorum(group)} {which} are needed"
     if change := frame.voters_change(group):
         words += f"; voters change: {change}"
     return (

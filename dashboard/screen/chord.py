@@ -8,6 +8,7 @@ from cluster.actions import Action
 from cluster.view.frames import ClusterFrame, NodeFrame
 from cluster.view.signs import standings
 from dashboard.presenter.overlay import Choice, ChordView
+from node.raft.quorum import quorum_size
 
 
 def _refusal(action: Action, part: NodeFrame | None) -> str:
@@ -51,16 +52,13 @@ def chord_view(frame: ClusterFrame, node: int, group: int, actions: Sequence[Act
 
 def _outlook(frame: ClusterFrame, node: int, group: int) -> str:
     """Say what a group could still do without this node."""
-    needed, present = frame.quorum(group), frame.present(group)
-    if node not in present:
-        return (
-            f"n{node} takes no part now: {len(present)} of {len(frame.deciding(group))} do,"
-            f" {needed} are needed"
-        )
-    left = len(present) - 1
-    words = (
-        f"without n{node}: {left} of {len(frame.deciding(group))} take part, {needed} are needed"
-    )
+    reachable = set(frame.reachable(group))
+    others = reachable - {node}
+    voters = frame.deciding(group, others)
+    needed, left = quorum_size(len(voters)), len(others.intersection(voters))
+    if node not in reachable or node not in (*voters, *frame.voters(group)):
+        return f"n{node} takes no part now: {left} of {len(voters)} do, {needed} are needed"
+    words = f"without n{node}: {left} of {len(voters)} take part, {needed} are needed"
     if left < needed:
         return f"{words}: NO QUORUM"
     falls = ", and the others elect a new leader" if frame.leader(group) == node else ""

@@ -272,7 +272,7 @@ def test_a_codec_whose_package_is_missing_names_the_extra(call, tmp_path, monkey
     monkeypatch.undo()
     compression._functions.cache_clear()
     assert (code, out) == (4, "")
-    assert 'pip install "raftdeck[compression]"' in err
+    assert 'pip install ".[compression]"' in err
     assert not (tmp_path / "data").exists()
 
 

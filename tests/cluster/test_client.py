@@ -179,6 +179,20 @@ def test_an_idle_client_finds_the_cluster_after_all_its_nodes_were_replaced(clus
         assert client.put(b"k", b"v").revision
 
 
+def test_a_client_finds_new_nodes_while_all_that_it_knows_are_silent(cluster):
+    files = [cluster.directory / f"n{node}.json" for node in (2, 3)]
+    for file in files:
+        file.unlink()
+    known = {NodeId(1): cluster.endpoints.nodes[NodeId(1)]}
+    with Client(Endpoints(CLUSTER, known, 1, cluster.directory), GENEROUS_S) as client:
+        client.put(b"k", b"v")
+        cluster.leader = 3
+        cluster.fate = lambda node, request: "drop" if node == 1 else "serve"
+        for file in files:
+            file.touch()
+        assert client.put(b"k", b"w").revision
+
+
 def test_a_client_that_closes_leaves_no_session_behind(cluster, patient_goodbye):
     with Client(cluster.endpoints, GENEROUS_S) as client:
         client.put(b"k", b"v")

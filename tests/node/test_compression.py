@@ -197,7 +197,7 @@ def test_a_log_whose_codec_is_not_installed_ends_the_node_with_the_extras_name(
     assert node.multi.compression.batches == 1
 
     def missing(codec: Codec) -> None:
-        raise codecs.MissingCodecError(f'{codec.name}: pip install "raftdeck[compression]"')
+        raise codecs.MissingCodecError(f'{codec.name}: pip install ".[compression]"')
 
     monkeypatch.setattr(codecs, "_functions", missing)
     node.boot()
