@@ -448,17 +448,16 @@ class SimNode:
                 messages.append(frame)  # type: ignore[arg-type]  # a Message, by value
         try:
             multi.turn(self.clock.now_ns(), messages, self._world.plan.apply_ns)
+            failure = store.failure
         except CorruptLogError as error:
             self._world.found_damage(self, error)
-            self._exit(str(error))
-            return
+            failure = error
         except WalError as error:
-            self._exit(str(error))
+            failure = error
+        self._world.turned(self, messages, len(requests))  # the last turn has sent messages too
+        if failure is not None:
+            self._exit(str(failure))
             return
-        if store.failure is not None:
-            self._exit(str(store.failure))
-            return
-        self._world.turned(self, messages, len(requests))
         if store.disk_full and self._heap.now >= self._retry_at:
             self._retry_at = self._heap.now + DISK_FULL_RETRY_NS
             store.log.retry()

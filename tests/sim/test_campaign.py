@@ -32,6 +32,7 @@ REGRESSIONS = {
         "lite",
         5002541,
     ): "the log of a process whose recovery lost power wrote to the disk of the next process",
+    ("lite", 2348): "a leader sends an entry, and ends on a damaged log within the same turn",
 }
 """Profile and seed → what it found. A change of the plan gives a seed another story; the sentence stays."""
 
