@@ -35,12 +35,13 @@ from cluster.spec import load_spec
 from node.exits import StartError
 from node.kv.machine import KeyValueMachine
 from node.ports import Loaded
-from node.raft.types import Index, LogStart, Term
+from node.raft.quorum import is_quorum
+from node.raft.types import Index, LogStart, Membership, NodeId, Term
 from node.storage.compaction import CHUNK_BYTES
 from node.storage.compression import BatchCompression
 from node.storage.guard import read_end
 from node.storage.snapshots import SNAPSHOT_DIRECTORY, SnapshotError, open_snapshot
-from node.storage.store import batch_of_record
+from node.storage.store import batch_of_record, hard_state_of
 from wal import BatchRef, GroupLog, LogIdentity, LostLogError, OsFilesystem, Recovered, WalError
 from wal.compression import Codec
 from wal.recovery import refuse_lost
@@ -63,7 +64,7 @@ class Survivor:
     ends: Mapping[int, LogStart] = field(default_factory=dict)
     """The last entry of each group."""
     written_unix_s: float = 0.0
-    """When the log was last written."""
+    """When the log was last written. A start writes to it too, so its last entry may be much older."""
 
     def rank(self, group: int) -> tuple[int, int]:
         """Return a value that is higher for a later log (Raft §5.4.1)."""
@@ -103,6 +104,26 @@ class LostCluster(Closing):
     def able(self) -> tuple[int, ...]:
         """The nodes that could start."""
         return tuple(each.node for each in self.nodes if not each.trouble)
+
+    @property
+    def has_quorum(self) -> bool:
+        """Whether the nodes that could start can elect a leader in every group. Learners do not count."""
+        able = [NodeId(node) for node in self.able]
+        return all(is_quorum(self._membership(group), able) for group in range(self.spec.groups))
+
+    def _membership(self, group: int) -> Membership:
+        """Return the members of a group, as its latest log knows them."""
+        survivor = self.latest(group)
+        assert survivor.log is not None
+        log = survivor.log.groups.get(group, GroupLog())
+        snapshot = self._snapshot(survivor.node, log, group)
+        start = 0 if snapshot is None else snapshot.place.index
+        for change in reversed(hard_state_of(log.term, log.vote, log.config).changes):
+            if start < change.index <= survivor.ends[group].index:
+                return change.membership
+        if snapshot is not None and snapshot.membership is not None:
+            return snapshot.membership
+        return Membership(tuple(NodeId(node) for node in range(1, self.spec.nodes + 1)))
 
     def latest(self, group: int) -> Survivor:
         """Return the node with the latest log of a group. `CommandError` (failed) if no node has any."""

@@ -113,7 +113,8 @@ class Route:
                 return
             self._back_off(now, f"node {node}: not the leader, names node {hint}")
             return
-        self.failed(node, now, "not the leader, and knows no leader")
+        names = f"names node {origin.leader}" if origin.leader else "and knows no leader"
+        self.failed(node, now, f"not the leader, {names}")
 
     def timed_out(self, node: NodeId, now: int) -> None:
         """`node` did not answer in time."""

@@ -14,6 +14,7 @@ its old directory still says.
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import replace
@@ -22,7 +23,8 @@ from typing import Final
 from cluster.exits import CommandError, Exit
 from cluster.spec import SPEC_FILE, ClusterSpec
 from cluster.supervisor.operations import Operation, Operations
-from cluster.view.frames import ProcessState
+from cluster.view.frames import ClusterFrame, Obstacle, ProcessState
+from cluster.view.tables import lost_quorum
 from cluster.view.voters import groups_with
 from node.config import NODES_MAX
 from node.identity import write_atomically
@@ -105,20 +107,14 @@ class Members:
             raise CommandError(
                 Exit.USAGE, f"{len(left) + count} nodes; a cluster has at most {NODES_MAX}"
             )
-        if leaving:
-            self._check_quorum(sorted(left), count, leaving)
-
-    def _check_quorum(self, left: Sequence[int], new: int, leaving: tuple[int, ...]) -> None:
-        """Refuse to remove nodes if the others could not go on without them."""
-        processes = self._operations.processes
-        down = tuple(node for node in left if processes[node].state is not ProcessState.RUNNING)
-        voters = len(left) + new
-        if voters - len(down) < quorum_size(voters):
+        frame = self._operations.observer.newest_frame(os.getpid())
+        if count and (lost := lost_quorum(frame)):
             raise CommandError(
                 Exit.NO_QUORUM,
-                f"without {_names(leaving)}, only {voters - len(down)} of {voters} nodes would run, and"
-                f" {quorum_size(voters)} are needed; first start, replace or remove {_names(down)}",
+                f"no node can join, because {lost}; if their data is lost: raftdeck recover --help",
             )
+        if leaving:
+            _check_quorum(frame, sorted(left), count, leaving)
 
     def _until_settled(self, what: str) -> Operation:
         deadline = time.monotonic() + WAIT_S
@@ -184,6 +180,27 @@ class Members:
         except OSError as error:
             raise CommandError(Exit.UNFIT, f"{spec.data_dir}: {error.strerror}") from None
         self.spec = spec
+
+
+def _check_quorum(
+    frame: ClusterFrame, left: Sequence[int], new: int, leaving: tuple[int, ...]
+) -> None:
+    """Refuse to remove nodes if the others could not go on without them."""
+    unable = []
+    for node in left:
+        state, obstacle = frame.node(node).process.state, frame.obstacle(node)
+        if state is not ProcessState.RUNNING:
+            unable.append(f"n{node}: {state.value}")
+        elif obstacle in (Obstacle.DISK_FULL, Obstacle.DISK_STALLED):
+            unable.append(f"n{node}: {obstacle.value}")
+    voters = len(left) + new
+    if voters - len(unable) < quorum_size(voters):
+        raise CommandError(
+            Exit.NO_QUORUM,
+            f"without {_names(leaving)}, only {voters - len(unable)} of {voters} nodes could store entries,"
+            f" and {quorum_size(voters)} are needed ({', '.join(unable)}); first repair, replace or"
+            " remove these",
+        )
 
 
 def _names(nodes: tuple[int, ...]) -> str:

@@ -15,7 +15,7 @@ from __future__ import annotations
 import os
 import random
 import time
-from collections.abc import Callable, Generator, Iterable, Mapping
+from collections.abc import Callable, Generator, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -78,6 +78,8 @@ class Operations:
     checks: dict[str, Callable[[tuple[int, ...]], None]] = field(default_factory=dict)
     """For some verbs, a check of all selected nodes together, before anything is done."""
     _busy: set[int] = field(default_factory=set)
+    _leaving: set[int] = field(default_factory=set)
+    """Nodes that wait for their removal. That may need their vote, so other verbs still work on them."""
 
     # --- looking ----------------------------------------------------------------------
 
@@ -112,7 +114,10 @@ class Operations:
         frame: ClusterFrame = yield from self.fresh_frame()
         candidates = tuple(n.node for n in frame.nodes if n.process.state in verb.applies_to)
         selection = select(wanted.selector, frame, candidates=candidates, seed=wanted.seed)
-        yield from self._wait_until_free(selection.nodes)
+        busy = self._leaving if action in self.further else self._busy
+        yield from _until(
+            lambda: busy.isdisjoint(selection.nodes), BUSY_TIMEOUT_S, "another operation is at work"
+        )
         chosen = [
             n
             for n in selection.nodes
@@ -126,7 +131,7 @@ class Operations:
             raise CommandError(Exit.FAILED, f"{action}: {states}; nothing to do")
         if action in self.checks:
             self.checks[action](tuple(chosen))
-        self._busy.update(chosen)
+        busy.update(chosen)
         try:
             with self.events.credited(chosen, wanted.step):
                 told = yield from together([begin(node) for node in chosen])
@@ -136,7 +141,7 @@ class Operations:
             states = ", ".join(f"n{n} is {self._state(n)}" for n in chosen)
             raise CommandError(error.exit_code, f"{action}: {states}; {error}") from None
         finally:
-            self._busy.difference_update(chosen)
+            busy.difference_update(chosen)
         outcome = self._outcome(action, selection, chosen, skipped)
         outcome["notes"] += [text for text in told if text]
         return outcome
@@ -158,11 +163,6 @@ class Operations:
             **self.further,
         }
         return runs[verb.name]
-
-    def _wait_until_free(self, nodes: Iterable[int]) -> Operation:
-        yield from _until(
-            lambda: not self._busy & set(nodes), BUSY_TIMEOUT_S, "another operation is at work"
-        )
 
     def _outcome(
         self, action: str, selection: Selection, chosen: list[int], skipped: list[int]
@@ -278,7 +278,7 @@ class Operations:
                 )
             yield
             frame = yield from self.fresh_frame()
-        return "" if leaders else f"n{node} led already"
+        return f"n{node} leads now" if leaders else f"n{node} led already"
 
     def _until_state(self, node: int, wanted: ProcessState) -> Operation:
         process = self.processes[node]

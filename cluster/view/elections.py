@@ -19,7 +19,7 @@ REASONS: Final[Mapping[str, str]] = {
     "start": "it had heard no leader since its start",
     "silence": "no heartbeat from {leader} for {ms} ms",
     "connection": "the connection to {leader}'s process broke",
-    "later_term": "{leader} lost its followers to a later term",
+    "later_term": "{leader} no longer led: a node campaigned for a later term",
     "no_quorum": "{leader} stepped down: no quorum answered for {ms} ms",
     "disk": "{leader} gave up its leadership: its disk had stalled",
     "request": "{leader} handed over on request",
@@ -83,6 +83,8 @@ def _waits_for(frame: ClusterFrame, part: NodeFrame, group: int) -> str:
         return f"silent for {(part.snapshot_age_ms or 0) / 1000:.0f} s: it cannot vote"
     if frame.obstacle(part.node, group) in (Obstacle.DISK_FULL, Obstacle.DISK_STALLED):
         return "waits for its disk: a vote must be durable"
+    if state.voters and part.node not in (*state.voters, *state.outgoing):
+        return "does not vote: it waits for a leader"
     lost = why_elected(state)
     since = f"; {lost}" if lost and state.leader == 0 else ""
     if state.role in ("candidate", "pre_candidate"):

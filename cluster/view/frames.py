@@ -228,7 +228,8 @@ class ClusterFrame:
 
     def voters(self, group: int = 0) -> tuple[int, ...]:
         """Return the nodes that vote in a group, by the newest membership that a node reports."""
-        return self._membership(group)[0]
+        state = self._newest(group)
+        return tuple(part.node for part in self.nodes) if state is None else state.voters
 
     def deciding(self, group: int = 0, among: Iterable[int] | None = None) -> tuple[int, ...]:
         """Return the voters that `present` and `quorum` count.
@@ -236,25 +237,21 @@ class ClusterFrame:
         Joint consensus needs a majority of the old voters and one of the new. Then these are the ones
         that can spare fewer of the nodes `among` (default: the reachable ones).
         """
-        voters, outgoing = self._membership(group)
-        if not outgoing:
-            return voters
-        reachable = set(self.reachable(group) if among is None else among)
-        return min(voters, outgoing, key=lambda side: len(reachable & {*side}) - len(side) // 2)
+        state = self._newest(group)
+        if state is None or not state.outgoing:
+            return self.voters(group)
+        nodes = set(self.reachable(group) if among is None else among)
+        sides = state.voters, state.outgoing
+        return min(sides, key=lambda side: len(nodes.intersection(side)) - quorum_size(len(side)))
 
-    def _membership(self, group: int) -> tuple[tuple[int, ...], tuple[int, ...]]:
-        """Return the newest voters that a node reports, and the old ones during joint consensus."""
-        known = [
-            (state.term, state.commit, state.last, state.voters, state.outgoing)
-            for part in self.nodes
-            if (state := part.group(group)) is not None and state.voters
-        ]
-        return max(known)[3:] if known else (tuple(part.node for part in self.nodes), ())
+    def _newest(self, group: int) -> GroupSnapshot | None:
+        """Return the state of the node that knows the newest members."""
+        known = [state for part in self.nodes if (state := part.group(group)) and state.voters]
+        return max(known, key=lambda state: (state.term, state.commit, state.last), default=None)
 
     def voters_change(self, group: int = 0) -> str:
         """Say how the voters of a group are changing: "n1 n2 n3 → n2 n3 n4"; empty if they are not."""
-        leader = self.leader(group)
-        state = None if leader is None else self.node(leader).group(group)
+        state = self._newest(group)
         if state is None or not (state.outgoing or state.incoming):
             return ""
         before = state.outgoing or state.voters

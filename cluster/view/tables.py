@@ -56,6 +56,15 @@ def headline(frame: ClusterFrame, group: int = 0) -> str:
     )
 
 
+def obstacles(frame: ClusterFrame) -> list[str]:
+    """Say of each hindered node what keeps it from its work."""
+    return [
+        f"n{part.node} {obstacle.value}{fetched(part)}"
+        for part in frame.nodes
+        if (obstacle := frame.obstacle(part.node)) is not None
+    ]
+
+
 def lost_quorum(frame: ClusterFrame) -> str | None:
     """Say that too few nodes run, which ones are down, and what to do. None while a quorum runs."""
     needed, voters = frame.quorum(), frame.deciding()

@@ -149,7 +149,7 @@ def get(
     """Print the value of KEY. Exits with 1 if KEY does not exist."""
     name = _key(key)
     found = attach(cluster)
-    reader = _reader(found, node, local=local)
+    reader = _reader(found, node, mode, local=local)
     with _client(found, "nothing was read") as client:
         result = client.get(name, timeout, mode=mode, node=reader)
     if as_json:
@@ -201,7 +201,7 @@ def range_(start: str, end: str, prefix: str | None, **options: Any) -> None:
         first = os.fsencode(prefix)
         last = prefix_end(first)
     found = attach(options["cluster"])
-    reader = _reader(found, options["node"], local=options["local"])
+    reader = _reader(found, options["node"], options["mode"], local=options["local"])
     with _client(found, "not all was read") as client:
         wanted = Range(first, last, options["limit"])
         items = list(client.scan(wanted, options["timeout"], mode=options["mode"], node=reader))
@@ -266,14 +266,17 @@ def _bounded(value: bytes) -> bytes:
     return value
 
 
-def _reader(cluster: LocalCluster, node: str | None, *, local: bool) -> NodeId | None:
+def _reader(
+    cluster: LocalCluster, node: str | None, mode: ReadMode | None, *, local: bool
+) -> NodeId | None:
     """Return the node to read from, or None for a linearizable read."""
     from cluster.view.selectors import select
     from node.raft.types import NodeId
 
     if node is None and not local:
         return None
-    selection = select(node or "random", cluster.frame())
+    frame = cluster.frame()
+    selection = select(node or "random", frame)
     if node is None:
         note(f"read from n{selection.nodes[0]}")
     else:
@@ -281,7 +284,17 @@ def _reader(cluster: LocalCluster, node: str | None, *, local: bool) -> NodeId |
             note(text)
     if len(selection.nodes) != 1:
         raise CommandError(Exit.USAGE, f"--node {node!r} stands for several nodes; name one")
-    return NodeId(selection.nodes[0])
+    [reader] = selection.nodes
+    if (
+        mode is not None
+        and mode.needs_leader
+        and reader not in map(frame.leader, range(frame.groups))
+    ):
+        raise CommandError(
+            Exit.USAGE,
+            f"only a leader answers in this mode, and n{reader} does not lead; use --mode follower",
+        )
+    return NodeId(reader)
 
 
 @contextlib.contextmanager

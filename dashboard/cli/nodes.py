@@ -11,7 +11,7 @@ import click
 
 from cluster.actions import ACTIONS, ACTIONS_BY_NAME, Action, ActionResult
 from cluster.view.selectors import describe_selectors
-from cluster.view.tables import fetched, headline
+from cluster.view.tables import headline, obstacles
 from dashboard.cli.support import (
     CONTEXT,
     LazyGroup,
@@ -78,17 +78,16 @@ def with_news(cluster: LocalCluster, change: Callable[[LocalCluster], T]) -> T:
             done.put(error)
 
     threading.Thread(target=run, daemon=True).start()
+    hint = (
+        "\nThe change goes on if you press Ctrl-C. To give up a new node: raftdeck node remove NODE"
+    )
     while True:
         try:
             result = done.get(timeout=NEWS_S)
         except queue.Empty:
             frame = cluster.frame()
-            waiting = [
-                f"n{part.node} {obstacle.value}{fetched(part)}"
-                for part in frame.nodes
-                if (obstacle := frame.obstacle(part.node)) is not None
-            ]
-            note("; ".join([headline(frame), *waiting]))
+            note("; ".join([headline(frame), *obstacles(frame)]) + hint)
+            hint = ""
             continue
         if isinstance(result, BaseException):
             raise result

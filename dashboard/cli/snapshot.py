@@ -188,7 +188,7 @@ def recover(cluster: str, nodes: int | None, yes: bool, as_json: bool) -> None:
     Writes that were acknowledged may be lost: those that only the lost nodes had. First look for the lost
     directories, and for a backup.
 
-    The command shows which nodes are left and until when they have data, and asks. Then it makes a new
+    The command shows which nodes are left and where their logs end, and asks. Then it makes a new
     cluster in place of the old one, from the latest log that is left. Lost nodes that come back can't join
     it. The old data stays in DIR.before-recovery.
     """
@@ -199,7 +199,7 @@ def recover(cluster: str, nodes: int | None, yes: bool, as_json: bool) -> None:
     place = find_stored(cluster).data_dir
     with WatchedFilesystem("reading") as fs, LostCluster(place, fs) as lost:
         members = lost.spec.node_ids
-        if 2 * len(lost.able) > len(members):
+        if lost.has_quorum:
             raise CommandError(
                 Exit.FAILED,
                 f"{len(lost.able)} of {len(members)} nodes can start, so nothing needs to be given up:"
@@ -208,7 +208,7 @@ def recover(cluster: str, nodes: int | None, yes: bool, as_json: bool) -> None:
         _warn(lost)
         if not yes:
             _ask()
-        aside = lost.recover(len(members) if nodes is None else nodes)
+        aside = lost.recover(len(members) - len(lost.spec.leaving) if nodes is None else nodes)
         made = load_spec(place)
     assert made is not None, "it was just made"
     left = [each.node for each in lost.nodes if each.log is not None]
@@ -233,16 +233,17 @@ def _warn(lost: LostCluster) -> None:
             if count > 1:
                 last = f"{latest.count(each.node)} of {count} groups"
         rows.append([f"n{each.node}", written, last])
-    heads = ["NODE", "LAST WRITTEN", "LAST ENTRY" if count == 1 else "HAS THE LATEST LOG OF"]
+    heads = ["NODE", "LAST RAN", "LAST ENTRY" if count == 1 else "HAS THE LATEST LOG OF"]
     note(aligned(heads, rows))
     for each in lost.nodes:
         if each.trouble:
             note(f"n{each.node}: {each.trouble}")
     chosen = ", ".join(f"n{node}" for node in sorted(set(latest)))
     note(
-        f"\nUNSAFE: only {len(lost.able)} of {len(lost.spec.node_ids)} nodes can start. Recovery takes the"
+        f"\nUNSAFE: too few voters can start. Recovery takes the"
         f" latest log that is left ({chosen}).\n"
         "Every write behind its last entry is LOST, also if a client was told that it had succeeded.\n"
+        "That entry may be much older than the time when the node last ran.\n"
         "If you can get the directory of a lost node back, do that instead.\n"
     )
 

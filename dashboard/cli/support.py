@@ -275,11 +275,13 @@ def attach(cluster: str | None) -> LocalCluster:
 
 def why_no_quorum(cluster: LocalCluster, error: str) -> str:
     """Return why no leader answered: too few nodes run, says the supervisor; else the client's word."""
-    from cluster.view.tables import lost_quorum
+    from cluster.view.tables import lost_quorum, obstacles
 
     with contextlib.suppress(CommandError):  # it is busy, or gone: the client's word has to do
-        if (lost := lost_quorum(cluster.last_frame(ASK_S))) is not None:
+        frame = cluster.last_frame(ASK_S)
+        if (lost := lost_quorum(frame)) is not None:
             return lost
+        error = "; ".join([error, *obstacles(frame)])
     return f"{error}; see: raftdeck status"
 
 

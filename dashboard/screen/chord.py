@@ -56,7 +56,7 @@ def _outlook(frame: ClusterFrame, node: int, group: int) -> str:
     others = reachable - {node}
     voters = frame.deciding(group, others)
     needed, left = quorum_size(len(voters)), len(others.intersection(voters))
-    if node not in reachable or node not in (*voters, *frame.voters(group)):
+    if node not in reachable:
         return f"n{node} takes no part now: {left} of {len(voters)} do, {needed} are needed"
     words = f"without n{node}: {left} of {len(voters)} take part, {needed} are needed"
     if left < needed:

@@ -362,6 +362,7 @@ def test_a_local_read_needs_no_leader(call, three):
     assert call("kv", "get", "k", "--local", "--node", "n3")[1] == b"v"
     assert call("kv", "get", "k", "--timeout", "0.5")[0] == 6
     assert call("kv", "get", "k", "--node", "all")[0] == 2
+    assert "n1 does not lead" in call("kv", "get", "k", "--node", "n1", "--mode", "lease")[2]
 
 
 def test_load_measures_what_was_acknowledged(call, held, three, tmp_path):

@@ -293,6 +293,7 @@ def test_joint_consensus_needs_a_majority_of_the_old_voters_too(make_frame, make
     assert frame.voters() == (1, 2, 3, 4, 5)
     assert (frame.present(), frame.quorum()) == ((3,), 2)
     assert headline(frame) == (
-        "cluster deck: 3 of 5 nodes up, no leader; NO QUORUM: 2 of n1 n2 n3 are needed"
+        "cluster deck: 3 of 5 nodes up, no leader; NO QUORUM: 2 of n1 n2 n3 are needed;"
+        " voters change: n1 n2 n3 → n1 n2 n3 n4 n5"
     )
     assert frame.deciding(among=(1, 2)) == (1, 2, 3, 4, 5), "these are enough of the old voters"

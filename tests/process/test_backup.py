@@ -11,6 +11,7 @@ import sys
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 from pathlib import Path
 from random import Random
 
@@ -21,7 +22,7 @@ from cluster.backup.save import save
 from cluster.client.api import Client
 from cluster.exits import CommandError, Exit
 from cluster.local import LocalCluster
-from cluster.spec import ClusterSpec, load_spec
+from cluster.spec import SPEC_FILE, ClusterSpec, load_spec
 from cluster.supervisor.processes import module_environment
 from node.kv.machine import KeyValueMachine
 from tests.process.hand import START_S
@@ -178,3 +179,25 @@ def holds(backup: Backup, wanted: dict[bytes, int]) -> bool:
                 case [_, (_, bytes(value), *_)]:
                     found[key] = int(value)
     return all(found[key] >= wanted[key] for key in KEYS)
+
+
+def test_new_nodes_that_never_got_a_vote_do_not_stand_in_the_way_of_recovery(
+    tmp_path: Path,
+) -> None:
+    spec = ClusterSpec("deck", tmp_path / "deck")
+    with LocalCluster.launch(spec) as cluster, cluster.client() as client:
+        client.put(b"k", b"v", TIMEOUT_S)
+        cluster.wait_for(lambda frame: len(frame.caught_up()) == 3, TIMEOUT_S)
+        cluster.act("kill", "n2,n3")
+        with pytest.raises(CommandError, match=r"the quorum is lost.*raftdeck recover"):
+            cluster.act("replace", "n2")
+    # As if the two had been lost just after their replacement began.
+    changing = replace(spec, members=(1, 2, 3, 4, 5), leaving=(2, 3), last_node=5)
+    (spec.data_dir / SPEC_FILE).write_text(changing.to_json())
+    for node in (2, 3):
+        shutil.rmtree(spec.node_dir(node) / "wal")
+    with LocalCluster.launch(changing) as cluster:
+        cluster.wait_for(lambda frame: frame.reachable() == (1, 4, 5), START_S)
+    done = raftdeck("recover", spec.data_dir, "--yes", "--json")
+    assert done.returncode == 0, done.stderr
+    assert json.loads(done.stdout)["nodes"] == 3

@@ -17,7 +17,7 @@ from cluster.client.types import DefiniteError
 from cluster.exits import CommandError
 from cluster.local import LocalCluster
 from cluster.spec import SPEC_FILE, ClusterSpec
-from cluster.view.frames import ProcessState
+from cluster.view.frames import Obstacle, ProcessState
 from node.raft.types import NodeId
 
 
@@ -135,6 +135,8 @@ def test_a_client_follows_the_members_and_keeps_nothing_of_a_removed_node(
         assert not list(cluster.run_dir.glob("n1.*"))
         assert list(cluster.endpoints().nodes) == [2]
         assert client.get(b"k", node=NodeId(2)).item is not None
+        with pytest.raises(DefiniteError):  # if the client has not noticed the removal, it does now
+            client.get(b"k", 0.3, node=NodeId(1))
         with pytest.raises(DefiniteError, match="there is no node 1; nodes are 2"):
             client.get(b"k", node=NodeId(1))
         assert client.put(b"k", b"w").revision
@@ -205,6 +207,19 @@ def test_a_removal_that_cannot_be_written_down_is_finished_later(spec: ClusterSp
         assert cluster.wait_ready().voters() == (1, 2, 3)
 
 
+def test_a_node_that_leaves_can_be_resumed_if_the_change_needs_its_vote(spec: ClusterSpec) -> None:
+    with LocalCluster.launch(replace(spec, nodes=2)) as cluster:
+        cluster.wait_ready()
+        cluster.act("pause", "n2")
+        removing = threading.Thread(target=cluster.act, args=("remove", "n2"))
+        removing.start()
+        with LocalCluster.attach(spec.name) as other:
+            other.wait_for(lambda _: _leaving(spec) == "[2]", 60)
+            other.act("resume", "n2")
+        removing.join()
+        assert cluster.wait_ready().voters() == (1,)
+
+
 def _leaving(spec: ClusterSpec) -> str:
     return str(json.loads((spec.data_dir / SPEC_FILE).read_text())["leaving"])
 
@@ -216,8 +231,14 @@ def test_no_node_is_removed_that_the_quorum_needs(spec: ClusterSpec) -> None:
         for count in (0, -1):
             with pytest.raises(CommandError, match="at least one node"):
                 cluster.add_nodes(count)
+        cluster.act("disk-stall", "n1", for_ms=600_000)
+        with cluster.client() as client:
+            client.put(b"k", b"v", 60)
+        cluster.wait_for(lambda frame: frame.obstacle(1) is Obstacle.DISK_STALLED, 60)
+        with pytest.raises(CommandError, match="n1: disk stalled"):
+            cluster.act("remove", "n2")
         cluster.act("kill", "n1")
-        with pytest.raises(CommandError, match="only 1 of 2 nodes would run"):
+        with pytest.raises(CommandError, match="only 1 of 2 nodes could store entries"):
             cluster.act("remove", "n2")
         with cluster.client() as client:
             client.put(b"k", b"v")
