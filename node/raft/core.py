@@ -421,12 +421,14 @@ class Core(Follower):
 
         Return True if we had to step down without a successor: there is none, or a transfer for this
         reason has just `failed`. If the others stall too (all nodes on one disk), only count that. No
-        other node could lead better.
+        other node could lead better. One disk is always the last to leave such a stall, so the timeout
+        begins when the others are ahead.
         """
+        behind_ns = leadership.behind_others_ns(now)
         index = leadership.stalled_at(now - self.timeouts.high)
         if index is None:
             return False
-        if leadership.others_hold(index):
+        if behind_ns >= self.timeouts.high:
             heir = successor(leadership.progress, self._heard_voters(now))
             if heir == NO_NODE or failed is Reason.DISK:
                 self._step_down(Reason.DISK, now, self.timeouts.high)
@@ -434,7 +436,7 @@ class Core(Follower):
             if leadership.transfer is None:
                 self.transfer(heir, Reason.DISK, now)
             return False
-        if index > self._stall_counted:
+        if not behind_ns and index > self._stall_counted:
             self._stall_counted = index
             self.shared_stalls += 1
         return False

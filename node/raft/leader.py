@@ -76,6 +76,8 @@ class Leadership:
         """Whether `TimeoutNow` was ever sent. It may arrive late, and then the voters heed no lease."""
         self.heartbeat_at = self._next_beat(now)
         self.quorum_check = Deadline()
+        self._level_at = now
+        """When our disk was last seen to be no slower than a quorum of the others."""
         self._unsynced: deque[tuple[Index, int]] = deque()
         """For each pending write of our own disk: the last index, and when it was requested."""
 
@@ -136,10 +138,16 @@ class Leadership:
             return None
         return self._unsynced[0][0]
 
-    def others_hold(self, index: Index) -> bool:
-        """Tell whether a quorum has stored `index` without us."""
-        holders = [peer for peer, progress in self.progress.items() if progress.match >= index]
-        return is_quorum(self._membership, holders)
+    def behind_others_ns(self, now: int) -> int:
+        """Return for how long a quorum of other disks has had entries that our disk lacks; else 0.
+
+        The core calls this with every heartbeat, so it is exact to one interval.
+        """
+        oldest = self._unsynced[0][0] if self._unsynced else self._log.last_index + 1
+        holders = [peer for peer, progress in self.progress.items() if progress.match >= oldest]
+        if not is_quorum(self._membership, holders):
+            self._level_at = now
+        return now - self._level_at
 
     def quorum_match(self, durable_index: Index) -> Index:
         """Return the highest index that a quorum has stored. Our own disk counts up to `durable_index`."""

@@ -32,6 +32,7 @@ WITHOUT_EFFECT = frozenset(
             "_election",
             "quorum_check",
             "since",
+            "_level_at",
             "_heard_at",
             "_promised_until",
         ),  # of timers

@@ -246,8 +246,19 @@ def test_a_shared_stall_that_the_others_overcome_ends_the_lead():
     assert leads(lone)
     for peer in (2, 3):
         lone.step(ack((peer, 1), 1, 2))
-    run(lone, lone.now + 100 * MS)
+    run(lone, lone.now + 400 * MS)
     assert not leads(lone)
+
+
+@pytest.mark.parametrize("shared_ms", [280, 1000])
+def test_a_leader_stays_if_its_disk_leaves_a_shared_stall_a_moment_after_the_others(shared_ms):
+    """On one disk, one of the nodes has to be the last."""
+    lone = stall(3, ns=shared_ms * MS)
+    for peer in (2, 3):
+        lone.step(ack((peer, 1), 1, 2))
+    run(lone, lone.now + 100 * MS)
+    lone.sync()
+    assert leads(lone)
 
 
 def test_later_unsynced_entries_do_not_excuse_the_oldest():
