@@ -91,8 +91,9 @@ def _shows(frame: ClusterFrame, event: Event) -> bool:
     """
     if event.kind != "leader" or event.node is None or frame.unix_ms > event.unix_ms + SHOWN_MS:
         return True
-    state = frame.node(event.node).group(event.group or 0)
-    return state is None or state.role == "leader"
+    # The frame has no such node if it has left the cluster since.
+    states = [part.group(event.group or 0) for part in frame.nodes if part.node == event.node]
+    return all(state is None or state.role == "leader" for state in states)
 
 
 def _line(event: Event, begin_ms: int, frame: ClusterFrame | None, group: int) -> str:

@@ -246,7 +246,9 @@ class Leadership:
         while progress.may_send(config.window_messages_max, config.window_bytes_max):
             if progress.next > self._log.last_index or self._is_compacted(progress):
                 return
-            batches = self._log.batches_from(progress.next, config.message_bytes_max)
+            batches = self._log.batches_from(
+                progress.next, config.message_bytes_max, config.message_batches_max
+            )
             self._send_append(peer, Index(progress.next - 1), batches, commit)
             progress.sent(batches[-1].last_index, sum(meta.size for meta in batches))
 

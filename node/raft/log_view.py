@@ -128,13 +128,13 @@ class LogView:
         meta = self.batch_of(index)
         return meta is not None and meta.term == term and meta.last_index == index
 
-    def batches_from(self, index: Index, bytes_max: int) -> tuple[BatchMeta, ...]:
-        """Return whole batches starting at `index`, up to `bytes_max` but at least one."""
+    def batches_from(self, index: Index, bytes_max: int, count_max: int) -> tuple[BatchMeta, ...]:
+        """Return whole batches starting at `index`, up to `bytes_max` and `count_max`, but at least one."""
         position = self._position(index)
         assert position >= 0, "asked for compacted entries"
         assert self._bases[position] == index, "replication starts at a batch"
         end, size = position, 0
-        while end < len(self._metas):
+        while end < min(len(self._metas), position + count_max):
             size += self._metas[end].size
             if size > bytes_max and end > position:
                 break

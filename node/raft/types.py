@@ -170,6 +170,9 @@ class CoreConfig:
     election_ns_max: int = 300_000_000
     message_bytes_max: int = 1 << 20
     """Maximum size of the batches in one Append. A single larger batch is sent alone."""
+    message_batches_max: int = 16
+    """Each batch costs time, however small it is. A window of 64 messages has at most 1,024 batches. By
+    bytes alone it could have 80,000, and the leader would send no heartbeat for seconds."""
     window_bytes_max: int = 8 << 20
     window_messages_max: int = 64
     uncommitted_bytes_max: int = 64 << 20

@@ -345,7 +345,7 @@ class Compactor:
         if batch is None or batch.base_index > copy.last:
             self._copies.popleft()
             return
-        batches = log.batches_from(batch.base_index, COPY_BYTES_MAX)[:COPY_BATCHES_MAX]
+        batches = log.batches_from(batch.base_index, COPY_BYTES_MAX, COPY_BATCHES_MAX)
         self._store.append_again(copy.group, [batch.base_index for batch in batches])
         copy.following = Index(batches[-1].last_index + 1)
 

@@ -94,6 +94,13 @@ def test_time_is_counted_from_the_first_event_and_old_events_have_no_state(story
     assert list(narrate([])) == []
 
 
+def test_the_election_of_a_node_that_has_left_since_is_told(story):
+    frame = story[0][0]
+    led = Event(1, frame.unix_ms, "system", "leader", 58, "n58 elected leader")
+    [(_, line)] = narrate([replace(frame, events=(led,))])
+    assert line.endswith("n58 elected leader")
+
+
 def test_a_lost_quorum_is_named(make_frame, make_node):
     dead = make_frame(make_node(1, "killed"), make_node(2, "killed"), make_node(3, leader=0))
     [(_, line)] = narrate([dead])

@@ -297,6 +297,15 @@ def test_the_window_bounds_messages_in_flight():
     assert [(m.prev_index, len(m.batches)) for m in appends(freed)] == [(3, 2)]
 
 
+def test_the_window_bounds_small_batches_in_flight():
+    """Otherwise one turn sends a whole log of single writes to a new node, and heartbeats wait."""
+    lone = make_lone(window_messages_max=2)
+    for _ in range(100):
+        lone.propose()
+    freed = lone.step(ack((2, 1), 1, 3))
+    assert [len(message.batches) for message in appends(freed)] == [16, 16]
+
+
 def test_the_window_bounds_bytes_in_flight():
     """Scenario 36."""
     window = 2 * BATCH_BYTES

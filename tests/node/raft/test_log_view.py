@@ -107,15 +107,15 @@ def test_compaction_neither_splits_a_batch_nor_goes_back(index):
 def test_batches_are_packed_by_bytes_and_never_fewer_than_one():
     view = make((0, 0), (1, 3), (1, 2), (1, 4))  # 30, 20 and 40 bytes
     first, second, third = view.batches
-    assert view.batches_from(Index(1), 5) == (first,)
-    assert view.batches_from(Index(1), 49) == (first,)
-    assert view.batches_from(Index(1), 50) == (first, second)
-    assert view.batches_from(Index(4), 1000) == (second, third)
+    assert view.batches_from(Index(1), 5, 9) == (first,)
+    assert view.batches_from(Index(1), 49, 9) == (first,)
+    assert view.batches_from(Index(1), 50, 9) == (first, second)
+    assert view.batches_from(Index(4), 1000, 9) == (second, third)
     with pytest.raises(AssertionError, match="starts at a batch"):
-        view.batches_from(Index(2), 1000)
+        view.batches_from(Index(2), 1000, 9)
     view.compact(Index(3))
     with pytest.raises(AssertionError, match="compacted"):
-        view.batches_from(Index(1), 1000)
+        view.batches_from(Index(1), 1000, 9)
 
 
 @given(logs(), st.integers(0, 60), st.integers(0, 60))
