@@ -142,12 +142,12 @@ class Controller(TimeTravel):
         if self.view.mode == "replay":
             return self._play() or changed
         changed = self.time.collect() or changed
-        if (newest := self._source.latest()) is not None:
-            self._greet(newest)
+        if self.frame is not None:
+            self._greet(self.frame)
         return changed
 
     def _greet(self, frame: ClusterFrame) -> None:
-        """Select the leader when one appears for the first time."""
+        """Select the leader when one appears for the first time. Select only nodes of the shown frame."""
         known = [part.node for part in frame.nodes]
         if not self._first_seen and frame.leader() is not None:
             self._first_seen = True
@@ -204,6 +204,8 @@ class Controller(TimeTravel):
     def run(self, key: Key) -> None:
         """Run the command of a key in the table."""
         getattr(self, f"_do_{key.command}")()
+        if self.frame is not None:  # the command may have moved to a time with other members
+            self._greet(self.frame)
 
     def _answer(self, key: str) -> None:
         assert self._question is not None

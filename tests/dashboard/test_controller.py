@@ -43,6 +43,15 @@ def test_the_leader_is_selected_at_first_sight(rig):
     assert rig.controller.view.selected == 2
 
 
+def test_the_selected_node_is_one_of_the_shown_frame_when_members_change(rig, monkeypatch):
+    rig.press(" ")
+    last = rig.frames[-1]
+    replaced = replace(last, nodes=tuple(replace(part, node=part.node + 5) for part in last.nodes))
+    monkeypatch.setattr(rig.source, "latest", lambda: replaced)
+    rig.controller.collect()
+    assert rig.controller.view.selected == 2
+
+
 def test_the_chord_shows_before_it_acts(rig):
     rig.press("x")
     assert rig.controller.beside.chord is not None

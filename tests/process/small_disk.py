@@ -63,7 +63,10 @@ def without_a_free_byte(cluster: LocalCluster, place: Path) -> None:
     with cluster.client() as client:
         assert client.get(b"k1", WAIT_S).item is not None
         with suppress(ClientError):
-            client.put(b"k1", VALUE, 5)
+            deadline = time.monotonic() + WAIT_S
+            while time.monotonic() < deadline:  # the nodes give back what they can spare
+                take_all(place)
+                client.put(b"k1", VALUE, 5)
             raise AssertionError("a put needs space")
         assert client.delete(b"k1", WAIT_S).code == 0
         assert client.get(b"k1", WAIT_S).item is None
