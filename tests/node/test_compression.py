@@ -201,7 +201,7 @@ def test_a_log_whose_codec_is_not_installed_ends_the_node_with_the_extras_name(
 
     monkeypatch.setattr(codecs, "_functions", missing)
     node.boot()
-    with pytest.raises(OtherFormatError, match=r"raftdeck\[compression\]"):
+    with pytest.raises(OtherFormatError, match=r"\.\[compression\]"):
         node.lead_alone()
 
 
