@@ -305,6 +305,18 @@ def test_the_chord_names_the_signal_and_what_would_be_left():
     assert "NO QUORUM" in chord_view(dead, 1, 0, ACTIONS).outlook
 
 
+def test_while_the_voters_change_the_chord_counts_the_side_that_can_spare_less():
+    frame = frames_of("healthy", 5, end_ms=0)[0]
+    parts = []
+    for part in frame.nodes:
+        assert part.snapshot is not None
+        state = replace(part.snapshot.groups[0], voters=(1, 2, 3, 4, 5), outgoing=(1, 2))
+        parts.append(replace(part, snapshot=replace(part.snapshot, groups=(state,))))
+    joint = replace(frame, nodes=tuple(parts))
+    assert "1 of 2 take part, 2 are needed: NO QUORUM" in chord_view(joint, 1, 0, ACTIONS).outlook
+    assert "margin 0" in chord_view(joint, 5, 0, ACTIONS).outlook
+
+
 def test_verbs_that_do_not_apply_say_why():
     frame = make_frame(0, parts_of("minority", 3, 11_000))
     choices = {c.name: c for c in chord_view(frame, 3, 0, ACTIONS).choices}

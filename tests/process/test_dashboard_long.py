@@ -7,12 +7,15 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import gc
 import os
+import sys
 from dataclasses import replace
 from itertools import pairwise
 from pathlib import Path
 
 import pytest
+from rich.cells import cached_cell_len
 
 from cluster.bench.driver import PacedPlan
 from cluster.bench.screens import Screen, pump, shut
@@ -98,7 +101,11 @@ def test_once_its_past_is_full_the_dashboard_keeps_no_more() -> None:
                 if step % 20 == 0:
                     await asyncio.sleep(0)
                 if step % 1_000 == 0:
+                    # Two bounded stores fill very slowly: rich's cache, and Python's free tuples.
+                    cached_cell_len.cache_clear()
+                    gc.collect()
                     resident.append(rss_bytes(os.getpid()))
+                    print(step, resident[-1], "bytes,", sys.getallocatedblocks(), "objects")
 
     asyncio.run(story())
     full = SAMPLES_MAX // 1_000 + 1
