@@ -203,6 +203,7 @@ def test_a_trace_is_counted_by_calls_on_segments() -> None:
     assert counted(trace) == {"writes": 2, "syncs": 2}
 
 
+@pytest.mark.long("thorough")
 def test_the_logs_own_counts_are_those_of_the_kernel(tmp_path: Path) -> None:
     import shutil
 

@@ -135,6 +135,7 @@ def test_most_nodes_go_on_without_the_one_whose_disk_is_gone(call, home, tmp_pat
     assert call("down")[0] == 0
 
 
+@pytest.mark.long("thorough")
 def test_the_log_of_another_node_is_refused(call, home, tmp_path):
     """The identity file is right, the segments are not: the log carries an identity of its own."""
     data = stopped_with_data(call, tmp_path)

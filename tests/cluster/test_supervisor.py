@@ -354,6 +354,7 @@ def test_random_draws_among_those_to_whom_the_verb_applies(cluster):
     ("node_exit", "verb_exit"),
     [(65, Exit.FAILED), (74, Exit.FAILED), (75, Exit.UNFIT), (76, Exit.UNFIT), (78, Exit.USAGE)],
 )
+@pytest.mark.long("thorough")
 def test_a_node_that_cannot_start_reports_its_own_error(spec, node_exit, verb_exit):
     with launch(spec, exit_node=2, exit_code=node_exit) as cluster:
         with pytest.raises(CommandError, match=r"n2 ended with .*bad CRC at byte 8192") as caught:

@@ -181,6 +181,7 @@ def holds(backup: Backup, wanted: dict[bytes, int]) -> bool:
     return all(found[key] >= wanted[key] for key in KEYS)
 
 
+@pytest.mark.long("thorough")
 def test_new_nodes_that_never_got_a_vote_do_not_stand_in_the_way_of_recovery(
     tmp_path: Path,
 ) -> None:

@@ -239,6 +239,7 @@ def test_a_damaged_segment_fails_and_is_named_with_its_byte(stopped: Callable[..
     assert named <= place < named + 4_096
 
 
+@pytest.mark.long("thorough")
 def test_the_directories_of_two_nodes_exchanged_are_a_usage_error(
     stopped: Callable[..., Path],
 ) -> None:
@@ -339,6 +340,7 @@ def leftovers(home: Path) -> list[str]:
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+@pytest.mark.long("thorough")
 def test_ctrl_c_ends_a_foreground_cluster_and_leaves_its_data_alone(
     home: Path, number: signal.Signals
 ) -> None:

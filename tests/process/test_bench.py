@@ -58,6 +58,7 @@ def none_left(text: Path, timeout_s: float = 90.0) -> list[int]:
     return left
 
 
+@pytest.mark.long("thorough")
 def test_a_tiny_bench_measures_both_sides_and_leaves_nothing(home: Path) -> None:
     """`home` is in the path of every socket and every file."""
     data = home / "data"
@@ -118,6 +119,7 @@ def start_and_await_both_sides(home: Path) -> subprocess.Popen[str]:
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+@pytest.mark.long("thorough")
 def test_an_interrupted_bench_cleans_up(home: Path, number: signal.Signals) -> None:
     process = start_and_await_both_sides(home)
     # As a terminal does: the whole foreground group gets it.
@@ -131,6 +133,7 @@ def test_an_interrupted_bench_cleans_up(home: Path, number: signal.Signals) -> N
     assert not list(home.glob("bare-*"))
 
 
+@pytest.mark.long("thorough")
 def test_no_process_outlives_a_bench_that_was_killed(home: Path) -> None:
     process = start_and_await_both_sides(home)
     assert len(processes_naming(home)) >= 9, "supervisor, nodes, client; leader, followers, client"

@@ -139,6 +139,7 @@ def test_nothing_acknowledged_is_lost_when_all_nodes_lose_their_power_at_once(lo
     load.nothing_is_lost()
 
 
+@pytest.mark.long("thorough")
 def test_nothing_acknowledged_is_lost_when_the_power_of_the_leader_fails_at_work(
     load: Load,
 ) -> None:
@@ -316,6 +317,7 @@ def test_a_power_cut_shows_that_a_node_acknowledges_before_it_syncs(tmp_path: Pa
     assert shows_early_acks(tmp_path, power_loss=True)
 
 
+@pytest.mark.long("thorough")
 def test_a_kill_alone_does_not_show_it(tmp_path: Path) -> None:
     """Why power-loss mode exists: the same nodes, the same kill, and nothing is missing."""
     assert not shows_early_acks(tmp_path, power_loss=False)

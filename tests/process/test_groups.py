@@ -221,6 +221,7 @@ def is_quiet(frame: ClusterFrame) -> bool:
     )
 
 
+@pytest.mark.long("thorough")
 def test_terms_and_votes_of_idle_groups_survive_twenty_segments_and_kill_9(
     aftermath: Aftermath,
 ) -> None:

@@ -313,6 +313,7 @@ def run_siege(cluster: LocalCluster, home: Path, frames: int) -> None:
     print(f"memory grew by {grown} bytes; {time.monotonic() - began:.1f} s")
 
 
+@pytest.mark.long("thorough")
 def test_hostile_frames_on_every_lane_crash_nothing_grow_nothing_and_are_counted(
     cluster: LocalCluster, home: Path
 ) -> None:

@@ -75,6 +75,7 @@ def run_rounds(cluster: LocalCluster, workload: Workload, rounds: int) -> None:
     assert_election_safety(facts)
 
 
+@pytest.mark.long("thorough")
 def test_nothing_acknowledged_is_lost_when_all_nodes_are_killed_at_once(
     cluster: LocalCluster, tmp_path: Path
 ) -> None:

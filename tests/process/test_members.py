@@ -69,6 +69,7 @@ def spec(home: Path) -> ClusterSpec:
     return ClusterSpec(name="members", data_dir=home / "data")
 
 
+@pytest.mark.long("thorough")
 def test_every_node_of_a_cluster_is_replaced_while_clients_write(spec: ClusterSpec) -> None:
     with LocalCluster.launch(spec) as cluster:
         cluster.wait_ready()

@@ -35,6 +35,7 @@ def short(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize("number", MEASURED)
+@pytest.mark.long("thorough")
 def test_a_step_measures_each_of_its_rows(tmp_path: Path, number: int) -> None:
     output = run("--auto", "--only", "--step", number, "--records", 100, "--data", tmp_path)
     assert f"{number}/{len(STEPS)}  {STEPS[number - 1].title}" in output

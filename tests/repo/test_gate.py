@@ -51,6 +51,7 @@ def test_long_tests_do_not_run_by_default(tmp_path: Path) -> None:
     assert passed(answer) == {"test_short"}, answer.stdout + answer.stderr
 
 
+@pytest.mark.long("thorough")
 def test_a_long_suite_runs_exactly_its_tests(tmp_path: Path) -> None:
     assert passed(run_pytest(tmp_path, "--long", "restart")) == {"test_restart", "test_both"}
     assert passed(run_pytest(tmp_path, "--long", "campaign")) == {"test_both"}

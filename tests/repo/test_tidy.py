@@ -9,6 +9,7 @@ from __future__ import annotations
 import ast
 import re
 from collections.abc import Callable, Iterator
+from functools import lru_cache
 from pathlib import Path
 
 import pytest
@@ -26,6 +27,12 @@ MACHINE_PATH = re.compile(r"(?<![\w.~-])/(root|home|work|tmp|Users|opt)/")
 
 Function = ast.FunctionDef | ast.AsyncFunctionDef
 Rule = Callable[[str], Iterator[str]]
+
+
+@lru_cache(maxsize=1)
+def nodes_of(source: str) -> list[ast.AST]:
+    """All rules look at one file, and then at the next. So each file is parsed once."""
+    return list(ast.walk(ast.parse(source)))
 
 
 def long_file(source: str) -> Iterator[str]:
@@ -57,19 +64,19 @@ def unfinished(source: str) -> Iterator[str]:
 
 
 def bare_except(source: str) -> Iterator[str]:
-    for node in ast.walk(ast.parse(source)):
+    for node in nodes_of(source):
         if isinstance(node, ast.ExceptHandler) and node.type is None:
             yield f"line {node.lineno}: name what is caught"
 
 
 def silent_except(source: str) -> Iterator[str]:
-    for node in ast.walk(ast.parse(source)):
+    for node in nodes_of(source):
         if isinstance(node, ast.ExceptHandler) and all(map(is_nothing, node.body)):
             yield f"line {node.lineno}: handle it, or write contextlib.suppress and say why"
 
 
 def sleep(source: str) -> Iterator[str]:
-    for node in ast.walk(ast.parse(source)):
+    for node in nodes_of(source):
         if isinstance(node, ast.Attribute) and ast.unparse(node) == "time.sleep":
             yield f"line {node.lineno}: wait for the event, not for time"
         if isinstance(node, ast.ImportFrom) and any(name.name == "sleep" for name in node.names):
@@ -132,7 +139,7 @@ def long_decision(source: str) -> Iterator[str]:
 
 
 def functions(source: str) -> Iterator[Function]:
-    return (node for node in ast.walk(ast.parse(source)) if isinstance(node, Function))
+    return (node for node in nodes_of(source) if isinstance(node, Function))
 
 
 def place(function: Function) -> str:
@@ -226,13 +233,14 @@ def test_every_rule_has_been_seen_red() -> None:
     assert {rule for rule, _ in RULES} == {rule for rule, _, _ in PLANTED}
 
 
-@pytest.mark.parametrize(("rule", "files"), RULES, ids=[rule.__name__ for rule, _ in RULES])
-def test_the_repository_is_tidy(rule: Rule, files: Callable[[], list[Path]]) -> None:
-    paths = files()
-    assert paths, "the rule finds no file to check"
+def test_the_repository_is_tidy() -> None:
+    checked = [(rule, set(files())) for rule, files in RULES]
+    assert all(paths for _, paths in checked), "a rule finds no file to check"
     complaints = [
         f"{path.relative_to(ROOT)}: {complaint}"
-        for path in paths
+        for path in sorted({path for _, paths in checked for path in paths})
+        for rule, paths in checked
+        if path in paths
         for complaint in rule(path.read_text(encoding="utf-8"))
     ]
     assert not complaints, "\n".join(complaints)

@@ -56,6 +56,7 @@ def told(campaign: Campaign) -> str:
 
 
 @pytest.mark.parametrize(("profile", "first"), CHUNKS)
+@pytest.mark.long("thorough")
 def test_every_seed_holds(profile, first: int) -> None:
     run = partial(run_seed, profile=profile)
     campaign = run_campaign(range(first, first + CHUNK), run=run)
@@ -71,6 +72,7 @@ def test_a_seed_that_once_failed_holds(profile: Profile, seed: int) -> None:
     assert not isinstance(outcome, SeedFailure), str(outcome)
 
 
+@pytest.mark.long("thorough")
 def test_a_long_seed_holds() -> None:
     outcome = run_seed(1, profile="soak")
     assert not isinstance(outcome, SeedFailure), str(outcome)

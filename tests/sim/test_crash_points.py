@@ -86,6 +86,7 @@ def test_a_point_that_once_failed_holds(seed: int) -> None:
 
 
 @pytest.mark.parametrize("name", bugs.STORAGE)
+@pytest.mark.long("thorough")
 def test_a_planted_bug_of_the_storage_is_found(name: str) -> None:
     clue = CRASH_POINT_CLUES[name]
     find(bugs.STORAGE[name], clue, range(clue.seed + 1, clue.seed + POINTS), runs=(outcome_at,))

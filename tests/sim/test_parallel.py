@@ -23,6 +23,7 @@ def sums(campaign: Campaign) -> tuple[object, ...]:
     )
 
 
+@pytest.mark.long("thorough")
 def test_two_processes_find_what_one_does(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("cluster.sim.parallel.CHUNK", 4)
     task = Task(1, 6, "lite")  # two chunks
@@ -33,6 +34,7 @@ def test_two_processes_find_what_one_does(monkeypatch: pytest.MonkeyPatch) -> No
     assert one.corpus[0] == 1, "the first seed is always new"
 
 
+@pytest.mark.long("thorough")
 def test_what_is_done_is_not_done_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("cluster.sim.parallel.CHUNK", 5)
     path = tmp_path / "progress.json"

@@ -79,6 +79,7 @@ def test_a_crash_of_the_planted_code_itself_is_no_finding() -> None:
 
 
 @pytest.mark.parametrize("name", damage.DAMAGE)
+@pytest.mark.long("thorough")
 def test_a_bug_about_damage_needs_damage_to_be_found(name: str) -> None:
     with damage.DAMAGE[name]():
         for seed in range(1, 5):

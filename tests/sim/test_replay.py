@@ -79,6 +79,7 @@ def digests(count: int) -> list[str]:
             process.wait()
 
 
+@pytest.mark.long("thorough")
 def test_traces_are_the_same_under_different_hash_seeds() -> None:
     one, other = digests(8)
     assert one == other

@@ -161,6 +161,7 @@ def test_a_log_that_dies_at_a_fail_point_holds_what_it_acknowledged(part: int) -
     assert happened["in flight"] >= 3, happened
 
 
+@pytest.mark.long("thorough")
 def test_without_syncs_the_same_crashes_lose_data_if_the_power_goes_and_only_then() -> None:
     """The control: a disk that syncs nothing. Why a killed process proves nothing about syncs."""
     lost: Counter[bool] = Counter()

@@ -150,6 +150,7 @@ def test_no_state_of_a_million_breaks_a_promise(start: str) -> None:
 
 
 @pytest.mark.parametrize("name", BUGS)
+@pytest.mark.long("thorough")
 def test_a_planted_bug_is_found_and_its_way_told(name: str) -> None:
     planted, start, finding = BUGS[name]
     with planted(), pytest.raises(Broken, match=finding) as broken:
