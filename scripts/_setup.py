@@ -30,6 +30,8 @@ from typing import Dict, Iterable, Iterator, List, NoReturn, Optional, Sequence
 PYTHON_MIN = (3, 11)
 PYTHON_NAMES = ("python3.12", "python3.13", "python3.11", "python3.14", "python3")
 ROOT = Path(__file__).resolve().parent.parent
+# In an activated environment, sys.executable is a link that goes when the environment is rebuilt.
+_PYTHON = os.path.realpath(sys.executable)
 VENV = ROOT / ".venv"
 LOCK = ROOT / "requirements.lock"
 STAMP = VENV / ".raftdeck-stamp"
@@ -147,13 +149,13 @@ def lock_entries(text: str) -> Dict[str, str]:
 def make_environment(environment: Path, uv: Optional[str]) -> None:
     """Create an empty environment with uv or venv."""
     if uv is not None:
-        command = [uv, "venv", "--quiet", "--no-project", "--python", sys.executable]
+        command = [uv, "venv", "--quiet", "--no-project", "--python", _PYTHON]
         _run([*command, str(environment)], "could not make an environment")
         return
     hint = "could not make an environment (on Debian and Ubuntu: apt install python3-venv)"
     # Only the main environment has pip. It also installs packages into other environments.
     pip = [] if environment == VENV else ["--without-pip"]
-    _run([sys.executable, "-m", "venv", *pip, str(environment)], hint)
+    _run([_PYTHON, "-m", "venv", *pip, str(environment)], hint)
 
 
 def install_locked(environment: Path, names: Iterable[str], uv: Optional[str]) -> None:

@@ -65,4 +65,4 @@ def test_every_branch_of_frames_segments_and_recovery_is_taken(tmp_path: Path) -
 def test_tests_that_leave_branches_out_are_caught(tmp_path: Path) -> None:
     """The control: the tests of the layouts alone recover nothing."""
     found = gaps(tmp_path, ["tests/wal/test_layout.py"])
-    assert {"recovery", "replay", "reader"} <= found.keys()
+    assert {"recovery", "group_log", "reader"} <= found.keys()
