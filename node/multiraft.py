@@ -81,6 +81,7 @@ class MultiRaft:
             group.attention = self._awake
         self.pulse = Pulse(next(iter(self.groups.values())).core.config, contacts)
         self._store = store
+        self._disk_full = False
         self._transport = transport
         self._clock = clock
         self._in_flight: deque[_Stored] = deque()
@@ -151,6 +152,7 @@ class MultiRaft:
         lateness = self._lateness(now)
         self._store.look_at_disk(now)
         self._forgive(lateness, now)
+        self._note_disk(now)
         self._step(messages, now)
         self._take_completions(now)
         self._judge_quiescence(lateness, now)
@@ -170,6 +172,14 @@ class MultiRaft:
         for number in self.pulse.note_quiescent(self._awake, now):
             del self._awake[number]
         self._end_turn(lateness, now)
+
+    def _note_disk(self, now: int) -> None:
+        """Tell all groups, also the quiescent ones, when the disk becomes full or has space again."""
+        if self._disk_full != self._store.disk_full:
+            self._disk_full = not self._disk_full
+            for number, group in self.groups.items():
+                group.core.note_disk(now, full=self._disk_full)
+                self._awake[number] = group
 
     def _step(self, messages: Sequence[Message], now: int) -> None:
         """Pass messages to their groups, but not more batches than the log can take.

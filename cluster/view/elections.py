@@ -22,6 +22,7 @@ REASONS: Final[Mapping[str, str]] = {
     "later_term": "{leader} no longer led: a node campaigned for a later term",
     "no_quorum": "{leader} stepped down: no quorum answered for {ms} ms",
     "disk": "{leader} gave up its leadership: its disk had stalled",
+    "disk_full": "{leader} handed over: its disk was full",
     "request": "{leader} handed over on request",
     "stop": "{leader} handed over before it stopped",
     "preference": "{leader} handed over to the preferred node",
@@ -29,7 +30,7 @@ REASONS: Final[Mapping[str, str]] = {
 }
 """Text for each `node.raft.cause.Reason`, by its name in lower case."""
 
-TRANSFERS: Final = frozenset({"disk", "request", "stop", "preference", "removal"})
+TRANSFERS: Final = frozenset({"disk", "disk_full", "request", "stop", "preference", "removal"})
 """With these reasons, the old leader chose the new one."""
 
 

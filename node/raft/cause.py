@@ -31,6 +31,8 @@ class Reason(IntEnum):
     """The leader handed over to the preferred node of the group."""
     REMOVAL = 10
     """The leader handed over, because it was removed from the group."""
+    DISK_FULL = 11
+    """The leader handed over, because its disk was full and a quorum had space."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -173,6 +173,12 @@ class Core(Follower):
         deadline = self._election if leadership is None else leadership.quorum_check
         deadline.extend(now + min(lateness, self.timeouts.low))
 
+    def note_disk(self, now: int, *, full: bool) -> None:
+        """Note whether our disk is full. Such a leader stays awake, to hand over when others have space."""
+        self.disk_full = full
+        if full and self.leadership is not None:
+            self.wake(now)
+
     def propose(self, batch: Batch) -> None:
         """Append a batch as the leader. It must have this `term` and the index after `log.last_index`."""
         assert self.leadership is not None, "only a leader appends"
@@ -393,8 +399,11 @@ class Core(Follower):
         failed = leadership.end_late_transfer(now)
         if self._gives_up_for_disk(leadership, failed, now):
             return
+        heir = leadership.take_heir_with_space(now, self.timeouts.high, full=self.disk_full)
+        if heir != NO_NODE:
+            self.transfer(heir, Reason.DISK_FULL, now)
         self._step_membership(leadership, now)
-        idle = self._is_idle() and not (leadership.reads or self.hands_over)
+        idle = self._is_idle() and not (leadership.reads or self.hands_over or self.disk_full)
         if idle and leadership.all_quiescent(self._heard_peers(now)) and not self._prefers(now):
             self.quiescent = True
         else:
@@ -448,6 +457,9 @@ class Core(Follower):
         """
         preferred = self.config.preferred
         if preferred not in self._heard_peers(now) or now < self._preferred_at:
+            return False
+        assert self.leadership is not None
+        if self.leadership.progress[preferred].full:
             return False
         self._preferred_at = now + self.config.transfer_ns
         return self.transfer(preferred, Reason.PREFERENCE, now) is None

@@ -93,6 +93,8 @@ class Follower(Voter):
         """Start with a log that is durable."""
         super().__init__(config, hard_state, log, now, contacts)
         self.commit = log.start.index
+        self.disk_full = False
+        """Whether our disk has no space for clients' writes. The caller sets it (`Core.note_disk`)."""
         self.release_limit = log.start.index
         """No node may compact its log beyond this index: a voter may still need later entries."""
         self.durable_index = log.last_index
@@ -222,7 +224,9 @@ class Follower(Voter):
         has_all = self.commit == message.commit == self._verified
         self.quiescent = message.quiesce and has_all and self._is_idle()
         head = self._head(message.sender)
-        reply = HeartbeatReply(*head, message.round, self.commit, self._verified, self.quiescent)
+        reply = HeartbeatReply(
+            *head, message.round, self.commit, self._verified, self.quiescent, self.disk_full
+        )
         durable = self.durable_hard_state.term == self.term
         outbox = self._outbox
         (outbox.send_now if durable else outbox.send_after_sync).append(reply)

@@ -30,7 +30,17 @@ from node.raft.quorum import is_quorum, quorum_reached
 from node.raft.reads import PendingReads
 from node.raft.ready import Outbox, ReadGrant
 from node.raft.transfer import Transfer, may_take_over
-from node.raft.types import Batch, BatchMeta, CoreConfig, GroupId, Index, Membership, NodeId, Term
+from node.raft.types import (
+    NO_NODE,
+    Batch,
+    BatchMeta,
+    CoreConfig,
+    GroupId,
+    Index,
+    Membership,
+    NodeId,
+    Term,
+)
 
 _PHASES = 16
 """Nodes send heartbeats at different times, so that they do not all wake up at once."""
@@ -78,6 +88,9 @@ class Leadership:
         self.quorum_check = Deadline()
         self._level_at = now
         """When our disk was last seen to be no slower than a quorum of the others."""
+        self._last_heir = NO_NODE
+        self._only_full_at: int | None = None
+        """Since when our disk is full while a quorum of the others has space."""
         self._unsynced: deque[tuple[Index, int]] = deque()
         """For each pending write of our own disk: the last index, and when it was requested."""
 
@@ -149,6 +162,27 @@ class Leadership:
             self._level_at = now
         return now - self._level_at
 
+    def take_heir_with_space(self, now: int, wait_ns: int, *, full: bool) -> NodeId:
+        """Return the node to hand over to, if our disk is `full` and a quorum has space; else NO_NODE.
+
+        That must hold for `wait_ns`, because nodes that share one disk do not notice at the same moment
+        that it is full. After a failed transfer we wait again, and then ask the next node.
+        """
+        roomy = [
+            peer
+            for peer, progress in (self.progress.items() if full else ())
+            if progress.was_alive and not progress.full and peer in self._membership.voters
+        ]
+        if not roomy or self.transfer is not None or not is_quorum(self._membership, roomy):
+            self._only_full_at = None
+            return NO_NODE
+        if self._only_full_at is None:
+            self._only_full_at = now
+        if now - self._only_full_at < wait_ns:
+            return NO_NODE
+        self._last_heir = min(roomy, key=lambda peer: (peer <= self._last_heir, peer))
+        return self._last_heir
+
     def quorum_match(self, durable_index: Index) -> Index:
         """Return the highest index that a quorum has stored. Our own disk counts up to `durable_index`."""
         stored = {peer: progress.match for peer, progress in self.progress.items()}
@@ -188,6 +222,7 @@ class Leadership:
             return
         progress.active = True
         progress.received = max(progress.received, message.received)
+        progress.full = message.full
         self.offer.take_answer(message)
         if message.round > progress.round:
             progress.round = message.round

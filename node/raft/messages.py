@@ -124,6 +124,7 @@ class HeartbeatReply:
     `commit` is the sender's commit index. If it is lower than its match, the follower has
     restarted, and the leader must show it again that the logs match. `received`: the sender's log
     matches the leader's up to this index, durable or not. `quiesce` agrees to quiescence.
+    `full`: the sender's disk has no space for clients' writes.
     """
 
     group: GroupId
@@ -134,6 +135,7 @@ class HeartbeatReply:
     commit: Index
     received: Index = NO_INDEX
     quiesce: bool = False
+    full: bool = False
 
 
 @dataclass(frozen=True, slots=True)

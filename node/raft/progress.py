@@ -34,6 +34,7 @@ class Progress:
         "_stall_mark",
         "active",
         "answered",
+        "full",
         "inflight",
         "inflight_bytes",
         "match",
@@ -62,6 +63,8 @@ class Progress:
         """The result of the latest `is_alive`."""
         self.offered = NO_INDEX
         """The follower may be fetching a snapshot that ends here, and needs the log after it."""
+        self.full = False
+        """Whether its disk was full at its last answer to a heartbeat."""
         self.round = 0
         self.inflight: deque[tuple[Index, int]] = deque()
         self.inflight_bytes = 0

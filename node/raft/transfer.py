@@ -13,7 +13,7 @@ Theory of operation
 Nothing here is needed for safety: the target wins only with the votes of a quorum, like any candidate.
 
 Everything that moves a leadership on purpose uses this: `raftdeck node lead`, a planned stop
-(`node.drain`), a stalled disk, and the handover of an idle group to its preferred node.
+(`node.drain`), a stalled or full disk, and the handover of an idle group to its preferred node.
 """
 
 from __future__ import annotations
@@ -59,6 +59,8 @@ def may_take_over(progress: Progress, last_index: Index, commit: Index) -> bool:
 
 
 def successor(progress: Mapping[NodeId, Progress], alive: Collection[NodeId]) -> NodeId:
-    """Return the live follower with the longest log; NO_NODE if no follower is alive."""
+    """Return the live follower with space and the longest log; NO_NODE if no follower is alive."""
     living = [node for node in sorted(progress) if node in alive]
-    return max(living, key=lambda node: progress[node].match, default=NO_NODE)
+    return max(
+        living, key=lambda node: (not progress[node].full, progress[node].match), default=NO_NODE
+    )

@@ -11,8 +11,9 @@ from dataclasses import replace
 
 import pytest
 
-from node.raft.messages import Message, NodeBeat
+from node.raft.messages import Message, NodeBeat, TimeoutNow
 from node.raft.types import GroupId, NodeId, Role, Term
+from node.storage.store import WalStore
 from tests.node.rig import MS, SESSION, Cluster, Node, read_of, write_of
 
 GROUPS = 64
@@ -275,3 +276,25 @@ def test_a_peer_that_missed_a_write_to_a_quiescent_group_gets_it_when_it_returns
     states = [node.multi.groups[GroupId(group)] for node in town.nodes()]
     assert len({state.applied for state in states}) == 1
     assert town.leader(group) == 2
+
+
+@pytest.mark.parametrize(
+    ("full", "deaf", "leader"), [({1}, 0, 2), ({1}, 2, 3), ({1, 2}, 0, 1), ({1, 2, 3}, 0, 1)]
+)
+def test_an_idle_leader_with_a_full_disk_hands_over_once_if_a_quorum_has_space(
+    monkeypatch, full, deaf, leader
+):
+    """Node 1 is the preferred one. The node `deaf` never hears that it shall take over."""
+    town = Town(3)
+    town.run(3_000 * MS)
+    assert (town.leader(0), town.all_quiescent()) == (1, True)
+    term, stores = town.terms()[0], [town.cluster[node].multi._store for node in full]
+    take = town.cluster[1].wire.take
+    monkeypatch.setattr(
+        town.cluster[1].wire,
+        "take",
+        lambda: [m for m in take() if (type(m), m.to) != (TimeoutNow, deaf)],
+    )
+    monkeypatch.setattr(WalStore, "disk_full", property(lambda store: store in stores))
+    town.run(10_000 * MS)
+    assert (town.leader(0), town.terms()[0]) == (leader, term + (leader != 1))
