@@ -2,7 +2,8 @@
 
     with LocalCluster.launch(ClusterSpec(name="t", data_dir=path, nodes=3)) as cluster:
         cluster.wait_ready()
-        cluster.act("kill", "leader")
+        cluster.node.kill("leader")
+        cluster.net.delay("follower", by="50ms", seconds=2)
 
 `launch` keeps a lifeline: when this process ends, however it ends, the cluster goes down.
 `launch_detached` keeps none. Both go on with the cluster that the data directory holds, if its name,
@@ -23,8 +24,11 @@ import time
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from pathlib import Path
+from random import Random
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Self
+
+import msgspec
 
 from cluster.actions import ActionResult
 from cluster.control import REQUEST_TIMEOUT_S, Control, FrameStream
@@ -44,7 +48,9 @@ from cluster.paths import (
 from cluster.spec import SPEC_FILE, ClusterSpec, load_spec
 from cluster.stored import how_to_begin
 from cluster.supervisor.processes import NodeProgram, module_environment
-from cluster.view.frames import ClusterFrame, Event, NodeFrame, ProcessState
+from cluster.verbs import Verbs
+from cluster.view.conditions import parse_conditions
+from cluster.view.frames import ClusterFrame, Event, FaultTruth, NodeFrame, ProcessState
 from node.config import lane_endpoint
 from node.exits import NodeExit
 
@@ -138,6 +144,11 @@ class LocalCluster:
         self._lifeline = lifeline
         self._owned = lifeline >= 0
         self._step = ""
+        self.seeds: Random | None = None
+        """If it is set, it gives a seed to every verb that has none."""
+        self.node, self.disk = Verbs("node", self.act), Verbs("disk", self.act)
+        self.net, self.clock = Verbs("net", self.act), Verbs("clock", self.act)
+        self.file = Verbs("file", self.act)
         with contextlib.ExitStack() as opening:
             self._control = opening.enter_context(Control(run_dir))
             self.supervisor_pid: int = self._control.request("hello")["pid"]
@@ -232,10 +243,23 @@ class LocalCluster:
         found = self._control.request("events", {"since": since})
         return tuple(Event(**event) for event in found)
 
+    def faults(self, since: int = 0) -> tuple[FaultTruth, ...]:
+        """Return the faults with their proofs, but not those that ended before `since` (Unix ms)."""
+        found = self._control.request("faults", {"since": since})
+        return msgspec.convert(found, tuple[FaultTruth, ...])
+
     def wait_for(
-        self, condition: Callable[[ClusterFrame], bool], timeout_s: float, what: str = ""
+        self,
+        condition: Callable[[ClusterFrame], bool] | str,
+        timeout_s: float = READY_TIMEOUT_S,
+        what: str = "",
     ) -> ClusterFrame:
-        """Return the first frame that meets a condition. `CommandError` (no quorum) after the timeout."""
+        """Return the first frame that meets a condition. `CommandError` (no quorum) after the timeout.
+
+        The condition may be a text as for `status --wait`: "healthy=all".
+        """
+        if isinstance(condition, str):
+            condition = parse_conditions(condition)
         deadline = time.monotonic() + timeout_s
         while not condition(frame := self.frame()):
             if time.monotonic() > deadline:
@@ -281,7 +305,7 @@ class LocalCluster:
         """Apply a verb to nodes or their disks: `act("kill", "leader")`, `act("disk-full", "n2")`.
 
         `cluster.actions` has the verbs, `cluster.view.selectors` the selectors. `seed` decides random
-        choices. `options` belong to the disk fault (`node.faults.FIELDS`). Returns when the verb has
+        choices. `options` are named as in `cluster.options`. Returns when the verb has
         taken effect. Raises `CommandError`.
         """
         args: dict[str, Any] = {"action": verb, "selector": selector}
@@ -289,11 +313,18 @@ class LocalCluster:
             args["options"] = dict(options)
         if self._step:
             args["step"] = self._step
+        if seed is None and self.seeds is not None:
+            seed = self.seeds.randrange(1 << 32)
         if seed is not None:
             args["seed"] = seed
         done = self._control.request("act", args, ACT_TIMEOUT_S)
         return ActionResult(
-            verb, selector, tuple(done["nodes"]), dict(done["states"]), tuple(done["notes"])
+            verb,
+            selector,
+            tuple(done["nodes"]),
+            dict(done["states"]),
+            tuple(done["notes"]),
+            done.get("fault", 0),
         )
 
     def add_nodes(self, count: int = 1) -> tuple[int, ...]:

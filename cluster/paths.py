@@ -4,6 +4,7 @@
         supervisor.lock   JSON: whose run directory it is
         supervisor.control supervisor.frames nI.LANE (`node.config.LANES`)    sockets
         nI.json           the configuration of node I
+        rules.json        the faults of links and clocks (`node.fault_rules`)
     DATA (default ${XDG_STATE_HOME:-~/.local/state}/raftdeck/clusters/NAME)
         CLUSTER.json LOCK supervisor.log nI/ log-ends/nI
 
@@ -292,7 +293,7 @@ def how_to_end(holder: Holder | None) -> str:
 
 _OURS = re.compile(
     r"(n[0-9]{1,10}\.(control|data|snapshot|client|admin|json)|supervisor\.(control|frames))(\.shut)?"
-    r"|supervisor\.lock"
+    r"|supervisor\.lock|rules\.json(\.new)?"
 )
 
 

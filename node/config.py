@@ -101,6 +101,9 @@ class NodeSettings:
         "N",
     )
     retain_s: int = _setting(0, "Keep log entries for S seconds, but at most 1 GiB.", "S")
+    tcp_port: int = _setting(
+        0, "Nodes talk to each other over TCP with CURVE, on this port and the next two. 0: no TCP.", "PORT"
+    )  # fmt: skip
     power_loss: bool = False
     """Whether unsynced data stays in the memory of the process, so that a power cut can be simulated
     (`wal.faults.power_loss`).
@@ -119,6 +122,7 @@ class NodeSettings:
         _require_int("seed", self.seed, 0, (1 << 64) - 1)
         _require_int("retain_bytes", self.retain_bytes, 0, RETAIN_BYTES_MAX)
         _require_int("preferred_leader", self.preferred_leader, 0, 0xFFFF_FFFF)
+        _require_int("tcp_port", self.tcp_port, 0, 65_533)
         _require_int("retain_s", self.retain_s, 0, RETAIN_S_MAX)
         if self.compression not in CODECS:
             raise ConfigError(

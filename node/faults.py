@@ -4,7 +4,7 @@ A fault arrives as a map: the arguments of the admin verb `fault` (and of `act` 
 control socket). `kind` names the fault, and `FIELDS` lists its options. The supervisor and the node
 both check the map with `decode_fault`, which refuses anything unknown.
 
-    slow stall fail full short at    stay active for some time (`wal.faults.faults`)
+    slow stall fail full short lie at  stay active for some time (`wal.faults.faults`)
     heal show                        end these faults; show how often they struck
     flip                             flips one bit of a segment on the disk
     powercut torn                    end the process (`wal.faults.power_loss`)
@@ -46,26 +46,26 @@ DELAY_MS_MAX: Final = 60_000
 _SEGMENT_MAX: Final = 1 << 31
 _U32: Final = (1 << 32) - 1
 
-_STANDING: Final = ("slow", "stall", "fail", "full", "short", "at")
-NEEDS_POWER_LOSS: Final = frozenset({"powercut", "torn"})
+NEEDS_POWER_LOSS: Final = frozenset({"powercut", "torn", "lie"})
 """Faults that only a node in power-loss mode can simulate."""
 
 FIELDS: Final[Mapping[str, tuple[str, ...]]] = {
-    "slow": ("for_ms", "on", "delay_ms", "times", "odds", "seed"),
-    "stall": ("for_ms", "on"),
-    "fail": ("for_ms", "on", "times", "odds", "seed"),
-    "full": ("for_ms", "quota"),
-    "short": ("for_ms", "times", "odds", "seed"),
-    "at": ("for_ms", "point", "effect", "times"),
+    "slow": ("for_ms", "on", "delay_ms", "times", "odds", "seed", "number"),
+    "stall": ("for_ms", "on", "number"),
+    "fail": ("for_ms", "on", "times", "odds", "seed", "number"),
+    "full": ("for_ms", "quota", "number"),
+    "short": ("for_ms", "times", "odds", "seed", "number"),
+    "at": ("for_ms", "point", "effect", "times", "number"),
     "flip": ("segment", "offset", "bit", "seed"),
     "torn": ("seed",),
     "powercut": ("seed",),
-    "heal": (),
+    "lie": ("for_ms", "number"),
+    "heal": ("number",),
     "show": (),
 }
-"""The options of each fault."""
+"""The options of each fault. The supervisor gives the `number`, to learn how often the fault struck."""
 
-_NUMBERS: Final[Mapping[str, tuple[int, int]]] = {
+NUMBERS: Final[Mapping[str, tuple[int, int]]] = {
     "for_ms": (1, FOR_MS_MAX),
     "delay_ms": (1, DELAY_MS_MAX),
     "times": (0, 1_000_000),
@@ -75,10 +75,11 @@ _NUMBERS: Final[Mapping[str, tuple[int, int]]] = {
     "segment": (1, _U32),
     "offset": (0, _SEGMENT_MAX),
     "bit": (0, 7),
+    "number": (0, _U32),
 }
 """Lowest and highest value of each number."""
 
-_WORDS: Final[Mapping[str, tuple[str, ...]]] = {
+WORDS: Final[Mapping[str, tuple[str, ...]]] = {
     "on": OPERATIONS,
     "point": POINTS,
     "effect": get_args(Deed),
@@ -104,7 +105,7 @@ class FaultRequest:
         """Return the fault to activate. Without a duration, some kinds strike only once."""
         kind: Any = self.kind
         once = kind in ("fail", "short", "at") and not self.values.keys() & {"for_ms", "odds"}
-        words: dict[str, Any] = {n: self.values[n] for n in _WORDS if n in self.values}
+        words: dict[str, Any] = {n: self.values[n] for n in WORDS if n in self.values}
         return Fault(
             kind,
             self.number("for_ms", FOR_MS),
@@ -113,6 +114,7 @@ class FaultRequest:
             quota=self.number("quota", 0),
             odds=self.number("odds", 100),
             seed=self.number("seed", 0),
+            number=self.number("number", 0),
             **words,
         )
 
@@ -139,13 +141,13 @@ def decode_fault(args: Mapping[str, Any]) -> FaultRequest:
 
 
 def _checked(name: str, value: object) -> int | str:
-    if name in _WORDS:
-        if not isinstance(value, str) or value not in _WORDS[name]:
+    if name in WORDS:
+        if not isinstance(value, str) or value not in WORDS[name]:
             raise FaultError(
-                f"{name}: {reprlib.repr(value)} is not valid; valid are: {', '.join(_WORDS[name])}"
+                f"{name}: {reprlib.repr(value)} is not valid; valid are: {', '.join(WORDS[name])}"
             )
         return value
-    low, high = _NUMBERS[name]
+    low, high = NUMBERS[name]
     if type(value) is not int or not low <= value <= high:
         raise FaultError(
             f"{name}: {reprlib.repr(value)} is not a whole number from {low} to {high}"
@@ -185,6 +187,10 @@ class DiskFaults:
             0 if self._cache is None else self._cache.unsynced_bytes,
         )
 
+    def strikes(self) -> dict[int, int]:
+        """Return how often each recent fault struck, by its number."""
+        return {each.fault.number: each.bites for each in self._board.reports()}
+
     def apply(self, args: Mapping[str, Any], log: Log) -> dict[str, Any]:
         """Execute a request. Return lines for people, and the state of every fault.
 
@@ -198,7 +204,8 @@ class DiskFaults:
             )
         match request.kind:
             case "heal":
-                lines = [_report_line(each) for each in self._board.heal()] or ["nothing to heal"]
+                healed = self._board.heal(request.number("number", 0))
+                lines = [_report_line(each) for each in healed] or ["nothing to heal"]
             case "show":
                 lines = [_report_line(each) for each in self._board.reports()] or ["no faults"]
             case "flip":

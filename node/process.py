@@ -11,7 +11,6 @@ import os
 import time
 from collections.abc import Mapping
 from dataclasses import dataclass
-from functools import partial
 from itertools import cycle
 from typing import TYPE_CHECKING, Any, Final
 
@@ -22,12 +21,14 @@ from node.config import LANES, ConfigError, Lane, NodeConfig, check_members, lan
 from node.console import say
 from node.drain import Drain
 from node.exits import NodeExit, StartError
+from node.fault_rules import read_rules
 from node.faults import DiskFaults, FaultError
 from node.lanes.admin import AdminError, AdminLane
 from node.lanes.admission import CLIENTS_SHARE, PEERS_SHARE, Admission
 from node.lanes.clients import ClientLane
 from node.lanes.codec import Sender
 from node.lanes.peers import PEER_LANES, PeerTransport, bind_router
+from node.lanes.tcp import CurveLanes
 from node.limits import (
     APPLY_SLICE_NS,
     DISK_FULL_RETRY_NS,
@@ -36,6 +37,8 @@ from node.limits import (
 )
 from node.raft.cause import Reason
 from node.raft.types import NodeId, Role
+from node.runtime import GroupRuntime
+from node.status.metrics import GroupSnapshot
 from node.status.status import StatusSource, group_row, row_key, snapshot
 from node.status.wire import RowTable, encode_status
 from node.storage.compaction import CompactionPolicy
@@ -58,18 +61,12 @@ SNAPSHOT_SEGMENTS: Final = 3
 written.
 """
 _WAIT_S_MAX: Final = 1.0
+_WRONG_CLOCK_S: Final = 0.005
+"""A clock with a fault does not tell how long to wait, so the node looks at it this often."""
 _TELL_NS: Final = 1_000_000_000
 _LANE_NAMES: Final = frozenset(LANES)
 _LAST_REPLIES_MS: Final = 100
 """How long a stopping node waits until its last answers are sent."""
-
-
-class MonotonicClock:
-    """The monotonic clock of the machine."""
-
-    def now_ns(self) -> int:
-        """See `node.ports.Clock`."""
-        return time.monotonic_ns()
 
 
 class Wake:
@@ -119,8 +116,7 @@ class NodeProcess:
         """Open the sockets and create the groups over an open log."""
         self._config = config
         self._start = start
-        self._clock = MonotonicClock()
-        self._started_ns = self._clock.now_ns()
+        self._started_ns = time.monotonic_ns()
         self._wake = wake
         self._stopping = False
         self._drain: Drain | None = None
@@ -136,7 +132,7 @@ class NodeProcess:
         self._stalls_told = 0
         self._failed_told = 0
         self._fetch_told = ""
-        self._status_rows = RowTable(row_key, partial(group_row, started_ns=self._started_ns))
+        self._status_rows = RowTable(row_key, self._group_row)
         self._context: zmq.Context[Any] = zmq.Context()
         self._lanes: dict[Lane, Socket] = {}
         with contextlib.ExitStack() as opening:  # if something fails, close what is open
@@ -145,13 +141,16 @@ class NodeProcess:
                 self._lanes[lane] = self._bind(lane)
                 opening.callback(self._unbind, lane)
             opening.callback(self._guard_lanes().close)
-            self._transport = self._make_transport()
+            self._transport = self._make_transport(opening)
             opening.callback(self._transport.close)
+            self._clock = self._transport.faulty.rules
+            """Raft's clock, which a fault may change. Everything else uses the machine's."""
             self._clients = ClientLane(self._lanes["client"], config.cluster_id_bytes)
             verbs = {
                 "status": self._status,
                 "stop": self._stop,
                 "fault": self._fault,
+                "rules": self._rules,
                 "members": self._members,
                 "transfer": self._transfer,
                 "snapshot": self._snapshot,
@@ -166,6 +165,7 @@ class NodeProcess:
             self._groups_in_turn = cycle(self._node.groups.items())
             self._waiter = self._make_waiter()
             opening.callback(self._waiter.close)
+            self._transport.faulty.replace(read_rules(config.run_dir))
             self._open = opening.pop_all()
 
     def request_stop(self) -> None:
@@ -177,23 +177,24 @@ class NodeProcess:
         """Run turns until a stop is requested or the log fails. Return the exit code."""
         while True:
             ready = self._wait()
-            now = self._clock.now_ns()
-            if self._may_end(now):
+            now = time.monotonic_ns()
+            if self._may_end(self._clock.now_ns()):
                 return NodeExit.CLEAN
             if self._start.guard.look(self._store.log, now):  # before anything is acknowledged
                 self._look_at_snapshot()
-            if now >= self._node.next_deadline:
+            if self._clock.now_ns() >= self._node.next_deadline:
                 ready |= _LANE_NAMES  # read all sockets before a timer counts as expired
             messages = self._transport.receive(ready)
             replied = self._clients.sends
             if "client" in ready:
                 self._clients.receive(self._node)
-            received_at = self._clock.now_ns()
+            received_at = time.monotonic_ns()
             if self._admin.push(received_at):
                 self._waiter.touched(("admin",))
             if "admin" in ready:
                 self._admin.handle_ready(received_at)
             self._node.turn(self._clock.now_ns(), messages, APPLY_SLICE_NS)
+            self._transport.faulty.release()
             self._follow_members()
             self._waiter.touched(ready & _LANE_NAMES)
             if self._clients.sends != replied:
@@ -212,6 +213,7 @@ class NodeProcess:
         if self._orphaned:
             return True
         if self._stopping and self._drain is None:
+            self._clock.clock_rules.clear()  # with a clock that stands, the drain would never end
             self._drain = Drain(self._node, now)
         return self._drain is not None and self._drain.is_over(now)
 
@@ -233,9 +235,15 @@ class NodeProcess:
         """
         timeout_s = 0.0
         if not self._node.has_backlog:
-            due = min(self._node.next_deadline, self._admin.next_ns)
-            left = due - self._clock.now_ns()
-            timeout_s = min(_WAIT_S_MAX, max(0.0, left / 1e9))
+            due = self._node.next_deadline - self._clock.offset_ns
+            left = (
+                min(due, self._admin.next_ns, self._transport.faulty.next_ns) - time.monotonic_ns()
+            )
+            timeout_s = (
+                _WRONG_CLOCK_S
+                if self._clock.clock_rules
+                else min(_WAIT_S_MAX, max(0.0, left / 1e9))
+            )
         ready = self._waiter.wait(timeout_s)
         if "wake" in ready:
             self._wake.drain()
@@ -356,11 +364,18 @@ class NodeProcess:
         with contextlib.suppress(OSError):  # a file that stays is replaced by the next bind
             lane_path(self._config.run_dir, self._config.node, lane).unlink()
 
-    def _make_transport(self) -> PeerTransport:
+    def _make_transport(self, opening: contextlib.ExitStack) -> PeerTransport:
         config = self._config
         me = Sender(config.cluster_id_bytes, NodeId(config.node), self._start.incarnation)
         routers = {lane: self._lanes[lane] for lane in PEER_LANES}
-        return PeerTransport(self._context, me, routers, config.endpoint)
+        if not config.tcp_port:
+            return PeerTransport(self._context, me, routers, config.endpoint)
+        tcp = CurveLanes(self._context, config)
+        opening.callback(tcp.close)
+        for lane, router in routers.items():
+            tcp.listen(router, lane)
+            opening.callback(router.close, 0)  # first: without the authenticator, any key would do
+        return PeerTransport(self._context, me, routers, tcp.endpoint, credentials=tcp.credentials)
 
     def _open_snapshots(self, opening: contextlib.ExitStack) -> SnapshotStore:
         config, filesystem = self._config, self._start.disk.filesystem
@@ -384,11 +399,25 @@ class NodeProcess:
             recovery_ns=self._start.recovery_ns,
             started_ns=self._started_ns,
             disk=self._start.disk.state(),
+            strikes=self._clock.strikes | self._start.disk.strikes(),
+            clock_offset_ns=self._clock.offset_ns,
         )
         lanes = (self._transport, self._clients, self._admin)
-        own = snapshot(source, self._node, self._store, lanes, now=now)
-        self._status_rows.look(self._node.groups, now)
+        believed = now + self._clock.offset_ns
+        own = snapshot(source, self._node, self._store, lanes, now=believed)
+        self._status_rows.look(self._node.groups, believed)
         return encode_status(own, self._status_rows, args.get("since"), now)
+
+    def _group_row(self, group: GroupRuntime, now: int) -> GroupSnapshot:
+        return group_row(group, now, self._started_ns + self._clock.offset_ns)
+
+    def _rules(self, _: Mapping[str, Any], _now: int) -> bool:
+        """Read the faults of links and clocks again."""
+        try:
+            self._transport.faulty.replace(read_rules(self._config.run_dir))
+        except OSError as error:
+            raise AdminError(str(error)) from None
+        return True
 
     def _fault(self, args: Mapping[str, Any], _: int) -> dict[str, Any]:
         try:
@@ -396,7 +425,7 @@ class NodeProcess:
         except FaultError as error:
             raise AdminError(str(error)) from None
 
-    def _members(self, args: Mapping[str, Any], now: int) -> bool:
+    def _members(self, args: Mapping[str, Any], _: int) -> bool:
         """Change the voters of all groups that this node leads. The supervisor repeats it until done."""
         voters = args.get("voters")
         if not isinstance(voters, list) or not all(type(node) is int for node in voters):
@@ -405,17 +434,19 @@ class NodeProcess:
             check_members(tuple(voters))
         except ConfigError as error:
             raise AdminError(str(error)) from None
-        self._node.change_voters(tuple(NodeId(node) for node in sorted(voters)), now)
+        self._node.change_voters(
+            tuple(NodeId(node) for node in sorted(voters)), self._clock.now_ns()
+        )
         return True
 
-    def _transfer(self, args: Mapping[str, Any], now: int) -> str:
+    def _transfer(self, args: Mapping[str, Any], _: int) -> str:
         """Begin to hand every group that we lead over to the node `to`."""
         target = args.get("to")
         if type(target) is not int:
             raise AdminError("transfer: `to` must be the number of a node")
         for number, group in self._node.groups.items():
             if group.core.role is Role.LEADER:
-                refusal = group.transfer(NodeId(target), Reason.REQUEST, now)
+                refusal = group.transfer(NodeId(target), Reason.REQUEST, self._clock.now_ns())
                 if refusal is not None:
                     raise AdminError(f"transfer of group {number} to n{target}: {refusal.value}")
         return "transferring"

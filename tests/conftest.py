@@ -7,11 +7,12 @@
 from __future__ import annotations
 
 import ctypes
+import hashlib
 import importlib
 import os
 import signal
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import hypothesis
@@ -53,6 +54,19 @@ def _recorders_write_all() -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("cluster.recording.writer.CLOSE_S", 60.0)
         yield
+
+
+@pytest.fixture
+def progress_file(request: pytest.FixtureRequest) -> Callable[[str], Path]:
+    """Names files that outlive a run of the tests, one set for each state of the sources."""
+    digest = hashlib.sha256()
+    for package in ("wal", "node", "cluster"):
+        for path in sorted([*(ROOT / package).rglob("*.py"), *(ROOT / package).rglob("*.toml")]):
+            digest.update(path.read_bytes())
+    cache = request.config.cache
+    assert cache is not None
+    directory = cache.mkdir(f"progress-{digest.hexdigest()[:12]}")
+    return lambda name: directory / name
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

@@ -15,6 +15,7 @@ import signal
 import socket
 import subprocess
 import time
+from collections.abc import Callable, Sequence
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Any, Final
@@ -41,6 +42,29 @@ def find_etcd() -> Path | None:
     return None if program is None else Path(program)
 
 
+Command = Callable[[Path, int, int, int, Sequence[int]], list[str]]
+"""Returns the command of a member, for: its directory, its number from 0, its port for clients, its port for
+peers, and the ports at which peers reach each member."""
+
+
+def etcd_command(program: Path) -> Command:
+    """Return how to start members with their default settings."""
+
+    def command(
+        directory: Path, member: int, client: int, inner: int, outer: Sequence[int]
+    ) -> list[str]:
+        url = "http://127.0.0.1:{}".format
+        cluster = ",".join(f"m{number}={url(port)}" for number, port in enumerate(outer))
+        return [
+            str(program), "--name", f"m{member}", "--data-dir", str(directory),
+            "--listen-client-urls", url(client), "--advertise-client-urls", url(client),
+            "--listen-peer-urls", url(inner), "--initial-advertise-peer-urls", url(outer[member]),
+            "--initial-cluster", cluster, "--log-level", "error",
+        ]  # fmt: skip
+
+    return command
+
+
 class EtcdSide(Closing):
     """An etcd cluster under the same load as ours."""
 
@@ -48,7 +72,7 @@ class EtcdSide(Closing):
         """Start it. Its files are in `directory` until `close`."""
         self._program = program
         self._directory = directory
-        self._ports = _free_ports(2 * MEMBERS)
+        self._ports = free_ports(2 * MEMBERS)
         self._running: dict[int, subprocess.Popen[bytes]] = {}
         self._connections: dict[int, http.client.HTTPConnection] = {}
         self._target = 0
@@ -70,15 +94,10 @@ class EtcdSide(Closing):
     # ---- the members -----------------------------------------------------------------------
 
     def _start(self, member: int) -> None:
-        peers = [f"http://127.0.0.1:{port}" for port in self._ports[MEMBERS:]]
-        client = f"http://127.0.0.1:{self._ports[member]}"
-        cluster = ",".join(f"m{number}={url}" for number, url in enumerate(peers))
-        command = [
-            str(self._program), "--name", f"m{member}", "--data-dir", str(self._directory / f"m{member}"),
-            "--listen-client-urls", client, "--advertise-client-urls", client,
-            "--listen-peer-urls", peers[member], "--initial-advertise-peer-urls", peers[member],
-            "--initial-cluster", cluster, "--log-level", "error",
-        ]  # fmt: skip
+        peers, directory = self._ports[MEMBERS:], self._directory / f"m{member}"
+        command = etcd_command(self._program)(
+            directory, member, self._ports[member], peers[member], peers
+        )
         with (self._directory / f"m{member}.log").open("ab") as log:
             self._running[member] = subprocess.Popen(command, stdout=log, stderr=log)
 
@@ -117,7 +136,7 @@ class EtcdSide(Closing):
             "127.0.0.1", self._ports[member], timeout=REQUEST_TIMEOUT_S
         )
         with contextlib.closing(connection):
-            return _post(connection, path, body)
+            return post(connection, path, body)
 
     def _put(self, number: int) -> bool:
         """Write with a standing connection. After a failure, the next write goes to another member."""
@@ -127,7 +146,7 @@ class EtcdSide(Closing):
                 "127.0.0.1", self._ports[self._target], timeout=REQUEST_TIMEOUT_S
             )
         value = base64.b64encode(str(number).encode()).decode()
-        if _post(connection, "/v3/kv/put", {"key": _KEY, "value": value}) is not None:
+        if post(connection, "/v3/kv/put", {"key": _KEY, "value": value}) is not None:
             return True
         connection.close()
         del self._connections[self._target]
@@ -183,7 +202,7 @@ class EtcdSide(Closing):
             time.sleep(LOOK_S)
 
 
-def _post(
+def post(
     connection: http.client.HTTPConnection, path: str, body: dict[str, Any]
 ) -> dict[str, Any] | None:
     """Send a request; None if it failed or took too long."""
@@ -199,7 +218,7 @@ def _post(
     return document
 
 
-def _free_ports(count: int) -> list[int]:
+def free_ports(count: int) -> list[int]:
     """Return ports of this machine that nobody uses now."""
     with contextlib.ExitStack() as stack:
         found = []

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack
+from functools import partial
 from typing import Protocol
 
 from cluster.sim.atlas import FaultAtlas
@@ -25,6 +27,8 @@ _TRAP_NS = 60 * MS
 _RESTART_NS = 100 * MS
 _FUSE_PERMILLE = 150
 _FUSE_MAX = 8
+_AtEnd = Callable[..., object]
+"""Takes a function and its arguments, and calls it when the fault ends."""
 
 
 class FaultyWorld(DamagedWorld, Protocol):
@@ -75,6 +79,17 @@ class FaultPlay:
         """Put the faults on the heap."""
         for fault in faults:
             self._world.heap.at(fault.at_ns, self._begin, fault)
+
+    def strike(
+        self, fault: Fault, victims: tuple[NodeId, ...]
+    ) -> tuple[tuple[NodeId, ...], Callable[[], object]]:
+        """Begin a fault now, without a set end. Return the nodes that it hits, and what ends it."""
+        if fault.kind in DAMAGE:
+            victims = self._damage.spare(fault, victims)
+        ending = ExitStack()
+        if victims:
+            self._apply(fault, victims, ending.callback)
+        return victims, ending.close
 
     def heal(self) -> None:
         """End all faults: repair the links and disks, and start every process.
@@ -145,43 +160,45 @@ class FaultPlay:
         self._world.heap.after(_TRAP_NS, fire)
 
     def _hit(self, fault: Fault, victims: tuple[NodeId, ...]) -> None:
+        heap = self._world.heap
+        self._apply(fault, victims, partial(heap.at, heap.now + fault.duration_ns))
+
+    def _apply(self, fault: Fault, victims: tuple[NodeId, ...], at_end: _AtEnd) -> None:
         self._world.fault_began(fault, victims)
-        end = self._world.heap.now + fault.duration_ns
-        at = self._world.heap.at
         if fault.kind in DEATHS:
             for node in victims:
                 self._kill(node, fault)
             for node in victims:
-                at(end, self._end_death, node, fault.number)
+                at_end(self._end_death, node, fault.number)
         elif fault.kind in DAMAGE:
-            self._hurt(fault, victims, end)
+            self._hurt(fault, victims, at_end)
         elif fault.kind is FaultKind.PAUSE:
             for node in victims:
                 self._pause(node, fault.number)
-                at(end, self._end_pause, node, fault.number)
+                at_end(self._end_pause, node, fault.number)
         elif fault.kind in _CUTS:
             links = self._links(fault, victims)
             for link in links:
                 self._world.network.link(*link).cuts += 1
-            at(end, self._end_cut, links)
+            at_end(self._end_cut, links)
         elif fault.kind in _SOFT:
             links = [
                 (source, target) for source in self._world.nodes for target in self._world.nodes
             ]
             self._change_links(fault, links, 1)
-            at(end, self._end_links, fault, links)
+            at_end(self._end_links, fault, links)
         elif fault.kind in CLOCKS:
             for node in victims:
                 self._change_clock(node, fault)
-                at(end, self._end_clock, node, fault)
+                at_end(self._end_clock, node, fault)
         else:
             for node in victims:
                 self._change_disk(node, fault, 1)
-                at(end, self._end_disk, node, fault)
+                at_end(self._end_disk, node, fault)
 
-    def _hurt(self, fault: Fault, victims: tuple[NodeId, ...], end: int) -> None:
+    def _hurt(self, fault: Fault, victims: tuple[NodeId, ...], at_end: _AtEnd) -> None:
         """Remove the stored data, or a part of it."""
-        at, damage = self._world.heap.at, self._damage
+        damage = self._damage
         if fault.kind is FaultKind.SWAP:
             for node in victims:
                 self._kill(node, fault)
@@ -189,20 +206,20 @@ class FaultPlay:
             self._swaps[fault.number] = fault, victims
             for node in victims:
                 self._end_death(node, fault.number)  # it fails: the data belongs to another node
-            at(end, self._put_back, fault.number)
+            at_end(self._put_back, fault.number)
             return
         for node in victims:
             if fault.kind is FaultKind.WIPE:
                 self._kill(node, fault)
                 damage.wipe(fault, node)
-                at(end, self._end_death, node, fault.number)
+                at_end(self._end_death, node, fault.number)
             elif fault.kind is FaultKind.ROT:
-                self._rot(fault, node, end)
+                self._rot(fault, node, at_end)
             else:
                 damage.shorten(fault, node)
-                at(end, self._end_short, node)
+                at_end(self._end_short, node)
 
-    def _rot(self, fault: Fault, node: NodeId, end: int) -> None:
+    def _rot(self, fault: Fault, node: NodeId, at_end: _AtEnd) -> None:
         moment = self._damage.moment_of_rot(fault, node)
         if moment is not RotMoment.RUNNING:
             self._kill(node, fault)
@@ -210,7 +227,7 @@ class FaultPlay:
             self._end_death(node, fault.number)
         self._damage.rot(fault, node)
         if moment is RotMoment.DOWN:
-            self._world.heap.at(end, self._end_death, node, fault.number)
+            at_end(self._end_death, node, fault.number)
 
     def _end_short(self, node: NodeId) -> None:
         self._world.nodes[node].disk.short = None

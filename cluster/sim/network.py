@@ -14,6 +14,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from cluster.sim.heap import EventHeap
+from node.lanes.faulty import with_flipped_bit
 from wal.faults.draws import Stream
 
 Deliver = Callable[[int, int, object], None]
@@ -138,12 +139,4 @@ def flipped(frame: object, stream: Stream) -> object | None:
     """Return a frame with one flipped bit. None for a value without bytes: its CRC check fails."""
     if not isinstance(frame, list):
         return None
-    parts = [bytes(part) for part in frame]
-    at = stream.below(max(1, sum(map(len, parts))) * 8)
-    for number, part in enumerate(parts):
-        if at < len(part) * 8:
-            whole = bytearray(part)
-            whole[at // 8] ^= 1 << at % 8
-            return [*parts[:number], bytes(whole), *parts[number + 1 :]]
-        at -= len(part) * 8
-    return parts
+    return with_flipped_bit(frame, stream.below(max(1, sum(map(len, frame))) * 8))

@@ -24,7 +24,7 @@ from node.exits import StartError
 from node.identity import IDENTITY_FILE, Identity, encode_identity
 from node.kv.outcomes import Outcome, Outcomes
 from node.lanes.client_wire import WriteRequest, decode_request
-from node.lanes.codec import Sender, WireError, decode_peer_frame, encode_bulk, encode_control
+from node.lanes.codec import Sender, WireError, decode_peer_frame, encode_alone
 from node.limits import DISK_FULL_RETRY_NS, FORGET_SPREAD_NS
 from node.multiraft import MultiRaft
 from node.ports import FrozenState, StateMachine, StoredGroup
@@ -412,9 +412,7 @@ class SimNode:
             self._heap.after(self._stream.below(self.times.sync_min), trap)
 
     def _encoded(self, message: Message) -> list[bytes]:
-        if isinstance(message, Append | SnapshotPart):
-            return [bytes(part) for part in encode_bulk(self._sender, message)]
-        return [encode_control(self._sender, [message])]
+        return [bytes(part) for part in encode_alone(self._sender, message)]
 
     # ---- turns ---------------------------------------------------------------------------
 

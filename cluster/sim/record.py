@@ -33,7 +33,7 @@ from cluster.view.frames import (
 from cluster.view.rates import HISTORY_MAX, Seen, rates_of, remember
 from node.raft.messages import Message
 from node.raft.types import GroupId, NodeId, Role
-from node.status.metrics import LinkSnapshot, NodeSnapshot
+from node.status.metrics import NodeSnapshot
 from node.status.status import group_row, links, wal_snapshot
 
 RECORDING_BYTES: Final = 64 << 20
@@ -42,7 +42,7 @@ _WAIT_S: Final = 0.001
 
 
 @dataclass(slots=True)
-class _Life:
+class Life:
     """What frames say about a node's process."""
 
     since_ms: int = 0
@@ -58,7 +58,7 @@ class _Tale:
     sequence: int = 0
     events: list[Event] = field(default_factory=list)
     recorded: int = 0
-    lives: defaultdict[NodeId, _Life] = field(default_factory=lambda: defaultdict(_Life))
+    lives: defaultdict[NodeId, Life] = field(default_factory=lambda: defaultdict(Life))
     leaders: dict[GroupId, tuple[int, NodeId]] = field(default_factory=dict)
 
 
@@ -151,7 +151,10 @@ class RecordedWorld(World):
             name=f"{self.plan.profile or 'schedule'}-{self.plan.seed}",
             supervisor_pid=0,
             groups=self.plan.groups,
-            nodes=tuple(self._node(node) for node in self.nodes.values()),
+            nodes=tuple(
+                frame_of_node(node, tale.lives[node.node], self.heap.now)
+                for node in self.nodes.values()
+            ),
             events=tuple(tale.events[-64:]),
         )
         document = frame.encode()
@@ -159,36 +162,33 @@ class RecordedWorld(World):
             time.sleep(_WAIT_S)  # the simulator is faster than the disk
         tale.recorded = len(tale.events)
 
-    def _node(self, node: SimNode) -> NodeFrame:
-        life = self._tale.lives[node.node]
-        state = ProcessState.RUNNING if node.up else ProcessState.KILLED
-        if node.up and node.paused:
-            state = ProcessState.FROZEN
-        if node.out:
-            state = ProcessState.CRASHED
-        last_log = (node.out,) if node.out else ()
-        truth = ProcessTruth(state, "system", life.since_ms, life.starts, last_log=last_log)
-        if not node.up:
-            return NodeFrame(node.node, truth)
-        now = node.clock.now_ns()
-        uptime_ns = (self._now_ms() - life.since_ms) * MS
-        snapshot = NodeSnapshot(
-            node=node.node,
-            incarnation=node.incarnation,
-            pid=0,
-            uptime_ns=uptime_ns,
-            groups=tuple(
-                group_row(group, now, now - uptime_ns) for group in node.multi.groups.values()
-            ),
-            wal=wal_snapshot(node.store),
-            links=self._links(node, now),
-        )
-        remember(life.history, Seen(self.heap.now / 1e9, snapshot))
-        return NodeFrame(node.node, truth, snapshot, 0, rates_of(life.history))
 
-    @staticmethod
-    def _links(node: SimNode, now: int) -> tuple[LinkSnapshot, ...]:
-        return links(node.multi.pulse, now)
+def frame_of_node(node: SimNode, life: Life, at_ns: int) -> NodeFrame:
+    """Return a node's part of a frame at a virtual time, and add it to its `life`."""
+    state = ProcessState.RUNNING if node.up else ProcessState.KILLED
+    if node.up and node.paused:
+        state = ProcessState.FROZEN
+    if node.out:
+        state = ProcessState.CRASHED
+    last_log = (node.out,) if node.out else ()
+    truth = ProcessTruth(state, "system", life.since_ms, life.starts, last_log=last_log)
+    if not node.up:
+        return NodeFrame(node.node, truth)
+    now = node.clock.now_ns()
+    uptime_ns = (at_ns // MS - life.since_ms) * MS
+    snapshot = NodeSnapshot(
+        node=node.node,
+        incarnation=node.incarnation,
+        pid=0,
+        uptime_ns=uptime_ns,
+        groups=tuple(
+            group_row(group, now, now - uptime_ns) for group in node.multi.groups.values()
+        ),
+        wal=wal_snapshot(node.store),
+        links=links(node.multi.pulse, now),
+    )
+    remember(life.history, Seen(at_ns / 1e9, snapshot))
+    return NodeFrame(node.node, truth, snapshot, 0, rates_of(life.history))
 
 
 def record_run(plan: Plan, directory: Path) -> WorldResult | SeedFailure:

@@ -106,9 +106,7 @@ class World:
             node.boot()
         for client in self.clients:
             client.start()
-        self.play.schedule(plan.faults)
-        self._ask_for_transfer()
-        heap.run_until(plan.safety_ns)
+        self._run_faults()
         self.play.heal()
         self.note("healed")
         self.operator.replace_lost()
@@ -119,6 +117,12 @@ class World:
             if heap.now >= end:
                 raise LivenessError(self._what_is_missing())
             heap.run_until(heap.now + _LOOK_NS)
+
+    def _run_faults(self) -> None:
+        """Run the safety phase."""
+        self.play.schedule(self.plan.faults)
+        self._ask_for_transfer()
+        self.heap.run_until(self.plan.safety_ns)
 
     def _ask_for_transfer(self) -> None:
         """From time to time, until the faults end, ask a leader to hand over to any node."""

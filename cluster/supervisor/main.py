@@ -16,7 +16,7 @@ The supervisor holds two locks while it runs. The lock in the run directory says
 name is in use, the lock in the data directory that the data is in use.
 
 Control (ROUTER, the layouts of `node/lanes/admin`): `hello`, `spec`, `frame {fresh}`, `events {since}`,
-`add {count}`, `act {action, selector, seed, step, options}`, `mark {text, effect, step}`. The answer to a refused
+`faults {since}`, `add {count}`, `act {action, selector, seed, step, options}`, `mark {text, effect, step}`. The answer to a refused
 request has the payload `{exit, text}`. The supervisor counts the requests that it serves, refuses, or
 cannot decode (`malformed`); `hello` returns these numbers. It publishes frames on an XPUB socket, see
 `cluster.supervisor.publisher`.
@@ -55,7 +55,10 @@ from cluster.recording.schema import RECORDING_DIRECTORY, RunHeader
 from cluster.recording.writer import Recorder
 from cluster.spec import SPEC_BYTES_MAX, ClusterSpec, prepare_data_dir
 from cluster.supervisor.arguments import integer, options, step, text
+from cluster.supervisor.courses import COURSES
+from cluster.supervisor.damage import put_back
 from cluster.supervisor.events import EventLog
+from cluster.supervisor.faults import Faults
 from cluster.supervisor.members import Members
 from cluster.supervisor.observer import Observer
 from cluster.supervisor.operations import Operation, Operations, Wanted
@@ -75,6 +78,7 @@ from node.lanes.admin import (
     encode_reply,
 )
 from node.lanes.admission import CLIENTS_SHARE, Admission
+from node.lanes.tcp import make_key
 from node.status.metrics import plain
 
 LOOK_NS_WATCHED: Final = 100_000_000
@@ -124,6 +128,7 @@ class Supervisor:
         self._observer = Observer(spec, self._processes, self._pool, self._events)
         self._operations = Operations(spec, self._processes, self._observer, self._events)
         self._members = Members(spec, self._operations, self._add_node, self._remove_node)
+        self._faults = Faults(self._operations, self._members, run_dir, COURSES)
         recorder = _recorder_of(spec)
         self._publisher = Publisher(self._frames, self._observer, self._events, recorder)
         self._poller = zmq.Poller()
@@ -159,7 +164,10 @@ class Supervisor:
         self._admission = Admission(self._context, guarded, say)
         for socket in self._pool.sockets():
             self._poller.register(socket, zmq.POLLIN)
+        if self._spec.tcp_port:
+            make_key(self._spec.data_dir)
         for node in self._spec.node_ids:
+            put_back(self._spec.node_dir(node))
             self._operations.begin(node)
 
     def watch(self, *descriptors: int) -> None:
@@ -182,6 +190,9 @@ class Supervisor:
             time.sleep(0.005)
             for process in self._processes.values():
                 process.reap()
+        self._faults.close()
+        for node in self._operations.damaged:
+            put_back(self._spec.node_dir(node))
         self._publisher.close()
         if self._admission is not None:
             self._admission.close()
@@ -211,14 +222,15 @@ class Supervisor:
             self._ask()
         self._publish_when_answered()
         self._members.step()
+        self._faults.step()
         self._step()
         self._publisher.publish_events()
         return self._step_leaving()
 
     def _timeout_ms(self) -> int:
-        if self._pending or self._leaving is not None:
+        if self._pending or self._leaving is not None or not self._faults.next_ns:
             return STEP_MS
-        due = self._next_poll_s
+        due = min(self._next_poll_s, self._faults.next_ns / 1e9)
         if self._polled_s is not None:
             due = min(due, self._polled_s + ANSWER_S)
         return max(0, int((due - time.monotonic()) * 1000) + 1)
@@ -323,6 +335,8 @@ class Supervisor:
             case "events":
                 since = integer(args, "since", 0)
                 payload = [plain(event) for event in self._events.since(since or 0)]
+            case "faults":
+                payload = [plain(one) for one in self._faults.known(integer(args, "since", 0) or 0)]
             case "mark":
                 effect = text({"effect": "", **args}, "effect")
                 payload = plain(self._events.mark(text(args, "text"), effect, step(args)))
@@ -421,6 +435,7 @@ class Supervisor:
             error = CommandError(Exit.NO_CLUSTER, "the cluster is going down")
             self._refuse(pending.client, pending.number, error)
         self._pending.clear()
+        self._faults.close()
         for descriptor in self._watched:
             self._poller.unregister(descriptor)
         self._watched.clear()

@@ -62,23 +62,23 @@ class Members:
         """Add new nodes, and wait until they vote."""
         if count < 1:
             raise CommandError(Exit.USAGE, f"count: {count}; at least one node can be added")
-        new = self._begin(count, ())
-        yield from self._until_settled(f"{_names(new)} started")
+        new = self.change(count, ())
+        yield from self.until_settled(f"{_names(new)} started")
         return {"added": list(new), "removed": []}
 
     def leave(self, node: int) -> Operation:
         """Remove a node, and wait until it has ended."""
-        self._begin(0, (node,))
-        yield from self._until_settled(f"n{node} leaves")
+        self.change(0, (node,))
+        yield from self.until_settled(f"n{node} leaves")
         return f"its data stays in {self.spec.node_dir(node)}; delete it if you do not need it"
 
     def replace(self, node: int) -> Operation:
         """Put a new node in the place of one, in a single change, and wait for it."""
-        (new,) = self._begin(1, (node,))
-        yield from self._until_settled(f"n{new} takes the place of n{node}")
+        (new,) = self.change(1, (node,))
+        yield from self.until_settled(f"n{new} takes the place of n{node}")
         return f"n{new} took the place of n{node}, whose data stays in {self.spec.node_dir(node)}"
 
-    def _begin(self, count: int, leaving: tuple[int, ...]) -> tuple[int, ...]:
+    def change(self, count: int, leaving: tuple[int, ...]) -> tuple[int, ...]:
         """Write down the wish and start the new nodes. Return their numbers."""
         self._check(count, leaving)
         spec = self.spec
@@ -116,7 +116,8 @@ class Members:
         if leaving:
             _check_quorum(frame, sorted(left), count, leaving)
 
-    def _until_settled(self, what: str) -> Operation:
+    def until_settled(self, what: str) -> Operation:
+        """Wait until all groups have the wanted voters. `what` begins the error if that takes too long."""
         deadline = time.monotonic() + WAIT_S
         while not self._settled:
             if time.monotonic() > deadline:

@@ -37,10 +37,15 @@ class NodeLog:
         flags = os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC
         descriptor = os.open(self.path, flags, 0o600)
         self._start = os.fstat(descriptor).st_size
-        if self._file is not None:
-            self._file.close()
+        self.close()
         self._file = os.fdopen(os.dup(descriptor), "rb")
         return descriptor
+
+    def close(self) -> None:
+        """Close the file."""
+        if self._file is not None:
+            self._file.close()
+            self._file = None
 
     def note(self, text: str) -> None:
         """Append a line of the supervisor. Ignore a full disk."""

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import time
 from collections import deque
-from collections.abc import Container, Mapping
+from collections.abc import Callable, Container, Mapping
 from math import inf
 from typing import Any, Final
 
@@ -22,7 +22,14 @@ from cluster.supervisor.events import EventLog
 from cluster.supervisor.processes import NodeProcess
 from cluster.supervisor.status_view import StatusView
 from cluster.supervisor.vacancies import Vacancies
-from cluster.view.frames import EVENTS_MAX, ClusterFrame, NodeFrame, Obstacle, ProcessState
+from cluster.view.frames import (
+    EVENTS_MAX,
+    ClusterFrame,
+    FaultTruth,
+    NodeFrame,
+    Obstacle,
+    ProcessState,
+)
 from cluster.view.rates import HISTORY_MAX, Seen, rates_of, remember
 from node.lanes.admin import AdminPool, Reply
 from node.status.metrics import GroupSnapshot, NodeSnapshot, WalSnapshot
@@ -63,6 +70,8 @@ class Observer:
         self._vacancies = Vacancies()
         self._sequence = 0
         self.recording: bool | None = None
+        self.faults: Callable[[], tuple[FaultTruth, ...]] = tuple
+        """Returns the faults that stand."""
         self._awaited: dict[int, int] = {}
         """Requests of operations without an answer yet: number → node."""
         self._answers: dict[int, Reply] = {}
@@ -96,6 +105,10 @@ class Observer:
         running = self._processes[node].state is ProcessState.RUNNING
         late = not history or time.monotonic() - history[-1].at_s > STALE_S
         return () if late or not running else history[-1].snapshot.groups
+
+    def snapshots(self) -> list[NodeSnapshot]:
+        """Return the newest status of each node that has one."""
+        return [history[-1].snapshot for history in self._history.values() if history]
 
     def tell(self, node: int, verb: str, args: Mapping[str, Any]) -> None:
         """Send a request whose answer does not matter, because it will be repeated."""
@@ -150,7 +163,8 @@ class Observer:
 
     def give_up(self, number: int) -> None:
         """Stop waiting for the answer to `ask`."""
-        self._awaited.pop(number, None)
+        if (node := self._awaited.pop(number, None)) is not None:
+            self._told[number] = node
         self._answers.pop(number, None)
 
     def look(self) -> None:
@@ -312,6 +326,7 @@ class Observer:
             nodes=tuple(self._node(node, now, as_of_s) for node in sorted(self._processes)),
             events=self._events.since(0, EVENTS_MAX),
             recording=self.recording,
+            faults=self.faults(),
         )
         self._note_obstacles(frame, min(as_of_s, now))
         return frame

@@ -5,22 +5,21 @@ its deadline has passed. Its return value is the reply. The supervisor's loop ru
 operation per turn, so a slow stop does not delay the others. An operation on a node waits until the
 previous operation on that node has ended.
 
-The node itself applies disk faults, ends them, and reports them (`node.faults`). It also cuts its own
-power, so that it can report which data was lost. If it cannot do that (it is frozen or too busy), the
-supervisor sends SIGKILL, which has the same effect.
+A verb that is a fault is passed on to `cluster.supervisor.faults`, which also ends it.
 """
 
 from __future__ import annotations
 
+import contextlib
 import os
-import random
 import time
-from collections.abc import Callable, Generator, Mapping
-from dataclasses import dataclass, field
+from collections.abc import Callable, Generator, Iterable, Mapping
+from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
 from cluster.actions import ACTIONS_BY_NAME, Action
 from cluster.exits import CommandError, Exit, exit_of_node
+from cluster.fault import with_peers
 from cluster.paths import DATA_LOCK_FILE, FileLock
 from cluster.spec import ClusterSpec
 from cluster.supervisor.events import EventLog
@@ -28,7 +27,6 @@ from cluster.supervisor.observer import Observer
 from cluster.supervisor.processes import NodeProcess
 from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.selectors import Selection, select
-from node.faults import FIELDS, NEEDS_POWER_LOSS, FaultError, decode_fault
 
 Operation = Generator[None, None, Any]
 """A generator that yields while it waits, and returns the reply. Raises `CommandError` to refuse."""
@@ -44,14 +42,6 @@ ANSWER_TIMEOUT_S: Final = 5.0
 """A node answers in about 1 ms; one that recovers from a stall may take a second."""
 LEAD_TIMEOUT_S: Final = 2.0
 """A transfer takes about 10 ms, or fails after an election timeout."""
-CUT_TIMEOUT_S: Final = 5.0
-"""The node waits up to `node.faults.STRIKE_S` for a write. Then it writes the random sectors that
-survive, one by one.
-"""
-END_TIMEOUT_S: Final = 10.0
-LAST_LINES: Final = 8
-_SEEDED: Final = frozenset({"powercut", "torn", "flip"})
-"""Kinds with a random effect. If the user gives no seed, the supervisor picks one and reports it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,6 +67,10 @@ class Operations:
     """Verbs for one node that are carried out elsewhere (`cluster.supervisor.members`)."""
     checks: dict[str, Callable[[tuple[int, ...]], None]] = field(default_factory=dict)
     """For some verbs, a check of all selected nodes together, before anything is done."""
+    faults: Callable[[Action, tuple[int, ...], Wanted], Operation] = field(init=False)
+    """Begins or heals a fault (`cluster.supervisor.faults`)."""
+    damaged: set[int] = field(default_factory=set)
+    """Nodes whose files are damaged on purpose. Only that fault may start or stop them."""
     _busy: set[int] = field(default_factory=set)
     _leaving: set[int] = field(default_factory=set)
     """Nodes that wait for their removal. That may need their vote, so other verbs still work on them."""
@@ -110,11 +104,13 @@ class Operations:
             raise CommandError(
                 Exit.USAGE, f"no action {action!r}; valid are: {', '.join(ACTIONS_BY_NAME)}"
             )
-        begin = self._prepared(verb, wanted)
+        options = verb.checked(wanted.options)
         frame: ClusterFrame = yield from self.fresh_frame()
         candidates = tuple(n.node for n in frame.nodes if n.process.state in verb.applies_to)
         selection = select(wanted.selector, frame, candidates=candidates, seed=wanted.seed)
-        busy = self._leaving if action in self.further else self._busy
+        wanted = replace(wanted, options=with_peers(options, frame, wanted.seed))
+        needs_process = verb.group not in ("net", "clock") and verb.word != "heal"
+        busy = self._leaving if action in self.further else self._busy if needs_process else set()
         yield from _until(
             lambda: busy.isdisjoint(selection.nodes), BUSY_TIMEOUT_S, "another operation is at work"
         )
@@ -129,14 +125,18 @@ class Operations:
         if not chosen:
             states = ", ".join(f"n{n} is {self._state(n)}" for n in skipped)
             raise CommandError(Exit.FAILED, f"{action}: {states}; nothing to do")
+        if busy is self._busy and (damaged := self.damaged.intersection(chosen)):
+            name = f"n{min(damaged)}"
+            text = f"{action}: {name} has damaged files; first: raftdeck file heal {name}"
+            raise CommandError(Exit.FAILED, text)
         if action in self.checks:
             self.checks[action](tuple(chosen))
         busy.update(chosen)
         try:
             with self.events.credited(chosen, wanted.step):
-                told = yield from together([begin(node) for node in chosen])
+                told, fault = yield from self._run(verb, tuple(chosen), wanted)
         except CommandError as error:
-            if len(chosen) == 1:
+            if len(chosen) == 1 or error.exit_code is Exit.USAGE:
                 raise
             states = ", ".join(f"n{n} is {self._state(n)}" for n in chosen)
             raise CommandError(error.exit_code, f"{action}: {states}; {error}") from None
@@ -144,14 +144,22 @@ class Operations:
             busy.difference_update(chosen)
         outcome = self._outcome(action, selection, chosen, skipped)
         outcome["notes"] += [text for text in told if text]
-        return outcome
+        return outcome | {"fault": fault}
 
-    def _prepared(self, verb: Action, wanted: Wanted) -> Callable[[int], Operation]:
-        """Return the function that runs a verb on a node. `CommandError` (usage) for wrong options."""
-        if verb.target == "disks":
-            return self._on_disk(verb.word, wanted)
-        if wanted.options:
-            raise CommandError(Exit.USAGE, f"{wanted.action} takes no options")
+    def _run(self, verb: Action, nodes: tuple[int, ...], wanted: Wanted) -> Operation:
+        """Run a verb on the chosen nodes. Return lines for the user, and the number of the fault or 0."""
+        if verb.group == "disk" and not verb.counts:
+            up = [node for node in nodes if self.processes[node].state is ProcessState.RUNNING]
+            told = yield from together([self.on_disk(node, {"kind": verb.word}) for node in up])
+            if verb.word == "heal":
+                yield from self.faults(verb, nodes, wanted)
+            return told, 0
+        if verb.counts or verb.word == "heal":
+            return (yield from self.faults(verb, nodes, wanted))
+        return (yield from self.on_each(verb.name, nodes)), 0
+
+    def on_each(self, verb: str, nodes: Iterable[int]) -> Operation:
+        """Run a verb for one node on several at the same time, without those that have left."""
         runs = {
             "kill": self.kill,
             "stop": self.stop,
@@ -162,7 +170,7 @@ class Operations:
             "lead": self.lead,
             **self.further,
         }
-        return runs[verb.name]
+        return together([runs[verb](node) for node in nodes if node in self.processes])
 
     def _outcome(
         self, action: str, selection: Selection, chosen: list[int], skipped: list[int]
@@ -181,17 +189,19 @@ class Operations:
     def kill(self, node: int) -> Operation:
         """Send SIGKILL, and wait until the process has ended."""
         process = self.processes[node]
+        life = process.starts
         process.kill()
-        yield from _until(lambda: not process.alive, KILL_TIMEOUT_S, f"n{node} does not die")
+        yield from _until(lambda: not process.lives(life), KILL_TIMEOUT_S, f"n{node} does not die")
 
     def stop(self, node: int) -> Operation:
         """Stop a node cleanly, or with SIGKILL after the stop timeout of the spec."""
         process = self.processes[node]
+        life = process.starts
         process.ask_to_stop()
         deadline = time.monotonic() + self.spec.stop_timeout_ms / 1000
-        while process.alive and time.monotonic() < deadline:
+        while process.lives(life) and time.monotonic() < deadline:
             yield
-        if process.alive:
+        if process.lives(life):
             text = f"n{node} did not stop within {self.spec.stop_timeout_ms} ms: SIGKILL"
             self.events.add("forced", text, cause="system", node=node)
             yield from self.kill(node)
@@ -202,7 +212,8 @@ class Operations:
         if process is None:
             raise CommandError(Exit.FAILED, f"n{node} has left the cluster")
         started_at = time.monotonic()
-        self.spawn(node)
+        if not process.alive:  # the end of a fault may have been faster
+            self.spawn(node)
         while process.alive and not self.observer.answered_since(node, started_at):
             if time.monotonic() > started_at + START_TIMEOUT_S:
                 raise CommandError(
@@ -291,33 +302,9 @@ class Operations:
         if not process.alive:
             raise CommandError(Exit.FAILED, f"n{node} ended before that: {process.exited}")
 
-    # --- the disk of one node: the node itself applies a fault, and ends it -------------
+    # --- requests to one node ---------------------------------------------------------
 
-    def _on_disk(self, kind: str, wanted: Wanted) -> Callable[[int], Operation]:
-        """Return the function that runs a disk verb on a node. `CommandError` for invalid options."""
-        if "kind" in wanted.options:
-            raise CommandError(Exit.USAGE, f"disk {kind} has no option 'kind'")
-        args: dict[str, Any] = {**wanted.options, "kind": kind}
-        if wanted.seed is not None and "seed" in FIELDS[kind]:
-            args["seed"] = wanted.seed
-        elif kind in _SEEDED:
-            args["seed"] = random.SystemRandom().randrange(1 << 32)
-        try:
-            decode_fault(args)
-        except FaultError as error:
-            raise CommandError(Exit.USAGE, str(error)) from None
-        if kind in NEEDS_POWER_LOSS:
-            if not self.spec.power_loss:
-                raise CommandError(
-                    Exit.FAILED,
-                    f"disk {kind}: cluster {self.spec.name!r} is not in power-loss mode, so that"
-                    " a killed node loses nothing; end it, then: raftdeck up --power-loss"
-                    f" --data {self.spec.data_dir}",
-                )
-            return lambda node: self._cut(node, args)
-        return lambda node: self._inject(node, args)
-
-    def _inject(self, node: int, args: Mapping[str, Any]) -> Operation:
+    def on_disk(self, node: int, args: Mapping[str, Any]) -> Operation:
         """Tell a node to apply a fault. Return its answer."""
         kind = args["kind"]
         payload = yield from self._asked(node, "fault", args)
@@ -325,48 +312,41 @@ class Operations:
         if kind != "show":
             text = f"n{node} disk {kind}: {'; '.join(lines)}"
             self.events.add("fault", text, cause="user", node=node)
-        seed = f" (--seed {args['seed']})" if kind in _SEEDED else ""
-        return "\n".join(f"n{node}: {line}{seed}" for line in lines)
+        return "\n".join(f"n{node}: {line}" for line in lines)
+
+    def tell(self, node: int, verb: str, args: Mapping[str, Any]) -> Operation:
+        """Send a request, and wait for its answer while the node runs. A frozen node reads it later."""
+        process = self.processes.get(node)
+        if process is None:
+            return
+        with contextlib.suppress(CommandError):  # it has ended, or it still reads its log
+            for _ in self._asked(node, verb, args):
+                if process.state is ProcessState.FROZEN:
+                    return
+                yield
 
     def _asked(self, node: int, verb: str, args: Mapping[str, Any]) -> Operation:
-        observer, process = self.observer, self.processes[node]
-        deadline = time.monotonic() + ANSWER_TIMEOUT_S
+        observer, process = self.observer, self.processes.get(node)
+        if process is None:
+            raise CommandError(Exit.FAILED, f"n{node} has left the cluster")
+        deadline, life = time.monotonic() + ANSWER_TIMEOUT_S, process.starts
         number: int | None = None
-        while time.monotonic() < deadline:
-            if not process.alive:
-                raise CommandError(
-                    Exit.FAILED, f"n{node} ended before it answered: {process.exited}"
-                )
-            if number is None:
-                number = observer.ask(node, verb, args)
-            elif (reply := observer.answer(number)) is not None:
-                if not reply.ok:
-                    raise CommandError(Exit.FAILED, f"n{node}: {reply.payload}")
-                return reply.payload
-            yield
-        if number is not None:
-            observer.give_up(number)
+        try:
+            while time.monotonic() < deadline:
+                if not process.lives(life):
+                    text = f"n{node} ended before it answered: {process.exited}"
+                    raise CommandError(Exit.FAILED, text)
+                if number is None:
+                    number = observer.ask(node, verb, args)
+                elif (reply := observer.answer(number)) is not None:
+                    if not reply.ok:
+                        raise CommandError(Exit.FAILED, f"n{node}: {reply.payload}")
+                    return reply.payload
+                yield
+        finally:
+            if number is not None:
+                observer.give_up(number)
         raise CommandError(Exit.UNFIT, f"n{node} does not answer ({ANSWER_TIMEOUT_S:.0f} s)")
-
-    def _cut(self, node: int, args: Mapping[str, Any]) -> Operation:
-        """Cut the power of a node, and wait until it has ended. Return which data was lost."""
-        process, began = self.processes[node], time.monotonic()
-        process.expect_end()
-        if process.state is ProcessState.RUNNING:
-            self.observer.ask(node, "fault", args)
-        while process.alive:
-            late = time.monotonic() - began
-            if late > END_TIMEOUT_S:
-                raise CommandError(Exit.UNFIT, f"n{node} does not die ({END_TIMEOUT_S:.0f} s)")
-            if late > CUT_TIMEOUT_S or process.state is ProcessState.FROZEN:
-                process.kill()
-            yield
-        words = [line for line in process.log.last_lines(LAST_LINES) if "power cut: " in line]
-        effect = words[-1].partition("power cut: ")[2] if words else "killed from outside"
-        text = f"n{node} lost its power"
-        self.events.add("power cut", text, cause="user", node=node, effect=effect)
-        seed = f" (--seed {args['seed']})" if "seed" in args else ""
-        return f"n{node}: {effect}{seed}"
 
     # --- the whole cluster ------------------------------------------------------------
 

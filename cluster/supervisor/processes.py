@@ -23,6 +23,7 @@ from __future__ import annotations
 
 import json
 import os
+import resource
 import signal
 import subprocess
 import sys
@@ -133,9 +134,11 @@ class NodeProcess:
         self._pidfd = -1
         self._lifeline = -1
         self._intent: Intent = "none"
-        self._freeze_asked = False
+        self._freeze_asked = self._held_back = False
         self._exited: Exited | None = None
         self._last_log: tuple[str, ...] = ()
+        self._limits: dict[int, tuple[int, dict[int, int]]] = {}
+        """By resource: the process's own limit, and the limit of each fault."""
         self._starts = 0
         self._state = ProcessState.STOPPED
         self._cause: Cause = "user"
@@ -180,6 +183,10 @@ class NodeProcess:
         """Who caused the present state: a user or the system."""
         return self._cause
 
+    def lives(self, life: int) -> bool:
+        """Tell whether the process of the start with this number still exists."""
+        return self.alive and self._starts == life
+
     def spawn(self) -> None:
         """Start a process. OSError if the files of the node cannot be written."""
         assert self._popen is None
@@ -221,8 +228,9 @@ class NodeProcess:
 
     def _begin_life(self) -> None:
         self._starts += 1
+        self._limits = {}
         self._intent = "none"
-        self._freeze_asked = False
+        self._freeze_asked = self._held_back = False
         self._exited = None
         self._last_log = ()
         self._measured = self._cpu_percent = self._rss_bytes = None
@@ -231,6 +239,7 @@ class NodeProcess:
     def remove_run_files(self) -> None:
         """Remove the files of a node that left the cluster. That tells the clients to forget it."""
         self._config_path.unlink(missing_ok=True)
+        self.log.close()
         self._remove_sockets()
 
     def _remove_sockets(self) -> None:
@@ -263,6 +272,30 @@ class NodeProcess:
         """Send SIGCONT."""
         self._freeze_asked = False
         self._signal(signal.SIGCONT)
+
+    def hold_back(self) -> bool:
+        """Stop the process until `let_run`, without calling it frozen. False if it does not run."""
+        if self._state is not ProcessState.RUNNING or self._intent != "none":
+            return False
+        self._held_back = True
+        self._signal(signal.SIGSTOP)
+        return True
+
+    def let_run(self) -> None:
+        """End `hold_back`. A process that was frozen meanwhile stays frozen."""
+        self._held_back = False
+        if not self._freeze_asked:
+            self._signal(signal.SIGCONT)
+
+    def limit(self, kind: int, fault: int, soft: int | None) -> None:
+        """Set a soft limit of the module `resource` for a fault; None ends it. The lowest limit counts."""
+        if self.pid is None:
+            return
+        usual, hard = resource.prlimit(self.pid, kind)
+        usual, limits = self._limits.setdefault(kind, (usual, {}))
+        limits.pop(fault, None)
+        limits |= {} if soft is None else {fault: soft}
+        resource.prlimit(self.pid, kind, (min(limits.values(), default=usual), hard))
 
     def _signal(self, number: signal.Signals) -> None:
         if self._popen is None:
@@ -301,6 +334,7 @@ class NodeProcess:
             frozen = self._measured.status() in (psutil.STATUS_STOPPED, psutil.STATUS_TRACING_STOP)
         except psutil.Error:
             return self._state  # the process has ended; `reap` will tell how
+        frozen &= self._freeze_asked or not self._held_back
         if frozen and self._state is ProcessState.RUNNING:
             self._become(ProcessState.FROZEN, "user" if self._freeze_asked else "system")
         elif not frozen and self._state is ProcessState.FROZEN:

@@ -11,6 +11,7 @@ On the wire a frame is a map of plain values (msgpack, JSON alike) with `schema`
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from enum import Enum
@@ -152,6 +153,35 @@ class Event:
 
 
 @dataclass(frozen=True, slots=True)
+class FaultTruth:
+    """A fault, numbered from 1 by the supervisor. With no `strikes` it has proved nothing."""
+
+    number: int
+    action: str
+    nodes: tuple[int, ...]
+    text: str
+    """The command for it: "net delay n2 --by 50ms"."""
+    began_unix_ms: int
+    ended_unix_ms: int | None
+    left_ms: int | None
+    """None if it has ended, or has no set end."""
+    strikes: int
+    proof: str
+    unnoticed: bool = False
+    """Whether a node started from the files that it damaged."""
+    links: tuple[tuple[int, int], ...] = ()
+    """Sender and receiver of the links that it affects now."""
+    sign: str = ""
+    """What it does to them, in four characters."""
+
+    def __str__(self) -> str:
+        """Return one line with the proof."""
+        state = "stands" if self.ended_unix_ms is None else "over"
+        left = state if self.left_ms is None else f"{self.left_ms / 1000:.1f} s left"
+        return f"{self.text} ({left}): {self.proof}"
+
+
+@dataclass(frozen=True, slots=True)
 class ClusterFrame:
     """A whole cluster at one moment. `sequence` grows by one per frame of a supervisor."""
 
@@ -165,6 +195,8 @@ class ClusterFrame:
     events: tuple[Event, ...] = ()
     recording: bool | None = None
     """Whether the supervisor records its frames; None if unknown."""
+    faults: tuple[FaultTruth, ...] = ()
+    """The faults that stand."""
 
     def node(self, node: int) -> NodeFrame:
         """Return one node's part; KeyError if there is no such node."""
@@ -207,8 +239,14 @@ class ClusterFrame:
         for `SILENT_MS`, and that does not follow it, cannot. Without a leader, all nodes that run and
         answer count, because they can elect one.
         """
-        deciding = self.deciding(group)
+        deciding = set(self.deciding(group)) - self._cut_off()
         return tuple(node for node in self.reachable(group) if node in deciding)
+
+    def _cut_off(self) -> set[int]:
+        """Return the nodes that faults keep from sending to any other, or from hearing any."""
+        cut = {link for fault in self.faults if fault.sign == "CUT" for link in fault.links}
+        ends = Counter(end for link in cut for end in enumerate(link))
+        return {node for (_, node), links in ends.items() if links >= len(self.nodes) - 1}
 
     def reachable(self, group: int = 0) -> tuple[int, ...]:
         """Return the nodes that run, answer, and are not cut off, whether they vote or not."""
@@ -264,7 +302,10 @@ class ClusterFrame:
 
     def healthy(self, group: int = 0) -> tuple[int, ...]:
         """Return the nodes that could save the quorum: they follow the leader (or lead), and can store entries."""
-        return tuple(node for node in self.following(group) if not self.obstacle(node, group))
+        cut_off = self._cut_off()
+        return tuple(
+            n for n in self.following(group) if n not in cut_off and not self.obstacle(n, group)
+        )
 
     def obstacle(self, node: int, group: int = 0) -> Obstacle | None:
         """Return what keeps a running node from voting or storing entries; None if nothing is known."""

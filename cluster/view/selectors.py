@@ -56,6 +56,7 @@ _SETS: Final[Mapping[str, Callable[[ClusterFrame], list[int]]]] = {
     "followers": _followers,
     "majority": _majority,
     "minority": _minority,
+    "newest": lambda frame: _all(frame)[-1:],
     "up": _UP,
     "frozen": _in_state(ProcessState.FROZEN),
     "down": _in_state(ProcessState.KILLED, ProcessState.STOPPED, ProcessState.CRASHED),
@@ -67,8 +68,10 @@ SELECTORS: Final[Mapping[str, str]] = {
     "leader": "the leader of group 0",
     "leader:7": "the leader of group 7",
     "followers": "the running nodes that do not lead group 0",
+    "follower": "one of them, drawn with --seed",
     "majority": "the smallest majority: the nodes with the lowest numbers",
     "minority": "all nodes that are not in `majority`",
+    "newest": "the node with the highest number",
     "up": "the nodes that run",
     "frozen": "the nodes that are paused",
     "down": "the nodes that are killed, stopped or crashed",
@@ -81,6 +84,11 @@ def describe_selectors() -> str:
     """Return the table of selectors as lines of text, for help."""
     width = max(map(len, SELECTORS))
     return "\n".join(f"{name:<{width}}  {help}" for name, help in SELECTORS.items())
+
+
+def is_selector(term: str) -> bool:
+    """Tell whether a word could select nodes in some cluster."""
+    return bool(_NODE.fullmatch(term) or _LEADER.fullmatch(term)) or term in SELECTORS
 
 
 def select(
@@ -120,6 +128,8 @@ def _term(
             return [_leader(frame, group)], ""
     elif term == "random":
         return _random(frame, candidates, seed)
+    elif term == "follower":
+        return _random(frame, tuple(_followers(frame)), seed)
     elif term in _SETS:
         found = _SETS[term](frame)
         if not found:
@@ -155,4 +165,6 @@ def _leader(frame: ClusterFrame, group: int) -> int:
 def _valid(frame: ClusterFrame) -> str:
     names = [f"n{node}" for node in _all(frame)]
     sets = ["leader", "leader:GROUP" if frame.groups > 1 else "leader:0"]
-    return ", ".join([*names, *sets, *(name for name in _SETS if name != "leader"), "random"])
+    return ", ".join(
+        [*names, *sets, *(name for name in _SETS if name != "leader"), "follower", "random"]
+    )

@@ -40,6 +40,11 @@ BENCHES: Final[Mapping[str, LazyVerb]] = {
         "failover_command",
         "Measure how long no write succeeds when a leader fails or hands over.",
     ),
+    "peers": LazyVerb(
+        "dashboard.cli.bench",
+        "peers_command",
+        "Run the same faults on raftdeck, etcd and PySyncObj.",
+    ),
     "sim": LazyVerb(
         "dashboard.cli.bench", "sim_command", "Count simulated clusters per minute and core."
     ),
@@ -187,6 +192,37 @@ def failover_command(rounds: int, peers: bool, data: Path | None, *, as_json: bo
 
     with _scratch(data) as directory:
         report = failover(Settings(directory, rounds, peers), note)
+    return _conclude(report, table(report), as_json=as_json)
+
+
+@verb("peers", example="raftdeck bench peers --chaos\nraftdeck bench peers --chaos cloudflare-link")
+@click.argument("names", nargs=-1, metavar="[SCENARIO]...")
+@click.option(
+    "--chaos", is_flag=True, help="Compare under faults. This is the only comparison so far."
+)
+@click.option(
+    "--seed", "first", type=int, default=1, metavar="N", help="Seed of the scenarios. [1]"
+)
+@click.option(
+    "--out", type=click.Path(path_type=Path), default="raftdeck-runs", metavar="DIR",
+    help="Where each run gets its report. [raftdeck-runs]",
+)  # fmt: skip
+@json_option
+def peers_command(
+    names: tuple[str, ...], first: int, out: Path, *, chaos: bool, as_json: bool
+) -> int:
+    """Run eight scenarios on raftdeck, etcd and PySyncObj, with the same workload and judges.
+
+    This takes ten minutes, and needs: pip install '.[peers]'
+    """
+    from cluster.bench.peers.chaos import SCENARIOS, compare, table
+
+    if not chaos or not set(names) <= set(SCENARIOS):
+        raise CommandError(Exit.USAGE, f"give --chaos, and none or some of: {', '.join(SCENARIOS)}")
+    try:
+        report = compare(names or SCENARIOS, first, out, note)
+    except OSError as error:
+        raise CommandError(Exit.UNFIT, str(error)) from None
     return _conclude(report, table(report), as_json=as_json)
 
 

@@ -84,13 +84,16 @@ def check(
     Operations whose outcome is unknown may have happened at any time, or never.
 
     If you give a cluster's data directory, raftdeck checks the log of each node and compares the
-    logs. The cluster may be running.
+    logs. The cluster may be running. If you give the directory of a run of `raftdeck test`, it
+    judges that run again.
 
     Exit codes: 0 pass, 1 fail, 2 no such file or no history, 3 unknown.
     """
     from cluster.check.budget import Budget
 
     budget = Budget(chosen["timeout"], chosen["memory"])
+    if (file / "evidence.json").is_file() or (file / "repro.sh").is_file():
+        return _check_run(file, budget, html, as_json=as_json)
     if file.is_dir():
         return _check_logs(file, budget, as_json=as_json)
     document, judgement = _check_history(file, model, format_, _rules(chosen, budget), export)
@@ -189,6 +192,29 @@ def _counts(history: History) -> dict[str, int]:
         "failed": history.count(Status.FAIL),
         "unknown": history.count(Status.INFO),
     }
+
+
+def _check_run(directory: Path, budget: Budget, html: Path | None, *, as_json: bool) -> int:
+    """Judge a run of `raftdeck test` again. Its own files do not change."""
+    from cluster.chaos.judges import judge_directory
+    from cluster.chaos.report import page
+    from cluster.check.budget import OutOfBudgetError
+
+    try:
+        with budget.enforced():
+            result = judge_directory(directory, budget)
+        if html is not None:
+            html.write_text(page(result), encoding="utf-8")
+    except OutOfBudgetError as error:
+        raise CommandError(Exit.UNKNOWN, f"unknown: {error}") from None
+    except OSError as error:
+        raise CommandError(Exit.UNFIT, f"{html}: cannot be written: {error.strerror}") from None
+    if as_json:
+        print_json(result.document())
+    else:
+        click.echo(f"{result.verdict}  {directory}")
+        _tell_checks(result.document())
+    return int(result.verdict.exit_code)
 
 
 def _check_logs(directory: Path, budget: Budget, *, as_json: bool) -> int:

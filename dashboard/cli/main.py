@@ -23,7 +23,12 @@ VERBS: Final[dict[str, LazyVerb]] = {
     "node": LazyVerb(
         "dashboard.cli.nodes", "node", "Kill, stop, start, add or replace nodes, or let one lead."
     ),
-    "disk": LazyVerb("dashboard.cli.disk", "disk", "Cause disk faults on nodes."),
+    "disk": LazyVerb("dashboard.cli.faults", "disk", "Cause disk faults on nodes."),
+    "net": LazyVerb("dashboard.cli.faults", "net", "Cut or disturb the links between nodes."),
+    "clock": LazyVerb("dashboard.cli.faults", "clock", "Make the clocks of nodes wrong."),
+    "file": LazyVerb("dashboard.cli.faults", "file", "Damage the files of nodes for a while."),
+    "faults": LazyVerb("dashboard.cli.faults", "faults", "Show the faults, and what they did."),
+    "test": LazyVerb("dashboard.cli.scenarios", "test", "Run scenarios of faults, and judge them."),
     "leader": LazyVerb(
         "dashboard.cli.leader", "leader", "Show the leader, and why it was elected."
     ),

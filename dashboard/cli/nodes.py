@@ -5,11 +5,12 @@ from __future__ import annotations
 import queue
 import threading
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import click
 
-from cluster.actions import ACTIONS, ACTIONS_BY_NAME, Action, ActionResult
+from cluster.actions import ACTIONS, ACTIONS_BY_NAME, Action, ActionResult, Group
+from cluster.options import OPTIONS
 from cluster.view.selectors import describe_selectors
 from cluster.view.tables import headline, obstacles
 from dashboard.cli.support import (
@@ -33,34 +34,53 @@ NEWS_S: Final = 3.0
 """A change of the members tells so often how far it is."""
 
 
-@click.group(
-    "node",
-    cls=LazyGroup,
-    verbs={},
-    context_settings=CONTEXT,
-    epilog="\b\nExample:\n  raftdeck node kill leader",
-)
-def node() -> None:
-    """Kill, stop, start, restart, pause or resume nodes; add, remove or replace them; let one lead."""
+def group_of(name: Group, help: str) -> click.Group:
+    """Make the commands of all verbs of a group."""
+    actions = [action for action in ACTIONS if action.group == name]
+    epilog = f"\b\nExample:\n  {actions[0].example}"
+    group = LazyGroup(name, verbs={}, help=help, context_settings=CONTEXT, epilog=epilog)
+    for action in actions:
+        group.add_command(_command(action))
+    return group
 
 
 def _command(action: Action) -> Verb:
     """Make the verb of an action."""
+    usual: dict[str, Any] = {"default": "all"} if action.word == "heal" else {}
 
-    @click.argument("selector")
-    @click.option("--seed", type=int, metavar="N", help="Seed for the selector `random`.")
+    @click.argument("selector", **usual)
+    @click.option("--seed", type=int, metavar="N", help="Seed for every random choice.")
     @cluster_option
     @json_option
-    def act(selector: str, seed: int | None, cluster: str | None, as_json: bool) -> None:
+    def act(
+        selector: str, seed: int | None, cluster: str | None, as_json: bool, **given: str | None
+    ) -> None:
+        options = action.checked({name: text for name, text in given.items() if text is not None})
         found = attach(cluster)
         if action.name in ("remove", "replace"):
             result = with_news(found, lambda own: own.act(action.name, selector, seed=seed))
         else:
-            result = found.act(action.name, selector, seed=seed)
+            result = found.act(action.name, selector, seed=seed, **options)
         print_result(result, as_json=as_json)
+        lasts = options.get("for_ms", action.options.get("for_ms"))
+        if lasts and action.reversible and action.group != "disk":
+            note(
+                f"it ends by itself in {int(lasts) / 1000:g} s; to see its effect: raftdeck faults"
+            )
 
     act.__doc__ = explain(action)
-    return verb(action.name, example=action.example)(act)
+    command = verb(action.word, example=action.example)(act)
+    command.params[1:1] = [_parameter(action, name) for name in action.options]
+    return command
+
+
+def _parameter(action: Action, name: str) -> click.Parameter:
+    option, default = OPTIONS[name], action.options[name]
+    if name in action.arguments:
+        return click.Argument([name], metavar=option.flag)
+    words = f" Valid are: {', '.join(option.words)}." if option.words else ""
+    shown = "" if default is None else f" [{option.show(default)}]"
+    return click.Option([option.flag, name], metavar=option.kind, help=option.help + words + shown)
 
 
 def with_news(cluster: LocalCluster, change: Callable[[LocalCluster], T]) -> T:
@@ -99,13 +119,21 @@ def explain(action: Action) -> str:
     undoing = ACTIONS_BY_NAME.get(action.undone_by or "")
     undo = f" Undone by: {undoing.word}." if undoing else ""
     selectors = describe_selectors().replace("\n", "\n  ")
-    return f"{action.help}{undo}\n\n\b\nSELECTOR, or several by commas:\n  {selectors}"
+    arguments = "".join(
+        f"\n\n{OPTIONS[name].flag} is one of: {', '.join(OPTIONS[name].words)}"
+        for name in action.arguments
+    )
+    return f"{action.help}{undo}{arguments}\n\n\b\nSELECTOR, or several by commas:\n  {selectors}"
 
 
 def print_result(result: ActionResult, *, as_json: bool) -> None:
     """Print what a verb did: the states on stdout, the rest on stderr."""
     if as_json:
         print_json(result.encode())
+    elif result.action.startswith(("net-", "clock-")):
+        click.echo(
+            f"{result.action}: {'set on ' if result.fault else ''}{', '.join(result.states)}"
+        )
     else:
         states = ", ".join(f"{name} {state}" for name, state in result.states.items())
         click.echo(f"{result.action}: {states}")
@@ -113,9 +141,10 @@ def print_result(result: ActionResult, *, as_json: bool) -> None:
         note(text)
 
 
-for _action in ACTIONS:
-    if _action.target == "nodes":
-        node.add_command(_command(_action))
+node = group_of(
+    "node",
+    "Kill, stop, start, pause or slow down nodes; add, remove or replace them; let one lead.",
+)
 
 
 @verb("add", example="raftdeck node add\nraftdeck node add 2")

@@ -199,22 +199,19 @@ def watch_command(story: str, profile: Profile, *, record: Path | None) -> None:
 def real_command(story: str, directory: Path, profile: Profile, *, as_json: bool) -> None:
     """Try the faults of one seed or schedule on real processes.
 
-    Their data goes to DIR.
+    Their report goes to DIR.
     """
-    from cluster.sim.real import run_real
+    from cluster.chaos.run import run_scenario
+    from cluster.sim.real import scenario_of
 
     plan = _plan(story, profile)
     _require_new(directory)
-    found = run_real(plan, directory.absolute(), note)
+    directory.mkdir(parents=True, exist_ok=True)
+    found = run_scenario(scenario_of(plan), plan.seed, directory, note)
     if as_json:
         print_json(found.document())
     else:
-        for line in found.report.lines():
-            if not line.startswith("verdict "):
-                click.echo(line)
-        counts = f"{len(found.done)} faults carried out, {len(found.left_out)} left out"
-        click.echo(f"verdict      {found.verdict}: {counts}")
-    note(f"data: {directory}")
+        click.echo(str(found))
     sys.exit(found.verdict.exit_code)
 
 

@@ -87,6 +87,9 @@ def status(
         width = shutil.get_terminal_size().columns if sys.stdout.isatty() else None
         click.echo(status_table(frame, group, width))
         note(headline(frame, group))
+        for fault in frame.faults:
+            if fault.left_ms is not None:
+                note(f"fault: {fault.text} ({fault.left_ms / 1000:.1f} s left)")
     if problem is not None:
         raise problem
 

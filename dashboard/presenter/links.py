@@ -27,10 +27,12 @@ def link_cell(frame: ClusterFrame, node: int, peer: int) -> Span:
 
     ■ the node itself · ╳ silent, ~ slow, ? never heard · "·" silent without a reason to send, because
     followers do not talk to each other · – no round trip is measured (only leaders measure), or the node
-    does not report · ‖ ✖ the other end is frozen or down
+    does not report · ‖ ✖ the other end is frozen or down · CUT, +50 (ms), loss …: a fault is set
     """
     if node == peer:
         return "■", "dim"
+    if signs := [fault.sign for fault in frame.faults if (peer, node) in fault.links]:
+        return ("CUT", "cut") if "CUT" in signs else (signs[-1], "warn")
     link = link_of(frame, node, peer)
     if link is None:
         return "–", "dim"
@@ -89,7 +91,7 @@ def _matrix_row(frame: ClusterFrame, part: NodeFrame, cell: int) -> list[Span]:
     for other in frame.nodes:
         text, style = link_cell(frame, part.node, other.node)
         if len(text) >= cell:
-            text = "~" if text.startswith("~") else "•"
+            text = {"cut": "╳", "warn": "~"}.get(style, "•")
         spans += [(" " * (cell - len(text)), "text"), (text, style)]
     return spans
 
@@ -146,6 +148,11 @@ def _direction(frame: ClusterFrame, here: int, there: int, group: int) -> list[R
     rows += [
         (("   last heard  ", "dim"), (heard, "text")),
         (("   round trip  ", "dim"), (rtt, "text")),
+    ]
+    rows += [
+        (("   fault       ", "dim"), (str(fault), "warn"))
+        for fault in frame.faults
+        if (there, here) in fault.links
     ]
     state = part.group(group)
     peer = next((p for p in state.peers if p.node == there), None) if state else None

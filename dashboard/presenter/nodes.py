@@ -81,7 +81,7 @@ def node_rows(picture: Picture, view: View, size: Size, *, boxed: bool) -> tuple
     if frame is None:
         return tuple(fit([], size.width) for _ in range(size.height))
     inner = size.width - 2 if boxed else size.width
-    columns, spark = _chosen(inner)
+    columns, spark = _chosen(inner, frame)
     rows = [_titles(columns, spark, inner)]
     past = _every_second(picture, spark)
     ceiling = _ceiling(past or _every_second(picture, 1))
@@ -133,9 +133,11 @@ def brief_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     return (*rows, *[blank] * size.height)[: size.height]
 
 
-def _chosen(inner: int) -> tuple[list[_Column], int]:
+def _chosen(inner: int, frame: ClusterFrame) -> tuple[list[_Column], int]:
     """Return the columns that fit, and the number of cells for the small chart."""
     columns = list(_COLUMNS)
+    if any(part.snapshot and part.snapshot.clock_offset_ns for part in frame.nodes):
+        columns.append(_Column("clock", 6, 1, _clock))
     for rank in range(9, -1, -1):
         used = 2 + sum(column.width + 1 for column in columns)
         if inner - used >= 7 or rank == 0:
@@ -347,6 +349,16 @@ def _timer(seen: _Seen) -> Span:
     share = min(1.0, state.timer_ns / (2 * snapshot.election_timeout_ns))
     filled = round(share * TIMER_CELLS)
     return "▓" * filled + "░" * (TIMER_CELLS - filled), "dim"
+
+
+def _clock(seen: _Seen) -> Span:
+    """How far faults have put the node's clock ahead or behind."""
+    if seen.part.snapshot is None:
+        return UNKNOWN, "dim"
+    seconds = seen.part.snapshot.clock_offset_ns / 1e9
+    if not seconds:
+        return "0.0s", "dim"
+    return f"{seconds:+.1f}s" if abs(seconds) < 99.9 else f"{seconds / 60:+.0f}m", "warn"
 
 
 def _process(seen: _Seen) -> Span:

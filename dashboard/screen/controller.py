@@ -53,7 +53,8 @@ class Controller(TimeTravel):
         self.sight: WalSight | None = None
         self.requests: list[str] = []
         """What only the app can do: "leave", "screenshot", "theme", "redraw"."""
-        self.actions = tuple(action for action in actions if action.key)
+        self.actions = tuple(action for action in actions if not action.arguments)
+        self._keyed = tuple(action for action in actions if action.key)
         self.time = Timeline(source)
         self._source = source
         self._clock_ms = clock_ms
@@ -113,11 +114,11 @@ class Controller(TimeTravel):
         frame = self.frame
         chord = None
         if self._chord_open and frame is not None:
-            chord = chord_view(frame, self.view.selected, self.view.group, self.actions)
+            chord = chord_view(frame, self.view.selected, self.view.group, self._keyed)
         return Beside(
             keys=tuple(keys_on(self.view.page, self.features)),
             help_keys=tuple(keys_on(self.view.helped, self.features)),
-            choices=choices_for(self.actions) if "act" in self.features else (),
+            choices=choices_for(self._keyed) if "act" in self.features else (),
             node_files=self.node_files,
             sight=self.sight,
             chord=chord,
@@ -353,7 +354,7 @@ class Controller(TimeTravel):
         frame = self._source.latest()
         if frame is None:
             return
-        action = action_for(self.actions, character or key, frame.node(self.view.selected))
+        action = action_for(self._keyed, character or key, frame.node(self.view.selected))
         if action is None:
             self.say(f"{character or key}: no verb that n{self.view.selected} takes now")
             return

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import get_args
 
+from cluster.actions import Group
 from cluster.view.narrator import clock_ms
 from dashboard.presenter.overlay import Choice
 from dashboard.screen.keys import Key
@@ -21,7 +23,10 @@ def entries_for(
         found.append((f"seek {words[1]}", "to this time of the event list's clock"))
     if len(words) > 1 and words[0] == "mark":
         found.append((typed.strip(), "put this mark here"))
-    selector = words[1] if len(words) > 1 else target
+    rest = typed.split()[1:]
+    if rest and words[0] in get_args(Group):  # as on the command line: net delay n2 --by 80ms
+        words, rest = [f"{words[0]}-{words[1]}".removeprefix("node-"), *words[2:]], rest[1:]
+    selector = " ".join(rest) or target
     found += [
         (f"{choice.name} {selector}", choice.effect)
         for choice in choices

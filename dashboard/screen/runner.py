@@ -13,6 +13,7 @@ from queue import SimpleQueue
 from typing import Final, TypeVar
 
 from cluster.actions import Action, ActionResult
+from cluster.chaos.scenario import parse_command
 from cluster.local import LocalCluster
 from cluster.view.frames import Event
 
@@ -34,8 +35,13 @@ class LiveRunner:
         self._thread.start()
 
     def submit(self, action: Action, selector: str) -> Future[ActionResult]:
-        """Begin a verb. The future's error is a `CommandError` with the reason."""
-        return self._wish(lambda cluster: cluster.act(action.name, selector))
+        """Begin a verb. Options may follow the selector. The future's error is a `CommandError`."""
+
+        def act(cluster: LocalCluster) -> ActionResult:
+            command = parse_command(f"{action.command} {selector}")
+            return cluster.act(action.name, command.selector, seed=None, **command.options)
+
+        return self._wish(act)
 
     def mark(self, text: str) -> Future[Event]:
         """Add a note to the events and the recording."""

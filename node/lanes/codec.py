@@ -251,6 +251,13 @@ def encode_bulk(sender: Sender, message: Append | SnapshotPart, number: int = 0)
     return parts
 
 
+def encode_alone(sender: Sender, message: Message) -> list[Buffer]:
+    """Encode any message into a frame of its own, without a number."""
+    if isinstance(message, Append | SnapshotPart):
+        return encode_bulk(sender, message)
+    return [encode_control(sender, [message])]
+
+
 def seal(envelope: bytes, to: NodeId, number: int, headers: Sequence[Buffer] = ()) -> bytes:
     """Return the first part of a frame: the seal and the envelope."""
     covered = _ADDRESS.pack(to, number) + envelope

@@ -15,6 +15,7 @@ sockets at once.
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import count
@@ -23,7 +24,16 @@ from typing import TYPE_CHECKING, Any, Final, get_args
 import zmq
 
 from node.config import PeerLane
-from node.lanes.codec import Sender, WireError, decode_peer_frame, encode_bulk, encode_control
+from node.fault_rules import FaultRules
+from node.lanes.codec import (
+    Sender,
+    WireError,
+    decode_peer_frame,
+    encode_alone,
+    encode_bulk,
+    encode_control,
+)
+from node.lanes.faulty import FaultyLinks
 from node.limits import (
     DRAIN_BYTES_MAX,
     DRAIN_CONTROL_BYTES_MAX,
@@ -119,14 +129,18 @@ class PeerTransport:
         me: Sender,
         routers: Mapping[PeerLane, Socket],
         endpoint_of: Callable[[PeerLane, NodeId], str],
+        *,
+        credentials: Mapping[int, bytes] | None = None,
     ) -> None:
         """Take the bound ROUTER of each lane. `endpoint_of` says where a peer listens.
 
-        `set_peers` opens the connections.
+        `set_peers` opens the connections. `credentials` are options for their sockets.
         """
         self.dropped = 0
         """Messages that found a full queue."""
         self.monitors: dict[Socket, NodeId] = {}
+        self.faulty = FaultyLinks(FaultRules(me.node, time.monotonic_ns), self._send_frame_of)
+        self._credentials = credentials or {}
         self._context = context
         self._me = me
         self._endpoint_of = endpoint_of
@@ -171,8 +185,12 @@ class PeerTransport:
     def send(self, messages: Sequence[Message]) -> None:
         """Send each message to its peer. The module text explains the lanes."""
         control: dict[NodeId, list[Message]] = {}
+        disturbed = self.faulty.rules.links
         for message in messages:
-            if isinstance(message, Append | SnapshotPart):
+            if message.to in disturbed:
+                # The frame has no number, so that duplicates and late frames reach Raft itself.
+                self.faulty.take(message, encode_alone(self._me, message))
+            elif isinstance(message, Append | SnapshotPart):
                 parts = encode_bulk(self._me, message, next(self._numbers))
                 self._send(self._lanes[_lane_of(message)], message.to, parts)
             else:
@@ -260,6 +278,9 @@ class PeerTransport:
             lane.seen[node] = number
         return messages
 
+    def _send_frame_of(self, message: Message, parts: Sequence[Buffer]) -> None:
+        self._send(self._lanes[_lane_of(message)], message.to, parts)
+
     def _send(self, lane: _Lane, peer: NodeId, parts: Sequence[Any]) -> None:
         """Send one frame, or count that it was dropped."""
         size = sum(len(part) for part in parts)
@@ -281,6 +302,8 @@ class PeerTransport:
         socket.setsockopt(zmq.LINGER, 0)
         socket.setsockopt(zmq.SNDHWM, PEER_HIGH_WATER_MARK)
         socket.setsockopt(zmq.RECONNECT_IVL, _RECONNECT_MS)
+        for option, value in self._credentials.items():
+            socket.setsockopt(option, value)
         try:
             socket.connect(endpoint)
         except zmq.ZMQError:

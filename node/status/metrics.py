@@ -58,6 +58,7 @@ CATALOGUE: Final[tuple[MetricSpec, ...]] = (
         "node", "stalls",
     ),
     MetricSpec("loop_stall_longest_ns", "gauge", "The longest of them.", "node", "stall_longest_ns"),
+    MetricSpec("clock_offset_ns", "gauge", "How far faults have put the clock ahead.", "node", "clock_offset_ns"),
     MetricSpec("snapshots_taken_total", "counter", "Snapshots written, of all groups.", "node", "snapshots_taken"),
     MetricSpec("snapshots_failed_total", "counter", "Snapshots that failed; the node's log says why.", "node", "snapshots_failed"),
     MetricSpec("raft_term", "gauge", "Current term.", "group", "term", _GROUP, "etcd_debugging_server_raft_term"),
@@ -317,6 +318,10 @@ class NodeSnapshot:
     """How much of another node's snapshot has arrived."""
     fetch_size: int = 0
     """Size of that snapshot; 0 while none is fetched."""
+    strikes: tuple[tuple[int, int], ...] = ()
+    """The number of each recent fault, and how often it struck in this process."""
+    clock_offset_ns: int = 0
+    """How far faults have put the node's clock ahead; negative: behind."""
 
     def group(self, group: int) -> GroupSnapshot | None:
         """Return the status of one group; None if the node does not run it."""

@@ -44,6 +44,8 @@ class StatusSource:
     recovery_ns: int = 0
     started_ns: int = 0
     disk: DiskState = field(default_factory=DiskState)
+    strikes: dict[int, int] = field(default_factory=dict)
+    clock_offset_ns: int = 0
 
 
 def snapshot(
@@ -72,6 +74,8 @@ def snapshot(
         snapshots_failed=0 if node.compactor is None else node.compactor.snapshots_failed,
         fetch_bytes=0 if fetch is None else fetch.got,
         fetch_size=0 if fetch is None else fetch.size,
+        strikes=tuple(source.strikes.items()),
+        clock_offset_ns=source.clock_offset_ns,
         links=links(pulse, now),
         compression=_compression(node.compression),
     )

@@ -1,18 +1,18 @@
 import pytest
 
 from cluster.actions import ACTIONS, ACTIONS_BY_NAME, ActionResult
-from dashboard.cli.disk import disk
+from dashboard.cli.faults import clock, disk, file, net
 from dashboard.cli.nodes import node
 from node.faults import FIELDS
 
-COMMANDS = {"nodes": node, "disks": disk}
+COMMANDS = {group.name: group for group in (node, disk, net, clock, file)}
 
 
 def test_the_registry_and_the_command_line_know_the_same_verbs():
     assert list(ACTIONS_BY_NAME) == [action.name for action in ACTIONS]
-    verbs = set(node.commands) - {"add"}  # it acts on no node that exists
-    assert set(ACTIONS_BY_NAME) == verbs | {f"disk-{word}" for word in disk.commands}
-    assert {action.word for action in ACTIONS if action.target == "disks"} == set(FIELDS)
+    verbs = {f"{name} {word}" for name, group in COMMANDS.items() for word in group.commands}
+    assert {action.command for action in ACTIONS} == verbs - {"node add"}  # it selects no node
+    assert {action.word for action in ACTIONS if action.group == "disk"} == set(FIELDS)
 
 
 def test_an_undoing_verb_exists_and_applies_to_what_the_undone_one_leaves():
@@ -28,8 +28,8 @@ def test_an_undoing_verb_exists_and_applies_to_what_the_undone_one_leaves():
 
 @pytest.mark.parametrize("action", ACTIONS, ids=lambda action: action.name)
 def test_an_action_explains_itself(action):
-    command = COMMANDS[action.target].commands[action.word]
-    assert action.example.startswith(f"raftdeck {action.target[:-1]} {action.word} ")
+    command = COMMANDS[action.group].commands[action.word]
+    assert action.example.startswith(f"raftdeck {action.group} {action.word} ")
     assert action.example in str(command.epilog)
     assert action.help in str(command.help)
 

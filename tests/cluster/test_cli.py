@@ -56,7 +56,7 @@ ALL = list(commands(raftdeck))
 
 def test_the_table_of_verbs_is_the_documented_one():
     documented = (
-        ["demo", "dash", "up", "down", "ls", "rm", "status", "node", "disk", "leader", "kv", "snapshot", "recover", "load", "sim", "bench", "check", "logs", "replay", "export", "mark", "runs", "wal", "doctor", "config"]
+        ["demo", "dash", "up", "down", "ls", "rm", "status", "node", "disk", "net", "clock", "file", "faults", "test", "leader", "kv", "snapshot", "recover", "load", "sim", "bench", "check", "logs", "replay", "export", "mark", "runs", "wal", "doctor", "config"]
     )  # fmt: skip
     assert list(VERBS) == documented
     kv = {path[2] for path, _ in ALL if path[:2] == ("raftdeck", "kv") and len(path) == 3}

@@ -23,7 +23,7 @@ FAKE = Action(
     "wipe",
     "Remove a node's data.",
     "raftdeck node wipe n1",
-    "nodes",
+    "node",
     None,
     frozenset(ProcessState),
     "w",

@@ -10,6 +10,7 @@ import pytest
 
 from cluster.actions import ACTIONS
 from cluster.demo.tour import steps_for
+from cluster.view.frames import FaultTruth
 from cluster.view.signs import ASCII, UNKNOWN
 from dashboard.presenter.charts import _bands, entries_chart, latency_chart
 from dashboard.presenter.events import cause_of, event_rows, filtered
@@ -35,6 +36,7 @@ from dashboard.presenter.text import (
 from dashboard.presenter.view import PAGES, Size, UndoStep, View
 from dashboard.screen.chord import choices_for, chord_view
 from dashboard.screen.keys import keys_on
+from dashboard.screen.palette import entries_for
 from dashboard.screen.themes import names_of, style_of
 from node.status.metrics import LinkSnapshot, WalSnapshot
 from tests.dashboard.scenes import (
@@ -424,3 +426,17 @@ def test_the_help_cuts_no_explanation(size):
     assert "…" not in text
     words = set(re.findall(r"[^\s│]+", text))
     assert all(set(choice.effect.split()) <= words for choice in choices)
+
+
+def test_the_palette_takes_a_line_of_the_command_line():
+    (entry,) = entries_for("net loss n2 --messages Vote", choices_for(ACTIONS), (), "n1")
+    assert entry[0] == "net-loss n2 --messages Vote"
+
+
+def test_a_node_that_a_fault_mutes_does_not_count_and_its_links_show_it():
+    mute = FaultTruth(
+        1, "net-mute", (1,), "", 0, None, 1, 1, "", links=((1, 2), (1, 3)), sign="CUT"
+    )
+    frame = replace(frames_of("healthy", 3, end_ms=0)[0], faults=(mute,))
+    assert frame.present() == frame.healthy() == (2, 3)
+    assert link_cell(frame, 2, 1)[0] == "CUT" != link_cell(frame, 1, 2)[0]

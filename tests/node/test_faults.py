@@ -47,7 +47,7 @@ def test_every_kind_can_be_asked_for_with_what_belongs_to_it(kind: str) -> None:
         ({"kind": ["slow"]}, "valid are: slow, stall"),
         ({"kind": "melt"}, "valid are: slow, stall"),
         ({"kind": "slow", "quota": 1}, "has no option 'quota'; it has: for_ms, on"),
-        ({"kind": "heal", "for_ms": 1}, "it has: nothing"),
+        ({"kind": "heal", "for_ms": 1}, "it has: number"),
         ({"kind": "slow", "for_ms": 0}, "for_ms: 0 is not a whole number from 1 to 3600000"),
         ({"kind": "slow", "for_ms": True}, "for_ms: True"),
         ({"kind": "slow", "for_ms": 1.5}, "for_ms: 1.5"),

@@ -79,7 +79,8 @@ def test_every_number_in_a_snapshot_is_declared_and_every_declaration_has_its_nu
         (section, spec.name)
         for section, kind in SECTIONS.items()
         for spec in fields(kind)
-        if spec.name not in ("groups", "peers", "wal", "traffic", "lanes", "links", "compression")
+        if spec.name
+        not in ("groups", "peers", "wal", "traffic", "lanes", "links", "compression", "strikes")
         and spec.type != "tuple[int, ...]"
     }
     assert all(is_dataclass(kind) for kind in SECTIONS.values())

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from node.process import MonotonicClock, Wake
+from node.process import Wake
 
 
 @pytest.fixture
@@ -56,9 +56,3 @@ def test_draining_an_empty_pipe_does_nothing(wake: Wake) -> None:
 
 def test_the_ends_of_the_pipe_are_not_inherited(wake: Wake) -> None:
     assert not os.get_inheritable(wake.fd)
-
-
-def test_the_clock_never_falls() -> None:
-    clock = MonotonicClock()
-    times = [clock.now_ns() for _ in range(1_000)]
-    assert times == sorted(times)

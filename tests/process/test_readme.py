@@ -21,7 +21,7 @@ ROOT = Path(__file__).resolve().parents[2]
 PROMPT = "what next?"
 MARKS = r"[\^oxr](?: [\^oxr]){4}"
 """One per node of a cluster of five."""
-FILES = re.compile(r"load\.jsonl|deck\.backup")
+FILES = re.compile(r"load\.jsonl|deck\.backup|reports")
 """What the commands write. Here it belongs into the test's own directory."""
 LONG = {"scripts/demo", "scripts/test"}
 """Run by the build machine itself and by `test_demo`; here they only have to exist."""

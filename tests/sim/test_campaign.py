@@ -1,10 +1,7 @@
 """Seeds that must hold: 50 by default, 32,000 in the long suite, and each seed that once did not."""
 
-import hashlib
 import os
-from collections.abc import Callable
 from functools import partial
-from pathlib import Path
 
 import pytest
 
@@ -35,20 +32,6 @@ REGRESSIONS = {
     ("lite", 2348): "a leader sends an entry, and ends on a damaged log within the same turn",
 }
 """Profile and seed → what it found. A change of the plan gives a seed another story; the sentence stays."""
-
-
-@pytest.fixture
-def progress_file(request: pytest.FixtureRequest) -> Callable[[str], Path]:
-    """Names files that outlive a run of the tests, one set for each state of the sources."""
-    root = Path(__file__).resolve().parents[2]
-    digest = hashlib.sha256()
-    for package in ("wal", "node", "cluster"):
-        for path in sorted((root / package).rglob("*.py")):
-            digest.update(path.read_bytes())
-    cache = request.config.cache
-    assert cache is not None
-    directory = cache.mkdir(f"sim-{digest.hexdigest()[:12]}")
-    return lambda name: directory / name
 
 
 def told(campaign: Campaign) -> str:

@@ -14,7 +14,6 @@ from cluster.sim.disk import SimDisk
 from cluster.sim.node import SimNode
 from cluster.sim.plan import MS, SECOND, Plan, draw_plan
 from cluster.sim.plan_file import decode_plan, encode_plan
-from cluster.sim.real import actions_of
 from cluster.sim.record import record_run
 from cluster.sim.schedule import DAMAGE, Fault, FaultKind
 from cluster.sim.world import World
@@ -275,12 +274,9 @@ def test_every_profile_draws_every_kind_of_damage() -> None:
         assert kinds.issuperset(DAMAGE), profile
 
 
-def test_damage_is_kept_in_a_schedule_and_left_out_of_a_real_run() -> None:
+def test_damage_is_kept_in_a_schedule() -> None:
     plan = plan_with(*((kind, 1000, 100, 1) for kind in DAMAGE))
     assert decode_plan(encode_plan(plan)) == plan
-    actions, left_out = actions_of(plan)
-    assert not actions
-    assert {fault.kind for fault in left_out} == set(DAMAGE)
 
 
 def test_a_recording_shows_which_nodes_stay_out_and_why(tmp_path: Path) -> None:

@@ -26,10 +26,10 @@ DiskOperation = Literal["create", "write", "sync", "truncate", "rename", "unlink
 OPERATIONS: Final[tuple[DiskOperation, ...]] = get_args(DiskOperation)
 """Operations that change a disk. Writing zeros ahead and reserving blocks count as writes."""
 
-FaultKind = Literal["slow", "stall", "fail", "full", "short", "at"]
+FaultKind = Literal["slow", "stall", "fail", "full", "short", "lie", "at"]
 """slow: the operation takes longer. stall: it waits until the fault ends. fail: EIO. full: an operation
-that grows a file beyond a quota gets ENOSPC. short: a write stores a random part, then gets ENOSPC. at:
-something happens at a named point."""
+that grows a file beyond a quota gets ENOSPC. short: a write stores a random part, then gets ENOSPC.
+lie: a sync reports success and does nothing. at: something happens at a named point."""
 
 Deed = Literal["kill", "error", "stall"]
 """What happens at a named point."""
@@ -69,6 +69,8 @@ class Fault:
     seed: int = 0
     point: str = ""
     effect: Deed = "error"
+    number: int = 0
+    """Its number among all faults of a cluster; 0: it has none."""
 
     def __str__(self) -> str:
         """Return one readable line."""
@@ -83,6 +85,8 @@ class Fault:
                 what = f"files may grow by {self.quota:,} bytes"
             case "short":
                 what = "writes end half-way with ENOSPC"
+            case "lie":
+                what = "syncs report success and store nothing"
             case _:
                 what = f"{self.effect} at {self.point}"
         often = f", {self.times} times" if self.times > 1 else ", once" if self.times else ""
@@ -161,11 +165,11 @@ class FaultBoard:
             self._standing.append(_Standing(fault, until, fault.quota))
             self.armed = True
 
-    def heal(self) -> list[FaultReport]:
-        """End every fault; return the states of those that were active."""
+    def heal(self, number: int = 0) -> list[FaultReport]:
+        """End the fault with this number, or with 0 every fault; return the states of those that were active."""
         with self._changed:
             self._sweep()
-            healed = list(self._standing)
+            healed = [each for each in self._standing if number in (0, each.fault.number)]
             for each in healed:
                 each.over = each.healed = True
             self._sweep()
@@ -233,6 +237,12 @@ class FaultBoard:
             fulls = [e for e in self._standing if e.fault.kind == "full" and e.left <= 0]
         return any(self._bite(each, "create", path) for each in fulls)
 
+    def skips_sync(self, path: str) -> bool:
+        """Tell whether the disk only pretends to sync."""
+        with self._changed:
+            lies = [each for each in self._standing if each.fault.kind == "lie"]
+        return any(self._bite(each, "sync", path) for each in lies)
+
     def freed(self, size: int) -> None:
         """Note that space was freed."""
         with self._changed:
@@ -281,7 +291,8 @@ class FaultBoard:
             each.over = 0 < fault.times <= each.bites and not each.waits
             first = each.bites == 1
         if first:
-            self._tell(f"{fault.kind}: {fault}; it bites at the {each.where}")
+            name = f" (fault {fault.number})" if fault.number else ""
+            self._tell(f"{fault.kind}: {fault}; it bites at the {each.where}{name}")
         return True
 
     def _wait(self, each: _Standing, until_ns: int) -> None:

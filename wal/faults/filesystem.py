@@ -94,6 +94,8 @@ class FaultFile:
         """See `File.datasync`."""
         if self._board.armed:
             self._before_sync()
+            if self._board.skips_sync(self._path):
+                return
         self._inner.datasync()
         if self._board.armed:  # perhaps since the start of the disk
             self._board.after("sync", self._path)
@@ -102,6 +104,8 @@ class FaultFile:
         """See `File.sync`."""
         if self._board.armed:
             self._before_sync()
+            if self._board.skips_sync(self._path):
+                return
         self._inner.sync()
         if self._board.armed:  # perhaps since the start of the disk
             self._board.after("sync", self._path)

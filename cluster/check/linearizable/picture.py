@@ -19,7 +19,7 @@ _BEFORE_MAX: Final = 14
 _AFTER_MAX: Final = 4
 """How many operations to draw before the failure and after it."""
 _WIDTH: Final = 1150
-_COLUMN_MIN: Final = 20
+_COLUMN_MIN: Final = 24
 _COLUMN_MAX: Final = 56
 """Width of a column in pixels. The columns share the width of the page."""
 _LETTER: Final = 7.3
@@ -28,7 +28,7 @@ _LEFT: Final = 92
 _TOP: Final = 14
 _LABEL_MAX: Final = 40
 
-_STYLE: Final = """
+STYLE: Final = """
 :root { color-scheme: light dark; --back: #fbfbfa; --ink: #1d2023; --soft: #6a7178; --line: #d9dcdf;
   --card: #ffffff; --placed: #d5e8d9; --placed-edge: #3f8f57; --other: #e9ebee; --other-edge: #9aa1a8;
   --bad: #fbd9d5; --bad-edge: #c23b2c; }
@@ -74,18 +74,24 @@ class _Bar:
 
 def draw(example: Counterexample, name: str) -> str:
     """Return the page for a counterexample. `name` is the name of the history."""
-    places = _places(example)
-    shown = _shown(example, places)
-    bars, lanes, columns = _bars(shown, example, places)
     title = f"{name}: not linearizable"
-    where = "" if example.key is None else f"key {example.key!r}, "
-    hidden = len(example.operations) - len(shown)
     return f"""<!doctype html>
 <html lang="en"><head><meta charset="utf-8"><title>{escape(title)}</title>
 <meta name="viewport" content="width=device-width, initial-scale=1">
-<style>{_STYLE}</style></head><body>
+<style>{STYLE}</style></head><body>
 <h1>{escape(title)}</h1>
-<p>{escape(where)}{len(shown)} of {len(example.operations)} operations around the failure
+{draw_window(example)}</body></html>
+"""
+
+
+def draw_window(example: Counterexample) -> str:
+    """Return the operations around a failure as a part of a page. The page needs `STYLE`."""
+    places = _places(example)
+    shown = _shown(example, places)
+    bars, lanes, columns = _bars(shown, example, places)
+    where = "" if example.key is None else f"key {example.key!r}, "
+    hidden = len(example.operations) - len(shown)
+    return f"""<p>{escape(where)}{len(shown)} of {len(example.operations)} operations around the failure
 {f"({hidden} more are not drawn)" if hidden else ""}<br>
 <span class="bad">{escape(_sentence(example.reason))}</span></p>
 <p class="soft"><span class="key" style="background:var(--placed);border-color:var(--placed-edge)">
@@ -95,7 +101,6 @@ style="background:var(--other);border-color:var(--other-edge)"></span>not in the
 dashed end: no answer. Time runs to the right, one column per event.</p>
 <div class="card">{_svg(bars, lanes, columns)}</div>
 {_table(example)}
-</body></html>
 """
 
 
@@ -105,9 +110,16 @@ def _places(example: Counterexample) -> dict[int, int]:
     return {placed.operation.number: place for place, placed in enumerate(prefix, 1)}
 
 
+def _blocking(example: Counterexample) -> set[int]:
+    """Return the operation at which the longest order ends; without an order, all culprits."""
+    if example.stuck and example.stuck.next:
+        return {example.stuck.next[0][0].number}
+    return {op.number for op in example.culprits}
+
+
 def _shown(example: Counterexample, places: dict[int, int]) -> list[Operation]:
     """Choose the operations to draw: those that cannot follow, and some before and after them."""
-    bad = {op.number for op in example.culprits}
+    bad = {op.number for op in example.culprits} | _blocking(example)
     first = max(0, len(places) - _BEFORE_MAX)
     near = [op for op in example.operations if places.get(op.number, 0) > first]
     chosen = {op.number for op in near} | bad
@@ -124,7 +136,7 @@ def _bars(
     ends = [op.ret for op in shown if op.ret != NEVER]
     columns = {rank: n for n, rank in enumerate(sorted({op.call for op in shown} | set(ends)))}
     lanes: dict[object, int] = {}
-    blocking = {op.number for op in example.culprits[: 1 if example.stuck else None]}
+    blocking = _blocking(example)
     bars = []
     for op in shown:
         lane = lanes.setdefault(op.process, len(lanes))
@@ -162,7 +174,7 @@ def _bar(bar: _Bar, column: int, space: int) -> str:
     fits = (len(number) + len(label)) * _LETTER + 10 <= width
     room = int((space - 8 - (0 if fits else width)) / _LETTER)
     short = label if fits or len(label) <= room else label[: max(0, room - 1)] + "…"
-    words = x + (6 + len(number) * _LETTER if fits else width + 6)
+    words = x + (6 + len(number) * _LETTER if fits else max(width, len(number) * _LETTER) + 6)
     title = escape(f"{number}{bar.operation}")
     return (
         f"<g><title>{title}</title>"

@@ -1,0 +1,147 @@
+"""`raftdeck bench peers --chaos`: the same steps, workload and judges for raftdeck, etcd and PySyncObj.
+
+Only processes and links of another product can be broken from outside. So for all three, a power cut becomes
+SIGKILL, and steps for clocks are left out. Each product has its default timeouts.
+"""
+
+from __future__ import annotations
+
+import re
+import sys
+import time
+from collections.abc import Callable, Sequence
+from functools import partial
+from importlib.metadata import version
+from importlib.util import find_spec
+from pathlib import Path
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from cluster.bench.failover_peers import Command, etcd_command, find_etcd
+from cluster.bench.peers.members import Gateway, Members
+from cluster.bench.peers.proxy import HOST
+from cluster.bench.report import BenchReport, commit, machine
+from cluster.chaos.clients import Clients
+from cluster.chaos.evidence import REAL, SAMPLE_S, Evidence, new_directory
+from cluster.chaos.judges import Result
+from cluster.chaos.player import Player
+from cluster.chaos.report import conclude
+from cluster.chaos.run import RECOVERY_S, TICK_S, run_scenario
+from cluster.chaos.scenario import Scenario, Shape, Traffic, load
+from cluster.check.verdict import Finding, Verdict
+from cluster.exits import CommandError, Exit
+from cluster.view.tables import aligned, headline
+
+SCENARIOS: Final = (
+    "power-cut-all", "power-cut-partition", "restart-all-skewed", "pause-leader-read",
+    "cloudflare-link", "rejoin-high-term", "heal-leader-crash", "bridge-and-ring",
+)  # fmt: skip
+SECONDS: Final = 16
+"""Twice the usual length, because the others wait a second or more before an election."""
+RATE: Final = 20
+"""All three can do this. PySyncObj takes about 0.2 s for an operation."""
+
+
+def compare(names: Sequence[str], seed: int, out: Path, tell: Callable[[str], None]) -> BenchReport:
+    """Run each scenario on each product. Reports go below `out`. Raises `CommandError`, OSError."""
+    etcd = find_etcd()
+    if etcd is None or find_spec("pysyncobj") is None:
+        text = "etcd or PySyncObj is missing; in raftdeck's directory, run: pip install '.[peers]'"
+        raise CommandError(Exit.UNFIT, text)
+    runs: dict[str, Callable[[Scenario, int, Path], Result]] = {
+        REAL: run_scenario,
+        "etcd": partial(run_on, "etcd", etcd_command(etcd)),
+        "PySyncObj": partial(run_on, "PySyncObj", _syncobj_command),
+    }
+    out.mkdir(parents=True, exist_ok=True)
+    facts, rows = machine(out), []
+    for name in names:
+        for product, run in runs.items():
+            result = run(
+                for_all_products(load(name)), seed, new_directory(out, f"{name}-{product}", seed)
+            )
+            tell(f"{product:<10} {result}")
+            rows.append(_row(result))
+    return BenchReport("peers", rows, (), facts, commit())
+
+
+def for_all_products(scenario: Scenario) -> Scenario:
+    """Return a scenario that needs only signals, cut links, puts and reads."""
+    steps = [
+        replace(step, do="", say="")
+        if step.do.startswith("clock ")
+        else replace(step, do=re.sub(r"^disk (powercut|torn)", "node kill", step.do))
+        for step in scenario.step
+    ]
+    workload = Traffic("set" if scenario.workload.kind == "set" else "register", RATE)
+    shape = Shape(scenario.cluster.nodes)
+    return replace(scenario, step=tuple(steps), workload=workload, cluster=shape).lasting(SECONDS)
+
+
+def run_on(
+    product: str, command: Command, scenario: Scenario, seed: int, directory: Path
+) -> Result:
+    """Do what `run_scenario` does, on another product."""
+    with Members(command, scenario.cluster.nodes, directory) as members:
+        if _recovery(members).verdict is not Verdict.PASS:
+            raise CommandError(Exit.UNFIT, f"{product} did not start; see {directory / 'logs'}")
+        evidence = Evidence(scenario, seed, f"{product} {members.version}")
+        members.began_ns = time.monotonic_ns()
+        with Clients(evidence, directory, Gateway(members.ports), members.began_ns) as clients:
+            clients.start(lambda: [Gateway([port]) for port in members.ports])
+            evidence.sample(members.frame())
+            player = Player(
+                members, evidence, clients.now, lambda: clients.newest_write, lambda _: None
+            )
+            for _ in player.play():
+                time.sleep(TICK_S)
+                members.step()
+                if clients.now() > evidence.samples[-1].at_s + SAMPLE_S:
+                    evidence.sample(members.frame())
+            members.act("heal", "all")
+            evidence.found += [_recovery(members), clients.finish()]
+        evidence.take(members.faults())
+    evidence.save(directory)
+    return conclude(directory)
+
+
+def table(report: BenchReport) -> str:
+    """Return one line for each run."""
+    columns = ("SCENARIO", "SYSTEM", "HISTORY", "AVAILABLE", "LONGEST GAP", "NOT PASSED")
+    rows = [
+        [
+            row["scenario"], row["system"], row["history"], f"{row['availability']:.0%}",
+            f"{row['longest_gap_s']:.1f} s" if row["longest_gap_s"] else "none", ", ".join(row["not_passed"]),
+        ]
+        for row in report.rows
+    ]  # fmt: skip
+    return aligned(columns, rows, frozenset(columns[3:5]))
+
+
+def _row(result: Result) -> dict[str, Any]:
+    document = result.document()
+    kept = ("scenario", "seed", "verdict", "availability", "longest_gap_s", "operations", "report")
+    system = result.evidence.system
+    return {name: document[name] for name in kept} | {
+        "system": f"{REAL} {version('raftdeck')}" if system == REAL else system,
+        "history": document["checks"][0]["verdict"],
+        "not_passed": [finding.judge for finding in result.problems],
+    }
+
+
+def _recovery(members: Members) -> Finding:
+    deadline = time.monotonic() + RECOVERY_S
+    while len((frame := members.frame()).following()) < len(frame.nodes):
+        if time.monotonic() > deadline:
+            return Finding("recovery", Verdict.FAIL, f"after {RECOVERY_S:.0f} s: {headline(frame)}")
+        time.sleep(SAMPLE_S)
+    return Finding("recovery", Verdict.PASS, "all members follow one leader")
+
+
+def _syncobj_command(
+    directory: Path, member: int, client: int, inner: int, outer: Sequence[int]
+) -> list[str]:
+    ports = [inner, *outer[member:], *outer[:member]]
+    module = [sys.executable, "-P", "-m", "cluster.bench.peers.syncobj"]
+    return [*module, str(directory), str(client), *(f"{HOST}:{port}" for port in ports)]

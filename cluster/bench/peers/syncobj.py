@@ -1,0 +1,78 @@
+"""One member of a PySyncObj cluster. It answers three requests of etcd's HTTP gateway, so one client fits both.
+
+    python -m cluster.bench.peers.syncobj DIRECTORY CLIENT_PORT BIND_ADDRESS OWN_ADDRESS OTHER_ADDRESS...
+
+All settings are the defaults, with a journal and a dump on disk. A read goes through the log, because
+PySyncObj promises nothing for a local read.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import sys
+from base64 import b64decode
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from typing import Any, Final
+
+from pysyncobj import SyncObj, SyncObjConf, SyncObjException, replicated
+
+TIMEOUT_S: Final = 2.0
+
+
+class _Map(SyncObj):  # type: ignore[misc]  # PySyncObj has no types
+    def __init__(self, *arguments: object) -> None:
+        super().__init__(*arguments)
+        self.items: dict[bytes, dict[str, Any]] = {}
+        self.revision = 0
+
+    @replicated  # type: ignore[untyped-decorator]  # likewise
+    def serve(self, request: dict[str, str]) -> dict[str, Any]:
+        key, found = b64decode(request["key"]), []
+        if "value" in request:
+            self.revision += 1
+            self.items[key] = {**request, "version": self.items.get(key, {}).get("version", 0) + 1}
+        else:
+            end = b64decode(request["range_end"])
+            found = [self.items[one] for one in sorted(self.items) if key <= one < end]
+        return {"header": {"revision": self.revision}, "kvs": found}
+
+
+class _Gateway(BaseHTTPRequestHandler):
+    store: _Map
+
+    def do_POST(self) -> None:
+        request = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+        with contextlib.suppress(SyncObjException, OSError):  # the client gets no answer
+            answer = (
+                self.store.serve(request, sync=True, timeout=TIMEOUT_S)
+                if request
+                else self._status()
+            )
+            self.send_response_only(200)
+            self.end_headers()
+            self.wfile.write(json.dumps(answer).encode())
+
+    def _status(self) -> dict[str, Any]:
+        status = self.store.getStatus()
+        return {
+            "header": {"member_id": str(status["self"])},
+            "leader": str(status["leader"]),
+            "raftTerm": status["raft_term"],
+            "version": status["version"],
+        }
+
+
+def main() -> None:
+    """Serve until the process is killed."""
+    directory, port, bind, own, *others = sys.argv[1:]
+    Path(directory).mkdir(exist_ok=True)
+    files = {"journalFile": f"{directory}/journal", "fullDumpFile": f"{directory}/dump"}
+    _Gateway.store = _Map(own, others, SyncObjConf(bindAddress=bind, **files))
+    ThreadingHTTPServer.request_queue_size = 128
+    ThreadingHTTPServer(("127.0.0.1", int(port)), _Gateway).serve_forever()
+
+
+if __name__ == "__main__":
+    main()

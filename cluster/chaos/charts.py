@@ -1,0 +1,220 @@
+"""The charts of a report, as SVG. All share one time axis, and have the faults as bands behind them."""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from html import escape
+from itertools import groupby
+from typing import Final
+
+from cluster.actions import ACTIONS_BY_NAME
+from cluster.chaos.judges import Result, is_change
+from cluster.check.history import Status
+from cluster.view.frames import FaultTruth
+
+WIDTH: Final = 1_140
+LEFT: Final = 76
+RIGHT: Final = WIDTH - 20
+HEIGHT: Final = 120
+LANE: Final = 20
+BUCKETS_MAX: Final = 300
+BANDS_MAX: Final = 100
+"""With more faults, bands would cover the whole chart. Then only the timeline has the faults."""
+_LETTER: Final = 7.3
+
+Points = Sequence[tuple[float, float | None]]
+"""Seconds and value. None interrupts the line."""
+
+
+class Charts:
+    """Draws one run."""
+
+    def __init__(self, result: Result) -> None:
+        self._result = result
+        self._evidence = result.evidence
+        self._seconds = max(result.evidence.seconds, 0.1)
+        self._buckets = max(1, min(BUCKETS_MAX, int(self._seconds / 0.2)))
+        self._bucket_s = self._seconds / self._buckets
+
+    def timeline(self) -> str:
+        """Draw the faults, the state of each node, and when writes succeeded."""
+        shapes: list[str] = []
+        spans = [(*self._span(fault), fault) for fault in self._evidence.faults.values()]
+        lanes = _lanes((begin, end) for begin, end, _ in spans)
+        for lane, (begin, end, fault) in zip(lanes, spans, strict=True):
+            style = f"{_group(fault)} fault" + ("" if fault.strikes else " idle")
+            shapes.append(self._bar(begin, end, lane, style, f"{fault.text}: {fault.proof}"))
+            shapes.append(self._caption(begin, end, lane, " ".join(fault.text.split()[1:3])))
+        top = max(lanes, default=0) + 1.4
+        shapes += [_label("faults", 0), *self._nodes(top)]
+        top += max((len(sample.states) for sample in self._evidence.samples), default=0) + 0.4
+        if self._result.availability is not None:
+            shapes += [
+                _label("available", top),
+                self._bar(0, self._seconds, top, "up", "writes succeed"),
+            ]
+            for begin, end in self._result.gaps:
+                shapes.append(
+                    self._bar(begin, end, top, "gap", f"no write for {end - begin:.2f} s")
+                )
+                shapes.append(self._caption(begin, end, top, f"{end - begin:.1f} s"))
+            top += 1
+        return self._svg(shapes, round(top * LANE))
+
+    def latency(self) -> str:
+        """Draw the median and the slowest acknowledged write, at the time at which they began."""
+        found = self._bucketed(
+            (op.call_ns / 1e9, (op.ret_ns - op.call_ns) / 1e6)
+            for op in self._result.history.operations
+            if op.status is Status.OK and op.call_ns and op.ret_ns and is_change(op)
+        )
+        median = [(at, sorted(all_)[len(all_) // 2] if all_ else None) for at, all_ in found]
+        slowest = [(at, max(all_, default=None)) for at, all_ in found]
+        ticks = {0.1: "0.1 ms", 1: "1 ms", 10: "10 ms", 100: "100 ms", 1_000: "1 s", 10_000: "10 s"}
+        return self._lines(
+            {"second": slowest, "first": median},
+            ticks,
+            lambda ms: (math.log10(max(ms, 0.1)) + 1) / 5,
+        )
+
+    def rate(self) -> str:
+        """Draw the operations per second, by how they ended."""
+        lines = {}
+        for style, status in (
+            ("third", Status.INFO),
+            ("second", Status.FAIL),
+            ("first", Status.OK),
+        ):
+            ended = (op for op in self._result.history.operations if op.status is status)
+            found = self._bucketed(((op.ret_ns or op.call_ns or 0) / 1e9, 1) for op in ended)
+            lines[style] = [(at, len(all_) / self._bucket_s) for at, all_ in found]
+        return self._linear(lines, "/s")
+
+    def resource(self, name: str, unit: str) -> str:
+        """Draw a field of the samples: for the node that has most, and for the supervisor."""
+        lines = {}
+        for style, letter in (("first", "n"), ("second", "s")):
+            found = self._bucketed(
+                (sample.at_s, value)
+                for sample in self._evidence.samples
+                for process, value in getattr(sample, name).items()
+                if process.startswith(letter)
+            )
+            lines[style] = [(at, max(all_)) for at, all_ in found if all_]
+        return self._linear(lines, unit)
+
+    # --- parts --------------------------------------------------------------------------
+
+    def _nodes(self, top: float) -> Iterator[str]:
+        """Draw a lane per node. A new node takes the lane of one that has left."""
+        samples = self._evidence.samples
+        lives: dict[int, list[tuple[float, float, str]]] = defaultdict(list)
+        for sample, end in zip(
+            samples, [*(s.at_s for s in samples[1:]), self._seconds], strict=False
+        ):
+            for node, state in sample.states.items():
+                lives[node].append((sample.at_s, end, state))
+        lanes = _lanes((life[0][0], life[-1][1]) for life in lives.values())
+        for place, (lane, (node, life)) in enumerate(zip(lanes, lives.items(), strict=True)):
+            for state, run in groupby(life, key=lambda part: part[2]):
+                parts = list(run)
+                yield self._bar(parts[0][0], parts[-1][1], top + lane, state, f"n{node}")
+            if lane in lanes[:place]:
+                yield self._caption(life[0][0], life[-1][1], top + lane, f"n{node}")
+            else:
+                yield _label(f"n{node}", top + lane)
+
+    def _bucketed(self, values: Iterable[tuple[float, float]]) -> list[tuple[float, list[float]]]:
+        found: dict[int, list[float]] = defaultdict(list)
+        for at, value in values:
+            found[int(at / self._bucket_s)].append(value)
+        return [((n + 0.5) * self._bucket_s, found[n]) for n in range(self._buckets)]
+
+    def _linear(self, lines: Mapping[str, Points], unit: str) -> str:
+        highest = max([1, *(value or 0 for points in lines.values() for _, value in points)])
+        step = _round_step(highest / 4)
+        ticks = {n * step: f"{n * step:,g}{unit}" for n in range(int(highest / step) + 2)}
+        return self._lines(lines, ticks, lambda value: value / max(ticks))
+
+    def _lines(
+        self,
+        lines: Mapping[str, Points],
+        ticks: Mapping[float, str],
+        share: Callable[[float], float],
+    ) -> str:
+        def y(value: float) -> float:
+            return round(HEIGHT * (1 - min(1, share(value))), 1)
+
+        shapes, faults = [], self._evidence.faults.values()
+        for fault in faults if len(faults) <= BANDS_MAX else ():
+            begin, end = map(self._x, self._span(fault))
+            shapes.append(
+                f'<rect class="{_group(fault)} band" x="{begin}" width="{max(2, end - begin):.1f}"'
+                f' height="{HEIGHT}"><title>{escape(fault.text)}</title></rect>'
+            )
+        for value, text in ticks.items():
+            shapes.append(f'<path class="lane" d="M{LEFT} {y(value)}H{RIGHT}"/>')
+            shapes.append(_label(text, (y(value) - 9) / LANE))
+        for style, points in lines.items():
+            runs = (run for known, run in groupby(points, lambda p: p[1] is not None) if known)
+            path = "".join(
+                "M" + "L".join(f"{self._x(at)} {y(v or 0)}" for at, v in run) + "h0" for run in runs
+            )
+            shapes.append(f'<path class="{style} line" d="{path}"/>')
+        return self._svg(shapes, HEIGHT)
+
+    def _svg(self, shapes: Sequence[str], height: int) -> str:
+        step = _round_step(self._seconds / 12)
+        axis = [
+            f'<text class="soft" text-anchor="middle" x="{self._x(n * step)}" y="{height + 16}">'
+            f"{n * step:g} s</text>"
+            for n in range(int(self._seconds / step) + 1)
+        ]
+        return f'<svg viewBox="0 -8 {WIDTH} {height + 30}">{"".join([*shapes, *axis])}</svg>'
+
+    def _span(self, fault: FaultTruth) -> tuple[float, float]:
+        at, ended = self._evidence.at, fault.ended_unix_ms
+        return at(fault.began_unix_ms), self._seconds if ended is None else at(ended)
+
+    def _x(self, seconds: float) -> float:
+        return round(LEFT + (RIGHT - LEFT) * min(1, max(0, seconds / self._seconds)), 1)
+
+    def _bar(self, begin: float, end: float, lane: float, style: str, title: str) -> str:
+        width = max(self._x(end) - self._x(begin), 1.5 if "fault" in style else 0)
+        return (
+            f'<rect class="{escape(style)}" x="{self._x(begin)}" y="{lane * LANE:g}" width="{width:.1f}"'
+            f' height="{LANE - 3}"><title>{escape(title)}</title></rect>'
+        )
+
+    def _caption(self, begin: float, end: float, lane: float, text: str) -> str:
+        """Write as many words into a bar as fit."""
+        while text and len(text) * _LETTER + 6 > self._x(end) - self._x(begin):
+            text = text.rpartition(" ")[0]
+        place = f'x="{self._x(begin) + 4:.1f}" y="{lane * LANE + 13:g}"'
+        return f'<text class="inside" {place}>{escape(text)}</text>' if text else ""
+
+
+def _group(fault: FaultTruth) -> str:
+    return ACTIONS_BY_NAME[fault.action].group
+
+
+def _label(text: str, lane: float) -> str:
+    return f'<text class="soft" text-anchor="end" x="{LEFT - 8}" y="{lane * LANE + 13:g}">{text}</text>'
+
+
+def _lanes(spans: Iterable[tuple[float, float]]) -> list[int]:
+    """Give each span the first lane that is free at its beginning."""
+    ends: dict[int, float] = {}
+    lanes = []
+    for begin, end in spans:
+        lanes.append(next((lane for lane, free in ends.items() if free <= begin), len(ends)))
+        ends[lanes[-1]] = end
+    return lanes
+
+
+def _round_step(least: float) -> float:
+    """Return the next of 1, 2, 5, 10, … (or a tenth of them, and so on)."""
+    power = 10.0 ** math.floor(math.log10(least))
+    return next(power * factor for factor in (1, 2, 5, 10) if power * factor >= least)

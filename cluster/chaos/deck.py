@@ -1,0 +1,86 @@
+"""Clusters for somebody's own tests and scripts. The pytest fixture `raftdeck` is a `Deck`."""
+
+from __future__ import annotations
+
+import contextlib
+import random
+from collections.abc import Iterator
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from cluster.chaos.evidence import REPORT, Evidence, new_directory
+from cluster.chaos.judges import Result
+from cluster.chaos.report import conclude
+from cluster.chaos.run import Run, run_scenario, spec_of
+from cluster.chaos.scenario import Scenario, WorkloadKind, check, load
+from cluster.check.verdict import Finding, Verdict
+from cluster.local import LocalCluster
+
+
+@dataclass(slots=True)
+class Deck:
+    """Starts clusters, judges them, and writes their reports below `out`. Many can run at once."""
+
+    out: Path
+    name: str = "test"
+    seed: int = 1
+    """It decides the selectors `random` and `follower`, and every random choice of a fault."""
+    results: list[Result] = field(default_factory=list)
+
+    @contextlib.contextmanager
+    def cluster(
+        self, nodes: int = 3, *, workload: WorkloadKind | None = None, **settings: Any
+    ) -> Iterator[LocalCluster]:
+        """Yield a cluster that is ready. At the end of the block it is healed, judged and stopped.
+
+        A `workload` runs beside the test's own clients. `settings` are fields of `ClusterSpec`.
+        Raises AssertionError if the verdict is not `pass`. An error of the block gets the report's path.
+        """
+        __tracebackhide__ = True
+        shape = {"nodes": nodes, "groups": settings.get("groups", 1)}
+        tables = {"cluster": shape, "workload": {"kind": workload or "register"}}
+        scenario = msgspec.convert({"title": "", "name": self.name, **tables}, Scenario)
+        check(scenario)
+        directory = new_directory(Path(self.out), self.name, self.seed)
+        evidence = Evidence(scenario, self.seed)
+        spec = replace(spec_of(scenario, self.seed, directory), **{"power_loss": True} | settings)
+        with LocalCluster.launch(spec) as cluster:
+            cluster.seeds = random.Random(self.seed)
+            run = Run(cluster, evidence, directory)
+            try:
+                with run, _noting_failure(evidence):
+                    if workload is not None:
+                        run.start_workload().await_writes()
+                    yield cluster
+                    run.finish()
+            except BaseException as error:  # `pytest.fail` raises no Exception
+                self.results.append(conclude(directory))
+                error.add_note(f"raftdeck: seed {self.seed}, report: {directory / REPORT}")
+                raise
+        self._demand(conclude(directory))
+
+    def play(self, scenario: str | Path) -> Result:
+        """Run a scenario, by its name or file. Raises AssertionError if the verdict is not `pass`."""
+        __tracebackhide__ = True
+        found = load(scenario)
+        directory = new_directory(Path(self.out), found.name, self.seed)
+        return self._demand(run_scenario(found, self.seed, directory))
+
+    def _demand(self, result: Result) -> Result:
+        __tracebackhide__ = True
+        self.results.append(result)
+        if result.verdict is not Verdict.PASS:
+            raise AssertionError(str(result))
+        return result
+
+
+@contextlib.contextmanager
+def _noting_failure(evidence: Evidence) -> Iterator[None]:
+    try:
+        yield
+    except Exception as error:
+        evidence.found.append(Finding("the test", Verdict.FAIL, f"{type(error).__name__}: {error}"))
+        raise

@@ -1,0 +1,138 @@
+"""What a run leaves in its directory. It is written before it is judged, so it can be judged again.
+
+history.jsonl    every request and answer (`raftdeck.history/1`); times are ns since the run began
+faults.json      every fault with its proof
+evidence.json    the scenario, the states of the nodes over time, events, and what was found on the way
+scenario.toml    the scenario as it ran; repro.sh runs it again
+logs/            the output of the nodes
+data/            the cluster's data and recording; only if the run did not pass
+results.json     the verdicts (`raftdeck.test/1`); report.html draws them
+"""
+
+from __future__ import annotations
+
+import re
+import tempfile
+import time
+from collections.abc import Iterable
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from cluster.chaos.scenario import Scenario, as_toml
+from cluster.check.verdict import Finding
+from cluster.exits import CommandError, Exit
+from cluster.view.frames import ClusterFrame, Event, FaultTruth
+from cluster.view.signs import standings
+
+EVIDENCE: Final = "evidence.json"
+FAULTS: Final = "faults.json"
+HISTORY: Final = "history.jsonl"
+RESULTS: Final = "results.json"
+REPORT: Final = "report.html"
+SAMPLE_S: Final = 0.2
+REAL: Final = "raftdeck"
+SIMULATED: Final = "raftdeck, simulated"
+
+
+@dataclass(slots=True)
+class Sample:
+    """The cluster at one moment. Memory and descriptors are by process: "n1", "supervisor"."""
+
+    at_s: float
+    states: dict[int, str]
+    """By node, the name of its colour (`cluster.view.signs`): leader, follower, down, …"""
+    leaders: list[tuple[int, int]]
+    """Term and number of every node that claims to lead group 0."""
+    memory_mb: dict[str, float] = field(default_factory=dict)
+    descriptors: dict[str, int] = field(default_factory=dict)
+
+
+@dataclass(slots=True)
+class Evidence:
+    """Everything that the judges and the report need, apart from the history."""
+
+    scenario: Scenario
+    seed: int
+    system: str = REAL
+    model: str = ""
+    """The data type of the history; empty if the run has no workload."""
+    began_unix_ms: int = 0
+    seconds: float = 0.0
+    """How long the workload ran."""
+    unsent: int = 0
+    """Operations of an open loop that were left out, because all clients were waiting."""
+    story: list[tuple[float, str]] = field(default_factory=list)
+    samples: list[Sample] = field(default_factory=list)
+    events: list[Event] = field(default_factory=list)
+    faults: dict[int, FaultTruth] = field(default_factory=dict)
+    optional: list[int] = field(default_factory=list)
+    """The faults that need not strike."""
+    left_out: list[str] = field(default_factory=list)
+    """The optional commands that could not be done."""
+    found: list[Finding] = field(default_factory=list)
+    """The verdicts that need the cluster itself."""
+
+    def at(self, unix_ms: int) -> float:
+        """Return a time as seconds since the run began."""
+        return (unix_ms - self.began_unix_ms) / 1000
+
+    def sample(self, frame: ClusterFrame) -> Sample:
+        """Keep the states of a frame, and return them."""
+        states = {node: standing.style for node, standing in standings(frame, 0).items()}
+        groups = ((part.group(), part.node) for part in frame.nodes)
+        leaders = [(state.term, node) for state, node in groups if state and state.role == "leader"]
+        self.samples.append(Sample(self.at(frame.unix_ms), states, leaders))
+        return self.samples[-1]
+
+    def take(self, faults: Iterable[FaultTruth]) -> None:
+        """Keep the newest state of faults."""
+        self.faults |= {fault.number: fault for fault in faults}
+
+    def save(self, directory: Path) -> None:
+        """Write the files. Raises OSError."""
+        faults = msgspec.json.encode([self.faults[number] for number in sorted(self.faults)])
+        (directory / FAULTS).write_bytes(msgspec.json.format(faults))
+        (directory / EVIDENCE).write_bytes(msgspec.json.encode(replace(self, faults={})))
+
+    def save_recipe(self, directory: Path) -> None:
+        """Write the scenario, and a script that runs it again. Raises OSError."""
+        (directory / "scenario.toml").write_text(as_toml(self.scenario), encoding="utf-8")
+        is_exact = self.system == SIMULATED
+        how = "exactly" if is_exact else "with the same steps. The timing of real processes differs"
+        options = f"--seed {self.seed}" + (" --simulated" if is_exact else "")
+        script = directory / "repro.sh"
+        script.write_text(
+            f"#!/bin/sh\n# Runs the scenario again, {how}.\n"
+            f'exec raftdeck test "$(dirname "$0")/scenario.toml" {options} "$@"\n',
+            encoding="utf-8",
+        )
+        script.chmod(0o755)
+
+
+def read_evidence(directory: Path) -> Evidence:
+    """Read what `Evidence.save` wrote. Raises `CommandError` (usage)."""
+    try:
+        evidence = msgspec.json.decode((directory / EVIDENCE).read_bytes(), type=Evidence)
+        evidence.take(msgspec.json.decode((directory / FAULTS).read_bytes(), type=list[FaultTruth]))
+    except (OSError, msgspec.DecodeError) as error:
+        raise CommandError(Exit.USAGE, f"{directory}: this is no complete run: {error}") from None
+    return evidence
+
+
+def new_directory(parent: Path, name: str, seed: int) -> Path:
+    """Make the directory of a run. Raises `CommandError` (unfit)."""
+    stem = f"{time.strftime('%Y%m%d-%H%M%S')}-{re.sub(r'[^A-Za-z0-9_]+', '-', name)[:60]}-{seed}"
+    try:
+        parent.mkdir(parents=True, exist_ok=True)
+        try:
+            (parent / stem).mkdir()
+        except FileExistsError:
+            return Path(tempfile.mkdtemp(prefix=f"{stem}-", dir=parent))
+    except OSError as error:
+        raise CommandError(
+            Exit.UNFIT, f"{parent}: {error.strerror}; choose another --out"
+        ) from None
+    return parent / stem

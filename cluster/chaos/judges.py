@@ -1,0 +1,247 @@
+"""Judges a run by the files in its directory. `raftdeck test` and `raftdeck check RUN` both use this."""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+from itertools import pairwise
+from pathlib import Path
+from typing import Any, Final
+
+from cluster.chaos.evidence import HISTORY, REPORT, Evidence, read_evidence
+from cluster.check.budget import Budget
+from cluster.check.formats.detect import read_history
+from cluster.check.history import History, HistoryError, Operation, Status
+from cluster.check.judge import Judgement, Rules, judge
+from cluster.check.verdict import Finding, Verdict, worst
+from cluster.view.frames import Event, FaultTruth
+
+TEST_SCHEMA: Final = "raftdeck.test/1"
+GAP_S: Final = 0.2
+"""The cluster counts as unavailable if no write succeeds for so long."""
+CHANGES_MIN: Final = 10
+"""With fewer acknowledged changes, a history proves nothing."""
+_SHOWN_MAX: Final = 10
+_EXITS: Final = {
+    "file-": (r"65|73|76|78", 0),
+    "disk-fail": (r"74", 3_000),
+    "disk-at": (r"74|-9", 3_000),
+    "disk-flip": (r"65", math.inf),
+    "disk-lie": (r"65", math.inf),
+    "descriptors": (r"-?\d+", 0),
+    "memory": (r"-?\d+", 0),
+}
+"""The faults that may end a node: with which exit code (-9: SIGKILL), and how many ms after their end."""
+
+
+@dataclass(slots=True)
+class Result:
+    """A judged run."""
+
+    directory: Path
+    evidence: Evidence
+    history: History = field(default_factory=History)
+    judgement: Judgement = field(default_factory=Judgement)
+    gaps: list[tuple[float, float]] = field(default_factory=list)
+    """Beginning and end of each time without availability, in seconds."""
+
+    @property
+    def verdict(self) -> Verdict:
+        """The worst verdict of all checks."""
+        return worst(self.judgement.findings)
+
+    @property
+    def problems(self) -> list[Finding]:
+        """The checks that did not pass; failures first."""
+        found = [one for one in self.judgement.findings if one.verdict is not Verdict.PASS]
+        return sorted(found, key=lambda one: one.verdict is not Verdict.FAIL)
+
+    @property
+    def longest_gap_s(self) -> float:
+        """0 if there was no gap."""
+        return max((end - begin for begin, end in self.gaps), default=0.0)
+
+    @property
+    def availability(self) -> float | None:
+        """The share of the time outside of gaps, 0 to 1; None without a workload."""
+        if not self.history.operations or not self.evidence.seconds:
+            return None
+        return 1 - sum(end - begin for begin, end in self.gaps) / self.evidence.seconds
+
+    def __str__(self) -> str:
+        """Return the verdict in one line. If it is no pass, the reasons and the report follow."""
+        evidence = self.evidence
+        struck = sum(bool(fault.strikes) for fault in evidence.faults.values())
+        line = f"{self.verdict:<7} {evidence.scenario.name}, seed {evidence.seed}:"
+        line += f" {struck} of {len(evidence.faults)} faults struck"
+        if self.availability is not None:
+            line += (
+                f", {self.history.count(Status.OK):,} operations, {self.availability:.0%} available"
+            )
+        reasons = [f"{one.judge}: {one.verdict}: {one.reason}" for one in self.problems]
+        report = [f"report: {self.directory / REPORT}"] if reasons else []
+        return "\n        ".join([line, *reasons, *report])
+
+    def document(self) -> dict[str, Any]:
+        """Return the content of results.json."""
+        evidence, count = self.evidence, self.history.count
+        return {
+            "schema": TEST_SCHEMA,
+            "scenario": evidence.scenario.name,
+            "seed": evidence.seed,
+            "system": evidence.system,
+            "verdict": self.verdict.value,
+            "nodes": evidence.scenario.cluster.nodes,
+            "seconds": round(evidence.seconds, 2),
+            "operations": {
+                "ok": count(Status.OK),
+                "failed": count(Status.FAIL),
+                "unknown": count(Status.INFO),
+                "unsent": evidence.unsent,
+            },
+            "faults": len(evidence.faults),
+            "availability": self.availability and round(self.availability, 4),
+            "longest_gap_s": round(self.longest_gap_s, 3),
+            "gaps": [[round(begin, 3), round(end, 3)] for begin, end in self.gaps],
+            "checks": [finding.document() for finding in self.judgement.findings],
+            "report": str(self.directory / REPORT),
+        }
+
+
+def judge_directory(directory: Path, budget: Budget) -> Result:
+    """Judge a run. Raises `CommandError` if the directory holds none."""
+    result = Result(directory, read_evidence(directory))
+    evidence = result.evidence
+    if evidence.model:
+        _judge_history(result, budget)
+    findings = result.judgement.findings
+    findings += [_faults_struck(evidence)] if evidence.faults or evidence.left_out else []
+    findings += [_one_leader(evidence), _no_crash(evidence), *_damage_refused(evidence)]
+    findings += [*evidence.found, *_limits(result)]
+    return result
+
+
+def is_change(operation: Operation) -> bool:
+    """Tell whether an operation writes."""
+    if operation.f == "txn" and isinstance(operation.argument, tuple):
+        return any(step[0] == "append" for step in operation.argument)
+    return operation.f != "read"
+
+
+def _judge_history(result: Result, budget: Budget) -> None:
+    try:
+        with (result.directory / HISTORY).open("rb") as stream:
+            result.history = read_history(stream, budget=budget)
+        result.judgement = judge(result.history, result.evidence.model, Rules(budget))
+    except (OSError, HistoryError) as error:
+        result.judgement.findings.append(Finding("history", Verdict.UNKNOWN, f"{HISTORY}: {error}"))
+        return
+    changes = [op for op in result.history.operations if is_change(op)]
+    acked = sorted((op.ret_ns or 0) / 1e9 for op in changes if op.status is Status.OK)
+    result.gaps = _gaps(acked, result.evidence)
+    if len(acked) < CHANGES_MIN:
+        reason = (
+            f"only {len(acked)} writes were acknowledged; {CHANGES_MIN} are needed for a verdict"
+        )
+        result.judgement.findings.append(Finding("enough writes", Verdict.UNKNOWN, reason))
+
+
+def _gaps(acked: Sequence[float], evidence: Evidence) -> list[tuple[float, float]]:
+    """Return the long times between two acknowledged writes, from the first write or fault on."""
+    faults = [max(0.0, evidence.at(fault.began_unix_ms)) for fault in evidence.faults.values()]
+    first = min([*acked[:1], *faults], default=0.0)
+    times = [first, *(at for at in acked if at < evidence.seconds), evidence.seconds]
+    return [(begin, end) for begin, end in pairwise(times) if end - begin > _least_gap_s(evidence)]
+
+
+def _least_gap_s(evidence: Evidence) -> float:
+    """At a low rate, a short time without a write is normal."""
+    rate = evidence.scenario.workload.rate
+    return max(GAP_S, 10 / rate if rate else 0)
+
+
+def _verdict(name: str, wrong: Sequence[str], otherwise: str) -> Finding:
+    if wrong:
+        return Finding(name, Verdict.FAIL, wrong[0], list(wrong[1:_SHOWN_MAX]))
+    return Finding(name, Verdict.PASS, otherwise)
+
+
+def _faults_struck(evidence: Evidence) -> Finding:
+    """Every fault must have struck. Optional ones may hide each other, so half of them are enough."""
+    idle = [fault for fault in evidence.faults.values() if not fault.strikes]
+    needed = [fault for fault in idle if fault.number not in evidence.optional]
+    total = len(evidence.faults) + len(evidence.left_out)
+    reason = f"{len(evidence.faults) - len(idle)} of {total} faults took effect"
+    lines = [f"no effect: {fault.text}" for fault in (needed or idle)[:_SHOWN_MAX]]
+    lines += [f"left out: {line}" for line in evidence.left_out[:_SHOWN_MAX]]
+    if needed or len(idle) + len(evidence.left_out) > len(evidence.optional) - len(idle):
+        return Finding("faults struck", Verdict.UNKNOWN, f"{reason}; {lines[0]}", lines[1:])
+    return Finding("faults struck", Verdict.PASS, reason, lines)
+
+
+def _leaders(evidence: Evidence) -> list[tuple[int, int]]:
+    return sorted({leader for sample in evidence.samples for leader in sample.leaders})
+
+
+def _one_leader(evidence: Evidence) -> Finding:
+    leaders = _leaders(evidence)
+    wrong = [
+        f"n{one} and n{two} both led in term {term}"
+        for (term, one), (other, two) in pairwise(leaders)
+        if term == other
+    ]
+    return _verdict(
+        "one leader per term", wrong, f"terms in which a leader was seen: {len(leaders)}"
+    )
+
+
+def _no_crash(evidence: Evidence) -> Finding:
+    wrong = [
+        f"at {evidence.at(event.unix_ms):.1f} s: {event.text}"
+        for event in evidence.events
+        if event.kind == "crashed"
+        and not any(_explains(f, event) for f in evidence.faults.values())
+    ]
+    return _verdict("no crash", wrong, "no node ended without a fault that explains it")
+
+
+def _explains(fault: FaultTruth, crash: Event) -> bool:
+    if crash.node not in fault.nodes or not fault.strikes or crash.unix_ms < fault.began_unix_ms:
+        return False
+    after_ms = crash.unix_ms - (fault.ended_unix_ms or crash.unix_ms)
+    return any(
+        after_ms <= grace_ms and re.match(rf"exit ({codes})\b", crash.effect)
+        for action, (codes, grace_ms) in _EXITS.items()
+        if fault.action.startswith(action)
+    )
+
+
+def _damage_refused(evidence: Evidence) -> Iterator[Finding]:
+    faults = [fault for fault in evidence.faults.values() if fault.action.startswith("file-")]
+    if faults:
+        wrong = [f"{fault.text}: {fault.proof}" for fault in faults if fault.unnoticed]
+        yield _verdict("damage is refused", wrong, "no node started from damaged files")
+
+
+def _limits(result: Result) -> Iterator[Finding]:
+    """Judge the `[invariants]` of the scenario. A simulated node has no memory or descriptors to measure."""
+    samples, limits = result.evidence.samples, result.evidence.scenario.invariants
+    terms = [term for term, _ in _leaders(result.evidence)]
+    measured: dict[str, Sequence[float]] = {
+        "elections_max": [terms[-1] - terms[0]] if terms else [],
+        "gap_s_max": [round(result.longest_gap_s, 2)],
+        "memory_mb_max": [mb for sample in samples for mb in sample.memory_mb.values()],
+        "descriptors_max": [count for sample in samples for count in sample.descriptors.values()],
+    }
+    least = _least_gap_s(result.evidence)
+    if limits.gap_s_max is not None and limits.gap_s_max < least and not result.gaps:
+        del measured["gap_s_max"]
+        yield Finding(
+            "gap_s_max", Verdict.UNKNOWN, f"at this rate, only gaps above {least:g} s show"
+        )
+    for name, values in measured.items():
+        if values and (limit := getattr(limits, name)) is not None:
+            verdict = Verdict.PASS if max(values) <= limit else Verdict.FAIL
+            yield Finding(name, verdict, f"measured: {max(values):g}; the limit is {limit:g}")

@@ -1,0 +1,270 @@
+"""One test on real processes: start a cluster, watch it, heal it, and write the evidence.
+
+`run_scenario` plays a scenario file. `Run` is the same for a program that causes its own faults.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import secrets
+import shutil
+import threading
+import time
+import zlib
+from collections.abc import Callable, Hashable
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+import psutil
+
+from cluster.chaos.clients import Clients
+from cluster.chaos.evidence import SAMPLE_S, Evidence
+from cluster.chaos.judges import Result
+from cluster.chaos.player import Player
+from cluster.chaos.report import conclude
+from cluster.chaos.scenario import Scenario
+from cluster.check.fsck import check_directory
+from cluster.check.replicas import Replica, check_replicas
+from cluster.check.verdict import Finding, Verdict, worst
+from cluster.client.api import Client
+from cluster.client.types import FOLLOWER, ClientError, GetResult, Range, RangeResult, prefix_end
+from cluster.closing import Closing
+from cluster.exits import CommandError, Exit
+from cluster.load.workload import WorkloadError
+from cluster.local import LocalCluster, node_error
+from cluster.spec import ClusterSpec
+from cluster.supervisor.processes import NodeProgram
+from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.tables import headline, obstacles
+from node.raft.types import NodeId
+from wal import SyncPolicy
+
+RECOVERY_S: Final = 30.0
+"""How long a healed cluster may take until all nodes have caught up."""
+PROBE_TIMEOUT_S: Final = 0.5
+STRIKE_S: Final = 3.0
+"""How long the end waits for a fault that has not struck yet."""
+TICK_S: Final = 0.03
+
+
+def run_scenario(
+    scenario: Scenario,
+    seed: int,
+    directory: Path,
+    tell: Callable[[str], None] = lambda _: None,
+    *,
+    cluster: LocalCluster | None = None,
+    program: NodeProgram | None = None,
+) -> Result:
+    """Play a scenario, write its report into `directory`, and return the verdicts.
+
+    Without a `cluster` it starts one, whose nodes may be another `program`. Raises `CommandError`.
+    """
+    evidence = Evidence(scenario, seed)
+    evidence.save_recipe(directory)
+    with contextlib.ExitStack() as stack:
+        if cluster is None:
+            spec = spec_of(scenario, seed, directory)
+            cluster = stack.enter_context(LocalCluster.launch(spec, program))
+        run = stack.enter_context(Run(cluster, evidence, directory))
+        clients = run.start_workload()
+        with cluster.as_step(scenario.name[:60]):
+            for _ in Player(
+                cluster, evidence, clients.now, lambda: clients.newest_write, tell
+            ).play():
+                time.sleep(TICK_S)
+        tell(f"{clients.now():6.1f} s  All faults end. Everything is read back and judged.")
+        run.finish()
+    return conclude(directory)
+
+
+def spec_of(scenario: Scenario, seed: int, directory: Path) -> ClusterSpec:
+    """Return the cluster of a scenario. Its name is unique, so that many can run at once."""
+    shape = scenario.cluster
+    segment_bytes = shape.segment_kib << 10
+    return ClusterSpec(
+        name=f"test-{secrets.token_hex(4)}",
+        data_dir=directory / "data",
+        nodes=shape.nodes,
+        groups=shape.groups,
+        heartbeat_ms=min(50, shape.election_ms // 3),
+        election_ms_min=shape.election_ms,
+        election_ms_max=2 * shape.election_ms,
+        wal=SyncPolicy(segment_bytes=segment_bytes, fill_step_bytes=min(segment_bytes, 256 << 10)),
+        power_loss=scenario.needs_power_loss,
+        seed=seed % (1 << 64),
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class _OneNode:
+    """Linearizable reads that only one node may answer (a `Reader`)."""
+
+    client: Client
+    node: NodeId
+
+    def get(self, key: bytes) -> GetResult:
+        return self.client.get(key, mode=FOLLOWER, node=self.node)
+
+    def range(self, query: Range) -> RangeResult:
+        return self.client.range(query, mode=FOLLOWER, node=self.node)
+
+
+class Run(Closing):
+    """Watches a cluster from a thread of its own. `close` writes the evidence, however the run ended."""
+
+    def __init__(self, cluster: LocalCluster, evidence: Evidence, directory: Path) -> None:
+        """Wait until the cluster is ready, and begin. Raises `CommandError`."""
+        frame = cluster.wait_ready(RECOVERY_S)
+        self._cluster = cluster
+        self._evidence = evidence
+        self._directory = directory
+        self._clients: Clients | None = None
+        self._is_finished = False
+        self._event = max((event.sequence for event in frame.events), default=0)
+        self._looked_ms = frame.unix_ms
+        self._began_ns = time.monotonic_ns()
+        evidence.began_unix_ms = time.time_ns() // 1_000_000
+        self._look(cluster)
+        self._stopping = threading.Event()
+        self._open = contextlib.ExitStack()
+        self._open.callback(self._save)
+        self._watching = self._open.enter_context(ThreadPoolExecutor(1)).submit(self._watch)
+        self._open.callback(self._stopping.set)
+
+    def start_workload(self) -> Clients:
+        """Run the workload of the scenario until `finish`. Raises `CommandError`."""
+        with contextlib.ExitStack() as opening:
+            store = opening.enter_context(self._cluster.client())
+            probing = opening.enter_context(Client(self._cluster.endpoints(), PROBE_TIMEOUT_S))
+            try:
+                self._clients = Clients(self._evidence, self._directory, store, self._began_ns)
+            except WorkloadError as error:
+                raise CommandError(Exit.USAGE, str(error)) from None
+            self._open.enter_context(opening.pop_all())
+        self._open.enter_context(self._clients)
+        samples = self._evidence.samples
+        self._clients.start(lambda: [_OneNode(probing, NodeId(n)) for n in samples[-1].states])
+        return self._clients
+
+    def finish(self) -> None:
+        """End all faults and the workload, and make the checks that need the cluster."""
+        found = self._evidence.found
+        with contextlib.suppress(CommandError):  # the judges name a fault without effect
+            self._cluster.wait_for(lambda frame: all(one.strikes for one in frame.faults), STRIKE_S)
+        recovery = self._recover()
+        found.append(recovery)
+        if self._clients is not None:
+            found.append(self._clients.finish())
+        if recovery.verdict is Verdict.PASS and len(self._cluster.frame().nodes) > 1:
+            found.append(self._compare_replicas())
+        logs = check_directory(self._cluster.spec.data_dir)
+        wrong = [f"{one.judge}: {one.reason}" for one in logs if one.verdict is not Verdict.PASS]
+        reason = wrong[0] if wrong else "every log is intact, and they match each other"
+        found.append(Finding("logs on disk", worst(logs), reason, wrong[1:]))
+        self._stopping.set()
+        self._watching.result()
+        self._is_finished = True
+
+    def close(self) -> None:
+        """End the threads, and write the evidence. The cluster keeps running."""
+        self._open.close()
+
+    # --- watching -----------------------------------------------------------------------
+
+    def _watch(self) -> None:
+        with LocalCluster(self._cluster.run_dir) as own:
+            while not self._stopping.wait(SAMPLE_S):
+                self._look(own)
+            self._look(own)
+
+    def _look(self, cluster: LocalCluster) -> None:
+        evidence, frame = self._evidence, cluster.frame()
+        sample = evidence.sample(frame)
+        pids = {f"n{part.node}": part.process.pid for part in frame.nodes if part.fresh}
+        for name, pid in (pids | {"supervisor": cluster.supervisor_pid}).items():
+            with contextlib.suppress(psutil.Error):  # it has just ended
+                process = psutil.Process(pid)
+                sample.memory_mb[name] = round(process.memory_info().rss / 1e6, 1)
+                sample.descriptors[name] = process.num_fds()
+        evidence.events += cluster.events(self._event)
+        self._event = evidence.events[-1].sequence if evidence.events else self._event
+        evidence.take(cluster.faults(self._looked_ms))
+        self._looked_ms = frame.unix_ms
+
+    def _save(self) -> None:
+        evidence = self._evidence
+        evidence.seconds = evidence.seconds or (time.monotonic_ns() - self._began_ns) / 1e9
+        if not self._is_finished:
+            evidence.found.append(Finding("complete", Verdict.UNKNOWN, "the run was ended early"))
+        evidence.save(self._directory)
+        data_dir, logs = self._cluster.spec.data_dir, self._directory / "logs"
+        logs.mkdir(exist_ok=True)
+        for path in data_dir.glob("n*/node.log"):
+            with contextlib.suppress(FileNotFoundError):  # a fault of files moves it
+                shutil.copyfile(path, logs / f"{path.parent.name}.log")
+        shutil.copyfile(data_dir / "supervisor.log", logs / "supervisor.log")
+
+    # --- the end ------------------------------------------------------------------------
+
+    def _recover(self) -> Finding:
+        cluster, began = self._cluster, time.monotonic()
+        try:
+            cluster.act("heal", "all")
+            if not all(part.process.state.alive for part in cluster.frame().nodes):
+                cluster.act("start", "down")  # another judge asks why it was down
+            self._await_all()
+        except CommandError as error:
+            frame = cluster.frame()
+            lines = [headline(frame), *obstacles(frame)]
+            return Finding("recovery", Verdict.FAIL, f"after the faults: {error}", lines)
+        reason = f"all nodes had caught up {time.monotonic() - began:.1f} s after the faults"
+        return Finding("recovery", Verdict.PASS, reason)
+
+    def _await_all(self) -> None:
+        """Wait until every node is healthy, and has applied all that is committed now."""
+        first = self._cluster.frame()
+        goals = {
+            group: max((s.commit for part in first.nodes if (s := part.group(group))), default=0)
+            for group in range(first.groups)
+        }
+
+        def have_caught_up(frame: ClusterFrame) -> bool:
+            for part in frame.nodes:
+                if part.process.state is ProcessState.CRASHED:
+                    raise node_error(part)
+            return len(frame.healthy()) == len(frame.nodes) and all(
+                (state := part.group(group)) is not None and state.applied >= goal
+                for part in frame.nodes
+                for group, goal in goals.items()
+            )
+
+        self._cluster.wait_for(have_caught_up, RECOVERY_S, "not all nodes have caught up")
+
+    def _compare_replicas(self) -> Finding:
+        """Compare all keys. If another program still writes, compare those of the workload."""
+        try:
+            with Client(self._cluster.endpoints(), RECOVERY_S) as client:
+                revision = sum(client.range(Range(limit=1)).revisions)
+                finding = self._compare(client, b"", revision)
+                is_quiet = revision == sum(client.range(Range(limit=1)).revisions)
+                if finding.verdict is Verdict.PASS or is_quiet:
+                    return finding
+                if self._clients is not None:
+                    return self._compare(client, self._clients.prefix, revision)
+                problem = "a client still writes; stop it before the end"
+        except ClientError as error:
+            problem = str(error)
+        return Finding("replica equality", Verdict.UNKNOWN, problem)
+
+    def _compare(self, client: Client, prefix: bytes, revision: int) -> Finding:
+        replicas = []
+        for node in self._cluster.endpoints().nodes:
+            items: dict[Hashable, Hashable] = {
+                item.key: (item.mod_revision, item.version, zlib.crc32(item.value))
+                for item in client.scan(Range(prefix, prefix_end(prefix)), mode=FOLLOWER, node=node)
+            }
+            replicas.append(Replica(f"n{node}", revision, items))
+        return check_replicas(replicas)

@@ -1,0 +1,271 @@
+"""The script format of raftdeck: a TOML file with a cluster, a workload, invariants and steps.
+
+    title = "The leader dies"
+
+    [[step]]
+    at = 1
+    say = "The others must elect a new leader."
+    do = "node kill leader --for 2s"
+    expect = "writes"
+
+`do` is a command of `raftdeck`. docs/chaos.md explains every key. A file is checked completely before anything
+runs. It is data: it cannot run code.
+"""
+
+from __future__ import annotations
+
+import difflib
+import re
+import tomllib
+from collections.abc import Collection
+from pathlib import Path
+from typing import Annotated, Any, Final, Literal, NamedTuple
+
+import msgspec
+from msgspec import Meta, Struct
+from msgspec.structs import replace
+
+from cluster.actions import ACTIONS_BY_COMMAND, Action
+from cluster.exits import CommandError, Exit
+from cluster.options import OPTIONS, Options
+from cluster.view.conditions import parse_conditions
+from cluster.view.selectors import is_selector
+from node.config import GROUPS_MAX, NODES_MAX
+from node.faults import FOR_MS_MAX, NEEDS_POWER_LOSS
+from wal.faults.draws import Stream
+
+SCENARIOS: Final = Path(__file__).parent / "scenarios"
+SECONDS_MAX: Final = 3_600
+"""At the default rate that makes a million operations. The judges need 2 GB for them."""
+FILE_BYTES_MAX: Final = 1 << 20
+EXPECTATIONS: Final = ("writes", "no writes", "strike")
+"""What a step can expect, besides the conditions of `status --wait`."""
+WorkloadKind = Literal["register", "cas", "set", "counter", "bank", "list-append", "files"]
+
+
+class _Table(Struct, frozen=True, forbid_unknown_fields=True):
+    """A part of the file. A misspelt key is an error."""
+
+
+class Shape(_Table, frozen=True):
+    """`[cluster]`. With fewer nodes than `nodes_min`, the steps would take the quorum away."""
+
+    nodes: Annotated[int, Meta(ge=1, le=NODES_MAX)] = 5
+    nodes_min: Annotated[int, Meta(ge=1, le=NODES_MAX)] = 1
+    groups: Annotated[int, Meta(ge=1, le=GROUPS_MAX)] = 1
+    election_ms: Annotated[int, Meta(ge=30, le=5_000)] = 150
+    segment_kib: Annotated[int, Meta(ge=64, le=1 << 20, multiple_of=4)] = 1_024
+    """Small, so that a short run has new segments and snapshots."""
+
+
+class Traffic(_Table, frozen=True):
+    """`[workload]`. `rate` is operations per second in an open loop; 0 is a closed loop."""
+
+    kind: WorkloadKind = "register"
+    rate: Annotated[float, Meta(ge=0, le=1e6)] = 200
+    concurrency: Annotated[int, Meta(ge=1, le=256)] = 8
+    keys: Annotated[int, Meta(ge=1, le=100_000)] = 5
+    skew: Annotated[float, Meta(ge=0, le=10)] = 0
+    """The exponent of Zipf's law; 0: all keys are used equally."""
+    value_bytes: Annotated[
+        tuple[Annotated[int, Meta(ge=0, le=1 << 20)], ...], Meta(min_length=1)
+    ] = (100,)
+    input: str = ""
+    """The directory or file of the kind `files`; empty: Python's standard library."""
+
+
+class Invariants(_Table, frozen=True):
+    """`[invariants]`: limits that are judged in addition to what every run must hold."""
+
+    elections_max: Annotated[int, Meta(ge=0)] | None = None
+    gap_s_max: Annotated[float, Meta(ge=0, le=SECONDS_MAX)] | None = None
+    memory_mb_max: Annotated[int, Meta(ge=0)] | None = None
+    descriptors_max: Annotated[int, Meta(ge=0)] | None = None
+
+
+class Step(_Table, frozen=True):
+    """`[[step]]`. Without `at` (seconds), it follows the step before at once."""
+
+    at: Annotated[float, Meta(ge=0, le=SECONDS_MAX)] = 0
+    title: str = ""
+    say: str = ""
+    do: str = ""
+    name: str = ""
+    """Later steps can select the nodes of this one by this word."""
+    expect: str = ""
+    optional: bool = False
+    """Whether other faults may keep this one from striking."""
+    show: str = ""
+    """In a lesson: a demonstration that the lesson's program has. `using` are its arguments."""
+    using: dict[str, Any] = {}
+    then: str = ""
+    """What the presenter says afterwards."""
+
+
+class Scenario(_Table, frozen=True):
+    """A whole file. `mix` has commands with weights, from which a seed draws further steps."""
+
+    title: str
+    name: str = ""
+    source: str = ""
+    seconds: Annotated[float, Meta(ge=1, le=SECONDS_MAX)] = 8
+    cluster: Shape = Shape()
+    workload: Traffic = Traffic()
+    invariants: Invariants = Invariants()
+    step: tuple[Step, ...] = ()
+    mix: dict[str, Annotated[int, Meta(ge=1, le=1_000)]] = {}
+
+    @property
+    def needs_power_loss(self) -> bool:
+        """Whether the nodes must keep unsynced data in memory, so that a fault can take it."""
+        lines = [*self.mix, *(step.do for step in self.step if step.do)]
+        return any(
+            parse_command(line).verb.word in (*NEEDS_POWER_LOSS, "at", "fail") for line in lines
+        )
+
+    def lasting(self, seconds: float) -> Scenario:
+        """Return the scenario for another length. Every `at` and `--for` of a step is stretched."""
+        factor = seconds / self.seconds
+        steps = [
+            replace(step, at=min(seconds, step.at * factor), do=_stretched(step.do, factor))
+            for step in self.step
+        ]
+        return replace(self, seconds=seconds, step=tuple(steps))
+
+    def steps_of(self, seed: int) -> list[Step]:
+        """Return the steps of a run. A mix begins a fault about every second, so that some overlap."""
+        steps: list[Step] = []
+        for step in self.step:
+            steps.append(replace(step, at=step.at or (steps[-1].at if steps else 0)))
+        weighted = [line for line, weight in self.mix.items() for _ in range(weight)]
+        draws, at = Stream(seed, "mix"), 0.5
+        while weighted and at < self.seconds - 0.4:
+            verb, selector, options = parse_command(draws.pick(weighted))
+            lasts = {"for_ms": draws.between(5, 20) * 100} if "for_ms" in verb.options else {}
+            steps.append(Step(at=at, do=verb.line(selector, {**lasts, **options}), optional=True))
+            at += draws.between(4, 18) / 10
+        return sorted(steps, key=lambda step: step.at)
+
+
+class Command(NamedTuple):
+    """What a step does."""
+
+    verb: Action
+    selector: str
+    options: Options
+
+
+def parse_command(line: str) -> Command:
+    """Read a line such as "net delay leader --by 50ms". Raises `CommandError` (usage)."""
+    words = line.replace("=", " ").removeprefix("raftdeck ").split()
+    command = " ".join(words[:2])
+    verb = ACTIONS_BY_COMMAND.get(command)
+    if verb is None:
+        raise _wrong(f"there is no command {command!r}{_hint(command, ACTIONS_BY_COMMAND)}")
+    if len(words) < 3 or words[2].startswith("-"):
+        raise _wrong(f"{command} needs a selector, as in: {verb.example.removeprefix('raftdeck ')}")
+    given = dict(zip(verb.arguments, words[3:], strict=False))
+    rest = words[3 + len(given) :]
+    flags = {OPTIONS[name].flag: name for name in verb.options}
+    for flag, value in zip(rest[::2], [*rest[1::2], ""], strict=False):
+        if flag not in flags:
+            raise _wrong(f"{command} has no option {flag}; it has: {', '.join(flags) or 'none'}")
+        given[flags[flag]] = value
+    return Command(verb, words[2], verb.checked(given))
+
+
+def names() -> list[str]:
+    """Return the names of the scenarios that come with raftdeck."""
+    return sorted(path.stem for path in SCENARIOS.glob("*.toml"))
+
+
+def load(where: str | Path) -> Scenario:
+    """Read and check a scenario, by its name or its path. Raises `CommandError` (usage)."""
+    path = SCENARIOS / f"{where}.toml" if where in names() else Path(where)
+    if not path.is_file():
+        hint = _hint(str(where), names())
+        raise _wrong(f"{where}: no such scenario or file{hint}; see: raftdeck test --list")
+    try:
+        if path.stat().st_size > FILE_BYTES_MAX:
+            raise _wrong("this file is too large for a scenario")
+        text = path.read_text(encoding="utf-8-sig")
+        scenario = msgspec.convert({"name": path.stem} | tomllib.loads(text), Scenario)
+        check(scenario)
+    except (OSError, ValueError, RecursionError, msgspec.ValidationError, CommandError) as error:
+        why = re.sub(r"step\[(\d+)\]\.?", lambda found: f"step {int(found[1]) + 1} ", str(error))
+        raise _wrong(
+            f"{path}: {why.replace('`$.', '`').replace(' `', ' ').replace('`', '')}"
+        ) from None
+    return scenario
+
+
+def as_toml(scenario: Scenario) -> str:
+    """Return a file for a scenario, with every setting. A value in JSON is also one in TOML."""
+    lines = []
+    tables: list[tuple[str, Any]] = [("", scenario)]
+    tables += [
+        (f"[{name}]", getattr(scenario, name))
+        for name in ("cluster", "workload", "invariants", "mix")
+    ]
+    for head, table in (*tables, *(("[[step]]", step) for step in scenario.step)):
+        lines += ["", head]
+        for key, value in msgspec.to_builtins(table).items():
+            if value not in (None, "") and not isinstance(value, dict) and key != "step":
+                name = key if key.isidentifier() else msgspec.json.encode(key).decode()
+                lines.append(f"{name} = {msgspec.json.encode(value).decode()}")
+    return "\n".join(lines).strip() + "\n"
+
+
+def check(scenario: Scenario) -> None:
+    """Check what the types cannot say. Raises `CommandError` (usage)."""
+    shape, workload = scenario.cluster, scenario.workload
+    if shape.nodes < shape.nodes_min:
+        raise _wrong(f"{scenario.name} needs at least {shape.nodes_min} nodes")
+    if workload.kind in ("set", "bank", "list-append") and shape.groups > 1:
+        raise _wrong(f"the workload {workload.kind} reads several keys at once; it needs one group")
+    if workload.kind in ("bank", "list-append") and not 2 <= workload.keys <= 100:
+        raise _wrong(f"the workload {workload.kind} needs 2 to 100 keys")
+    known: list[str] = []
+    latest = 0.0
+    for number, step in enumerate(scenario.step, 1):
+        try:
+            if 0 < step.at < latest or step.at > scenario.seconds:
+                raise _wrong(f"at = {step.at:g} is not between {latest:g} and {scenario.seconds:g}")
+            _check_step(step, known)
+        except CommandError as error:
+            raise _wrong(f"step {number}: {error}") from None
+        latest = max(latest, step.at)
+        known += [step.name] if step.name else []
+    for line in scenario.mix:
+        _check_step(Step(do=line), ())
+
+
+def _check_step(step: Step, known: Collection[str]) -> None:
+    if step.do:
+        _, selector, options = parse_command(step.do)
+        for term in f"{selector},{options.get('peer', 'all')}".split(","):
+            if term not in known and not is_selector(term):
+                raise _wrong(f"{term!r} is no selector, and no earlier step has this name")
+    if step.name and (not step.do or is_selector(step.name) or not step.name.isidentifier()):
+        raise _wrong(f"name = {step.name!r}: it must be a new word, in a step that has `do`")
+    if "=" in step.expect:
+        parse_conditions(step.expect)
+    elif step.expect and step.expect not in EXPECTATIONS:
+        raise _wrong(f"expect: valid are {', '.join(EXPECTATIONS)}, or a condition as healthy=all")
+
+
+def _stretched(line: str, factor: float) -> str:
+    if "--for" not in line:
+        return line
+    verb, selector, options = parse_command(line)
+    for_ms = min(FOR_MS_MAX, max(1, round(int(options["for_ms"]) * factor)))
+    return verb.line(selector, {**options, "for_ms": for_ms})
+
+
+def _hint(word: str, valid: Collection[str]) -> str:
+    near = difflib.get_close_matches(word, list(valid), 1)
+    return f" (did you mean {near[0]!r}?)" if near else ""
+
+
+def _wrong(text: str) -> CommandError:
+    return CommandError(Exit.USAGE, text)

@@ -1,0 +1,130 @@
+"""For a presenter's script that runs beside the dashboard (scripts/chaos/).
+
+with Stage.open(__doc__) as stage:
+stage.say("The leader dies.")
+stage.cluster.node.kill("leader", seconds=60)
+stage.write()
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import re
+import secrets
+import sys
+import tempfile
+import textwrap
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final, Self
+
+from cluster.client.api import Client
+from cluster.client.types import ClientError
+from cluster.exits import CommandError, Exit
+from cluster.local import LocalCluster
+from cluster.spec import ClusterSpec
+from cluster.view.tables import headline
+
+PATIENCE_S: Final = 30.0
+FAULT_S: Final = 600
+"""Time to explain a fault. It ends after this time even if the script is killed."""
+
+
+class Stage:
+    """A cluster and an audience. It remembers its acknowledged writes, and reads them back at the end."""
+
+    def __init__(self, cluster: LocalCluster, client: Client, *, waits: bool) -> None:
+        self.cluster = cluster
+        self.client = client
+        self._waits = waits
+        self._acked: list[bytes] = []
+
+    @classmethod
+    @contextlib.contextmanager
+    def open(cls, story: str | None, *, power_loss: bool = False) -> Iterator[Self]:
+        """Read the script's arguments, and yield its stage. An error ends the process with a message."""
+        parser = argparse.ArgumentParser(
+            description=story, epilog="example: %(prog)s --cluster deck"
+        )
+        parser.add_argument(
+            "-c", "--cluster", help="a running cluster [a new one, with five nodes]"
+        )
+        parser.add_argument("--auto", action="store_true", help="do not wait for the Enter key")
+        options = parser.parse_args()
+        try:
+            with (
+                _cluster(options.cluster, power_loss=power_loss) as cluster,
+                cluster.client() as client,
+            ):
+                stage = cls(cluster, client, waits=sys.stdin.isatty() and not options.auto)
+                stage.show(
+                    f"{story}\nWatch it in another terminal: raftdeck dash -c {cluster.spec.name}"
+                )
+                try:
+                    stage.write()
+                    yield stage
+                finally:
+                    cluster.node.heal("all")
+                stage.read_back()
+        except (CommandError, ClientError) as error:
+            sys.stderr.write(f"Error: {error}\n")
+            sys.exit(int(getattr(error, "exit_code", Exit.FAILED)))
+        except (KeyboardInterrupt, EOFError):
+            sys.exit(int(Exit.INTERRUPTED))
+
+    def say(self, text: str) -> None:
+        """Announce the next step, wait for the presenter, and mark the step in the dashboard's events."""
+        sys.stdout.write(f"\n{textwrap.fill(text, 80)}\n")
+        if self._waits:
+            input("  [Enter] ")
+        self.cluster.mark(text)
+
+    def show(self, text: object) -> None:
+        """Print something that was seen, without long paths."""
+        sys.stdout.write(textwrap.indent(re.sub(r"/\S+/(n\d+)", r"\1", str(text)), "  ") + "\n")
+        sys.stdout.flush()
+
+    def wait(self, condition: str) -> None:
+        """Wait for a condition of `status --wait`, and show the cluster."""
+        self.show(headline(self.cluster.wait_for(condition, PATIENCE_S)))
+
+    def write(self) -> None:
+        """Write a key, and show how long that took."""
+        key, began = f"story/{secrets.token_hex(8)}".encode(), time.monotonic()
+        self.client.put(key, key, PATIENCE_S)
+        self._acked.append(key)
+        self.show(f"a write was acknowledged after {(time.monotonic() - began) * 1000:.0f} ms")
+
+    @contextlib.contextmanager
+    def refused(self) -> Iterator[None]:
+        """Show the error that a block must end with."""
+        try:
+            yield
+        except (ClientError, CommandError) as error:
+            self.show(f"refused: {error}")
+        else:
+            raise CommandError(Exit.FAILED, "this had to be refused, but it succeeded")
+
+    def read_back(self) -> None:
+        """Check every acknowledged write."""
+        self.cluster.wait_for("healthy=all", PATIENCE_S)
+        for key in self._acked:
+            if self.client.get(key, PATIENCE_S).item is None:
+                raise CommandError(Exit.FAILED, f"the acknowledged write {key.decode()} is lost")
+        sys.stdout.write(f"\nThe end. All {len(self._acked)} acknowledged writes are there.\n")
+
+
+@contextlib.contextmanager
+def _cluster(name: str | None, *, power_loss: bool) -> Iterator[LocalCluster]:
+    with contextlib.ExitStack() as stack:
+        if name is None:
+            data = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="raftdeck-story-")))
+            spec = ClusterSpec(f"story-{secrets.token_hex(2)}", data, 5, power_loss=power_loss)
+            cluster = stack.enter_context(LocalCluster.launch(spec))
+        else:
+            cluster = stack.enter_context(LocalCluster.attach(name))
+        if len(cluster.wait_ready(PATIENCE_S).nodes) < 3:
+            raise CommandError(Exit.USAGE, "this story needs a cluster of at least three nodes")
+        yield cluster

@@ -1,0 +1,95 @@
+"""The faults of a system that has no supervisor: the simulator, or another product.
+
+As in the supervisor, a fault has a course: a generator that strikes, yields until the fault is over, and
+repairs. The owner of the system calls `step` often.
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Iterator, Sequence
+
+from cluster.actions import ACTIONS_BY_NAME, ActionResult
+from cluster.exits import CommandError, Exit
+from cluster.fault import MS, Fault, with_peers
+from cluster.view.frames import ClusterFrame, FaultTruth
+from cluster.view.selectors import select
+from node.fault_rules import Rule
+
+
+class SteppedSystem(ABC):
+    """A `cluster.chaos.player.System`. For one thread."""
+
+    def __init__(self) -> None:
+        self._faults: list[Fault] = []
+        self._courses: dict[int, Iterator[None]] = {}
+
+    @abstractmethod
+    def now_ns(self) -> int:
+        """Return the time since the run began."""
+
+    @abstractmethod
+    def frame(self) -> ClusterFrame:
+        """Return the state of all nodes, with the `standing` faults."""
+
+    @abstractmethod
+    def _course(self, fault: Fault) -> Iterator[None]:
+        """Return the course of a fault. Raises `CommandError` (usage) if the system has no such fault."""
+
+    def act(
+        self, verb: str, selector: str, *, seed: int | None = None, **options: int | str
+    ) -> ActionResult:
+        """See `LocalCluster.act`. `start` and `resume` end the faults that keep a node down."""
+        action, frame, now = ACTIONS_BY_NAME[verb], self.frame(), self.now_ns()
+        able = tuple(part.node for part in frame.nodes if part.process.state in action.applies_to)
+        selected = select(selector, frame, candidates=able, seed=seed).nodes
+        nodes = tuple(node for node in selected if node in able)
+        if not nodes:
+            raise CommandError(Exit.FAILED, f"{verb} does not apply to {selector} now")
+        if action.counts:
+            given = with_peers(options, frame, seed)
+            fault = Fault(len(self._faults) + 1, action, nodes, given, seed or 0, now, now // MS)
+            self._courses[fault.number] = self._course(fault)
+            self._faults.append(fault)
+        else:
+            for fault in self._standing():
+                is_named = selector == "all" or set(fault.nodes) & set(nodes)
+                if is_named and verb in ("heal", f"{fault.verb.group}-heal", fault.verb.undone_by):
+                    fault.until_ns = now
+        self.step()
+        return ActionResult(
+            verb, selector, nodes, {}, fault=len(self._faults) if action.counts else 0
+        )
+
+    def step(self) -> None:
+        """Run one step of every course."""
+        for fault in self._standing():
+            try:
+                next(self._courses[fault.number])
+            except StopIteration:
+                del self._courses[fault.number]
+                fault.ended_unix_ms = self.now_ns() // MS
+
+    def faults(self) -> list[FaultTruth]:
+        """See `LocalCluster.faults`."""
+        return [fault.truth((), self.now_ns()) for fault in self._faults]
+
+    def standing(self) -> tuple[FaultTruth, ...]:
+        """Return the faults that have not ended."""
+        return tuple(fault.truth((), self.now_ns()) for fault in self._standing())
+
+    def _standing(self) -> list[Fault]:
+        return [self._faults[number - 1] for number in self._courses]
+
+    def _rules(self, members: Sequence[int]) -> list[Rule]:
+        faults = [fault for fault in self._standing() if not self._is_over(fault)]
+        return [rule for fault in faults for rule in fault.rules(members)]
+
+    def _is_over(self, fault: Fault) -> bool:
+        return self.now_ns() >= fault.until_ns
+
+    def _hold(self, fault: Fault, ms: int | None = None) -> Iterator[None]:
+        """Wait until a fault is over, or for some time."""
+        until = None if ms is None else self.now_ns() + ms * MS
+        while not self._is_over(fault) and (until is None or self.now_ns() <= until):
+            yield

@@ -1,0 +1,297 @@
+"""The workloads of scenarios: data types on top of a key-value store, as Jepsen has them.
+
+Each workload has a `change` and a `read`, and records both for its judge in `cluster.check`. Every written
+value is unique. Sets and lists move on to new keys, so that a read stays small in a long run. Any thread may
+call the methods.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import threading
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Hashable, Mapping, Sequence
+from itertools import accumulate, count
+from pathlib import Path
+from random import Random
+from typing import Final, Protocol
+
+from cluster.chaos.scenario import Traffic, WorkloadKind
+from cluster.check.recorder import HistoryRecorder
+from cluster.client.types import ClientError, GetResult, Range, RangeResult, prefix_end
+from cluster.load.workload import read_input, standard_library
+from node.kv.commands import Operation, OutcomeCode, cas
+from node.kv.outcomes import Outcome
+
+BALANCE: Final = 100
+"""What each account of the bank has at first."""
+GENERATION: Final = 100
+"""Changes of a set, or of the lists, before the next ones begin."""
+_SET_BYTES_MAX: Final = 4 << 10
+"""Of one element. A whole set must fit into one reply."""
+
+Seen = tuple[Hashable, int | None]
+"""What a read returned, and the store's revision if it helps the judge."""
+
+
+class Reader(Protocol):
+    """Linearizable reads, as `Client` has them. They raise `ClientError`."""
+
+    def get(self, key: bytes) -> GetResult:
+        """Read one key."""
+
+    def range(self, query: Range) -> RangeResult:
+        """Read several keys at one instant."""
+
+
+class Store(Reader, Protocol):
+    """Reads and writes, as `Client` has them."""
+
+    def put(self, key: bytes, value: bytes) -> Outcome:
+        """Set a key."""
+
+    def batch(self, operations: Sequence[Operation]) -> Outcome:
+        """Apply all operations, or none."""
+
+
+class Workload(ABC):
+    """One data type. Its objects (registers, sets, …) have numbers."""
+
+    model: str
+    """The name of its judge."""
+
+    def __init__(self, traffic: Traffic, recorder: HistoryRecorder, prefix: bytes) -> None:
+        """All keys begin with `prefix`. Raises `WorkloadError`."""
+        self.used: set[int] = {0}
+        """The objects that the last reads must cover."""
+        self._traffic = traffic
+        self._recorder = recorder
+        self._prefix = prefix
+        self._numbers = count(1)
+        self._newest = 0
+        self._weights = list(accumulate(n**-traffic.skew for n in range(1, traffic.keys + 1)))
+
+    @abstractmethod
+    def change(self, store: Store, rng: Random) -> bool:
+        """Make one change. Tell whether the store has acknowledged it."""
+
+    @abstractmethod
+    def _look(self, reader: Reader, which: int) -> Seen:
+        """Read one object."""
+
+    def pick(self, rng: Random) -> int:
+        """Choose an object to read."""
+        return self._skewed(rng)
+
+    def read(self, reader: Reader, which: int) -> bool:
+        """Read one object. Tell whether the store has answered."""
+        process = self._begin_read(which)
+        try:
+            self._recorder.ok(process, *self._look(reader, which))
+        except ClientError as error:
+            self._recorder.fail(process, str(error))
+            return False
+        return True
+
+    def _begin_read(self, which: int) -> int:
+        return self._recorder.invoke("read", which)
+
+    def _write(self, f: str, which: int, value: Hashable, send: Callable[[], Outcome]) -> bool:
+        self.used.add(which)
+        process = self._recorder.invoke(f, which, value)
+        try:
+            outcome = send()
+        except ClientError as error:
+            self._recorder.answered(process, error)
+            return False
+        self._recorder.answered(process, outcome)
+        return outcome.code == OutcomeCode.OK
+
+    def _skewed(self, rng: Random) -> int:
+        return rng.choices(range(self._traffic.keys), cum_weights=self._weights)[0]
+
+    def _key(self, *numbers: int) -> bytes:
+        return self._prefix + b"".join(b"%d/" % number for number in numbers)
+
+    def _value(self, number: int) -> bytes:
+        sizes = self._traffic.value_bytes
+        return (b"%d" % number).ljust(sizes[number % len(sizes)])
+
+    def _parts(self, reader: Reader, which: int) -> dict[int, bytes]:
+        """Read an object of several keys: the value of each by its number."""
+        start = self._key(which)
+        found = reader.range(Range(start, prefix_end(start)))
+        assert not found.more, "an object fits into one reply"
+        return {int(item.key[len(start) : -1]): item.value for item in found.items}
+
+
+class Register(Workload):
+    """Writes and reads of single keys."""
+
+    model = "register"
+
+    def change(self, store: Store, rng: Random) -> bool:
+        """Write a new number."""
+        which, number = self._skewed(rng), next(self._numbers)
+        key, value = self._key(which), self._value(number)
+        return self._write("write", which, number, lambda: store.put(key, value))
+
+    def _look(self, reader: Reader, which: int) -> Seen:
+        found = reader.get(self._key(which))
+        return None if found.item is None else self._name(found.item.value), found.revision
+
+    def _name(self, value: bytes) -> Hashable:
+        """Return the number in a value. A damaged value gets a name that nobody has written."""
+        digits = value[:20].strip()
+        return (
+            int(digits)
+            if digits.isdigit() and value == self._value(int(digits))
+            else _digest(value)
+        )
+
+
+class CompareAndSet(Register):
+    """Registers that change only if they still have the value that a client has read."""
+
+    model = "cas"
+
+    def change(self, store: Store, rng: Random) -> bool:
+        """Read a register, and replace that value."""
+        which, number = self._skewed(rng), next(self._numbers)
+        item = store.get(self._key(which)).item
+        old = None if item is None else item.value
+        swap = cas(self._key(which), old, self._value(number))
+        pair = (None if old is None else self._name(old), number)
+        return self._write("cas", which, pair, lambda: store.batch([swap]))
+
+
+class Files(Register):
+    """Registers whose values are real files. The history has their digests."""
+
+    def __init__(self, traffic: Traffic, recorder: HistoryRecorder, prefix: bytes) -> None:
+        super().__init__(traffic, recorder, prefix)
+        source = read_input(Path(traffic.input)) if traffic.input else standard_library()
+        self._items = source.rounds()
+        self._reading = threading.Lock()
+
+    def change(self, store: Store, rng: Random) -> bool:
+        """Write the next file, with its name."""
+        with self._reading:
+            value = b"\n".join(next(self._items))
+        which = self._skewed(rng)
+        return self._write(
+            "write", which, _digest(value), lambda: store.put(self._key(which), value)
+        )
+
+    def _name(self, value: bytes) -> Hashable:
+        return _digest(value)
+
+
+class Counter(Workload):
+    """The version of a key counts its puts. So a put that is applied twice shows."""
+
+    model = "counter"
+
+    def change(self, store: Store, rng: Random) -> bool:
+        """Add 1."""
+        which, value = self._skewed(rng), self._value(next(self._numbers))
+        return self._write("add", which, 1, lambda: store.put(self._key(which), value))
+
+    def _look(self, reader: Reader, which: int) -> Seen:
+        found = reader.get(self._key(which))
+        return 0 if found.item is None else found.item.version, found.revision
+
+
+class GrowingSet(Workload):
+    """Each element is a key of its own, and is never overwritten. So every lost write shows."""
+
+    model = "set"
+
+    def pick(self, rng: Random) -> int:
+        """Choose the set that grows now."""
+        return self._newest
+
+    def change(self, store: Store, rng: Random) -> bool:
+        """Add a new element."""
+        number = next(self._numbers)
+        self._newest = which = number // GENERATION
+        key, value = self._key(which, number), self._value(number)[:_SET_BYTES_MAX]
+        return self._write("add", which, number, lambda: store.put(key, value))
+
+    def _look(self, reader: Reader, which: int) -> Seen:
+        return tuple(sorted(self._parts(reader, which))), None
+
+
+class Bank(Workload):
+    """Transfers between accounts. Their sum must never change."""
+
+    model = "bank"
+
+    def pick(self, rng: Random) -> int:
+        """There is one bank."""
+        return 0
+
+    def change(self, store: Store, rng: Random) -> bool:
+        """Move some money, if both accounts have not changed since they were read."""
+        stored, source = self._parts(store, 0), self._skewed(rng)
+        target = (source + rng.randrange(1, self._traffic.keys)) % self._traffic.keys
+        amount = rng.randint(0, max(0, int(stored.get(source, BALANCE))))
+        moves = [
+            cas(self._key(0, one), stored.get(one), b"%d" % (int(stored.get(one, BALANCE)) + by))
+            for one, by in ((source, -amount), (target, amount))
+        ]
+        return self._write("transfer", 0, (source, target, amount), lambda: store.batch(moves))
+
+    def _look(self, reader: Reader, which: int) -> Seen:
+        stored = self._parts(reader, 0)
+        return tuple(int(stored.get(one, BALANCE)) for one in range(self._traffic.keys)), None
+
+
+class ListAppend(Workload):
+    """Transactions that read one list and append to another (Elle). They must be serializable."""
+
+    model = "list-append"
+
+    def pick(self, rng: Random) -> int:
+        """Choose the lists that grow now."""
+        return self._newest
+
+    def change(self, store: Store, rng: Random) -> bool:
+        """Read both lists, and commit if they have not changed. The transaction is that commit."""
+        number, grown = next(self._numbers), self._skewed(rng)
+        self._newest = which = number // GENERATION
+        seen = (grown + rng.randrange(1, self._traffic.keys)) % self._traffic.keys
+        stored = self._parts(store, which)
+        commit = [
+            cas(self._key(which, one), stored.get(one), stored.get(one, b"") + more)
+            for one, more in ((seen, b""), (grown, b" %d" % number))
+        ]
+        steps = (_list_read(which, seen, stored), ("append", f"{which}.{grown}", number))
+        return self._write("txn", which, steps, lambda: store.batch(commit))
+
+    def _begin_read(self, which: int) -> int:
+        steps = tuple(("r", f"{which}.{one}", None) for one in range(self._traffic.keys))
+        return self._recorder.invoke("txn", which, steps)
+
+    def _look(self, reader: Reader, which: int) -> Seen:
+        stored = self._parts(reader, which)
+        return tuple(_list_read(which, one, stored) for one in range(self._traffic.keys)), None
+
+
+def _list_read(which: int, one: int, stored: Mapping[int, bytes]) -> Hashable:
+    return "r", f"{which}.{one}", tuple(map(int, stored.get(one, b"").split()))
+
+
+def _digest(value: bytes) -> str:
+    return hashlib.sha256(value).hexdigest()[:16]
+
+
+WORKLOADS: Final[Mapping[WorkloadKind, type[Workload]]] = {
+    "register": Register,
+    "cas": CompareAndSet,
+    "set": GrowingSet,
+    "counter": Counter,
+    "bank": Bank,
+    "list-append": ListAppend,
+    "files": Files,
+}

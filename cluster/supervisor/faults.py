@@ -1,0 +1,225 @@
+"""The faults of a cluster: begins them, collects their proofs, and ends them in time.
+
+Theory of operation. The supervisor owns every fault, so a fault ends even if the program that asked for it
+is dead. If the supervisor dies, the nodes die with it, and so do their faults.
+
+A fault has a *course*: a generator that strikes, waits until the fault is over, and repairs. The courses are
+in `courses` and `damage`. The request for a fault is answered as soon as the fault stands.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import random
+import time
+import traceback
+from collections import deque
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from cluster.actions import Action
+from cluster.exits import CommandError, Exit
+from cluster.fault import Fault
+from cluster.supervisor.members import Members
+from cluster.supervisor.operations import Operation, Operations, Wanted, together
+from cluster.view.frames import FaultTruth
+from node.fault_rules import COUNTED_MAX, Rule, write_rules
+from node.raft.types import FOREVER
+
+STANDING_MAX: Final = COUNTED_MAX // 2
+ENDED_MAX: Final = 500
+"""Ended faults that can still be asked for; about 400 bytes each."""
+
+
+@dataclass(slots=True)
+class Running(Fault):
+    """A fault, and how far its course is."""
+
+    stands: bool = False
+    """Whether the request can be answered."""
+    rests: bool = False
+    """Whether the course only waits for the end."""
+    healed: bool = False
+    error: CommandError | None = None
+
+    @property
+    def is_over(self) -> bool:
+        """Whether its time has passed, or somebody healed it."""
+        return self.healed or time.monotonic_ns() >= self.until_ns
+
+    def hold(self, done: Callable[[], bool] = lambda: False) -> Operation:
+        """Answer the request, and wait until the fault is over, or `done`."""
+        self.stands = self.rests = True
+        while not self.is_over and not done():
+            yield
+        self.rests = False
+
+    def pause(self, seconds: float) -> Operation:
+        """Wait for some time, but not beyond the end of the fault."""
+        until = time.monotonic() + seconds
+        yield
+        while not self.is_over and time.monotonic() < until:
+            yield
+
+
+Course = Callable[["Faults", Running], Operation]
+
+
+class Faults:
+    """All faults of one supervisor. Main thread."""
+
+    def __init__(
+        self, operations: Operations, members: Members, run_dir: Path, courses: Mapping[str, Course]
+    ) -> None:
+        """`courses` has the course of each verb, by its name or by its group."""
+        self.operations = operations
+        self.members = members
+        self.run_dir = run_dir
+        self._courses = courses
+        self._running: dict[int, tuple[Running, Operation]] = {}
+        self._ended: deque[FaultTruth] = deque(maxlen=ENDED_MAX)
+        self._number = 0
+        self._rules: list[Rule] = []
+        operations.faults = self.carry_out
+        operations.observer.faults = self.standing
+
+    def standing(self) -> tuple[FaultTruth, ...]:
+        """Return the faults that have not ended."""
+        return tuple(self._truth(fault) for fault, _ in self._running.values() if fault.stands)
+
+    def known(self, since: int) -> list[FaultTruth]:
+        """Return the standing faults, and those that ended at or after `since` (Unix ms)."""
+        ended = [fault for fault in self._ended if (fault.ended_unix_ms or 0) >= since]
+        found = (*ended, *self.standing())
+        return sorted(found, key=lambda fault: fault.number)
+
+    @property
+    def next_ns(self) -> int:
+        """When a course needs its next step (monotonic); 0 if one is at work."""
+        faults = (fault for fault, _ in self._running.values())
+        return min((fault.until_ns if fault.rests else 0 for fault in faults), default=FOREVER)
+
+    def carry_out(self, verb: Action, nodes: tuple[int, ...], wanted: Wanted) -> Operation:
+        """Begin a fault and wait until it stands, or heal. Return lines for the user, and its number."""
+        if verb.word == "heal":
+            return (yield from self._heal(verb.group, nodes)), 0
+        if len(self._running) >= STANDING_MAX:
+            raise CommandError(
+                Exit.FAILED,
+                f"{STANDING_MAX} faults stand already; end them: raftdeck node heal all",
+            )
+        self._number += 1
+        seed = random.SystemRandom().randrange(1 << 32) if wanted.seed is None else wanted.seed
+        now = time.monotonic_ns()
+        fault = Running(self._number, verb, nodes, wanted.options, seed, now, _unix_ms())
+        course = self._courses.get(verb.name) or self._courses[verb.group]
+        self._running[fault.number] = fault, course(self, fault)
+        self._step(fault.number)
+        while not fault.stands and fault.ended_unix_ms is None:
+            yield
+        if fault.error is not None:
+            raise fault.error
+        return list(fault.notes), fault.number
+
+    def step(self) -> None:
+        """Run one step of every course."""
+        for number in list(self._running):
+            self._step(number)
+
+    def close(self) -> None:
+        """Give up all courses, because the cluster goes down."""
+        for _, course in self._running.values():
+            course.close()
+        self._running.clear()
+
+    def _step(self, number: int) -> None:
+        fault, course = self._running[number]
+        try:
+            next(course)
+            self.count(fault)
+            return
+        except CommandError as error:
+            fault.error = error
+        except StopIteration:
+            self.count(fault)
+        except Exception as error:  # one fault must not end the whole cluster
+            traceback.print_exc()
+            fault.error = CommandError(Exit.UNFIT, f"{fault.verb.name}: {error}")
+        del self._running[number]
+        fault.ended_unix_ms = _unix_ms()
+        fault.notes += [str(fault.error)] if fault.error else []
+        if fault.stands or fault.strikes:
+            self._ended.append(self._truth(fault))
+
+    def _heal(self, group: str, nodes: tuple[int, ...]) -> Operation:
+        """End the faults that name one of the nodes. `node heal` ends those of every group."""
+        is_all = set(nodes) == set(self.operations.processes)
+        ending = [
+            fault
+            for fault, _ in self._running.values()
+            if group in ("node", fault.verb.group) and (is_all or set(fault.nodes) & set(nodes))
+        ]
+        for fault in ending:
+            fault.healed = True
+        while any(fault.ended_unix_ms is None for fault in ending):
+            yield
+        return [str(self._truth(fault)) for fault in ending] or ["nothing to heal"]
+
+    def _truth(self, fault: Running) -> FaultTruth:
+        return fault.truth(tuple(self.operations.processes), time.monotonic_ns())
+
+    # --- for the courses ----------------------------------------------------------------
+
+    def count(self, fault: Running) -> None:
+        """Take the strikes that the nodes have reported. Each life of a node counts from 0."""
+        for snapshot in self.operations.observer.snapshots():
+            for number, strikes in snapshot.strikes:
+                if number == fault.number:
+                    fault.strikes[snapshot.node, snapshot.incarnation] = strikes
+
+    def announced(self, fault: Running, course: Operation) -> Operation:
+        """Run a course between two events: one names the fault, the other its proof."""
+        events, text = self.operations.events, self._truth(fault).text
+        events.add("fault", text, cause="user", node=fault.nodes[0])
+        try:
+            yield from course
+        finally:
+            self.count(fault)
+            proof = self._truth(fault).proof
+            events.add("healed", f"over: {text}", cause="system", effect=proof)
+
+    def publish_rules(self, changed: Running) -> Operation:
+        """Write the rules of all standing faults, and wait until the running nodes have read them."""
+        members = tuple(self.operations.processes)
+        faults = [fault for fault, _ in self._running.values() if not fault.is_over]
+        rules = [rule for fault in faults for rule in fault.rules(members)]
+        if rules != self._rules:
+            write_rules(self.run_dir, rules)
+            self._rules = rules
+        answering = {snapshot.node for snapshot in self.operations.observer.snapshots()}
+        has_expired = changed.is_over and not changed.healed  # a starting node sees that by itself
+        for nodes in (answering, () if has_expired else set(members) - answering):
+            yield from together([self.operations.tell(node, "rules", {}) for node in nodes])
+            changed.stands = True  # the request does not wait for nodes that are still starting
+
+    def lives(self, fault: Running) -> dict[int, int]:
+        """Return how often each node of a fault was started, for `revive`."""
+        processes = self.operations.processes
+        return {node: processes[node].starts for node in fault.nodes if node in processes}
+
+    def revive(self, fault: Running, lives: Mapping[int, int]) -> Operation:
+        """Start the nodes that are down, unless something else has taken them over meanwhile."""
+        operations = self.operations
+        down = [
+            node
+            for node, _ in lives.items() & self.lives(fault).items()
+            if not operations.processes[node].alive and node not in operations.damaged
+        ]
+        with contextlib.suppress(CommandError):  # the node's own event says why it does not start
+            yield from together([operations.start(node) for node in sorted(down)])
+
+
+def _unix_ms() -> int:
+    return time.time_ns() // 1_000_000

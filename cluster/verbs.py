@@ -1,0 +1,49 @@
+"""The verbs of `cluster.actions` as methods: `cluster.net.delay("leader", by="50ms", seconds=2)`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from cluster.actions import ACTIONS, ACTIONS_BY_COMMAND, ActionResult, Group
+from cluster.options import OPTIONS
+
+
+class Verbs:
+    """The verbs of one group. They take what the command line takes, and raise `CommandError`.
+
+    A keyword is the flag without its dashes; `--for` is `seconds`. A time is a number of seconds, or a
+    text such as "50ms". A selector may be the number of a node, or a list of them.
+    """
+
+    def __init__(self, group: Group, act: Callable[..., ActionResult]) -> None:
+        self._group = group
+        self._act = act
+
+    def __dir__(self) -> list[str]:
+        return [action.word for action in ACTIONS if action.group == self._group]
+
+    def __getattr__(self, word: str) -> Callable[..., ActionResult]:
+        verb = ACTIONS_BY_COMMAND.get(f"{self._group} {word}")
+        if verb is None:
+            raise AttributeError(
+                f"{self._group} has no verb {word!r}; it has: {', '.join(dir(self))}"
+            )
+        names = {
+            "seconds" if name == "for_ms" else OPTIONS[name].flag.lstrip("-").lower(): name
+            for name in verb.options
+        }
+
+        def run(selector: object, *, seed: int | None = None, **given: object) -> ActionResult:
+            if unknown := sorted(given.keys() - names.keys()):
+                raise TypeError(
+                    f"{word} takes no {unknown[0]!r}, but: {', '.join([*names, 'seed'])}"
+                )
+            options = {names[keyword]: _text(value) for keyword, value in given.items()}
+            return self._act(verb.name, _text(selector), seed=seed, **options)
+
+        run.__doc__ = f"{verb.help} Keywords: {', '.join([*names, 'seed'])}."
+        return run
+
+
+def _text(value: object) -> str:
+    return ",".join(map(str, value)) if isinstance(value, list | tuple | set) else str(value)

@@ -1,0 +1,40 @@
+"""`raftdeck disk|net|clock|file VERB SELECTOR`, made from `cluster.actions`; and `raftdeck faults`."""
+
+from __future__ import annotations
+
+from dataclasses import asdict
+
+import click
+
+from dashboard.cli.nodes import group_of
+from dashboard.cli.support import attach, cluster_option, json_option, note, print_json, verb
+
+disk = group_of("disk", "Cause disk faults on nodes. docs/durability.md explains each fault.")
+net = group_of("net", "Cut or disturb the links between nodes. Clients still reach every node.")
+clock = group_of("clock", "Make the clocks of nodes wrong. What a clock gains or loses, it keeps.")
+file = group_of(
+    "file",
+    "Stop nodes, and start them on a damaged copy of their files, which they must refuse."
+    " They get the intact files back when the fault ends.",
+)
+
+
+@verb("faults", example="raftdeck faults\nraftdeck faults --all --json")
+@click.option("--all", "with_ended", is_flag=True, help="Also the faults that have ended.")
+@cluster_option
+@json_option
+def faults(with_ended: bool, cluster: str | None, as_json: bool) -> None:
+    """Show the faults that stand, each with the proof that it took effect.
+
+    `raftdeck node heal all` ends them.
+    """
+    found = attach(cluster)
+    standing = found.frame().faults
+    shown = found.faults() if with_ended else standing
+    if as_json:
+        print_json({"schema": "raftdeck.faults/1", "faults": [asdict(fault) for fault in shown]})
+        return
+    for fault in shown:
+        click.echo(str(fault))
+    if not shown:
+        note("there was no fault" if with_ended else "no fault stands; --all shows the ended ones")

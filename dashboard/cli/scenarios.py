@@ -1,0 +1,212 @@
+"""`raftdeck test`: run scenarios, judge them, and write their reports."""
+
+from __future__ import annotations
+
+import contextlib
+import random
+from collections.abc import Callable, Sequence
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, get_args
+
+import click
+from msgspec.structs import replace
+
+from cluster.chaos.scenario import (
+    SECONDS_MAX,
+    Scenario,
+    WorkloadKind,
+    check,
+    load,
+    names,
+    parse_command,
+)
+from cluster.check.verdict import Verdict
+from cluster.exits import CommandError, Exit
+from dashboard.cli.support import attach, json_option, note, print_json, verb
+from node.config import NODES_MAX
+
+if TYPE_CHECKING:
+    from cluster.chaos.judges import Result
+    from cluster.local import LocalCluster
+
+
+@verb(
+    "test",
+    example="raftdeck test --list\nraftdeck test one-way-leader\n"
+    "raftdeck test all --junit results.xml\nraftdeck test random --seconds 900\n"
+    "raftdeck test mine.toml --simulated --repeat 100",
+)
+@click.argument("wanted", nargs=-1, metavar="NAME|FILE|all ...")
+@click.option("--list", "listing", is_flag=True, help="List the scenarios that come with raftdeck.")
+@click.option(
+    "--nodes", "-n", "size", type=click.IntRange(1, NODES_MAX), metavar="N", help="Number of nodes."
+)
+@click.option(
+    "--seconds",
+    "length",
+    type=click.FloatRange(1, SECONDS_MAX),
+    metavar="S",
+    help="Stretch each scenario to this length.",
+)
+@click.option(
+    "--workload", "kind", type=click.Choice(get_args(WorkloadKind)), help="What the clients do."
+)
+@click.option(
+    "--rate",
+    type=click.FloatRange(0, 1e6),
+    metavar="N",
+    help="Operations per second; 0: as fast as the cluster answers.",
+)
+@click.option("--concurrency", type=click.IntRange(1, 256), metavar="N", help="Number of clients.")
+@click.option(
+    "--seed",
+    "first",
+    type=click.IntRange(0, 1 << 62),
+    metavar="N",
+    help="Seed for every random choice. [random]",
+)
+@click.option(
+    "--repeat",
+    type=click.IntRange(1),
+    default=1,
+    metavar="N",
+    help="Run each scenario with N seeds in a row. [1]",
+)
+@click.option(
+    "--simulated", is_flag=True, help="Run in the simulator: faster, and exactly repeatable."
+)
+@click.option(
+    "--cluster",
+    "-c",
+    "running",
+    metavar="NAME|DIR",
+    help="Break this running cluster, and write test keys to it. [a new one]",
+)
+@click.option(
+    "--out",
+    type=click.Path(path_type=Path),
+    default="raftdeck-runs",
+    metavar="DIR",
+    help="Where each run gets its directory. [raftdeck-runs]",
+)
+@click.option(
+    "--junit",
+    type=click.Path(path_type=Path, dir_okay=False),
+    metavar="FILE",
+    help="Also write the verdicts as JUnit XML.",
+)
+@json_option
+def test(wanted: tuple[str, ...], *, listing: bool, as_json: bool, **given: Any) -> int:  # fmt: skip
+    """Run scenarios: faults on a real cluster under load. Judge them, and write a report for each.
+
+    An option replaces what the scenario's file says. docs/chaos.md explains how to write one.
+
+    Exit codes: 0 pass, 1 fail, 2 a wrong file or option, 3 unknown (a fault had no effect, for example).
+    """
+    if listing:
+        return _list(as_json=as_json)
+    if not wanted:
+        raise CommandError(Exit.USAGE, "name a scenario, a file, or all; see: raftdeck test --list")
+    real_only = ("running", "kind", "rate", "concurrency")
+    if given["simulated"] and any(given[name] is not None for name in real_only):
+        text = "--simulated has its own nodes and clients: no --cluster, --workload, --rate, --concurrency"
+        raise CommandError(Exit.USAGE, text)
+    cluster = attach(given["running"]) if given["running"] else None
+    scenarios = [one for name in wanted for one in _chosen(name, given, cluster)]
+    try:
+        runs = _run_all(scenarios, given, cluster, note if as_json else click.echo)
+    except OSError as error:
+        raise CommandError(
+            Exit.UNFIT, f"{error.filename or given['out']}: {error.strerror}"
+        ) from None
+    verdicts = [run["verdict"] for run in runs]
+    verdict = next(one for one in (Verdict.FAIL, Verdict.UNKNOWN, Verdict.PASS) if one in verdicts)
+    if as_json:
+        print_json({"schema": runs[0]["schema"], "verdict": verdict.value, "runs": runs})
+    elif len(runs) > 1:
+        counts = ", ".join(f"{verdicts.count(one)} {one}" for one in Verdict)
+        click.echo(f"{counts}; reports: {given['out']}")
+    elif verdict is Verdict.PASS:
+        click.echo(f"        report: {runs[0]['report']}")
+    return int(verdict.exit_code)
+
+
+def _list(*, as_json: bool) -> int:
+    from cluster.chaos.scenario import SCENARIOS
+
+    titles = {name: load(name).title for name in names()}
+    if as_json:
+        print_json({"schema": "raftdeck.scenarios/1", "scenarios": titles})
+    else:
+        click.echo("\n".join(f"{name:<28} {title}" for name, title in titles.items()))
+        note(f"their files: {SCENARIOS}")
+    return int(Exit.HELD)
+
+
+def _chosen(name: str, given: dict[str, Any], cluster: LocalCluster | None) -> list[Scenario]:
+    """Return the scenarios of one argument, with the options applied."""
+    chosen = []
+    traffic = {key: given[key] for key in ("kind", "rate", "concurrency") if given[key] is not None}
+    for found in map(load, names() if name == "all" else [name]):
+        if any(step.show for step in found.step):
+            raise CommandError(Exit.USAGE, f"{name}: `show` is for lessons; see: scripts/workshop")
+        shape = replace(found.cluster, nodes=given["size"] or found.cluster.nodes)
+        if cluster is not None:
+            if any(parse_command(step.do).verb.name == "remove" for step in found.step if step.do):
+                text = f"{found.name} removes nodes for good, so it needs a cluster of its own"
+                raise CommandError(Exit.USAGE, text)
+            shape = replace(shape, nodes=len(cluster.frame().nodes), groups=cluster.spec.groups)
+        if name == "all" and shape.nodes < shape.nodes_min:
+            note(f"left out: {found.name} needs at least {shape.nodes_min} nodes")
+            continue
+        scenario = replace(found, cluster=shape, workload=replace(found.workload, **traffic))
+        chosen.append(scenario.lasting(given["length"] or scenario.seconds))
+        check(chosen[-1])
+    return chosen
+
+
+def _run_all(
+    scenarios: Sequence[Scenario],
+    given: dict[str, Any],
+    cluster: LocalCluster | None,
+    show: Callable[[str], None],
+) -> list[dict[str, Any]]:
+    """Run every scenario with every seed. Return the documents of the runs. Raises OSError."""
+    from cluster.chaos.evidence import new_directory
+    from cluster.chaos.report import conclude, junit
+    from cluster.chaos.run import run_scenario
+    from cluster.sim.scenario import simulate_scenario
+
+    run: Callable[..., Result] = (
+        simulate_scenario if given["simulated"] else partial(run_scenario, cluster=cluster)
+    )
+    first = random.SystemRandom().randrange(1_000_000) if given["first"] is None else given["first"]
+    total = len(scenarios) * given["repeat"]
+    runs: list[dict[str, Any]] = []
+
+    def write_junit() -> None:
+        """The file is never green before all runs have ended."""
+        if given["junit"]:
+            given["junit"].write_bytes(junit(runs, missing=total - len(runs)))
+
+    write_junit()
+    for seed in range(first, first + given["repeat"]):
+        for scenario in scenarios:
+            if total == 1 or not given["simulated"]:
+                note(f"[{len(runs) + 1}/{total}] {scenario.name}, seed {seed}: {scenario.title}")
+            directory = new_directory(given["out"], scenario.name, seed)
+            try:
+                result = run(scenario, seed, directory, note if total == 1 else lambda _: None)
+            except (KeyboardInterrupt, CommandError):
+                note(f"ended early; what was recorded is in {directory}")
+                if cluster is not None:
+                    with contextlib.suppress(CommandError):  # its faults end by themselves too
+                        cluster.act("heal", "all")
+                with contextlib.suppress(CommandError):  # it may have ended before it began
+                    conclude(directory)
+                raise
+            show(str(result))
+            runs.append(result.document())
+            write_junit()
+    return runs

@@ -1,0 +1,195 @@
+"""Faults of the network and of the clock, as rules with a beginning and an end.
+
+Theory of operation. The supervisor writes the rules of all standing faults into `RUN_DIR/rules.json`. A node
+reads this file at its start, and again when the supervisor tells it to. So a node that restarts behind a
+partition stays behind it. Times are ns on the machine's monotonic clock, so a rule ends without any message.
+
+The sender of a message applies the rules of a link. `FaultRules` only decides, and does no I/O. So the
+simulator uses it too. It counts how often each fault struck, which is the fault's proof.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterable
+from dataclasses import asdict, dataclass
+from pathlib import Path
+from typing import Final, Literal, NamedTuple
+
+from wal.faults.draws import Stream
+
+RULES_FILE: Final = "rules.json"
+COUNTED_MAX: Final = 64
+"""A node reports the strikes of so many faults: twice as many as can stand at once."""
+_COPIES_MAX: Final = 4
+"""Copies of one message, however many faults duplicate it."""
+_QUEUE_NS: Final = 1_000_000_000
+"""A narrow link drops a message that would wait longer, as a router with a full buffer does."""
+
+LinkEffect = Literal[
+    "cut", "jam", "loss", "duplicate", "replay", "reorder", "delay", "jitter", "bandwidth", "corrupt"
+]  # fmt: skip
+ClockEffect = Literal["jump", "drift", "strobe"]
+Link = tuple[int, int]
+"""Sender and receiver."""
+
+
+@dataclass(frozen=True, slots=True)
+class Rule:
+    """What a fault does to `links`, or to the `clocks` of nodes. Each effect uses only some fields."""
+
+    fault: int
+    effect: LinkEffect | ClockEffect
+    from_ns: int
+    until_ns: int
+    links: tuple[Link, ...] = ()
+    clocks: tuple[int, ...] = ()
+    messages: tuple[str, ...] = ()
+    """Names of the message types that it affects; empty: all."""
+    odds: int = 100
+    """Percent of these messages that it affects."""
+    by_ns: int = 0
+    every_ns: int = 0
+    """A link's rule is on for this time, then off for this time. A strobe jumps so often."""
+    rate: int = 0
+    """bandwidth: bytes per second. drift: percent of the true speed."""
+    seed: int = 0
+
+    def is_on(self, now: int) -> bool:
+        """Tell whether a link's rule applies at this time."""
+        is_pause = self.every_ns and (now - self.from_ns) // self.every_ns % 2
+        return self.from_ns <= now < self.until_ns and not is_pause
+
+    def gain(self, now: int) -> int:
+        """Return how many ns a clock has gained by this rule until `now`; negative if it has lost."""
+        passed = max(0, min(now, self.until_ns) - self.from_ns)
+        if self.effect == "jump":
+            return self.by_ns if passed else 0
+        if self.effect == "drift":
+            return passed * (self.rate - 100) // 100
+        return -(passed % self.every_ns) if now < self.until_ns else 0
+
+
+def write_rules(run_dir: Path, rules: Iterable[Rule]) -> None:
+    """Replace the rules of a cluster. They need not survive a crash. Raises OSError."""
+    temporary = run_dir / f"{RULES_FILE}.new"
+    temporary.write_text(json.dumps([asdict(rule) for rule in rules]), encoding="ascii")
+    temporary.replace(run_dir / RULES_FILE)
+
+
+def read_rules(run_dir: Path) -> list[Rule]:
+    """Return the rules of a cluster. Raises OSError."""
+    try:
+        found = json.loads((run_dir / RULES_FILE).read_bytes())
+    except FileNotFoundError:
+        return []
+    for rule in found:
+        rule.update({name: tuple(rule[name]) for name in ("clocks", "messages")})
+        rule["links"] = tuple(map(tuple, rule["links"]))
+    return [Rule(**rule) for rule in found]
+
+
+class Fate(NamedTuple):
+    """When each copy of a message leaves (ns; no copy: it is lost), and the bit that flips in it."""
+
+    leaves: list[int]
+    bit: int | None
+    faults: set[int]
+    """The faults that have hit it."""
+
+
+class FaultRules:
+    """The rules of one node, and its clock (a `node.ports.Clock`). Main thread."""
+
+    def __init__(self, node: int, true_ns: Callable[[], int]) -> None:
+        """Begin without rules. `true_ns` is the machine's monotonic clock."""
+        self.true_ns = true_ns
+        self.links: dict[int, list[Rule]] = {}
+        """The rules for messages to each peer."""
+        self.clock_rules: list[Rule] = []
+        self.offset_ns = 0
+        """How far the node's clock is ahead. It stays after a fault: this clock must not go back."""
+        self.strikes: dict[int, int] = {}
+        """By fault: messages that it affected, or readings of the clock that it changed."""
+        self._node = node
+        self._gains: dict[int, int] = {}
+        self.read_ns = 0
+        """The last reading of a clock that has a fault."""
+        self._draws: dict[int, Stream] = {}
+        self._free_ns: dict[tuple[int, int], int] = {}
+        """By fault and peer: when the last message leaves. The next one must not overtake it."""
+
+    def replace(self, rules: Iterable[Rule]) -> None:
+        """Take the rules of the whole cluster instead of the earlier ones."""
+        self.read_ns = self.now_ns()
+        self.links, self.clock_rules, draws = {}, [], {}
+        for rule in rules:
+            draws[rule.fault] = self._draws.get(rule.fault) or Stream(rule.seed, "net", self._node)
+            if self._node in rule.clocks:
+                self.clock_rules.append(rule)
+            for sender, receiver in rule.links:
+                if sender == self._node:
+                    self.links.setdefault(receiver, []).append(rule)
+        self._draws = draws
+        self._gains = {rule.fault: self._gains.get(rule.fault, 0) for rule in self.clock_rules}
+        self._free_ns = {key: at for key, at in self._free_ns.items() if key[0] in draws}
+        ended = [fault for fault in self.strikes if fault not in draws]
+        for fault in ended[: max(0, len(self.strikes) - COUNTED_MAX)]:
+            del self.strikes[fault]
+
+    def now_ns(self) -> int:
+        """Return the time that this node believes. It never goes back."""
+        now = self.true_ns()
+        if not self.clock_rules:
+            return now + self.offset_ns
+        for rule in self.clock_rules:
+            if change := rule.gain(now) - self._gains[rule.fault]:
+                self._gains[rule.fault] += change
+                self.offset_ns += change
+                self._count(rule)
+        self.read_ns = max(self.read_ns, now + self.offset_ns)
+        self.offset_ns = self.read_ns - now
+        return self.read_ns
+
+    def fate(self, peer: int, kind: str, size: int) -> Fate:
+        """Decide what happens to a message of the type `kind` and of `size` bytes."""
+        now = self.true_ns()
+        leaves, bit, faults = [now], None, set()
+        for rule in self.links.get(peer, ()):
+            if not rule.is_on(now) or (rule.messages and kind not in rule.messages):
+                continue
+            draws = self._draws[rule.fault]
+            if draws.below(100) >= rule.odds or not (leaves or rule.effect == "cut"):
+                continue
+            self._count(rule)
+            faults.add(rule.fault)
+            if rule.effect == "corrupt":
+                bit = draws.below(8 * size)
+            else:
+                leaves = [at for one in leaves for at in self._moved(rule, one, peer, size)]
+                del leaves[_COPIES_MAX:]
+        return Fate(leaves, bit, faults)
+
+    def _moved(self, rule: Rule, at: int, peer: int, size: int) -> list[int]:
+        """Return the new times of a message. Without this rule, it would leave at `at`."""
+        draws, key = self._draws[rule.fault], (rule.fault, peer)
+        free = self._free_ns.get(key, 0)
+        match rule.effect:
+            case "jam":
+                return [max(at, rule.until_ns)]
+            case "duplicate" | "replay":
+                return [at, at + rule.by_ns]
+            case "delay":
+                return [at + rule.by_ns]
+            case "reorder":
+                return [at + draws.below(rule.by_ns)]
+            case "jitter":
+                self._free_ns[key] = max(free, at + draws.below(rule.by_ns))
+            case "bandwidth" if free < at + _QUEUE_NS:
+                self._free_ns[key] = max(free, at) + size * 1_000_000_000 // rule.rate
+            case _:
+                return []
+        return [self._free_ns[key]]
+
+    def _count(self, rule: Rule) -> None:
+        self.strikes[rule.fault] = self.strikes.get(rule.fault, 0) + 1

@@ -1,0 +1,111 @@
+"""Each workload and each judge of a run passes what is right, and fails what is wrong."""
+
+from __future__ import annotations
+
+import itertools
+from dataclasses import replace
+from random import Random
+
+import pytest
+
+from cluster.chaos.evidence import HISTORY, Evidence, Sample
+from cluster.chaos.report import conclude
+from cluster.chaos.scenario import Invariants, Scenario, Traffic
+from cluster.chaos.workloads import WORKLOADS
+from cluster.check.recorder import HistoryRecorder
+from cluster.client.types import GetResult, KeyValue, RangeResult
+from cluster.view.frames import Event, FaultTruth
+from node.kv import commands
+from node.kv.outcomes import Outcome
+
+FAULT = FaultTruth(1, "disk-fail", (2,), "disk fail n2", 1_000, 2_000, None, 1, "<b>once</b>")
+CRASH = Event(1, 1_500, "system", "crashed", 2, "n2 crashed", "exit 74 · leader lost")
+
+
+class Memory:
+    """A store for one client. A forgetful one acknowledges every seventh key without storing it."""
+
+    def __init__(self, *, forgetful: bool) -> None:
+        self.items: dict[bytes, KeyValue] = {}
+        self.revision = 0
+        self.forgetful = forgetful
+
+    def get(self, key):
+        return GetResult(self.revision, self.items.get(key))
+
+    def range(self, query):
+        items = tuple(item for key, item in self.items.items() if query.start <= key < query.end)
+        return RangeResult((self.revision,), items, more=False)
+
+    def put(self, key, value):
+        self.revision += 1
+        if self.revision % 7 or not self.forgetful:
+            version = self.items[key].version + 1 if key in self.items else 1
+            self.items[key] = KeyValue(key, value, 0, self.revision, version)
+        return Outcome(commands.OutcomeCode.OK, self.revision)
+
+    def batch(self, operations):
+        entries = [commands.encode(one, 1, 1, 1) for one in operations]
+        decoded = [commands.decode(entry, 0, len(entry)) for entry in entries]
+        return [self.put(one[4], bytes(one[6])) for one in decoded if one][-1]
+
+
+@pytest.mark.parametrize("forgetful", [False, True])
+@pytest.mark.parametrize("kind", WORKLOADS)
+def test_a_workload_shows_a_lost_write_and_the_report_draws_it(kind, forgetful, tmp_path):
+    traffic = Traffic(kind, skew=1, value_bytes=(0, 50), input=__file__)
+    evidence = Evidence(Scenario("", workload=traffic), 1, model=WORKLOADS[kind].model, seconds=1)
+    store, rng = Memory(forgetful=forgetful), Random(1)
+    with (tmp_path / HISTORY).open("w") as stream:
+        recorder = HistoryRecorder(stream, itertools.count(0, 10**6).__next__, evidence.model)
+        workload = WORKLOADS[kind](traffic, recorder, b"t/")
+        for _ in range(125):
+            assert workload.read(store, workload.pick(rng))
+            assert workload.change(store, rng)
+    evidence.save(tmp_path)
+    result = conclude(tmp_path)
+    assert result.verdict == ("fail" if forgetful else "pass"), str(result)
+    assert result.availability == pytest.approx(0.5, abs=0.01), "nothing was written after 0.5 s"
+    assert ("Where the history fails" in (tmp_path / "report.html").read_text()) == forgetful
+
+
+@pytest.mark.parametrize(
+    ("changes", "problems"),
+    [
+        ({"events": [CRASH]}, []),
+        ({"events": [replace(CRASH, node=3)]}, ["no crash"]),
+        ({"events": [replace(CRASH, unix_ms=9_000)]}, ["no crash"]),
+        ({"events": [CRASH], "faults": {1: replace(FAULT, action="disk-full")}}, ["no crash"]),
+        ({"faults": {1: replace(FAULT, strikes=0)}}, ["faults struck"]),
+        ({"faults": {1: replace(FAULT, strikes=0)}, "optional": [1]}, ["faults struck"]),
+        ({"faults": {1: FAULT, 2: replace(FAULT, number=2, strikes=0)}, "optional": [1, 2]}, []),
+        (
+            {"faults": {1: replace(FAULT, action="file-wipe", unnoticed=True)}},
+            ["damage is refused"],
+        ),
+        ({"samples": [Sample(0, {}, [(1, 1)]), Sample(1, {}, [(1, 2)])]}, ["one leader per term"]),
+        ({"samples": [Sample(0, {}, [(1, 1)]), Sample(1, {}, [(3, 2)])]}, ["elections_max"]),
+        (
+            {"samples": [Sample(0, {}, [], {"n1": 11}, {"n1": 11})]},
+            ["memory_mb_max", "descriptors_max"],
+        ),
+        ({"events": [replace(CRASH, effect="exit 1")]}, ["no crash"]),
+        ({"optional": [1], "left_out": ["net ring all", "node kill n9"]}, ["faults struck"]),
+        (
+            {
+                "scenario": Scenario(
+                    "", workload=Traffic(rate=1), invariants=Invariants(gap_s_max=1)
+                )
+            },
+            ["gap_s_max"],
+        ),
+        ({"model": "register"}, ["history"]),
+    ],
+)
+def test_the_judges_of_a_run(changes, problems, tmp_path):
+    limits = Invariants(elections_max=1, memory_mb_max=10, descriptors_max=10)
+    replace(Evidence(Scenario("", invariants=limits), 1, faults={1: FAULT}), **changes).save(
+        tmp_path
+    )
+    assert [one.judge for one in conclude(tmp_path).problems] == problems
+    assert "<b>once" not in (tmp_path / "report.html").read_text()

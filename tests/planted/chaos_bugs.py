@@ -1,0 +1,135 @@
+"""One planted bug for each scenario of `raftdeck test`. As a program, this is a real node with such a bug."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager
+from pathlib import Path
+from unittest.mock import patch
+
+from node.config import NodeConfig
+from node.main import main
+from node.raft.core import Core
+from node.raft.leader import Leadership
+from node.raft.membership import Memberships
+from tests.planted import damage_bugs, raft_bugs
+from wal.checksum import crc32c
+from wal.recovery import _Recovery, refuse_torn
+
+
+def no_pre_vote() -> AbstractContextManager[object]:
+    """A node that hears no leader begins a new term at once (thesis §9.6)."""
+    return patch.object(Core, "_become_pre_candidate", Core._become_candidate)
+
+
+def no_quorum_check() -> AbstractContextManager[object]:
+    """A leader that hears nobody keeps its lead (thesis §6.2)."""
+    return patch.object(Leadership, "has_quorum", lambda self: True)
+
+
+def candidates_refuse_pre_votes() -> AbstractContextManager[object]:
+    """A node that campaigns, or has campaigned in vain, supports nobody else (like etcd #8243)."""
+    original = Core._sticky
+
+    def planted(self: Core, now: int) -> bool:
+        return original(self, now) or self.elections_started > 3
+
+    return patch.object(Core, "_sticky", planted)
+
+
+def vote_outlives_its_term() -> AbstractContextManager[object]:
+    """A new term is stored with the vote of the old one (like hashicorp/raft #661)."""
+    original = Core._enter_term
+    return patch.object(
+        Core, "_enter_term", lambda self, term, vote: original(self, term, vote or self.vote)
+    )
+
+
+def commit_waits_for_all() -> AbstractContextManager[object]:
+    """The slowest voter decides, not the majority."""
+    return patch("node.raft.quorum.quorum_index", min)
+
+
+def full_leader_keeps_its_lead() -> AbstractContextManager[object]:
+    """The bug that `enospc-rolling` found."""
+    return patch.object(Leadership, "take_heir_with_space", lambda *_, **__: 0)
+
+
+def frames_are_not_checked() -> AbstractContextManager[object]:
+    """Every checksum of a frame counts as right."""
+
+    class Right(int):
+        def __ne__(self, other: object) -> bool:
+            return False
+
+    return patch("node.lanes.codec.crc32c", lambda *parts: Right(crc32c(*parts)))
+
+
+def torn_tail_taken_for_corruption() -> AbstractContextManager[object]:
+    """A node does not start after a normal power cut."""
+    return patch("wal.log.cut", lambda fs, found, reserve_bytes: refuse_torn(found))
+
+
+@contextmanager
+def log_ends_at_its_first_damage() -> Iterator[None]:
+    """Recovery cuts off whatever it cannot read."""
+    original = _Recovery._judge_end
+
+    def without_the_seal(self: _Recovery) -> None:
+        self._sealed_end = None
+        original(self)
+
+    with (
+        patch.object(_Recovery, "_judge_end", without_the_seal),
+        damage_bugs.corruption_taken_for_a_torn_tail(),
+        damage_bugs.lost_log_begun_anew(),
+    ):
+        yield
+
+
+def lost_parts_are_not_fetched_again() -> AbstractContextManager[object]:
+    """A node waits for ever for the rest of a snapshot."""
+    return patch.multiple("node.storage.transfer", REPEAT_NS=1 << 62, GIVE_UP_NS=1 << 62)
+
+
+def members_are_not_rolled_back() -> AbstractContextManager[object]:
+    """A change of the members stays when its entry is overwritten (thesis §4.1)."""
+    return patch.object(Memberships, "truncate_from", lambda self, index: False)
+
+
+BUGS: dict[str, raft_bugs.Planted] = {
+    "amnesia-rejoin": damage_bugs.wiped_node_begins_anew,
+    "bridge-and-ring": commit_waits_for_all,
+    "churn-under-partition": raft_bugs.refusals_do_not_move_the_probe,
+    "cloudflare-link": no_pre_vote,
+    "crash-before-save": raft_bugs.leader_counts_its_last_index,
+    "crash-between-term-and-vote": vote_outlives_its_term,
+    "crash-mid-apply": raft_bugs.duplicate_apply,
+    "disk-error-partition": raft_bugs.refusals_do_not_move_the_probe,
+    "disk-swap": damage_bugs.identity_not_checked,
+    "enospc-rolling": full_leader_keeps_its_lead,
+    "fsyncgate": raft_bugs.failed_fsync_is_forgotten,
+    "heal-leader-crash": candidates_refuse_pre_votes,
+    "lossy-links": raft_bugs.unconditional_truncation,
+    "mixed-kitchen-sink": raft_bugs.commit_beyond_the_verified_prefix,
+    "one-way-leader": no_quorum_check,
+    "pause-leader-read": raft_bugs.read_without_a_round,
+    "pause-storm-backlog": raft_bugs.duplicate_apply,
+    "power-cut-all": raft_bugs.fsync_skipped,
+    "power-cut-partition": raft_bugs.vote_for_an_older_log,
+    "rejoin-high-term": no_pre_vote,
+    "remove-leader": members_are_not_rolled_back,
+    "restart-all-skewed": raft_bugs.half_is_a_majority,
+    "snapshot-crash-matrix": lost_parts_are_not_fetched_again,
+    "torn-tail": torn_tail_taken_for_corruption,
+    "wal-bitflip-minority": log_ends_at_its_first_damage,
+    "wal-truncate-mid": log_ends_at_its_first_damage,
+    "wire-bitflip": frames_are_not_checked,
+}
+"""By the scenario that must find it."""
+
+if __name__ == "__main__":
+    config = NodeConfig.load(Path(sys.argv[sys.argv.index("--config") + 1]))
+    with BUGS[str(config.entry_options["scenario"])]():
+        sys.exit(main())

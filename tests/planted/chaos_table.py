@@ -1,0 +1,69 @@
+"""Runs each scenario on real nodes that have a planted bug, and prints what fails.
+
+python -m tests.planted.chaos_table [SCENARIO...]
+python -m tests.planted.chaos_table --write       puts the table into docs/chaos.md
+"""
+
+from __future__ import annotations
+
+import argparse
+import sys
+from concurrent.futures import ProcessPoolExecutor
+from functools import partial
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from cluster.chaos.evidence import new_directory
+from cluster.chaos.judges import Result
+from cluster.chaos.run import run_scenario
+from cluster.chaos.scenario import Scenario, load
+from cluster.exits import CommandError
+from cluster.supervisor.processes import NodeProgram
+from tests.planted.chaos_bugs import BUGS
+
+ROOT = Path(__file__).resolve().parents[2]
+DOCUMENT = ROOT / "docs" / "chaos.md"
+BEGIN, END = "<!-- planted bugs: begin -->", "<!-- planted bugs: end -->"
+SEEDS = 4
+
+
+def run_with_bug(scenario: Scenario, seed: int, out: Path) -> Result:
+    program = NodeProgram("tests.planted.chaos_bugs", (str(ROOT),), {"scenario": scenario.name})
+    return run_scenario(scenario, seed, new_directory(out, scenario.name, seed), program=program)
+
+
+def row(out: Path, name: str) -> str:
+    """The run without faults shows that the scenario finds the bug, and not just any load."""
+    scenario, calm, seen = load(name), "–", "– | not found"
+    for seed in range(1, SEEDS + 1):
+        try:
+            result = run_with_bug(scenario, seed, out)
+            print(result, file=sys.stderr, flush=True)
+            if failed := [one.judge for one in result.problems if one.verdict == "fail"]:
+                calm = run_with_bug(replace(scenario, step=(), seconds=2), seed, out).verdict
+                seen = f"{seed} | {', '.join(failed)}"
+                break
+        except CommandError as error:  # such a cluster may not even start
+            print(f"{name}, seed {seed}: {error}", file=sys.stderr)
+    return f"| `{name}` | {BUGS[name].__name__.replace('_', ' ')} | {calm} | {seen} |\n"
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("names", nargs="*", default=list(BUGS))
+    parser.add_argument("--write", action="store_true")
+    parser.add_argument("--out", type=Path, default=Path("raftdeck-runs"))
+    options = parser.parse_args()
+    with ProcessPoolExecutor(3) as pool:
+        rows = list(pool.map(partial(row, options.out), options.names))
+    table = "| scenario | planted bug | without faults | seed | checks that fail |\n|---|---|---|---|---|\n"
+    table += f"{''.join(rows)}\n{sum('not found' not in one for one in rows)} of {len(rows)} are found.\n"
+    print(table, end="")
+    if options.write:
+        before, rest = DOCUMENT.read_text(encoding="utf-8").split(BEGIN)
+        DOCUMENT.write_text(f"{before}{BEGIN}\n{table}{END}{rest.split(END)[1]}", encoding="utf-8")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,99 @@
+"""Faults on a real cluster: each strikes, ends by itself, and gets along with the others."""
+
+from __future__ import annotations
+
+import os
+import signal
+
+import psutil
+import pytest
+
+from cluster import ClusterSpec, LocalCluster
+from cluster.actions import ACTIONS
+from cluster.chaos.scenario import parse_command
+from cluster.exits import CommandError
+from dashboard.presenter.links import link_cell
+
+WAIT_S = 60
+OWN_LINES = {
+    "disk-full": "disk full leader",
+    "churn": "node churn all",
+}
+TIMED = [action for action in ACTIONS if "for_ms" in action.options]
+
+
+def test_a_cut_is_shown_survives_a_restart_and_holds_for_a_new_node(raftdeck):
+    with raftdeck.cluster(3) as cluster:
+        (lonely,) = cluster.net.isolate("follower", seconds=600).nodes
+        cluster.node.restart(lonely)
+        cluster.add_nodes()
+        cluster.node.lead(4)
+        frame = cluster.frame()
+        assert link_cell(frame, 4, lonely)[0] == link_cell(frame, lonely, 4)[0] == "CUT"
+        assert {link.heard_ago_ns for link in frame.node(lonely).snapshot.links} == {-1}
+        with pytest.raises(CommandError, match="affects no link"):
+            cluster.net.partition("all")
+        with pytest.raises(TypeError, match="takes no 'bye', but: seconds, by"):
+            cluster.net.delay("all", bye=1)
+
+
+@pytest.mark.long("chaos")
+@pytest.mark.parametrize("action", TIMED, ids=lambda action: action.name)
+def test_a_fault_strikes_and_ends_by_itself(raftdeck, action):
+    line = OWN_LINES.get(action.name, action.example.partition(" --seed")[0])
+    _, selector, options = parse_command(line)
+    with raftdeck.cluster(5 if action.word == "ring" else 3, workload="register") as cluster:
+        if action.word == "snapshot":
+            cluster.node.burst("all", seconds=WAIT_S)
+            cluster.wait_for(lambda f: all(n.snapshot.snapshots_taken for n in f.nodes), WAIT_S)
+            cluster.node.heal("all")
+        needs_bulk = action.word in ("full", "memory", "descriptors")
+        cluster.act(action.name, selector, **{**options, "for_ms": 4_000 if needs_bulk else 1_500})
+        if needs_bulk:
+            cluster.node.burst("all", seconds=3)
+        cluster.wait_for(lambda f: not f.faults and len(f.healthy()) == len(f.nodes), WAIT_S)
+        assert [one.strikes > 0 for one in cluster.faults() if one.action == action.name] == [True]
+
+
+@pytest.mark.long("chaos")
+def test_the_end_of_a_fault_does_not_undo_a_later_one(raftdeck):
+    with raftdeck.cluster(3) as cluster:
+        cluster.node.throttle(1, seconds=2)
+        cluster.node.pause(1)
+        cluster.node.kill(2, seconds=2)
+        cluster.file.wipe(2, seconds=600)
+        frame = cluster.wait_for(lambda frame: len(frame.faults) == 2, WAIT_S)
+        assert [part.process.state.value for part in frame.nodes] == [
+            "frozen",
+            "crashed",
+            "running",
+        ]
+        with pytest.raises(CommandError, match="first: raftdeck file heal n2"):
+            cluster.node.start(2)
+        cluster.node.heal("all")
+        cluster.wait_for("healthy=all", WAIT_S)
+
+
+@pytest.mark.long("chaos")
+def test_overlapping_limits_end(home):
+    with LocalCluster.launch(ClusterSpec("limits", home / "data", 1)) as cluster:
+        process = psutil.Process(cluster.wait_ready(WAIT_S).node(1).process.pid)
+        usual = process.rlimit(psutil.RLIMIT_NOFILE)
+        cluster.node.descriptors(1, seconds=1)
+        cluster.node.descriptors([1], seconds=2)
+        cluster.wait_for(lambda frame: not frame.faults, WAIT_S)
+        assert process.rlimit(psutil.RLIMIT_NOFILE) == usual
+
+
+@pytest.mark.long("chaos")
+@pytest.mark.parametrize("end", [signal.SIGTERM, signal.SIGKILL])
+def test_damaged_files_return_although_the_supervisor_ends(home, end):
+    spec = ClusterSpec("files", home / "data", 1)
+    with LocalCluster.launch(spec) as cluster:
+        with cluster.client() as client:
+            client.put(b"key", b"value", WAIT_S)
+        cluster.file.wipe("all", seconds=600)
+        os.kill(cluster.supervisor_pid, end)
+    with LocalCluster.launch(spec) as cluster, cluster.client() as client:
+        assert client.get(b"key", WAIT_S).item is not None
+    assert not (spec.data_dir / "intact").exists()
