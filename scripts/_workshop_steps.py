@@ -1,4 +1,4 @@
-"""The steps of the workshop: their texts and their measurements (after the BookKeeper workshop)."""
+"""The demonstrations of the workshop. `workshop.toml` has its steps and their texts."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
+from cluster.chaos.scenario import Step, load
 from scripts._workshop_stage import RECORD_BYTES, Fields, LostError, Stage, Variant
 from scripts.durable_kv import DurableKV
 from wal import OsFilesystem, SyncPolicy
@@ -36,13 +36,6 @@ TOGETHER: Final[Fields] = {
 
 def store(stage: Stage) -> None:
     """Show the write-ahead rule."""
-    stage.say("""
-        A store keeps its keys in memory, but it must not lose them in a crash. So it writes each change
-        to the end of a file before it makes the change. The end of a file is the cheapest place to
-        write on any disk. This is the write-ahead rule: first the log, then the dictionary, then the answer.
-
-        DurableKV (scripts/durable_kv.py) does that in 300 lines. Here are three writes, and the log after them:
-    """)
     place = stage.place()
     with DurableKV(OsFilesystem(), str(place)) as kv:
         kv.put(b"greeting", b"hello")
@@ -65,11 +58,6 @@ def store(stage: Stage) -> None:
 
 def crash(stage: Stage) -> None:
     """Kill a writer, twice."""
-    stage.say("""
-        A process writes one key after another and prints which ones are acknowledged. We kill it with
-        SIGKILL, so it cannot clean up, and open the store again. The second row shows a mistake: the
-        process acknowledges keys that are only in its own memory.
-    """)
     rows = []
     for name, options in (("log, then answer", []), ("answer, then log", ["--unsafe"])):
         acknowledged, found = _killed(stage.place(), options)
@@ -85,11 +73,6 @@ def crash(stage: Stage) -> None:
             for name, acked, found, lost in rows
         ]
     )
-    stage.say("""
-        A killed process loses only its own memory. The kernel still writes what it has received. A power cut
-        loses that too. Only fsync protects against a power cut. The rest of this workshop is about what
-        fsync costs.
-    """)
     if rows[0][3]:
         raise LostError(f"{rows[0][3]} acknowledged keys were lost")
 
@@ -125,11 +108,6 @@ def kill_writer(place: Path, after: int, options: Sequence[str] = ()) -> int:
 
 def little(stage: Stage) -> None:
     """Measure L, λ and W."""
-    stage.say("""
-        Little's law: in a stable system, the number of things inside (L) is the rate at which they leave (λ)
-        times the time that each one stays (W). For a log: waiting writers = writes per second × seconds
-        that each one waits. Measured with DurableKV:
-    """)
     lines = [
         f"{'writers (L)':>11}  {'writes/s (λ)':>12}  {'each waits (W)':>14}  {'λ × W':>6}  syncs/s"
     ]
@@ -193,110 +171,13 @@ def naive(stage: Stage) -> None:
     """)
 
 
-@dataclass(frozen=True, slots=True)
-class Optimisation:
-    """A step that changes the naive log in one way."""
-
-    before: str
-    variants: tuple[Variant, ...]
-    after: str
-    first: Variant = field(default_factory=lambda: Variant("naive"))
-    """The others are compared with this one."""
-
-    def __call__(self, stage: Stage) -> None:
-        """Show the text, measure, and show the conclusion."""
-        stage.say(self.before)
-        stage.compare([self.first, *self.variants])
-        stage.say(self.after)
-
-
-BUFFERED = Optimisation(
-    """Only buffered writes: the log collects records and writes them together, and nobody waits for a sync.
-    There is one write instead of a hundred, and one fsync at the end of each segment.""",
-    (Variant("buffered", {"commit": "buffered", "driver": "thread"}),),
-    """This is fast but less safe: an acknowledged record survives a crash of the process, but not a power
-    cut. It is Kafka's default, since Kafka has copies on other machines. The difference shows that nearly all
-    of the time goes into syncs.""",
-)
-GROUP = Optimisation(
-    """Only group commit: as safe as the naive log, but with one write and one fsync for all waiting records.
-    Here a hundred records arrive at a time, so each sync is for a hundred.""",
-    (
-        Variant("groups of 10", {"commit": "group", "job_records_max": 10}),
-        Variant("groups of 100", {"commit": "group"}),
-    ),
-    """Each group pays for one fsync. So the gain is about the size of the group, as long as the sync takes most
-    of the time. It needs several records that wait together: a single writer that waits for each record
-    gains nothing.""",
-)
-PREPARED = Optimisation(
-    """Only pre-allocation: if a file grows, every sync also writes its size and its block map. fallocate
-    reserves blocks, but the file system still marks each one as written at its first use. If the log
-    overwrites zeros or an old file, only the data must be written. (All rows use fdatasync, because fsync
-    always writes the file's times too.)""",
-    (
-        Variant("fallocate", {"sync": "fdatasync", "prepare": "fallocate"}),
-        Variant("zero-filled", {"sync": "fdatasync", "prepare": "zero_fill"}),
-        Variant("recycled", {"sync": "fdatasync", "prepare": "recycle"}),
-    ),
-    """The gain depends on the file system. On an idle ext4, a sync of a prepared file needs no journal commit.
-    If the ranges of the rows overlap, the measurement shows nothing. Try again while no other program uses
-    the disk.""",
-    first=Variant("a growing file", {"sync": "fdatasync"}),
-)
-SYNC_CALL = Optimisation(
-    """Only the system call: fsync also writes the file's times and size. fdatasync writes only what is needed
-    to read the data back. O_DSYNC makes each write durable without a second call. The file is prepared,
-    because a new size must always be written.""",
-    (
-        Variant("fdatasync", {"sync": "fdatasync", "prepare": "zero_fill"}),
-        Variant("O_DSYNC", {"sync": "o_dsync", "prepare": "zero_fill"}),
-    ),
-    """O_DSYNC saves one call, which then cannot fail. With groups the difference is small, because there is
-    one call for many records anyway.""",
-    first=Variant("fsync", {"prepare": "zero_fill"}),
-)
-ALIGNED = Optimisation(
-    """Only sector alignment and O_DIRECT: the log writes whole blocks from aligned memory and skips the page
-    cache. No block is read before it is written, and nothing is copied. The last block is written again when
-    more data follows.""",
-    (
-        Variant("O_DIRECT", {"io": "direct"}),
-        Variant("O_DIRECT, zeros", {"io": "direct", "prepare": "zero_fill"}),
-        Variant("O_DIRECT + O_DSYNC", {"io": "direct", "sync": "o_dsync", "prepare": "zero_fill"}),
-    ),
-    """Use it for steady latencies, and to leave memory for other programs. The disadvantage: later reads must go
-    to the disk. If a file system does not support O_DIRECT, the log says so and uses the cache.""",
-)
-THREADED = Optimisation(
-    """Only a separate thread for fsync: the thread that appends does not write. In a pipeline, one thread writes
-    the next group while another thread syncs the last one, like BookKeeper's force-write thread.""",
-    (
-        Variant("thread", {"driver": "thread"}),
-        Variant("thread, groups", {"driver": "thread", "commit": "group"}),
-        Variant("pipeline, groups", {"driver": "pipeline", "commit": "group"}),
-    ),
-    """A writer that waits for every record gains nothing, because the sync takes as long as before. But groups can
-    grow while the disk works. Compare the ranges of the rows to see whether a second thread helps.""",
-)
-CACHE = Optimisation(
-    """Only page-cache management: written data stays in memory until another program needs the space. A log is
-    hardly ever read, so old parts can be dropped from the cache (posix_fadvise).""",
-    (
-        Variant("dropped", {"page_cache": "drop"}),
-        Variant("dropped, groups", {"page_cache": "drop", "commit": "group"}),
-    ),
-    """This does not make the log faster. It helps other programs: otherwise a log of one gigabyte would push one
-    gigabyte of their files out of the cache.""",
-)
+def compare(stage: Stage, **variants: Fields) -> None:
+    """Measure changes of the naive log. The others are compared with the first."""
+    stage.compare([Variant(name, changes) for name, changes in variants.items()])
 
 
 def together(stage: Stage) -> None:
     """Measure all optimisations together, with the numbers of the BookKeeper workshop."""
-    stage.say("""
-        All together: groups, prepared files, fdatasync and a thread. As in the BookKeeper workshop, there are 1,000
-        records of 1 KiB in groups of a hundred.
-    """)
     variants = [Variant("naive"), Variant("all together", TOGETHER)]
     slow, fast = stage.compare(variants, records=CLAIMED_RECORDS)
     lines = [
@@ -308,17 +189,10 @@ def together(stage: Stage) -> None:
         f"{'calls to the OS':<18}  {'~4000→20':>9}  {f'{slow.calls} → {fast.calls}':>13}",
     ]
     stage.show(lines)
-    stage.say("Both rows are equally safe: every acknowledged record is durable.")
 
 
 def tuning(stage: Stage) -> None:
     """Measure the settings of the BookKeeper workshop's tuning guide."""
-    stage.say("""
-        A group can wait for more records. Then groups are larger, there are fewer syncs, and answers come later. The
-        tuning guide of the BookKeeper workshop has three settings for this. raftdeck's default is natural
-        batching: it never waits, and a group is what arrived while the disk was busy. Here are eight writers, and
-        each waits for its own write:
-    """)
     lines = [
         f"{'':<16}  {'buffer':>7}  {'batch':>6}  {'longest wait':>12}  {'writes/s':>8}  {'each waits':>10}"
     ]
@@ -333,10 +207,6 @@ def tuning(stage: Stage) -> None:
         )
         lines.append(f"{name:<16}  {told}  {rate:>8,.0f}  {wait_s * 1e3:>7.1f} ms")
     stage.show(lines)
-    stage.say("""
-        If there are fewer writers than a batch can hold, the batch never gets full and always waits for the maximum
-        time. Timers help if there are many independent writers and the disk is slow.
-    """)
 
 
 def _eight(place: Path, policy: SyncPolicy) -> tuple[float, float]:
@@ -362,7 +232,6 @@ def _eight(place: Path, policy: SyncPolicy) -> tuple[float, float]:
 
 def others(stage: Stage) -> None:
     """Compare four other systems."""
-    stage.say("What four other systems do, according to their manuals. Nothing here is measured.")
     rows = [
         ("", "BookKeeper", "Kafka", "PostgreSQL", "RocksDB"),
         ("group commit", "2 ms or 512 KiB", "by batch size", "natural; +delay", "natural, ≤ 1 MiB"),
@@ -380,21 +249,10 @@ def others(stage: Stage) -> None:
             for row in rows
         ]
     )
-    stage.say("""
-        All four append to a log and write in groups. They call fsync at different times, because some rely on copies
-        on other machines. raftdeck uses natural groups, fdatasync before every acknowledgement, zero-filled and then
-        recycled files, one thread, and copies on a majority of the nodes.
-    """)
 
 
 def onwards(stage: Stage) -> None:
     """Show the conclusion."""
-    stage.say("""
-        A write-ahead log keeps acknowledged data safe. That costs an fsync, and group commit shares this cost between
-        many records. The gain of everything else depends on your disk and file system, so measure it.
-
-        Next: copies of the log on several machines, so that no data is lost with a disk.
-    """)
     stage.show(
         [
             "raftdeck demo                      five nodes, each with such a log; nodes are killed",
@@ -405,28 +263,24 @@ def onwards(stage: Stage) -> None:
     )
 
 
-@dataclass(frozen=True, slots=True)
-class Step:
-    """One screen of the workshop."""
-
-    title: str
-    run: Callable[[Stage], None]
-
-
-STEPS: Final = (
-    Step("A store that must not forget", store),
-    Step("Kill it", crash),
-    Step("Little's law, on this disk", little),
-    Step("The problem: the naive log", naive),
-    Step("Buffered writes", BUFFERED),
-    Step("Group commit", GROUP),
-    Step("Pre-allocation", PREPARED),
-    Step("fsync, fdatasync, O_DSYNC", SYNC_CALL),
-    Step("Sector alignment", ALIGNED),
-    Step("A thread for fsync", THREADED),
-    Step("The page cache", CACHE),
-    Step("All together", together),
-    Step("Waiting on purpose: the tuning guide", tuning),
-    Step("BookKeeper, Kafka, PostgreSQL, RocksDB", others),
-    Step("What to take home", onwards),
+_SHOWS: Final[tuple[Callable[..., None], ...]] = (
+    compare,
+    store,
+    crash,
+    little,
+    naive,
+    together,
+    tuning,
+    others,
+    onwards,
 )
+STEPS: Final = load(Path(__file__).with_name("workshop.toml")).step
+
+
+def present(step: Step, stage: Stage) -> None:
+    """Say the text of a step, run its demonstration, and say the conclusion."""
+    if step.say:
+        stage.say(step.say)
+    {show.__name__: show for show in _SHOWS}[step.show](stage, **step.using)
+    if step.then:
+        stage.say(step.then)

@@ -23,7 +23,7 @@ from typing import Final
 import click
 
 from scripts._workshop_stage import BATCH, LostError, Stage
-from scripts._workshop_steps import STEPS
+from scripts._workshop_steps import STEPS, present
 
 WIDTH_MAX: Final = 96
 
@@ -90,7 +90,7 @@ def _walk(directory: Path, records: int, numbers: range, *, terminal: bool) -> N
         title = f"{at + 1}/{len(STEPS)}  {STEPS[at].title}"
         print(title)
         print("─" * min(len(title), stage.width))
-        STEPS[at].run(stage)
+        present(STEPS[at], stage)
         if not terminal:
             at += 1
             continue

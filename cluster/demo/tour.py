@@ -1,5 +1,6 @@
 """The steps of the demo: the faults that it causes while it writes.
 
+The steps are in `tour.toml`, a scenario like any other.
 Each step has its time as a share of the run. A step explains what it does, does it, and checks with the
 kernel that the fault took effect. Then it measures how long the next write takes to be acknowledged.
 """
@@ -9,9 +10,11 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
+from pathlib import Path
 from typing import Final
 
 from cluster.actions import ActionResult
+from cluster.chaos.scenario import load, parse_command
 from cluster.demo.writer import Writer
 from cluster.local import LocalCluster
 from cluster.view.frames import ProcessState
@@ -52,28 +55,13 @@ class Step:
 
 def steps_for(nodes: int) -> tuple[Step, ...]:
     """Return the tour for a cluster of this size. No more than a minority is down at any time."""
-    minority = (nodes - 1) // 2
-    if minority == 0:
-        # It is started again at once, because a put waits for its answer only PUT_TIMEOUT_S.
-        return (
-            Step(0.40, "kill", "leader", "kill -9 of the leader: without a majority nothing answers", True),
-            Step(0.40, "start", "down", "power back: it reads its log, and writes go on"),
-        )  # fmt: skip
-    steps = [
-        Step(0.10, "kill", "leader", "kill -9 of the leader: the others must notice and elect"),
-        Step(0.28, "start", "down", "restart of the dead node: it reads its log and catches up"),
-        Step(
-            0.38, "pause", "followers", "SIGSTOP of a follower: alive but silent; a quorum goes on"
-        ),
-        Step(0.52, "resume", "frozen", "SIGCONT: it wakes to old messages, and must catch up"),
-        Step(
-            0.62,
-            "kill",
-            "minority",
-            f"kill -9 of {minority} of {nodes} at once: the rest is a quorum",
-        ),
-        Step(0.80, "start", "down", "power back: all read their logs and catch up"),
-    ]
+    tour = load(Path(__file__).with_name("tour.toml" if nodes > 2 else "tour-small.toml"))
+    steps = []
+    for step in tour.step:
+        verb, selector, options = parse_command(step.do)
+        assert not any((options, step.name, step.then)), "the demo would ignore these"
+        halts = step.expect == "no writes"
+        steps.append(Step(step.at / tour.seconds, verb.name, selector, step.say, halts))
     return tuple(steps)
 
 
@@ -162,7 +150,7 @@ class Tour:
         """
         if step.selector == "frozen":
             return ",".join(f"n{node}" for node in self._frozen)
-        if step.selector not in ("leader", "followers"):
+        if step.selector not in ("leader", "follower"):
             return step.selector
         frame = self._cluster.wait_for(
             lambda now: len(now.following()) >= min(2, len(now.nodes)),

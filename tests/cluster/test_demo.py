@@ -226,7 +226,7 @@ def test_a_write_that_the_dying_leader_acked_is_not_the_next_write(two_nodes) ->
     assert said[-1] == "  n2 killed, says the kernel; next write acked in 121 ms"
 
 
-@pytest.mark.parametrize(("selector", "node"), [("leader", "n2"), ("followers", "n1")])
+@pytest.mark.parametrize(("selector", "node"), [("leader", "n2"), ("follower", "n1")])
 def test_a_step_waits_for_the_end_of_an_election(two_nodes, selector: str, node: str) -> None:
     bench: Any = Bench(two_nodes)
     Tour(bench, bench, print).do(Step(0.1, "pause", selector, "why"), time.monotonic(), "1/6")

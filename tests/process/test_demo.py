@@ -66,7 +66,7 @@ def test_the_demo_loses_nothing_and_says_so_in_one_document(tmp_path: Path, home
     causes = [e.by for e in events if e.kind in ("killed", "frozen", "thawed")]
     assert causes[0] == "step 1/6 kill leader"
     assert set(causes) == {
-        "step 1/6 kill leader", "step 3/6 pause followers", "step 4/6 resume frozen",
+        "step 1/6 kill leader", "step 3/6 pause follower", "step 4/6 resume frozen",
         "step 5/6 kill minority",
     }  # fmt: skip
     told = [event for event in events if event.kind == "mark"]
