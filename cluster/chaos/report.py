@@ -6,6 +6,7 @@ import json
 import re
 import shutil
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
 from html import escape
 from pathlib import Path
 from typing import Any, Final
@@ -144,6 +145,10 @@ def _window(result: Result) -> str:
             example = Counterexample(key, result.history.by_key()[key], first.reason, culprits)
     if example is None:
         return ""
+    if example.stuck and example.stuck.next:
+        operation, why = example.stuck.next[0]
+        reason = f"no order explains {operation}: in the longest one, it {why}"
+        example = replace(example, reason=reason, culprits=(operation,))
     at = f", at {(example.culprits[0].call_ns or 0) / 1e9:.2f} s" if example.culprits else ""
     return f"<h2>Where the history fails{at}</h2>{draw_window(example)}"
 

@@ -13,6 +13,8 @@ from node.main import main
 from node.raft.core import Core
 from node.raft.leader import Leadership
 from node.raft.membership import Memberships
+from node.raft.ready import ReadGrant
+from node.raft.types import ReadContext
 from tests.planted import damage_bugs, raft_bugs
 from wal.checksum import crc32c
 from wal.recovery import _Recovery, refuse_torn
@@ -21,6 +23,19 @@ from wal.recovery import _Recovery, refuse_torn
 def no_pre_vote() -> AbstractContextManager[object]:
     """A node that hears no leader begins a new term at once (thesis §9.6)."""
     return patch.object(Core, "_become_pre_candidate", Core._become_candidate)
+
+
+def leader_reads_without_a_quorum() -> AbstractContextManager[object]:
+    """A leader answers reads at once, though it may have been replaced (thesis §6.4)."""
+    original = Core.read
+
+    def planted(self: Core, context: ReadContext, max_age_ns: int = 0) -> None:
+        if self.leadership is None:
+            original(self, context, max_age_ns)
+        else:
+            self._outbox.reads.append(ReadGrant(context, self.commit, True))
+
+    return patch.object(Core, "read", planted)
 
 
 def no_quorum_check() -> AbstractContextManager[object]:
@@ -114,7 +129,7 @@ BUGS: dict[str, raft_bugs.Planted] = {
     "lossy-links": raft_bugs.unconditional_truncation,
     "mixed-kitchen-sink": raft_bugs.commit_beyond_the_verified_prefix,
     "one-way-leader": no_quorum_check,
-    "pause-leader-read": raft_bugs.read_without_a_round,
+    "pause-leader-read": leader_reads_without_a_quorum,
     "pause-storm-backlog": raft_bugs.duplicate_apply,
     "power-cut-all": raft_bugs.fsync_skipped,
     "power-cut-partition": raft_bugs.vote_for_an_older_log,

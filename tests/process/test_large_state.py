@@ -83,8 +83,8 @@ def writing(cluster: LocalCluster) -> Iterator[Load]:
         assert report.definite == report.indefinite == 0, report.last_error
 
 
-@pytest.mark.parametrize(("fault", "end"), [("pause", "resume"), ("stop", "start")])
-def test_a_follower_a_gibibyte_behind_returns_while_writes_go_on(cluster, capsys, fault, end):
+@pytest.mark.parametrize("fault", ["pause", "stop", "net-isolate"])
+def test_a_follower_a_gibibyte_behind_returns_while_writes_go_on(cluster, capsys, fault):
     def is_back(frame: ClusterFrame) -> bool:
         state = frame.node(node).group()
         near = state is not None and state.applied > highest(frame, "commit") - 2_000
@@ -96,11 +96,11 @@ def test_a_follower_a_gibibyte_behind_returns_while_writes_go_on(cluster, capsys
         meters.let_pass(6)
         usual = (load.acked - first) / 6
         node = 2 if cluster.frame().leader() == 1 else 1
-        cluster.act(fault, f"n{node}")
+        cluster.act(fault, f"n{node}", for_ms=600_000)
         goal = load.acked + (1 << 30) // VALUE_BYTES
         cluster.wait_for(lambda _: load.acked > goal, WAIT_S)
         first, began = load.acked, time.monotonic()
-        cluster.act(end, f"n{node}")
+        cluster.node.heal(node)
         cluster.wait_for(is_back, WAIT_S)
         seconds = time.monotonic() - began
         share = (load.acked - first) / seconds / usual

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import contextlib
+import glob
 import http.client
+import os
+import re
 import signal
 import subprocess
 import time
@@ -13,8 +16,6 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
-
-import psutil
 
 from cluster.bench.failover_peers import Command, free_ports, post
 from cluster.bench.peers.proxy import HOST, Proxy
@@ -140,7 +141,7 @@ class Members(SteppedSystem, Closing):
         process = ProcessTruth(self._states[node], "user", 0, 1)
         if process.state is not ProcessState.RUNNING:
             return NodeFrame(node, process)
-        link = http.client.HTTPConnection(HOST, self.ports[node - 1], TIMEOUT_S / 10)
+        link = http.client.HTTPConnection(HOST, self.ports[node - 1], TIMEOUT_S / 4)
         with contextlib.closing(link):
             status = post(link, "/v3/maintenance/status", {})
         if status is None:
@@ -190,13 +191,15 @@ class Members(SteppedSystem, Closing):
     # --- on the threads of the proxies ----------------------------------------------------
 
     def _owner(self, port: int) -> int | None:
+        """Find the member that has this local port. psutil would parse all sockets for each member."""
+        table = Path("/proc/net/tcp").read_text(encoding="ascii")
+        rows = re.findall(rf": 0100007F:{port:04X} (.*)", table)
+        sockets = {f"socket:[{row.split()[7]}]" for row in rows}
         for node, process in list(self._processes.items()):
-            with contextlib.suppress(psutil.Error):  # it is dead
-                if any(
-                    one.laddr[1] == port
-                    for one in psutil.Process(process.pid).net_connections("tcp4")
-                ):
-                    return node
+            for path in glob.glob(f"/proc/{process.pid}/fd/*"):
+                with contextlib.suppress(OSError):  # it was closed meanwhile
+                    if os.readlink(path) in sockets:
+                        return node
         return None
 
     def _is_cut(self, node: int, other: int) -> bool:

@@ -15,8 +15,8 @@ from typing import Final
 from cluster.check.history import NEVER, Operation, Status
 from cluster.check.linearizable.methods import Counterexample
 
-_BEFORE_MAX: Final = 14
-_AFTER_MAX: Final = 4
+_BEFORE_MAX: Final = 11
+_AFTER_MAX: Final = 2
 """How many operations to draw before the failure and after it."""
 _WIDTH: Final = 1150
 _COLUMN_MIN: Final = 24
