@@ -92,6 +92,11 @@ class SimClient:
         for _ in range(self._width):
             self._heap.after(self._stream.below(self._think_ns + 1), self._next)
 
+    def learn(self, members: Sequence[NodeId]) -> None:
+        """Take the present nodes, as a real client does from the run directory."""
+        self._core.set_nodes(members)
+        self._drive()
+
     def finish(self, members: Sequence[NodeId]) -> None:
         """End the workload: at once, or when the client has done its minimum of operations.
 

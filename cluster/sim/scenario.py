@@ -126,6 +126,11 @@ class _ScenarioWorld(World):
         if op.status == "ok" and op.kind != "get":
             self._newest_write = max(self._newest_write, op.invoked)
 
+    def retire(self, node: NodeId) -> None:
+        super().retire(node)
+        for client in self.clients:
+            client.learn(self.operator.wish)
+
     def _run_faults(self) -> None:
         heap, system, evidence = self.heap, self.system, self._evidence
         player = Player(
