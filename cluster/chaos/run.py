@@ -160,7 +160,10 @@ class Run(Closing):
             found.append(self._clients.finish())
         if recovery.verdict is Verdict.PASS and len(self._cluster.frame().nodes) > 1:
             found.append(self._compare_replicas())
-        logs = check_directory(self._cluster.spec.data_dir)
+        try:
+            logs = check_directory(self._cluster.spec.data_dir)
+        except OSError as error:  # a node may still write a lot
+            logs = [Finding("reading", Verdict.UNKNOWN, str(error))]
         wrong = [f"{one.judge}: {one.reason}" for one in logs if one.verdict is not Verdict.PASS]
         reason = wrong[0] if wrong else "every log is intact, and they match each other"
         found.append(Finding("logs on disk", worst(logs), reason, wrong[1:]))
