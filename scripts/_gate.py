@@ -15,7 +15,8 @@ import sys
 import tempfile
 import time
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -45,7 +46,7 @@ STATIC_CHECKS = {
 }
 
 # For the two cores of the smallest machine that is supported. Process tests often wait for something.
-WORKERS, PROCESS_WORKERS = ("-n", "2", "--dist", "worksteal"), ("-n", "3", "--dist", "worksteal")
+WORKERS, PROCESS_WORKERS = ("-n", "2", "--dist", "worksteal"), ("-n", "4", "--dist", "worksteal")
 TEST_STAGES = {
     "tests": ["-q", "-m", "not process", *WORKERS],
     "process tests": ["-q", "-m", "process and not alone", *PROCESS_WORKERS],
@@ -182,11 +183,17 @@ def _run_all() -> Tally:
     for name in TAMPERING:
         os.environ.pop(name, None)
     started = time.monotonic()
-    total = _static_checks()
     cases: list[Case] = []
-    for name, arguments in TEST_STAGES.items():
-        total += _stage(name, partial(run_tests, arguments, cases))
-    total += _stage("wheel", _wheel_tests)
+
+    def tests(name: str) -> Tally:
+        return _stage(name, partial(run_tests, TEST_STAGES[name], cases))
+
+    total = tests("tests")
+    with ThreadPoolExecutor(1) as beside:  # process tests wait much, and leave a core for this
+        checked = beside.submit(lambda: [*_static_checks(), *_wheel.checks()])
+        total += tests("process tests")
+    total += tests("process tests that run alone")
+    total += count_checks(checked.result())
     total += judge_skips(cases)
     _headline(f"the {SLOWEST_SHOWN} slowest tests")
     print(*slowest(cases), sep="\n", flush=True)
@@ -197,17 +204,11 @@ def _run_all() -> Tally:
     return total
 
 
-def _static_checks() -> Tally:
-    total = Tally()
-    for name, command in STATIC_CHECKS.items():
-        total += _stage(name, partial(_static_check, command))
-    return total
-
-
-def _static_check(command: Sequence[str]) -> Tally:
-    program, *arguments = command
-    failed = _exit_code([str(_setup.VENV / "bin" / program), *arguments])
-    return Tally(failed=1) if failed else Tally(passed=1)
+def _static_checks() -> Iterator[tuple[str, str]]:
+    """Yield each check with its error message, which is empty if it passed."""
+    for name, (program, *arguments) in STATIC_CHECKS.items():
+        command = [str(_setup.VENV / "bin" / program), *arguments]
+        yield name, _wheel.run(command, _setup.ROOT, _setup.VENV)[0]
 
 
 def _stage(name: str, run: Callable[[], Tally]) -> Tally:
@@ -222,9 +223,11 @@ def _headline(text: str) -> None:
     print(f"== {text}", flush=True)
 
 
-def _wheel_tests() -> Tally:
+def count_checks(checks: Sequence[tuple[str, str]]) -> Tally:
+    """Print and count checks, each given with its error message."""
+    _headline("static checks and the wheel")
     total = Tally()
-    for name, failure in _wheel.checks():
+    for name, failure in checks:
         print(f"{name}: {failure or 'ok'}", flush=True)
         total += Tally(failed=1) if failure else Tally(passed=1)
     return total

@@ -17,7 +17,7 @@ from pathlib import Path
 from scripts import _setup
 
 PACKAGES = ("cluster", "node", "wal", "dashboard")
-SMOKE_SECONDS_MAX = 60  # for one command; each is expected to take a second
+COMMAND_SECONDS_MAX = 600  # the slowest command, mypy, takes 20 s
 
 # Prints the names that raftdeck's declared dependencies come to on this machine, one a line.
 _CLOSURE = """
@@ -100,16 +100,16 @@ def _smoke(environment: Path) -> Iterator[tuple[str, str]]:
         "raftdeck --help": [raftdeck, "--help"],
         "raftdeck doctor": [raftdeck, "doctor"],
     }.items():
-        failure, _ = _run(command, environment.parent, environment)
+        failure, _ = run(command, environment.parent, environment)
         yield name, failure
 
 
 def _python(*arguments: str) -> tuple[str, str]:
     python = str(_setup.interpreter_of(_setup.VENV))
-    return _run([python, *arguments], _setup.ROOT, _setup.VENV)
+    return run([python, *arguments], _setup.ROOT, _setup.VENV)
 
 
-def _run(command: list[str], directory: Path, environment: Path) -> tuple[str, str]:
+def run(command: list[str], directory: Path, environment: Path) -> tuple[str, str]:
     """Run a command. Return its error message, empty if the exit code is 0, and its standard output."""
     variables = _setup.child_environment(environment)
     try:
@@ -120,7 +120,7 @@ def _run(command: list[str], directory: Path, environment: Path) -> tuple[str, s
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
-            timeout=SMOKE_SECONDS_MAX,
+            timeout=COMMAND_SECONDS_MAX,
             check=False,
         )
     except (OSError, subprocess.TimeoutExpired) as error:

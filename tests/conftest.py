@@ -119,7 +119,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     for item in selected:
         if wanted and item.get_closest_marker("timeout") is None:
             item.add_marker(pytest.mark.timeout(LONG_SECONDS_MAX))
-    config.hook.pytest_deselected(items=[item for item in items if item not in set(selected)])
+    config.hook.pytest_deselected(items=[item for item in items if not _is_selected(item, wanted)])
     if wanted and not selected:
         _name_the_suites(config, Counter(suite for item in items for suite in _suites(item)))
     items[:] = selected

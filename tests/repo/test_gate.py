@@ -140,6 +140,11 @@ def test_the_slowest_tests_come_first_and_only_unexpected_skips_fail(
     assert "FAILED tests.b::test_lazy: unexpected skip: it is too hard" in printed
 
 
+def test_a_failed_check_is_counted_and_shown(capsys: pytest.CaptureFixture[str]) -> None:
+    assert _gate.count_checks([("ruff", ""), ("mypy", "exit 1")]) == _gate.Tally(1, 1)
+    assert "mypy: exit 1" in capsys.readouterr().out
+
+
 def test_a_stage_without_tests_fails(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(_gate, "_run_pytest", lambda arguments: (_gate.Tally(), 5, []))
     assert _gate.run_tests(_gate.TEST_STAGES["process tests"], []) == _gate.Tally(failed=1)
