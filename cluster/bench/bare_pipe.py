@@ -52,7 +52,7 @@ import time
 from abc import ABC, abstractmethod
 from collections import Counter, deque
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from functools import lru_cache
 from pathlib import Path
 from queue import SimpleQueue
@@ -80,6 +80,9 @@ VIEW_BYTES_MIN: Final = 64 << 10
 """A value of this size or more is kept as a view of its frame, without a copy."""
 ANNOUNCE_MS: Final = 5
 KEY_BYTES: Final = 12
+PUT_BYTES: Final = 48
+"""What a put takes in a request besides its value, at most."""
+REQUEST_BYTES_MAX: Final = 1 << 20
 STOP_TIMEOUT_S: Final = 5.0
 
 _REQUEST: Final = struct.Struct("<QII")
@@ -103,8 +106,12 @@ class Plan:
     value_bytes: int = 1_024
     keys: int = 10_000
     requests: int = 4
-    bytes_max: int | None = None
-    """End earlier, when this many bytes of keys and values are acknowledged."""
+
+    @property
+    def bulk(self) -> int:
+        """Puts in one request: an equal share, but at most 1 MiB. Further ones wait in the client."""
+        fitting = REQUEST_BYTES_MAX // (self.value_bytes + PUT_BYTES)
+        return max(1, min(self.outstanding // self.requests, fitting))
 
 
 # ---- the log -----------------------------------------------------------------------------------
@@ -426,17 +433,15 @@ class Load:
         """Run one plan and return the results."""
         keys = [b"key-%08d" % number for number in range(plan.keys)]
         values = make_values(plan.value_bytes)
-        share, rest = divmod(plan.outstanding, min(plan.requests, plan.outstanding))
-        sizes = [share + (n < rest) for n in range(min(plan.requests, plan.outstanding))]
         sent: dict[int, tuple[int, int]] = {}
         latencies: Counter[int] = Counter()
         started = now = time.monotonic_ns()
         end = started + int(plan.seconds * 1e9)
-        left = plan.bytes_max or sys.maxsize
-        for puts in sizes:
-            self._send(keys, values, puts, sent)
+        waiting = deque([started] * (plan.outstanding // plan.bulk))
         acked = 0
-        while sent:
+        while sent or waiting:
+            while waiting and len(sent) < plan.requests:
+                sent[self._send(keys, values, plan.bulk)] = plan.bulk, waiting.popleft()
             reply = unsealed(self._socket.recv())
             number = _NUMBER.unpack_from(reply)[0]
             puts, begun = sent.pop(number)
@@ -445,9 +450,8 @@ class Load:
             now = time.monotonic_ns()
             latencies[(now - begun) // 1_000] += puts
             acked += puts
-            left -= puts * (KEY_BYTES + plan.value_bytes)
-            if now < end and left > 0:
-                self._send(keys, values, puts, sent)
+            if now < end:
+                waiting.append(now)
         seconds = (now - started) / 1e9
         return {
             "seconds": seconds,
@@ -457,10 +461,8 @@ class Load:
             "p99_ms": quantile(latencies, 0.99) / 1e3,
         }
 
-    def _send(
-        self, keys: list[bytes], values: list[bytes], puts: int, sent: dict[int, tuple[int, int]]
-    ) -> None:
-        begun = time.monotonic_ns()
+    def _send(self, keys: list[bytes], values: list[bytes], puts: int) -> int:
+        """Send a request. Return its number."""
         places = range(self._at, self._at + puts)
         self._at += puts
         head, body = encode_block(
@@ -468,14 +470,14 @@ class Load:
             [values[place % len(values)] for place in places],
         )
         self._number += 1
-        sent[self._number] = (puts, begun)
         request = _REQUEST.pack(self._number, puts, block_crc(head, body))
         self._socket.send_multipart([request, head, body], copy=len(body) < VIEW_BYTES_MIN * 8)
+        return self._number
 
 
 def encode_plan(plan: Plan) -> str:
     """Return a plan as the line that a client reads."""
-    return json.dumps({name: getattr(plan, name) for name in plan.__slots__})
+    return json.dumps(asdict(plan))
 
 
 @lru_cache

@@ -11,12 +11,17 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
+import psutil
+
 from cluster.bench import bare_pipe
 from cluster.bench.bare_pipe import ANNOUNCE_MS, Plan, encode_plan
+from cluster.bench.report import machine
 from cluster.closing import Closing
+from cluster.exits import CommandError, Exit
 from cluster.supervisor.processes import module_environment
 
 if TYPE_CHECKING:
@@ -29,6 +34,27 @@ STOP_TIMEOUT_S: Final = 10.0
 
 class ChildError(Exception):
     """A process of a bench did not start, or failed. The text says which, and why."""
+
+
+@contextlib.contextmanager
+def running(
+    directory: Path, bytes_wanted: int, say: Callable[[str], None]
+) -> Iterator[dict[str, Any]]:
+    """Check the disk of a bench, and give the facts of the machine. A failed child is a `CommandError`."""
+    free = shutil.disk_usage(directory).free
+    if free < bytes_wanted:
+        raise CommandError(
+            Exit.UNFIT,
+            f"{directory.parent}: {free / 1e9:.1f} GB are free, this bench may need"
+            f" {bytes_wanted / 1e9:.1f} GB for a while; give --data a directory on another disk",
+        )
+    facts = machine(directory)
+    if facts["file_system"] in ("tmpfs", "ramfs"):
+        say(f"{directory.parent}: in memory, where fsync costs nothing; --data names a disk")
+    try:
+        yield facts
+    except (ChildError, OSError, psutil.Error) as error:
+        raise CommandError(Exit.UNFIT, f"the bench failed: {error}; see: raftdeck doctor") from None
 
 
 class Child:

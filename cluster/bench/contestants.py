@@ -1,8 +1,8 @@
-"""The two sides of the replication benchmark: our cluster and the bare pipe, measured in the same way.
+"""The two main sides of the replication benches: our cluster and the bare pipe, measured in the same way.
 
 Both get the same plan from a separate client process and write to the same file system. CPU times come from
-/proc, and the logs' counters are read before and after. Before the other side begins, all nodes have caught
-up.
+the kernel, and the counters of the nodes are read before and after. Before the other side begins, all nodes
+have caught up, and have finished their snapshots.
 """
 
 from __future__ import annotations
@@ -10,141 +10,180 @@ from __future__ import annotations
 import contextlib
 import os
 import shutil
-from dataclasses import dataclass, replace
+import time
+from collections import Counter
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, fields, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
+from typing import Any, Final
+
+import psutil
 
 from cluster.bench.bare_pipe import Plan, encode_plan
 from cluster.bench.children import ANSWER_TIMEOUT_S, BarePipe, start_driver
+from cluster.bench.driver import PacedPlan
+from cluster.bench.report import median
 from cluster.closing import Closing
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from cluster.view.frames import ClusterFrame
+from node.limits import KIB, MIB
+from node.storage.snapshots import SNAPSHOT_DIRECTORY
+from wal import SyncPolicy
 
-if TYPE_CHECKING:
-    from node.status.metrics import NodeSnapshot, WalSnapshot
+READY_TIMEOUT_S: Final = 120.0
+WRITE_SECONDS_MAX: Final = 300.0
+"""Time for a load that ends after a number of bytes."""
+WARM_STEPS_MAX: Final = 24
+"""Segments that are written at most until a log reuses one."""
+KEYS_MAX: Final = 10_000
+STATE_BYTES: Final = 64 * MIB
+OUTSTANDING_BYTES_MAX: Final = 250 * MIB
+"""A client refuses operations beyond 256 MiB (`ClientConfig.pending_bytes_max`)."""
 
-READY_TIMEOUT_S: Final = 60.0
-WARM_VALUE_BYTES: Final = 64 << 10
-WARM_OUTSTANDING: Final = 32
-WARM_SECONDS_MAX: Final = 20.0
-WARM_STEPS_MAX: Final = 11
-"""How many steps it takes until a segment is reused: three for a snapshot, one for the kept log, and the
-one that is begun meanwhile make 5 or 6."""
-MIB: Final = 1 << 20
+Say = Callable[[str], None]
 
 
-@dataclass(frozen=True, slots=True)
+def size_text(size: int) -> str:
+    """Return a number of bytes in the largest unit that divides it."""
+    unit, name = next(x for x in ((MIB, "MiB"), (KIB, "KiB"), (1, "B")) if not size % x[0])
+    return f"{size // unit:,} {name}"
+
+
+@dataclass(frozen=True, slots=True, order=True)
 class Case:
-    """What is written. `requests`: how many our client keeps in flight (4: its default)."""
+    """A load in a closed loop."""
 
-    name: str
     value_bytes: int
     outstanding: int
     keys: int
-    requests: int = 4
-    bare_requests: int = 4
-    """The best number for the bare pipe."""
-    warm_bytes: int = 0
-    """How much our side writes before the measurement, because snapshots depend on the size of the
-    state."""
 
-    def plan(self, seconds: float, requests: int, bytes_max: int | None = None) -> Plan:
-        """Return the plan of one measurement."""
-        return Plan(seconds, self.outstanding, self.value_bytes, self.keys, requests, bytes_max)
+    @classmethod
+    def of(cls, value_bytes: int, outstanding: int) -> Case:
+        """Return a case with a small state, and with no more outstanding than a client can hold."""
+        outstanding = min(outstanding, OUTSTANDING_BYTES_MAX // value_bytes)
+        return cls(value_bytes, outstanding, min(KEYS_MAX, STATE_BYTES // value_bytes))
+
+    @property
+    def name(self) -> str:
+        """As in "1 KiB x 1,000"."""
+        return f"{size_text(self.value_bytes)} x {self.outstanding:,}"
+
+    def plan(self, seconds: float) -> Plan:
+        """Return the plan of one measurement: 4 requests in flight, or 16 if 4 cannot hold the load."""
+        requests = 4 if self.outstanding * self.value_bytes <= 4 * MIB else 16
+        return Plan(seconds, self.outstanding, self.value_bytes, self.keys, requests)
 
 
 @dataclass(frozen=True, slots=True)
 class Sample:
-    """One measurement of one side. CPU in percent of one core; `fsyncs_per_s` per node."""
+    """One measurement of one side. CPU in percent of one core. None: this side does not tell."""
 
-    acked: int
     ops_per_s: float
     mb_per_s: float
-    p50_ms: float
-    p99_ms: float
-    entries_per_fsync: float | None
-    fsyncs_per_s: float
-    wal_mb_per_s: float
+    p50_ms: float | None = None
+    p99_ms: float | None = None
+    entries_per_fsync: float | None = None
+    fsyncs_per_s: float | None = None
     """Per node."""
-    cpu_leader: float
-    cpu_follower: float | None
-    """The mean of the followers; None without followers."""
-    cpu_client: float
-    elections: int = 0
-    errors: int = 0
-    error: str = ""
+    wal_mb_per_s: float | None = None
+    """Per node."""
+    written_per_user_byte: float | None = None
+    """Per node: all that it wrote to files (log, zeros, snapshots), over keys and values."""
+    messages_per_op: float | None = None
+    """Frames between the nodes."""
+    cpu_leader: float | None = None
+    cpu_follower: float | None = None
+    """The mean of the followers."""
+    cpu_client: float | None = None
+    trouble: str = ""
+    """Elections and errors. They can only have lowered the speed."""
 
 
-class Contestant(Protocol):
-    """A system that can be measured any number of times."""
-
-    def measure(self, case: Case, seconds: float) -> Sample:
-        """Drive a case for about `seconds`. On return, all nodes are idle and have caught up."""
+Turn = Callable[[], Sample]
+"""Measures one side once. On return, that side is idle."""
 
 
-class _Counters(NamedTuple):
-    """Sums over the logs of all nodes."""
-
-    fsyncs: int
-    entries: int
-    bytes_written: int
-
-
-class _Cpu(NamedTuple):
-    """CPU seconds so far: the nodes', the leader first, and the client's."""
-
-    nodes: tuple[float, ...]
-    client: float
-
-
-def _cpu(nodes: list[int], client: int) -> _Cpu:
-    return _Cpu(tuple(map(_cpu_seconds, nodes)), _cpu_seconds(client))
+def take_turns(
+    head: Mapping[str, Any], sides: Mapping[str, Turn], rounds: int, say: Say
+) -> dict[str, Any]:
+    """Measure the sides in turns (A B A B …). Return a row: `head`, the medians of each, `rounds` and `note`."""
+    samples: dict[str, list[Sample]] = {name: [] for name in sides}
+    for _ in range(rounds):
+        for name, turn in sides.items():
+            samples[name].append(turn())
+    row = {name: medians(taken) for name, taken in samples.items()}
+    speeds = ", ".join(f"{name} {side['ops_per_s']:,.0f}" for name, side in row.items())
+    say(f"{head['section']}, {head['nodes']} nodes, {head['case']}: {speeds} ops/s")
+    troubles = dict.fromkeys(x.trouble for taken in samples.values() for x in taken if x.trouble)
+    return {**head, "rounds": rounds, **row, "note": "; ".join(troubles) or None}
 
 
-def _cpu_seconds(pid: int) -> float:
-    """Return the user and system time of a process and all its threads, in steps of 10 ms."""
-    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+def medians(samples: Sequence[Sample]) -> dict[str, Any]:
+    """Return the median of each figure, and the speed of each round."""
+    values: dict[str, Any] = {}
+    for name in (spec.name for spec in fields(Sample) if spec.name != "trouble"):
+        middle = median(getattr(sample, name) for sample in samples)
+        values[name] = None if middle is None else round(middle, 4)
+    return values | {"ops_per_s_rounds": [round(sample.ops_per_s, 1) for sample in samples]}
 
 
-def _sample(
-    seen: dict[str, Any], logs: tuple[_Counters, _Counters], cpu: tuple[_Cpu, _Cpu]
-) -> Sample:
-    seconds = max(1e-9, float(seen["seconds"]))
-    shares = [100 * (b - a) / seconds for a, b in zip(cpu[0].nodes, cpu[1].nodes, strict=True)]
-    nodes = len(shares)
-    fsyncs, entries, written = (b - a for a, b in zip(*logs, strict=True))
+def _usage(nodes: Sequence[int], client: int) -> Counter[str]:
+    """Return CPU time (ns) and written bytes so far. `nodes` are process ids, the leader's first."""
+    return Counter(
+        leader=_cpu_ns(nodes[0]),
+        followers=sum(map(_cpu_ns, nodes[1:])),
+        client=_cpu_ns(client),
+        written=sum(psutil.Process(pid).io_counters().write_chars for pid in nodes),
+    )
+
+
+def _cpu_ns(pid: int) -> int:
+    """Read the CPU clock of a process, as `clock_getcpuclockid` names it. /proc has steps of 10 ms."""
+    return time.clock_gettime_ns(~pid << 3 | 2)
+
+
+def _sample(seen: Mapping[str, Any], used: Counter[str], nodes: int) -> Sample:
+    """Return a sample from what the client has `seen`, and from how the counters grew."""
+    seconds = max(1e-9, seen["seconds"])
+    percent = 1e-7 / seconds
+    troubles = ["an election"] if used["term"] else []
+    troubles += [f"{seen['errors']} failed: {seen['error']}"] if seen.get("errors") else []
     return Sample(
-        acked=seen["acked"],
         ops_per_s=seen["acked"] / seconds,
         mb_per_s=seen["bytes"] / seconds / 1e6,
         p50_ms=seen["p50_ms"],
         p99_ms=seen["p99_ms"],
-        entries_per_fsync=entries / fsyncs if fsyncs else None,
-        fsyncs_per_s=fsyncs / nodes / seconds,
-        wal_mb_per_s=written / nodes / seconds / 1e6,
-        cpu_leader=shares[0],
-        cpu_follower=sum(shares[1:]) / (nodes - 1) if nodes > 1 else None,
-        cpu_client=100 * (cpu[1].client - cpu[0].client) / seconds,
-        errors=seen.get("errors", 0),
-        error=seen.get("error", ""),
+        entries_per_fsync=used["entries"] / used["fsyncs"] if used["fsyncs"] else None,
+        fsyncs_per_s=used["fsyncs"] / nodes / seconds,
+        wal_mb_per_s=used["bytes_written"] / nodes / seconds / 1e6,
+        written_per_user_byte=used["written"] / nodes / max(1, seen["bytes"]),
+        messages_per_op=used["messages"] / max(1, seen["acked"]) or None,
+        cpu_leader=used["leader"] * percent,
+        cpu_follower=used["followers"] * percent / (nodes - 1) if nodes > 1 else None,
+        cpu_client=used["client"] * percent,
+        trouble="; ".join(troubles),
     )
+
+
+def bench_spec(nodes: int, directory: Path) -> ClusterSpec:
+    """Return a cluster with the default settings, whose data is below `directory`."""
+    name = f"bench-{os.getpid()}-{directory.name}"
+    return ClusterSpec(name=name, data_dir=directory / "data", nodes=nodes)
 
 
 class OurSide(Closing):
     """A `LocalCluster` and the process that drives its client."""
 
-    def __init__(self, nodes: int, directory: Path) -> None:
+    def __init__(self, nodes: int, directory: Path, wal: SyncPolicy | None = None) -> None:
         directory.mkdir(parents=True)
-        spec = ClusterSpec(
-            name=f"bench-{os.getpid()}-{nodes}", data_dir=directory / "data", nodes=nodes
-        )
+        self._spec = replace(bench_spec(nodes, directory), wal=wal or SyncPolicy())
+        self._filled = Case(0, 0, 0)
         with contextlib.ExitStack() as stack:
             stack.callback(shutil.rmtree, directory, ignore_errors=True)
-            self._cluster = stack.enter_context(LocalCluster.launch(spec))
-            self._cluster.wait_ready(READY_TIMEOUT_S)
-            self._driver = start_driver(self._cluster, directory / "driver.err")
+            self.cluster = stack.enter_context(LocalCluster.launch(self._spec))
+            self.cluster.wait_ready(READY_TIMEOUT_S)
+            self._driver = start_driver(self.cluster, directory / "driver.err")
             stack.callback(self._driver.end)
             self._driver.hear()
             self._stack = stack.pop_all()
@@ -153,81 +192,61 @@ class OurSide(Closing):
         """End its processes."""
         self._stack.close()
 
-    @property
-    def cluster(self) -> LocalCluster:
-        """The cluster, to observe it during the measurement."""
-        return self._cluster
-
-    def warm(self, log_bytes: int) -> None:
-        """Write until every log has passed `log_bytes`, and then until it overwrites old segments.
-
-        A new log fills its first segments with zeros while it writes, which costs disk time. Later this
-        no longer happens. After WARM_STEPS_MAX more steps the log is used as it is.
-        """
-        plan = Plan(WARM_SECONDS_MAX, WARM_OUTSTANDING, WARM_VALUE_BYTES, 64, 4, log_bytes + MIB)
-        for _ in range(1 + WARM_STEPS_MAX):
-            self._driver.ask(encode_plan(plan))
-            frame = self._wait_applied()
-            if all(self._recycles(each.wal) for each in _snapshots(frame)):
+    def warm(self) -> None:
+        """Write until every log overwrites old segments, as the bare pipe does from its start."""
+        case = Case(MIB, 16, 1)
+        for _ in range(WARM_STEPS_MAX):
+            self.write(case, self._spec.wal.segment_bytes)
+            if all(x.snapshot and x.snapshot.wal.recycled for x in self.cluster.frame().nodes):
                 return
 
-    def _recycles(self, log: WalSnapshot) -> bool:
-        """Tell whether more was written than all files of the log could hold without reuse."""
-        files = log.segments + log.spares
-        return log.bytes_written > files * self._cluster.spec.wal.segment_bytes
+    def fill(self, case: Case) -> None:
+        """Give all keys of a case their values, and empty the other keys."""
+        old, self._filled = self._filled, case
+        if old.keys > case.keys:
+            self._drive(Case(0, 1_000, old.keys), WRITE_SECONDS_MAX, operations=old.keys)
+        if (old.keys, old.value_bytes) != (case.keys, case.value_bytes):
+            wide = replace(Case.of(case.value_bytes, 1_000), keys=case.keys)
+            self.write(wide, case.keys * case.value_bytes)
 
-    def warm_up(self, case: Case) -> None:
-        """Write as much as the case needs before the measurement."""
-        if case.warm_bytes:
-            plan = case.plan(WARM_SECONDS_MAX, case.requests, case.warm_bytes)
-            self._driver.ask(encode_plan(plan), WARM_SECONDS_MAX + ANSWER_TIMEOUT_S)
-            self._wait_applied()
+    def write(self, case: Case, value_bytes: int) -> Sample:
+        """Measure until the values add up to `value_bytes`."""
+        return self.measure(case, WRITE_SECONDS_MAX, operations=value_bytes // case.value_bytes)
 
-    def measure(self, case: Case, seconds: float) -> Sample:
-        """See `Contestant`."""
-        plan = case.plan(seconds, case.requests, _bytes_max(seconds))
-        before = self._wait_applied()
-        pids = self._pids(before)
-        cpu_before = _cpu(pids, self._driver.pid)
-        seen = self._driver.ask(encode_plan(plan), seconds + ANSWER_TIMEOUT_S)
-        cpu = (cpu_before, _cpu(pids, self._driver.pid))
-        after = self._wait_applied()
-        sample = _sample(seen, (_log_counters(before), _log_counters(after)), cpu)
-        return replace(sample, elections=_term(after) - _term(before))
+    def measure(self, case: Case, seconds: float, **options: Any) -> Sample:
+        """Drive a case for about `seconds`. `options` are further fields of `PacedPlan`."""
+        frame = self._wait_idle()
+        parts = sorted(frame.nodes, key=lambda part: part.node != frame.leader())
+        pids = [part.process.pid for part in parts if part.process.pid is not None]
+        before = _counters(frame) + _usage(pids, self._driver.pid)
+        seen = self._drive(case, seconds, **options)
+        after = _counters(self._wait_idle()) + _usage(pids, self._driver.pid)
+        return _sample(seen, after - before, len(pids))
 
-    def _wait_applied(self) -> ClusterFrame:
-        """Wait until all nodes have applied everything."""
-        nodes = self._cluster.spec.nodes
-        return self._cluster.wait_for(
-            lambda frame: len(frame.caught_up()) == nodes, READY_TIMEOUT_S, "nodes lag behind"
+    def _drive(self, case: Case, seconds: float, **options: Any) -> dict[str, Any]:
+        plan = PacedPlan.of(case.plan(seconds), **options)
+        return self._driver.ask(encode_plan(plan), seconds + ANSWER_TIMEOUT_S)
+
+    def _wait_idle(self) -> ClusterFrame:
+        def is_idle(frame: ClusterFrame) -> bool:
+            unfinished = self._spec.data_dir.glob(f"*/{SNAPSHOT_DIRECTORY}/*.snap.tmp")
+            return len(frame.caught_up()) == self._spec.nodes and not any(unfinished)
+
+        return self.cluster.wait_for(is_idle, READY_TIMEOUT_S, "nodes lag behind")
+
+
+def _counters(frame: ClusterFrame) -> Counter[str]:
+    """Return sums over all nodes."""
+    sums: Counter[str] = Counter()
+    for node in (part.snapshot for part in frame.nodes if part.snapshot is not None):
+        sums.update(
+            fsyncs=node.wal.fsyncs,
+            entries=node.wal.entries,
+            bytes_written=node.wal.bytes_written,
+            messages=sum(x.frames_out for x in node.traffic.lanes if x.lane in ("control", "data")),
+            term=node.groups[0].term,
         )
-
-    def _pids(self, frame: ClusterFrame) -> list[int]:
-        leader = frame.leader()
-        parts = sorted(frame.nodes, key=lambda part: (part.node != leader, part.node))
-        return [part.process.pid for part in parts if part.process.pid is not None]
-
-
-def _bytes_max(seconds: float) -> int:
-    """Limit what one measurement writes to the disk: 400 MB/s while it lasts."""
-    return int(max(seconds, 0.1) * 400e6)
-
-
-def _snapshots(frame: ClusterFrame) -> list[NodeSnapshot]:
-    return [part.snapshot for part in frame.nodes if part.snapshot is not None]
-
-
-def _log_counters(frame: ClusterFrame) -> _Counters:
-    logs = [snapshot.wal for snapshot in _snapshots(frame)]
-    return _Counters(
-        sum(log.fsyncs for log in logs),
-        sum(log.entries for log in logs),
-        sum(log.bytes_written for log in logs),
-    )
-
-
-def _term(frame: ClusterFrame) -> int:
-    return max(group.term for each in _snapshots(frame) for group in each.groups)
+    return sums
 
 
 class BareSide(Closing):
@@ -241,17 +260,12 @@ class BareSide(Closing):
         self._pipe.close()
 
     def measure(self, case: Case, seconds: float) -> Sample:
-        """See `Contestant`."""
-        pipe = self._pipe
-        before, cpu_before = self._counters(), _cpu(pipe.node_pids, pipe.client_pid)
-        seen = pipe.run(case.plan(seconds, case.bare_requests))
-        cpu = (cpu_before, _cpu(pipe.node_pids, pipe.client_pid))
-        return _sample(seen, (before, self._counters()), cpu)
+        """Drive a case for about `seconds`."""
+        before = self._counters()
+        seen = self._pipe.run(case.plan(seconds))
+        return _sample(seen, self._counters() - before, len(self._pipe.node_pids))
 
-    def _counters(self) -> _Counters:
-        stats = self._pipe.counters()
-        return _Counters(
-            sum(each["fsyncs"] for each in stats),
-            sum(each["entries"] for each in stats),
-            sum(each["bytes_written"] for each in stats),
-        )
+    def _counters(self) -> Counter[str]:
+        pipe = self._pipe
+        nodes = [Counter(node) for node in pipe.counters()]
+        return sum(nodes, _usage(pipe.node_pids, pipe.client_pid))

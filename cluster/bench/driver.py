@@ -13,6 +13,7 @@ import json
 import signal
 import sys
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Any, Final
 
 from cluster.bench.bare_pipe import KEY_BYTES, Plan, make_values, tell
@@ -36,11 +37,17 @@ class PacedPlan(Plan):
 
     keys: int = 1_000
     rate: float | None = None
+    operations: int | None = None
+    """End earlier, after so many."""
+    reads: bool = False
+    """Linearizable gets instead of puts."""
+    singly: bool = False
+    """One future per operation instead of bulks."""
 
-    @property
-    def bulk(self) -> int:
-        """How many puts are submitted together."""
-        return self.outstanding // min(self.requests, self.outstanding)
+    @classmethod
+    def of(cls, plan: Plan, **options: Any) -> PacedPlan:
+        """Return a plan of the bare pipe with further fields."""
+        return cls(**dataclasses.asdict(plan), **options)
 
 
 def client_config(requests: int) -> ClientConfig:
@@ -53,29 +60,30 @@ def client_config(requests: int) -> ClientConfig:
     return dataclasses.replace(config, requests_in_flight=requests, request_operations=operations)
 
 
+@lru_cache(maxsize=1)
+def _items(keys: int, value_bytes: int) -> list[Item]:
+    values = make_values(value_bytes)
+    return [Item(b"key-%08d" % n, values[n % len(values)]) for n in range(keys)]
+
+
 def load_plan(plan: PacedPlan) -> LoadPlan:
     """Convert a plan to a `Load` plan."""
-    values = make_values(plan.value_bytes)
-    items = [Item(b"key-%08d" % n, values[n % len(values)]) for n in range(plan.keys)]
-    total = plan.keys * plan.value_bytes
-    operations = None
-    if plan.bytes_max is not None:
-        operations = max(1, plan.bytes_max // (KEY_BYTES + plan.value_bytes))
+    items, total = _items(plan.keys, plan.value_bytes), plan.keys * plan.value_bytes
     return LoadPlan(
         Workload("a bench's keys", plan.keys, total, lambda _: iter(items), overwrites=True),
         outstanding=plan.outstanding if plan.rate is None else OUTSTANDING_MAX,
         seconds=plan.seconds,
-        operations=operations,
+        operations=plan.operations,
         timeout_s=TIMEOUT_S,
-        bulk=plan.bulk,
+        bulk=1 if plan.singly else plan.bulk,
+        read_percent=100 if plan.reads else 0,
+        existing=[item.key for item in items] if plan.reads else (),
         rate=plan.rate,
     )
 
 
 def drive(client: Client, plan: PacedPlan) -> dict[str, Any]:
     """Run the plan. Return what the bare pipe's client returns, and the errors."""
-    # First one put: it finds the leader and opens the session.
-    client.put(b"key-%08d" % 0, b"", TIMEOUT_S)
     report = Load(client, load_plan(plan)).run()
     return {
         "seconds": report.seconds,
@@ -103,6 +111,7 @@ def main() -> int:
         plan = PacedPlan(**json.loads(line))
         if plan.requests not in clients:
             clients[plan.requests] = Client(endpoints, TIMEOUT_S, client_config(plan.requests))
+            clients[plan.requests].put(b"first", b"")  # finds the leader and opens the session
         tell(**drive(clients[plan.requests], plan))
     for client in clients.values():
         client.close()

@@ -1,56 +1,69 @@
-"""`bench replication`: compares our cluster with the bare pipe.
+"""`bench replication`: compares our cluster with the bare pipe, with other products, and with itself.
 
-Theory of operation. For each number of nodes, both sides are started and warmed up once. Then they are
-measured by turns (A B A B …), each while the other one is idle. The result is the ratio of the two medians,
-because the speed of the machine and its other load affect both. The absolute figures are only information.
+Theory of operation. The sides of a comparison are started and warmed up once. Then they are measured by turns
+(A B A B …), each while the others are idle. The result is the ratio of two medians, because the speed of the
+machine and its other load affect both. The absolute figures are only information.
 
-The warm-up fills the first segment of each of our logs (64 MiB), and runs each case once, so that all keys
-exist. The number of keys is bounded, and so is the file of the bare pipe.
+The bench has parts. `matrix` is every combination of nodes, value size and outstanding operations. Its turns
+are short. The other parts have the limits, and their turns are long enough to contain snapshots.
 """
 
 from __future__ import annotations
 
 import contextlib
 import shutil
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, fields
+import time
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.bench.children import ChildError
-from cluster.bench.contestants import BareSide, Case, Contestant, OurSide, Sample
-from cluster.bench.report import (
-    BenchReport,
-    Ratio,
-    commit,
-    judge,
-    machine,
-    median,
-    quotient,
+from cluster.bench.children import running
+from cluster.bench.contestants import (
+    READY_TIMEOUT_S,
+    STATE_BYTES,
+    BareSide,
+    Case,
+    OurSide,
+    Say,
+    bench_spec,
+    take_turns,
 )
-from cluster.exits import CommandError, Exit
-from cluster.view.tables import aligned
+from cluster.bench.peers.speed import EtcdSide, SyncObjSide, require_peers
+from cluster.bench.report import BenchReport, Ratio, commit, judge, limit, median, quotient
+from cluster.local import LocalCluster
+from node.limits import KIB, MIB
+from node.storage.compaction import LOG_STATES
 
 OURS: Final = "ours"
 BARE: Final = "bare_pipe"
-SMALL: Final = Case("1 KiB x 1,000", 1 << 10, 1_000, 10_000)
-SINGLE: Final = Case("1 KiB x 1", 1 << 10, 1, 10_000, bare_requests=1)
-LARGE: Final = Case(
-    "1 MiB x 16", 1 << 20, 16, 64, requests=16, bare_requests=16, warm_bytes=16 << 26
-)
+READS: Final = "our_reads"
+SMALL: Final = Case.of(KIB, 1_000)
+SINGLE: Final = Case.of(KIB, 1)
+LARGE: Final = Case.of(MIB, 16)
+GOAL_CASES: Final = {3: (SINGLE, SMALL, LARGE), 5: (SMALL, LARGE), 11: (SMALL, LARGE)}
+WRITTEN: Final = Case(MIB, 16, 400)
+STATE_VALUE_BYTES: Final = 16 * KIB
+START_NODES: Final = 11
 
-GOAL: Final = 0.40
-GOAL_NODES: Final = 3
-SEGMENT_BYTES: Final = 64 << 20
-NODE_BYTES: Final = 10 * SEGMENT_BYTES
-"""Per node: six segments until a snapshot releases three (which become spares), two more spares, the
-snapshot, and the bare pipe's log."""
-LARGE_BYTES_PER_S: Final = 1_200_000_000
-SMALL_BYTES_PER_S: Final = 300_000_000
-"""Maximum growth of all our logs in a second of measuring: 3 × 400 MB/s, 3 × 100 MB/s."""
-IN_MEMORY: Final = frozenset({"tmpfs", "ramfs"})
+AT_LEAST: Final = {
+    "vs_bare_pipe_ops_3": 0.70,
+    "vs_bare_pipe_bytes_3": 0.70,
+    "vs_bare_pipe_bytes_5": 0.70,
+    "vs_bare_pipe_bytes_11": 0.70,
+    "vs_bare_pipe_latency_3": 0.60,
+    "reads_vs_writes_3": 2.0,
+    "vs_etcd_ops_3": 10.0,
+    "vs_pysyncobj_ops_3": 10.0,
+    "state_1GiB_vs_64MiB_ops": 0.7,
+}
+AT_MOST: Final = {"written_per_user_byte": 1.5, "first_put_s_11": 4.0}
 
-Say = Callable[[str], None]
+NODE_BYTES: Final = 1_200 * MIB
+"""Disk space of a node with a small state, with spare segments, two snapshots and the bare pipe's file."""
+
+Row = dict[str, Any]
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,176 +71,184 @@ class Settings:
     """What is measured, how often and how long, and where the files are (removed at the end)."""
 
     directory: Path
-    nodes: tuple[int, ...] = (3, 5, 11)
+    parts: tuple[str, ...] = ("goals", "matrix", "written", "state", "start")
+    nodes: tuple[int, ...] = (1, 3, 5, 7, 9, 11)
+    value_bytes: tuple[int, ...] = (100, KIB, 16 * KIB, MIB)
+    outstanding: tuple[int, ...] = (1, 64, 1_000)
     rounds: int = 5
     seconds: float = 2.0
-    warm_bytes: int = SEGMENT_BYTES
-    warm_seconds: float = 0.5
-    cases: tuple[Case, ...] = (SMALL, SINGLE, LARGE)
-    """With 3 nodes all of them, otherwise only the first."""
+    """Of one turn. In the matrix it is an eighth of this, and in `written` 30 times this."""
+    state_bytes: int = 1_024 * MIB
 
-    def cases_of(self, nodes: int) -> tuple[Case, ...]:
-        """Return the cases for a number of nodes."""
-        return self.cases if nodes == GOAL_NODES else self.cases[:1]
+    def cases(self, nodes: int) -> list[tuple[Case, str]]:
+        """Return what is compared with the bare pipe, each case with its part. Small values come first."""
+        matrix = {Case.of(size, width) for size in self.value_bytes for width in self.outstanding}
+        found = [(case, "matrix") for case in matrix]
+        found += [(case, "goals") for case in GOAL_CASES.get(nodes, (SMALL,))]
+        return sorted(each for each in found if each[1] in self.parts)
 
     def bytes_wanted(self) -> int:
-        """Return the maximum disk space, as if no segment were reused."""
-
-        def wanted(nodes: int) -> float:
-            large = [case.value_bytes >= LARGE.value_bytes for case in self.cases_of(nodes)]
-            growth = sum(LARGE_BYTES_PER_S if each else SMALL_BYTES_PER_S for each in large)
-            return nodes * NODE_BYTES + self.rounds * self.seconds * growth
-
-        return int(max(map(wanted, self.nodes)))
+        """Return the disk space of the largest part."""
+        states = {"written": WRITTEN.keys * MIB, "state": self.state_bytes}
+        state = max(states.get(part, 0) for part in self.parts)
+        nodes = max((count for count in self.nodes if self.cases(count)), default=0)
+        return max(nodes * NODE_BYTES, 3 * (NODE_BYTES + (LOG_STATES + 4) * state))
 
 
 def replication(settings: Settings, say: Say) -> BenchReport:
     """Run the bench. CommandError if it cannot be run; every process and file is gone at the end."""
-    _check_space(settings)
-    rows: list[dict[str, Any]] = []
-    facts = machine(settings.directory)
-    if facts["file_system"] in IN_MEMORY:
-        say(f"{settings.directory}: in memory, where fsync costs nothing; --data names a disk")
-    try:
-        for nodes in settings.nodes:
-            rows += measure(settings, nodes, say)
-    except ChildError as error:
-        raise CommandError(Exit.UNFIT, f"{error}; see: raftdeck doctor") from None
-    return BenchReport("replication", rows, ratios(rows), facts, commit())
+    if "peers" in settings.parts:
+        require_peers()
+    rows: list[Row] = []
+    with running(settings.directory, settings.bytes_wanted(), say) as facts:
+        for nodes in filter(settings.cases, settings.nodes):
+            rows += _beside_bare_pipe(settings, nodes, say)
+        rows += [run(settings, say) for part, run in _OTHER_PARTS.items() if part in settings.parts]
+    ratios = [ratio for row in rows for ratio in ratios_of(row)]
+    return BenchReport("replication", rows, ratios, facts, commit())
 
 
-def _check_space(settings: Settings) -> None:
-    free, wanted = shutil.disk_usage(settings.directory).free, settings.bytes_wanted()
-    if free < wanted:
-        raise CommandError(
-            Exit.UNFIT,
-            f"{settings.directory}: {free / 1e9:.1f} GB are free, this bench may need"
-            f" {wanted / 1e9:.1f} GB for a while; give --data a directory on another disk",
-        )
-
-
-def measure(settings: Settings, nodes: int, say: Say) -> list[dict[str, Any]]:
-    """Start both systems with this number of nodes, and measure every case."""
-    rows = []
-    with contextlib.ExitStack() as stack:
-        say(f"{nodes} nodes: starting and warming up")
-        ours = stack.enter_context(OurSide(nodes, settings.directory / f"ours-{nodes}"))
-        bare = stack.enter_context(BareSide(nodes, settings.directory / f"bare-{nodes}"))
-        ours.warm(settings.warm_bytes)
-        sides: dict[str, Contestant] = {OURS: ours, BARE: bare}
-        for case in settings.cases_of(nodes):
-            for side in sides.values():
-                side.measure(case, settings.warm_seconds)
-            ours.warm_up(case)
-            samples = take_turns(sides, settings, case, lambda text: say(f"{nodes} nodes, {text}"))
-            rows.append(row(nodes, case, samples))
-    return rows
-
-
-def take_turns(
-    sides: Mapping[str, Contestant], settings: Settings, case: Case, say: Say
-) -> dict[str, list[Sample]]:
-    """Measure the systems in turns, round by round."""
-    samples: dict[str, list[Sample]] = {name: [] for name in sides}
-    for number in range(1, settings.rounds + 1):
-        for name, side in sides.items():
-            samples[name].append(side.measure(case, settings.seconds))
-        last = ", ".join(
-            f"{name} {taken[-1].ops_per_s:,.0f} ops/s" for name, taken in samples.items()
-        )
-        say(f"{case.name}, round {number} of {settings.rounds}: {last}")
-    return samples
-
-
-# ---- rows and ratios -----------------------------------------------------------------------------
-
-
-def row(nodes: int, case: Case, samples: Mapping[str, Sequence[Sample]]) -> dict[str, Any]:
-    """Return one row: the medians of each system, and what disturbed ours."""
-    taken = samples[OURS]
-    elections = sum(sample.elections for sample in taken)
-    errors = sum(sample.errors for sample in taken)
-    notes = [f"{elections} elections"] if elections else []
-    if errors:
-        notes.append(f"{errors} puts failed: {next(s.error for s in taken if s.errors)}")
+def head_of(section: str, nodes: int, case: Case) -> Row:
+    """Return what a row says about its load. `batch` is the number of operations in a request."""
     return {
+        "section": section,
         "nodes": nodes,
         "case": case.name,
         "value_bytes": case.value_bytes,
         "outstanding": case.outstanding,
-        "rounds": len(taken),
-        OURS: {"requests": case.requests} | _medians(taken),
-        BARE: {"requests": min(case.bare_requests, case.outstanding)} | _medians(samples[BARE]),
-        "elections": elections,
-        "errors": errors,
-        "note": "; ".join(notes) or None,
+        "batch": case.plan(0).bulk,
     }
 
 
-_MEASURED: Final = tuple(
-    spec.name
-    for spec in fields(Sample)
-    if spec.name not in ("acked", "elections", "errors", "error")
-)
+def _beside_bare_pipe(settings: Settings, nodes: int, say: Say) -> Iterator[Row]:
+    cases = settings.cases(nodes)
+    say(f"{nodes} nodes: starting and warming up for {len(cases)} cases")
+    with (
+        OurSide(nodes, settings.directory / f"ours-{nodes}") as ours,
+        BareSide(nodes, settings.directory / f"bare-{nodes}") as bare,
+    ):
+        ours.warm()
+        for case, part in cases:
+            seconds = settings.seconds / (8 if part == "matrix" else 1)
+            ours.fill(case)
+            bare.measure(case, seconds / 4)
+            sides = {
+                OURS: partial(ours.measure, case, seconds),
+                BARE: partial(bare.measure, case, seconds),
+            }
+            if part == "matrix" or case == SMALL:
+                sides[READS] = partial(ours.measure, case, seconds / 2, reads=True)
+            yield take_turns(head_of(part, nodes, case), sides, settings.rounds, say)
 
 
-def _medians(samples: Sequence[Sample]) -> dict[str, Any]:
-    values: dict[str, Any] = {}
-    for name in _MEASURED:
-        middle = median(getattr(sample, name) for sample in samples)
-        values[name] = None if middle is None else round(middle, 3)
-    values["ops_per_s_rounds"] = [round(sample.ops_per_s, 1) for sample in samples]
-    return values
+def _peers(settings: Settings, say: Say) -> Row:
+    """Compare with etcd and PySyncObj. Their clients have no bulks, so ours uses one future per put."""
+    say("peers: starting etcd and PySyncObj")
+    with (
+        OurSide(3, settings.directory / "ours") as ours,
+        EtcdSide(settings.directory / "etcd") as etcd,
+        SyncObjSide(settings.directory / "pysyncobj") as syncobj,
+    ):
+        ours.warm()
+        ours.fill(SMALL)
+        sides = {
+            OURS: partial(ours.measure, SMALL, settings.seconds, singly=True),
+            "etcd": partial(etcd.measure, settings.seconds),
+            "pysyncobj": partial(syncobj.measure, SMALL, settings.seconds),
+        }
+        versions = {"etcd": etcd.members.version, "pysyncobj": syncobj.members.version}
+        head = head_of("peers", 3, SMALL) | {"batch": 1, "versions": versions}
+        return take_turns(head, sides, settings.rounds, say)
 
 
-def ratios(rows: Iterable[Mapping[str, Any]]) -> list[Ratio]:
-    """Compare the systems in every row. The goals are for 3 nodes.
+def _written(settings: Settings, say: Say) -> Row:
+    """Count what a new cluster writes to its files. A count needs neither rounds nor a yardstick."""
+    seconds = 30 * settings.seconds
+    say(f"written: loading a new cluster for {seconds:g} s")
+    with OurSide(3, settings.directory / "written") as ours:
+        sides = {OURS: partial(ours.measure, WRITTEN, seconds)}
+        return take_turns(head_of("written", 3, WRITTEN), sides, 1, say)
 
-    For a latency, the ratio is the bare pipe's divided by ours, so that higher is better everywhere.
+
+def _state(settings: Settings, say: Say) -> Row:
+    """Compare a large with a small state.
+
+    A turn on the large one writes the log between two snapshots, and has one in its first half. With
+    shorter turns, the median would be a turn without a snapshot.
     """
-    found: list[Ratio] = []
-    for each in rows:
-        nodes, ours, bare = each["nodes"], each[OURS], each[BARE]
-        goal = GOAL if nodes == GOAL_NODES else None
-        disturbed = bool(each["note"])
-        if each["outstanding"] == 1:
-            value = quotient(bare["p50_ms"], ours["p50_ms"])
-            found.append(judge(f"vs_bare_pipe_latency_{nodes}", value, None))
-        elif each["value_bytes"] >= LARGE.value_bytes:
-            value = quotient(ours["mb_per_s"], bare["mb_per_s"])
-            found.append(judge(f"vs_bare_pipe_bytes_{nodes}", value, goal, disturbed=disturbed))
-            found.append(judge(f"bare_pipe_MB_per_s_{nodes}", bare["mb_per_s"], None))
+    large, small = (
+        Case(STATE_VALUE_BYTES, 1_000, size // STATE_VALUE_BYTES)
+        for size in (settings.state_bytes, STATE_BYTES)
+    )
+    period = LOG_STATES * settings.state_bytes
+    say(f"state: filling; then each turn writes {period / 1e9:.1f} GB, which takes minutes in all")
+    with (
+        OurSide(3, settings.directory / "large") as big,
+        OurSide(3, settings.directory / "small") as little,
+    ):
+        little.warm()
+        little.fill(small)
+        big.fill(large)
+        big.write(large, period * 3 // 4 - settings.state_bytes)
+        sides = {
+            "large_state": partial(big.write, large, period),
+            "small_state": partial(little.write, small, period // 2),
+        }
+        return take_turns(head_of("state", 3, large), sides, settings.rounds, say)
+
+
+def _start(settings: Settings, say: Say) -> Row:
+    """Measure the time from the launch of a new cluster to its first acknowledged put."""
+    directory, times = settings.directory / "start", []
+    for _ in range(settings.rounds):
+        with contextlib.ExitStack() as stack:
+            stack.callback(shutil.rmtree, directory, ignore_errors=True)
+            began = time.monotonic()
+            cluster = stack.enter_context(LocalCluster.launch(bench_spec(START_NODES, directory)))
+            stack.enter_context(cluster.client()).put(b"key", b"value", READY_TIMEOUT_S)
+            times.append(round(time.monotonic() - began, 3))
+    say(f"start, {START_NODES} nodes: {median(times):.2f} s")
+    return {"section": "start", "nodes": START_NODES, "seconds_rounds": times, "note": None}
+
+
+_OTHER_PARTS: Final[Mapping[str, Callable[[Settings, Say], Row]]] = {
+    "peers": _peers,
+    "written": _written,
+    "state": _state,
+    "start": _start,
+}
+
+
+def ratios_of(row: Mapping[str, Any]) -> Iterator[Ratio]:
+    """Yield the ratios of a row, each compared with its limit."""
+    for name, value in _figures(row).items():
+        if name in AT_MOST:
+            yield limit(name, value, AT_MOST[name], disturbed=bool(row["note"]))
         else:
-            value = quotient(ours["ops_per_s"], bare["ops_per_s"])
-            found.append(judge(f"vs_bare_pipe_ops_{nodes}", value, goal, disturbed=disturbed))
-            found.append(judge(f"bare_pipe_ops_per_s_{nodes}", bare["ops_per_s"], None))
+            yield judge(name, value, AT_LEAST.get(name), disturbed=bool(row["note"]))
+
+
+def _figures(row: Mapping[str, Any]) -> dict[str, float | None]:
+    def over(side: str, other: str, figure: str = "ops_per_s") -> float | None:
+        return quotient(row[side][figure], row[other][figure])
+
+    nodes, found = row["nodes"], {}
+    match row["section"]:
+        case "goals" if row["case"] == SINGLE.name:
+            found[f"vs_bare_pipe_latency_{nodes}"] = over(BARE, OURS, "p50_ms")
+        case "goals" if row["case"] == LARGE.name:
+            found[f"vs_bare_pipe_bytes_{nodes}"] = over(OURS, BARE)
+            found[f"bare_pipe_MB_per_s_{nodes}"] = row[BARE]["mb_per_s"]
+        case "goals":
+            found[f"vs_bare_pipe_ops_{nodes}"] = over(OURS, BARE)
+            found[f"reads_vs_writes_{nodes}"] = over(READS, OURS)
+            found[f"bare_pipe_ops_per_s_{nodes}"] = row[BARE]["ops_per_s"]
+        case "peers":
+            found = {f"vs_{peer}_ops_{nodes}": over(OURS, peer) for peer in row["versions"]}
+        case "written":
+            found["written_per_user_byte"] = row[OURS]["written_per_user_byte"]
+        case "state":
+            found["state_1GiB_vs_64MiB_ops"] = over("large_state", "small_state")
+        case "start":
+            found[f"first_put_s_{nodes}"] = median(row["seconds_rounds"])
     return found
-
-
-# ---- for a person --------------------------------------------------------------------------------
-
-_COLUMNS: Final = (
-    "NODES", "CASE", "WHO", "OPS/S", "MB/S", "P50 MS", "P99 MS", "ENT/FSYNC", "FSYNC/S",
-    "CPU% LEADER", "FOLLOWER", "CLIENT", "NOTE",
-)  # fmt: skip
-_SHOWN: Final = (
-    ("ops_per_s", 0), ("mb_per_s", 1), ("p50_ms", 2), ("p99_ms", 2), ("entries_per_fsync", 1),
-    ("fsyncs_per_s", 0), ("cpu_leader", 0), ("cpu_follower", 0), ("cpu_client", 0),
-)  # fmt: skip
-
-
-def table(report: BenchReport) -> str:
-    """Return the results as a table: two lines per case."""
-    lines = []
-    for each in report.rows:
-        for who in (OURS, BARE):
-            side = each[who]
-            cells = [
-                "–" if side[name] is None else f"{side[name]:,.{digits}f}"
-                for name, digits in _SHOWN
-            ]
-            first = [str(each["nodes"]), each["case"]] if who == OURS else ["", ""]
-            note = each["note"] if who == OURS and each["note"] else ""
-            lines.append([*first, who.replace("_", " "), *cells, note])
-    right = frozenset(_COLUMNS) - {"CASE", "WHO", "NOTE"}
-    return aligned(_COLUMNS, lines, right)

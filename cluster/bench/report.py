@@ -38,6 +38,16 @@ class Ratio:
     """Whether the goal is a limit. The JSON document does not have this field, because the unit in the
     name says it."""
 
+    @property
+    def goal_text(self) -> str:
+        """The goal for people; empty without one."""
+        return "" if self.goal is None else f"{'≤ ' if self.at_most else ''}{self.goal:.2f}"
+
+    @property
+    def verdict(self) -> str:
+        """Whether the goal is met, in a word; empty without one."""
+        return self.goal_text and {True: "holds", False: "missed", None: "unknown"}[self.holds]
+
 
 def judge(name: str, value: float | None, goal: float | None, *, disturbed: bool = False) -> Ratio:
     """Compare a value with its goal.
@@ -86,6 +96,10 @@ class BenchReport:
     machine: Mapping[str, Any] = field(default_factory=dict)
     commit: str | None = None
 
+    def section(self, name: str) -> list[Mapping[str, Any]]:
+        """Return the rows of a section."""
+        return [row for row in self.rows if row["section"] == name]
+
     def document(self) -> dict[str, Any]:
         """Return the JSON document."""
         return {
@@ -123,8 +137,7 @@ def _verdict(ratio: Ratio) -> str:
     value = "–" if ratio.value is None else f"{ratio.value:,.2f}"
     if ratio.goal is None:
         return value
-    verdict = {True: "holds", False: "missed", None: "unknown"}[ratio.holds]
-    return f"{value}  goal {'≤ ' if ratio.at_most else ''}{ratio.goal:.2f}: {verdict}"
+    return f"{value}  goal {ratio.goal_text}: {ratio.verdict}"
 
 
 # ---- where and what ----------------------------------------------------------------------------

@@ -101,6 +101,8 @@ class LoadPlan:
     """Operations per second, in an open loop. None: a closed loop."""
     mode: ReadMode | None = None
     """What the reads promise. None: linearizable."""
+    existing: Sequence[bytes] = ()
+    """Keys that can be read before this run has written any."""
 
     def __post_init__(self) -> None:
         """Refuse a bulk that could never be submitted."""
@@ -147,7 +149,7 @@ class Load:
         self._observer = observer
         self._items = plan.workload.rounds()
         self._rng = random.Random(plan.seed)
-        self._written: list[bytes] = []
+        self._written = list(plan.existing)
         """Keys that can be read."""
         self._lock = threading.RLock()
         """Guards the fields below. Reentrant, because an operation may end while it is submitted."""

@@ -7,16 +7,20 @@ import os
 import shutil
 import sys
 import tempfile
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
 from cluster.exits import CommandError, Exit
 from dashboard.cli.support import CONTEXT, LazyGroup, LazyVerb, json_option, note, print_json, verb
+from node.config import NODES_MAX
+from node.limits import MIB
 
 if TYPE_CHECKING:
+    from cluster.bench.page import Section
     from cluster.bench.report import BenchReport
 
 BENCHES: Final[Mapping[str, LazyVerb]] = {
@@ -24,6 +28,12 @@ BENCHES: Final[Mapping[str, LazyVerb]] = {
         "dashboard.cli.bench",
         "replication_command",
         "Compare the speed of a cluster with plain Python processes without Raft.",
+    ),
+    "smr-vs-wal": LazyVerb(
+        "dashboard.cli.bench", "paper_command", "Measure the tables of the throughput paper."
+    ),
+    "scale": LazyVerb(
+        "dashboard.cli.bench", "scale_command", "Predict the speed on real hosts, up to 101 nodes."
     ),
     "wal": LazyVerb(
         "dashboard.cli.bench",
@@ -82,69 +92,171 @@ def bench() -> None:
     """Measure speed. Exits with 0 if all goals are met, 1 if one is missed, 3 if one is unclear."""
 
 
-def _node_counts(
-    _ctx: click.Context, _param: click.Parameter, value: str | None
-) -> tuple[int, ...] | None:
-    """Take numbers of nodes, by commas; each once, in the order given."""
-    if value is None:
-        return None
-    from node.config import NODES_MAX
+def _numbers_option(name: str, most: int, text: str) -> Callable[[Any], Any]:
+    """Return an option for numbers with commas between them. Its value is sorted, and has each once."""
 
-    counts: dict[int, None] = {}
-    for word in value.split(","):
-        if not word.strip().isdecimal() or not 1 <= int(word) <= NODES_MAX:
-            raise click.BadParameter(f"{word!r} is not a number from 1 to {NODES_MAX}")
-        counts[int(word)] = None
-    return tuple(counts)
+    def parse(_ctx: click.Context, _param: click.Parameter, value: str | None) -> tuple[int, ...]:
+        words = [] if value is None else value.split(",")
+        for word in words:
+            if not word.strip().isdecimal() or not 1 <= int(word) <= most:
+                raise click.BadParameter(f"{word!r} is not a number from 1 to {most}")
+        return tuple(sorted(set(map(int, words))))
+
+    return click.option(name, callback=parse, metavar="N,…", help=text)
 
 
-@verb(
-    "replication",
-    example="raftdeck bench replication --quick\n"
-    "raftdeck bench replication --nodes 3 --rounds 7 --json",
-)
-@click.option("--quick", is_flag=True, help="3 and 11 nodes, 3 short rounds: under 2 minutes.")
-@click.option(
-    "--nodes",
-    callback=_node_counts,
-    metavar="N,…",
-    help="Cluster sizes to measure. [3,5,11; --quick: 3,11]",
-)
-@click.option(
+def _amount_option(name: str, least: float, most: float, text: str) -> Callable[[Any], Any]:
+    def check(_ctx: click.Context, _param: click.Parameter, value: float | None) -> float | None:
+        if value is not None and not least <= value <= most:  # this also refuses nan
+            raise click.BadParameter(f"{value:g} is not a number from {least:g} to {most:g}")
+        return value
+
+    return click.option(name, type=float, callback=check, metavar="X", help=text)
+
+
+def _new_file(_ctx: click.Context, _param: click.Parameter, path: Path | None) -> Path | None:
+    """Refuse a file that cannot be written, before minutes are spent."""
+    if path is not None and not (path.parent.is_dir() and os.access(path.parent, os.W_OK)):
+        raise click.BadParameter(f"{path}: its directory does not exist, or is not writable")
+    return path
+
+
+def _given(options: Mapping[str, Any]) -> dict[str, Any]:
+    return {name: value for name, value in options.items() if value}
+
+
+_html_option: Final = click.option(
+    "--html", type=click.Path(path_type=Path, dir_okay=False, writable=True), callback=_new_file,
+    help="Also write a report with charts to this file.",
+)  # fmt: skip
+_rounds_option: Final = click.option(
     "--rounds",
     type=click.IntRange(1, 100),
     metavar="N",
     help="How often to repeat. [5; --quick: 3]",
 )
-@click.option(
-    "--seconds",
-    type=click.FloatRange(0.1, 60),
-    metavar="S",
-    help="Seconds per measurement. [2; --quick: 1]",
+
+
+@verb(
+    "replication",
+    example="raftdeck bench replication --quick\n"
+    "raftdeck bench replication --only matrix --nodes 3,5 --value-bytes 4096\n"
+    "raftdeck bench replication --peers --html speed.html --json > speed.json",
 )
+@click.option("--quick", is_flag=True, help="Only `goals`, 3 nodes, short rounds: a minute.")
+@click.option(
+    "--only", "parts", multiple=True, metavar="PART",
+    type=click.Choice(("goals", "matrix", "written", "state", "start", "peers")),
+    help="Run only this part; may be given more than once.",
+)  # fmt: skip
+@click.option("--peers", is_flag=True, help="Add the part `peers` (pip install '.[peers]').")
+@_numbers_option("--nodes", NODES_MAX, "Cluster sizes in `goals` and `matrix`. [1,3,5,7,9,11]")
+@_numbers_option("--value-bytes", MIB, "Value sizes in `matrix`. [100,1024,16384,1048576]")
+@_numbers_option("--outstanding", 10_000, "Outstanding operations in `matrix`. [1,64,1000]")
+@_rounds_option
+@_amount_option(
+    "--seconds", 0.1, 30, "Length of a turn; in `matrix` an eighth of it. [2; --quick: 1]"
+)
+@_html_option
 @_data_option
 @json_option
 def replication_command(
-    quick: bool, nodes: tuple[int, ...] | None, rounds: int | None, *, seconds: float | None,
-    data: Path | None, as_json: bool,
-) -> int:  # fmt: skip
+    *, quick: bool, peers: bool, html: Path | None, data: Path | None, as_json: bool, **options: Any
+) -> int:
     """Compare a cluster with the bare pipe: the same work without Raft.
 
-    The bare pipe uses the same processes, disk writes and checksums, but no Raft. It shows the limit
-    of Python on this machine. Goals with 3 nodes: 40 % of its operations and of its bytes.
-    """
-    from cluster.bench.replication import Settings, replication, table
+    The bare pipe uses the same processes, disk writes and checksums. It shows the limit of Python on
+    this machine. All parts together take about 25 minutes, and need 30 GB of free disk space.
+
+    \b
+    goals    small values, large values, latency and reads, with limits
+    matrix   all combinations of nodes, value sizes and outstanding operations
+    written  bytes written per user byte
+    state    a state of 1 GiB beside one of 64 MiB
+    start    the time until 11 new nodes acknowledge a put
+    peers    etcd and PySyncObj
+    """  # noqa: D301 - click needs the character
+    from cluster.bench.replication import Settings, replication
+    from cluster.bench.replication_page import sections
 
     with _scratch(data) as directory:
-        settings = Settings(
-            directory=directory,
-            nodes=nodes or ((3, 11) if quick else (3, 5, 11)),
-            rounds=rounds or (3 if quick else 5),
-            seconds=seconds or (1.0 if quick else 2.0),
-            warm_seconds=0.3 if quick else 0.5,
-        )
+        settings = Settings(directory)
+        if quick:
+            settings = Settings(directory, ("goals",), (3,), rounds=3, seconds=1.0)
+        settings = replace(settings, **_given(options))
+        if peers:
+            settings = replace(settings, parts=(*settings.parts, "peers"))
+        if "matrix" not in settings.parts and (options["value_bytes"] or options["outstanding"]):
+            raise CommandError(Exit.USAGE, "--value-bytes and --outstanding need --only matrix")
         report = replication(settings, note)
-    return _conclude(report, table(report), as_json=as_json)
+    return _conclude_page(report, sections(report), html, as_json=as_json)
+
+
+@verb(
+    "smr-vs-wal",
+    example="raftdeck bench smr-vs-wal --quick --dash\nraftdeck bench smr-vs-wal --html paper.html",
+)
+@click.option("--quick", is_flag=True, help="3 and 5 nodes, 3 rounds: under 2 minutes.")
+@click.option("--dash", is_flag=True, help="Draw the curves while they are measured.")
+@click.option("--programs", is_flag=True, help="Only run the paper's two programs: a second.")
+@_numbers_option("--nodes", NODES_MAX, "Cluster sizes; verdicts need two. [3,5,7,9,11]")
+@_rounds_option
+@_amount_option("--seconds", 0.1, 30, "Length of a turn. [0.4]")
+@_html_option
+@_data_option
+@json_option
+def paper_command(
+    *, quick: bool, dash: bool, programs: bool, html: Path | None, data: Path | None, **options: Any
+) -> int:
+    """Measure what the throughput paper claims (docs/sources.md).
+
+    It says that write-ahead logs (WAL) scale better than state machine replication (SMR). This measures
+    independent logs, replication with a sync per entry, and replication with group commit. It prints the
+    paper's nine tables beside the results, and a verdict on each sentence of its conclusion. It takes
+    about 5 minutes, and needs 30 GB of free disk space.
+    """
+    from cluster.bench.paper.run import Settings, smr_vs_wal
+    from cluster.bench.paper.tables import sections
+    from dashboard.cli.dash import look_of, require_terminal
+
+    as_json = options.pop("as_json")
+    with _scratch(data) as directory:
+        settings = Settings(directory, (3, 5), 3) if quick else Settings(directory)
+        settings = Settings(directory, ()) if programs else replace(settings, **_given(options))
+        if dash and not programs:
+            from dashboard.screen.paper import PaperApp
+
+            require_terminal("leave out --dash")
+            look = look_of(ascii_only=False, light=False, hz=None, data_dir=None)
+            report = PaperApp(look).show(settings)
+        else:
+            report = smr_vs_wal(settings, note)
+    return _conclude_page(report, sections(report), html, as_json=as_json)
+
+
+@verb(
+    "scale",
+    example="raftdeck bench replication --only matrix --json > speed.json\n"
+    "raftdeck bench scale speed.json --network-gbit 10",
+)
+@click.argument("path", metavar="REPORT", type=click.Path(path_type=Path, dir_okay=False))
+@_numbers_option("--nodes", 101, "Cluster sizes to predict. [3,5,11,21,51,101]")
+@_amount_option("--network-gbit", 1, 1e4, "Network of a host, in Gb/s. [25]")
+@_amount_option("--disk-mb-per-s", 1, 1e6, "Disk of a host. [2000]")
+@_html_option
+@json_option
+def scale_command(
+    path: Path, nodes: tuple[int, ...], html: Path | None, *, as_json: bool, **hosts: Any
+) -> int:
+    """Predict the speed of clusters in which each node has its own host.
+
+    Fits a model of costs to a REPORT of `bench replication --json`, and checks it on loads that were not
+    fitted. Then runs the simulator with these costs. docs/replication.json is such a report.
+    """
+    from cluster.bench.scale.run import NODES, Hosts, scale, sections
+
+    report = scale(path, Hosts(**_given(hosts)), nodes or NODES, note)
+    return _conclude_page(report, sections(report), html, as_json=as_json)
 
 
 @verb("dashboard", example="raftdeck bench dashboard --quick")
@@ -198,7 +310,7 @@ def failover_command(rounds: int, peers: bool, data: Path | None, *, as_json: bo
 @verb("peers", example="raftdeck bench peers --chaos\nraftdeck bench peers --chaos cloudflare-link")
 @click.argument("names", nargs=-1, metavar="[SCENARIO]...")
 @click.option(
-    "--chaos", is_flag=True, help="Compare under faults. This is the only comparison so far."
+    "--chaos", is_flag=True, help="Compare under faults. For speed: bench replication --peers."
 )
 @click.option(
     "--seed", "first", type=int, default=1, metavar="N", help="Seed of the scenarios. [1]"
@@ -261,12 +373,7 @@ def _policies(
     "raftdeck bench wal --policy io=direct,driver=pipeline --peers --svg wal.svg",
 )
 @click.option("--quick", is_flag=True, help="Fewer sizes and rounds, no 4 GiB: under 2 minutes.")
-@click.option(
-    "--rounds",
-    type=click.IntRange(1, 100),
-    metavar="N",
-    help="How often to repeat. [5; --quick: 3]",
-)
+@_rounds_option
 @click.option(
     "--policy",
     "policies",
@@ -356,6 +463,22 @@ def cwal_command(quick: bool, data: Path | None, *, as_json: bool) -> int:
         settings = Settings(directory, 3, 16) if quick else Settings(directory)
         report = cwal(settings, note)
     return _conclude(report, table(report), as_json=as_json)
+
+
+def _conclude_page(
+    report: BenchReport, sections: Sequence[Section], html: Path | None, *, as_json: bool
+) -> int:
+    """Print a report, and then write it as HTML; return the exit code."""
+    from cluster.bench.page import as_html, as_text
+
+    code = _conclude(report, as_text(sections), as_json=as_json)
+    if html is not None:
+        try:
+            html.write_text(as_html(report, sections), encoding="utf-8")
+        except OSError as error:
+            raise CommandError(Exit.UNFIT, f"{html}: {error.strerror}") from None
+        note(f"report: {html}")
+    return code
 
 
 def _conclude(report: BenchReport, rows: str, *, as_json: bool) -> int:

@@ -44,6 +44,9 @@ VERBS: Final[dict[str, LazyVerb]] = {
     "bench": LazyVerb(
         "dashboard.cli.bench", "bench", "Measure the speed of raftdeck on this machine."
     ),
+    "claims": LazyVerb(
+        "dashboard.cli.claims", "claims_command", "Show which claims of the source documents hold."
+    ),
     "check": LazyVerb(
         "dashboard.cli.check", "check", "Check a history of requests for consistency."
     ),

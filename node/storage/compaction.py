@@ -53,6 +53,8 @@ from node.runtime import GroupRuntime
 
 _ALWAYS_DUE: Final = 1 << 62
 """More bytes than any state or log has."""
+LOG_STATES: Final = 4
+"""The log between two snapshots is so many times as large as the state (docs/adr/0019)."""
 CHUNK_BYTES: Final = 256 << 10
 """About 250 entries of 1 KiB take 0.3 ms, which is much less than a slice."""
 QUEUED_BYTES_MAX: Final = 8 << 20

@@ -6,7 +6,7 @@ import shutil
 import subprocess
 import sys
 from collections import Counter
-from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -15,143 +15,126 @@ import pytest
 import zmq
 
 from cluster.bench import bare_pipe
-from cluster.bench.contestants import Case, Sample
-from cluster.bench.driver import client_config
+from cluster.bench.contestants import Case, Sample, take_turns
+from cluster.bench.driver import PacedPlan, client_config, load_plan
+from cluster.bench.page import as_html, as_text, figure
 from cluster.bench.replication import (
+    AT_LEAST,
+    AT_MOST,
     LARGE,
     SINGLE,
     SMALL,
     Settings,
-    ratios,
+    head_of,
+    ratios_of,
     replication,
-    row,
-    table,
-    take_turns,
 )
+from cluster.bench.replication_page import sections
 from cluster.bench.report import BenchReport
+from cluster.client.types import ClientConfig
 from cluster.exits import CommandError, Exit
 from dashboard.cli.bench import BENCHES
 from dashboard.cli.main import main
+from node.kv.commands import put
 from node.limits import REPLIES_PER_SESSION_MAX
 
 PACKAGES = {"cluster", "node", "wal", "dashboard"}
 
 
-def sample(ops_per_s=100.0, **changed):
-    measured = Sample(
-        acked=50, ops_per_s=ops_per_s, mb_per_s=ops_per_s / 1000, p50_ms=2.0, p99_ms=9.0,
-        entries_per_fsync=20.0, fsyncs_per_s=5.0, wal_mb_per_s=1.0, cpu_leader=90.0,
-        cpu_follower=40.0, cpu_client=30.0,
-    )  # fmt: skip
-    return replace(measured, **changed)
-
-
-class FakeSide:
-    """Answers with the samples given, and notes when it was asked."""
-
-    def __init__(self, name, calls, rates):
-        self._name = name
-        self._calls = calls
-        self._rates = iter(rates)
-
-    def measure(self, case, seconds):
-        self._calls.append((self._name, case.name, seconds))
-        return sample(next(self._rates))
-
-
-def turns(rounds, ours, bare):
-    calls: list[tuple[str, str, float]] = []
-    said: list[str] = []
-    sides = {"ours": FakeSide("ours", calls, ours), "bare_pipe": FakeSide("bare", calls, bare)}
-    settings = Settings(Path("/nowhere"), rounds=rounds, seconds=0.25)
-    return take_turns(sides, settings, SMALL, said.append), calls, said
+def row_of(section, case, nodes=3, trouble="", **rates):
+    sides = {
+        name: partial(
+            Sample, rate, rate / 1e3, 1e3 / (rate or 1), written_per_user_byte=1.6, trouble=trouble
+        )
+        for name, rate in rates.items()
+    }
+    return take_turns(head_of(section, nodes, case), sides, 1, lambda _: None)
 
 
 # --- turns, rows, ratios --------------------------------------------------------------
 
 
-def test_the_sides_take_turns_round_by_round():
-    samples, calls, said = turns(3, [1, 2, 3], [10, 20, 30])
-    assert [name for name, _, _ in calls] == ["ours", "bare"] * 3
-    assert {(case, seconds) for _, case, seconds in calls} == {(SMALL.name, 0.25)}
-    assert [s.ops_per_s for s in samples["ours"]] == [1, 2, 3]
-    assert [s.ops_per_s for s in samples["bare_pipe"]] == [10, 20, 30]
-    assert len(said) == 3
-    assert "round 3 of 3" in said[-1]
+def test_the_sides_take_turns_and_a_row_holds_their_medians():
+    rates, said = iter([5, 50, 1, 10, 2, 40]), list[str]()
+    sides = dict.fromkeys(("ours", "bare_pipe"), lambda: Sample(next(rates), 1))
+    row = take_turns(head_of("goals", 3, SMALL), sides, 3, said.append)
+    assert row["ours"]["ops_per_s_rounds"] == [5, 1, 2]
+    assert (row["ours"]["ops_per_s"], row["bare_pipe"]["ops_per_s"], row["note"]) == (2, 40, None)
+    assert said == ["goals, 3 nodes, 1 KiB x 1,000: ours 2, bare_pipe 40 ops/s"]
+    assert json.loads(json.dumps(row)) == row
 
 
-def test_a_row_holds_the_medians_of_both_sides():
-    samples, _, _ = turns(5, [5, 1, 4, 2, 3], [50, 10, 40, 20, 30])
-    found = row(3, SMALL, samples)
-    assert found["ours"]["ops_per_s"] == 3
-    assert found["bare_pipe"]["ops_per_s"] == 30
-    assert found["ours"]["ops_per_s_rounds"] == [5, 1, 4, 2, 3]
-    assert (found["nodes"], found["rounds"], found["note"]) == (3, 5, None)
-    assert json.loads(json.dumps(found)) == found
-
-
-def test_what_disturbed_us_stands_in_the_row():
-    disturbed = [sample(elections=1), sample(), sample(errors=2, error="no answer")]
-    found = row(3, SMALL, {"ours": disturbed, "bare_pipe": [sample()]})
-    assert (found["elections"], found["errors"]) == (1, 2)
-    assert found["note"] == "1 elections; 2 puts failed: no answer"
-
-
-def rows_of(nodes=3, ours=50.0, bare=100.0, **changed):
-    samples = {"ours": [sample(ours, **changed)], "bare_pipe": [sample(bare, p50_ms=1.0)]}
-    return [row(nodes, case, samples) for case in (SMALL, SINGLE, LARGE)]
-
-
-def test_the_ratios_of_three_nodes_have_the_goals():
-    found = {ratio.name: ratio for ratio in ratios([*rows_of(), *rows_of(11)[:1]])}
-    assert list(found) == [
-        "vs_bare_pipe_ops_3",
-        "bare_pipe_ops_per_s_3",
-        "vs_bare_pipe_latency_3",
-        "vs_bare_pipe_bytes_3",
-        "bare_pipe_MB_per_s_3",
-        "vs_bare_pipe_ops_11",
-        "bare_pipe_ops_per_s_11",
+def test_every_limit_is_judged_from_its_row():
+    rows = [
+        row_of("goals", SMALL, ours=80, bare_pipe=100, our_reads=120),
+        row_of("goals", SINGLE, ours=50, bare_pipe=100),
+        *(row_of("goals", LARGE, nodes, ours=70, bare_pipe=100) for nodes in (3, 5, 11)),
+        row_of("matrix", LARGE, ours=1, bare_pipe=100),
+        row_of("peers", SMALL, ours=90, etcd=3, pysyncobj=10)
+        | {"versions": {"etcd": "", "pysyncobj": ""}},
+        row_of("written", LARGE, ours=1),
+        row_of("state", SMALL, large_state=60, small_state=100),
+        {"section": "start", "nodes": 11, "seconds_rounds": [9, 3, 2], "note": None},
     ]
-    goals = {name: ratio.goal for name, ratio in found.items() if ratio.goal is not None}
-    assert goals == {"vs_bare_pipe_ops_3": 0.40, "vs_bare_pipe_bytes_3": 0.40}
-    assert found["vs_bare_pipe_ops_3"].value == 0.5
-    assert found["vs_bare_pipe_ops_3"].holds is True
-    assert found["vs_bare_pipe_latency_3"].value == 0.5  # 1 ms against our 2
-    assert found["bare_pipe_ops_per_s_3"].value == 100
+    found = {x.name: (x.value, x.holds) for row in rows for x in ratios_of(row) if x.goal}
+    assert found.keys() == AT_LEAST.keys() | AT_MOST.keys()
+    assert {name: value for name, (value, holds) in found.items() if not holds} == {
+        "reads_vs_writes_3": 1.5,
+        "vs_bare_pipe_latency_3": 0.5,
+        "vs_pysyncobj_ops_3": 9,
+        "written_per_user_byte": 1.6,
+        "state_1GiB_vs_64MiB_ops": 0.6,
+    }
 
 
-def test_a_missed_goal_is_missed_and_after_an_election_it_proves_nothing():
-    assert ratios(rows_of(ours=30.0))[0].holds is False
-    assert ratios(rows_of(ours=30.0, elections=1))[0].holds is None
-    assert ratios(rows_of(ours=50.0, elections=1))[0].holds is True
+@pytest.mark.parametrize(
+    ("ours", "bare", "trouble", "holds"),
+    [
+        (30, 100, "", False),
+        (30, 100, "an election", None),
+        (80, 100, "an election", True),
+        (80, 0, "", None),
+    ],
+)
+def test_a_missed_limit_proves_nothing_after_an_election(ours, bare, trouble, holds):
+    assert (
+        next(ratios_of(row_of("goals", LARGE, 3, trouble, ours=ours, bare_pipe=bare))).holds
+        is holds
+    )
 
 
-def test_nothing_acknowledged_is_no_ratio():
-    first = ratios(rows_of(bare=0.0))[0]
-    assert (first.value, first.holds) == (None, None)
+def test_text_and_html_show_every_side_and_what_disturbed_it():
+    rows = [
+        row_of("matrix", SMALL, n, ours=9_000 / n, bare_pipe=12_345, our_reads=0) for n in (1, 3)
+    ]
+    rows.append(row_of("goals", LARGE, 3, "<an election>", ours=77, bare_pipe=100))
+    report = BenchReport("replication", rows, list(ratios_of(rows[-1])))
+    text, html = as_text(sections(report)), as_html(report, sections(report))
+    for shown in ("12,345", "3,000", "bare pipe", "77", "an election"):
+        assert shown in text
+        assert shown in html
+    assert (html.count("<svg"), html.count("<polyline"), html.count("<circle")) == (1, 3, 6)
+    assert not any(word in html for word in ("<an election>", "src=", "href="))
 
 
-def test_the_table_shows_both_sides_of_every_row():
-    text = table(BenchReport("replication", rows_of(elections=1), []))
-    lines = text.splitlines()
-    assert len(lines) == 1 + 2 * 3
-    assert lines[0].split()[:3] == ["NODES", "CASE", "WHO"]
-    assert lines[1].endswith("1 elections")
-    assert "bare pipe" in lines[2]
+def test_small_figures_keep_their_digits():
+    assert [figure(x) for x in (None, 3, 0.0, 0.04567, 4.567, 4567.8)] == [
+        "–",
+        "3",
+        "0",
+        "0.0457",
+        "4.57",
+        "4,568",
+    ]
 
 
-def test_other_numbers_of_nodes_are_measured_with_small_values_only():
-    settings = Settings(Path("/nowhere"))
-    assert settings.cases_of(3) == (SMALL, SINGLE, LARGE)
-    assert settings.cases_of(11) == (SMALL,)
-
-
-def test_the_disk_must_have_room_for_logs_that_only_grow():
-    quick = Settings(Path("/nowhere"), nodes=(3, 11), rounds=3, seconds=1.0)
-    assert 6e9 < quick.bytes_wanted() < 10e9
-    assert quick.bytes_wanted() < Settings(Path("/nowhere")).bytes_wanted() < 25e9
-    assert replace(quick, nodes=(3,)).bytes_wanted() < quick.bytes_wanted()
+def test_every_case_of_the_matrix_fits_into_the_client_and_its_requests():
+    cases = [case for case, _ in Settings(Path("/nowhere"), ("matrix",)).cases(3)]
+    assert len(cases) == 12
+    for case in cases:
+        size, bulk = put(b"key-00000000", bytes(case.value_bytes)).size, case.plan(1).bulk
+        assert case.outstanding * size < ClientConfig().pending_bytes_max
+        assert bulk == 1 or bulk * size <= ClientConfig().request_bytes
 
 
 def test_a_full_disk_is_refused_before_anything_starts(tmp_path, monkeypatch):
@@ -169,10 +152,17 @@ def test_a_window_of_requests_stays_within_the_replies_a_session_keeps():
 
 
 def test_our_client_and_the_bare_pipes_run_the_same_plan():
-    case = Case("c", 10, 7, 5, requests=3, bare_requests=2)
-    ours, bare = case.plan(1.5, case.requests), case.plan(1.5, case.bare_requests)
-    assert replace(ours, requests=0) == replace(bare, requests=0)
-    assert bare_pipe.Plan(**json.loads(bare_pipe.encode_plan(ours))) == ours
+    plan = Case(10, 8, 5).plan(1.5)
+    assert bare_pipe.Plan(**json.loads(bare_pipe.encode_plan(plan))) == plan
+    ours = load_plan(PacedPlan.of(plan))
+    assert (ours.seconds, ours.outstanding, ours.bulk, ours.workload.items) == (
+        1.5,
+        8,
+        plan.bulk,
+        5,
+    )
+    assert load_plan(PacedPlan.of(plan, singly=True)).bulk == 1
+    assert len(load_plan(PacedPlan.of(plan, reads=True)).existing) == 5
 
 
 # --- command line ---------------------------------------------------------------------
@@ -188,6 +178,13 @@ def test_every_bench_of_the_table_is_a_verb_with_an_example(capfd):
 def test_a_wrong_number_of_nodes_is_a_usage_error(nodes, capfd):
     assert main(["bench", "replication", "--nodes", nodes]) == Exit.USAGE
     assert "is not a number from 1 to 15" in capfd.readouterr().err
+
+
+@pytest.mark.parametrize(
+    "words", ["--seconds nan", "--html /nowhere/x.html", "--quick --outstanding 5"]
+)
+def test_wrong_options_are_refused_before_anything_starts(words, tmp_path):
+    assert main(["bench", "replication", "--data", str(tmp_path), *words.split()]) == Exit.USAGE
 
 
 def test_a_data_directory_that_cannot_be_made_is_named(tmp_path, capfd):

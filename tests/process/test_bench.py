@@ -13,7 +13,9 @@ from pathlib import Path
 
 import pytest
 
-from cluster.bench.contestants import Case
+from cluster.bench.contestants import BareSide, Case, OurSide
+from cluster.bench.failover_peers import find_etcd
+from cluster.bench.paper import run as paper
 from cluster.bench.replication import Settings, replication
 from cluster.exits import Exit
 
@@ -22,15 +24,6 @@ RAFTDECK = [
     "-c",
     "import sys; from dashboard.cli.main import main; sys.exit(main())",
 ]
-SIDE = {
-    "requests", "ops_per_s", "mb_per_s", "p50_ms", "p99_ms", "entries_per_fsync", "fsyncs_per_s",
-    "wal_mb_per_s", "cpu_leader", "cpu_follower", "cpu_client", "ops_per_s_rounds",
-}  # fmt: skip
-TINY = (
-    Case("small", 100, 50, 100),
-    Case("single", 100, 1, 100, bare_requests=1),
-    Case("large", 1 << 20, 4, 8, requests=4),
-)
 
 
 def processes_naming(text: Path) -> list[int]:
@@ -58,48 +51,64 @@ def none_left(text: Path, timeout_s: float = 90.0) -> list[int]:
     return left
 
 
-@pytest.mark.long("thorough")
-def test_a_tiny_bench_measures_both_sides_and_leaves_nothing(home: Path) -> None:
+def test_both_sides_count_what_they_write_and_reads_write_nothing(home: Path) -> None:
+    case = Case(1_000, 8, 8)
+    with OurSide(1, home / "ours") as ours, BareSide(1, home / "bare") as bare:
+        for sample in (ours.write(case, 80_000), bare.measure(case, 0.05)):
+            assert 1 < sample.wal_mb_per_s / sample.mb_per_s < 1.2  # type: ignore[operator]  # both tell it
+            assert sample.cpu_leader
+        reads = ours.measure(case, 0.05, reads=True)
+    assert (reads.ops_per_s > 0, reads.wal_mb_per_s, reads.trouble) == (True, 0, "")
+
+
+@pytest.mark.long("benches")
+def test_a_tiny_bench_runs_every_part_and_leaves_nothing(home: Path) -> None:
     """`home` is in the path of every socket and every file."""
     data = home / "data"
     data.mkdir()
     settings = Settings(
-        data, nodes=(3,), rounds=1, seconds=0.2, warm_bytes=1 << 20, warm_seconds=0.05, cases=TINY
+        data,
+        nodes=(3,),
+        value_bytes=(100,),
+        outstanding=(64,),
+        rounds=1,
+        seconds=0.1,
+        state_bytes=16 << 20,
     )
-    said: list[str] = []
-    report = replication(settings, said.append)
+    report = replication(settings, print)
     document = json.loads(json.dumps(report.document()))
-    assert document["schema"] == "raftdeck.bench/1"
-    assert document["bench"] == "replication"
-    assert set(document) == {"schema", "bench", "commit", "machine", "rows", "ratios"}
-    assert [row["case"] for row in document["rows"]] == ["small", "single", "large"]
-    for row in document["rows"]:
-        assert row["nodes"] == 3
-        assert row["errors"] == 0
-        for who in ("ours", "bare_pipe"):
-            assert set(row[who]) == SIDE
-            assert row[who]["ops_per_s"] > 0
-            assert row[who]["p50_ms"] <= row[who]["p99_ms"]
-            assert row[who]["entries_per_fsync"] > 0
-            assert len(row[who]["ops_per_s_rounds"]) == 1
-    assert [ratio["name"] for ratio in document["ratios"]] == [
-        "vs_bare_pipe_ops_3",
-        "bare_pipe_ops_per_s_3",
-        "vs_bare_pipe_latency_3",
-        "vs_bare_pipe_bytes_3",
-        "bare_pipe_MB_per_s_3",
-    ]
-    assert all(set(ratio) == {"name", "value", "goal", "holds"} for ratio in document["ratios"])
+    assert {row["section"] for row in document["rows"]} == set(settings.parts)
+    assert len([ratio for ratio in report.ratios if ratio.goal]) == 7
     assert all(ratio["value"] > 0 for ratio in document["ratios"])
-    assert report.exit_code in (Exit.HELD, Exit.FAILED, Exit.UNKNOWN)
-    assert said[0].startswith("3 nodes: starting")
     assert not processes_naming(home)
     assert not list(data.iterdir())
 
 
+@pytest.mark.long("peers")
+@pytest.mark.skipif(find_etcd() is None, reason="not installed: etcd")
+def test_the_other_products_are_measured_and_named(home: Path) -> None:
+    (row,) = replication(Settings(home, ("peers",), rounds=1, seconds=1), print).rows
+    assert all(
+        row[name]["ops_per_s"] > 0 and row["versions"][name] for name in ("etcd", "pysyncobj")
+    )
+    assert not processes_naming(home)
+
+
+@pytest.mark.long("benches")
+def test_the_papers_smr_syncs_each_entry_and_group_commit_does_not(home: Path) -> None:
+    points: list[paper.Point] = []
+    report = paper.smr_vs_wal(paper.Settings(home, (1, 3), 1, 0.1), print, points.append)
+    for row in report.section("measured"):
+        assert row["per_entry"]["entries_per_fsync"] <= 1.1
+        if row["batch"] > 1:
+            assert min(row[side]["entries_per_fsync"] for side in ("grouped", "logs")) > 10
+    assert (len(points), len(report.section("conclusion"))) == (2 * 3 * 3, 6)
+    assert not processes_naming(home)
+
+
 def start_and_await_both_sides(home: Path) -> subprocess.Popen[str]:
     """Start the verb; return when its bare pipe runs, which is started last."""
-    command = [*RAFTDECK, "bench", "replication", "--nodes", "3", "--data", str(home / "data")]
+    command = [*RAFTDECK, "bench", "replication", "--quick", "--data", str(home / "data")]
     process = subprocess.Popen(
         command,
         stdout=subprocess.PIPE,

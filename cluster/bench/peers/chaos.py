@@ -7,20 +7,18 @@ SIGKILL, and steps for clocks are left out. Each product has its default timeout
 from __future__ import annotations
 
 import re
-import sys
 import time
 from collections.abc import Callable, Sequence
 from functools import partial
 from importlib.metadata import version
-from importlib.util import find_spec
 from pathlib import Path
 from typing import Any, Final
 
 from msgspec.structs import replace
 
-from cluster.bench.failover_peers import Command, etcd_command, find_etcd
+from cluster.bench.failover_peers import Command, etcd_command
 from cluster.bench.peers.members import Gateway, Members
-from cluster.bench.peers.proxy import HOST
+from cluster.bench.peers.speed import require_peers, syncobj_command
 from cluster.bench.report import BenchReport, commit, machine
 from cluster.chaos.clients import Clients
 from cluster.chaos.evidence import REAL, SAMPLE_S, Evidence, new_directory
@@ -45,14 +43,11 @@ RATE: Final = 20
 
 def compare(names: Sequence[str], seed: int, out: Path, tell: Callable[[str], None]) -> BenchReport:
     """Run each scenario on each product. Reports go below `out`. Raises `CommandError`, OSError."""
-    etcd = find_etcd()
-    if etcd is None or find_spec("pysyncobj") is None:
-        text = "etcd or PySyncObj is missing; in raftdeck's directory, run: pip install '.[peers]'"
-        raise CommandError(Exit.UNFIT, text)
+    etcd = require_peers()
     runs: dict[str, Callable[[Scenario, int, Path], Result]] = {
         REAL: run_scenario,
         "etcd": partial(run_on, "etcd", etcd_command(etcd)),
-        "PySyncObj": partial(run_on, "PySyncObj", _syncobj_command),
+        "PySyncObj": partial(run_on, "PySyncObj", syncobj_command),
     }
     out.mkdir(parents=True, exist_ok=True)
     facts, rows = machine(out), []
@@ -137,11 +132,3 @@ def _recovery(members: Members) -> Finding:
             return Finding("recovery", Verdict.FAIL, f"after {RECOVERY_S:.0f} s: {headline(frame)}")
         time.sleep(SAMPLE_S)
     return Finding("recovery", Verdict.PASS, "all members follow one leader")
-
-
-def _syncobj_command(
-    directory: Path, member: int, client: int, inner: int, outer: Sequence[int]
-) -> list[str]:
-    ports = [inner, *outer[member:], *outer[:member]]
-    module = [sys.executable, "-P", "-m", "cluster.bench.peers.syncobj"]
-    return [*module, str(directory), str(client), *(f"{HOST}:{port}" for port in ports)]

@@ -94,11 +94,14 @@ class Gateway:
 class Members(SteppedSystem, Closing):
     """A running cluster. It can be killed, frozen and cut."""
 
-    def __init__(self, command: Command, count: int, directory: Path) -> None:
-        """Start the members. Their data and output are below `directory`."""
+    def __init__(
+        self, command: Command, count: int, directory: Path, *, proxies: bool = True
+    ) -> None:
+        """Start the members. Their files are below `directory`. Only `proxies` can cut their links."""
         super().__init__()
         ports = free_ports(3 * count)
-        self.ports, inner, outer = ports[::3], ports[1::3], ports[2::3]
+        self.ports, inner = ports[::3], ports[1::3]
+        outer = ports[2::3] if proxies else inner
         self.began_ns = time.monotonic_ns()
         self.version = ""
         self._logs = directory / "logs"
@@ -113,7 +116,7 @@ class Members(SteppedSystem, Closing):
         for name in ("logs", "data"):
             (directory / name).mkdir()
         with contextlib.ExitStack() as opening:
-            for n in range(count):
+            for n in range(count if proxies else 0):
                 opening.callback(
                     Proxy(outer[n], inner[n], self._owner, partial(self._is_cut, n + 1)).close
                 )

@@ -3,17 +3,20 @@
     python -m cluster.bench.peers.syncobj DIRECTORY CLIENT_PORT BIND_ADDRESS OWN_ADDRESS OTHER_ADDRESS...
 
 All settings are the defaults, with a journal and a dump on disk. A read goes through the log, because
-PySyncObj promises nothing for a local read.
+PySyncObj promises nothing for a local read. A request for `/load` measures its speed.
 """
 
 from __future__ import annotations
 
 import contextlib
 import json
+import os
 import sys
+import time
 from base64 import b64decode
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
+from queue import SimpleQueue
 from typing import Any, Final
 
 from pysyncobj import SyncObj, SyncObjConf, SyncObjException, replicated
@@ -38,6 +41,23 @@ class _Map(SyncObj):  # type: ignore[misc]  # PySyncObj has no types
             found = [self.items[one] for one in sorted(self.items) if key <= one < end]
         return {"header": {"revision": self.revision}, "kvs": found}
 
+    @replicated  # type: ignore[untyped-decorator]  # likewise
+    def put(self, key: bytes, value: bytes) -> None:
+        self.items[key] = {"value": value}
+
+
+def _load(store: _Map, seconds: float, outstanding: int, value_bytes: int, keys: int) -> float:
+    """Keep puts outstanding for `seconds`. Return the acknowledged puts per second."""
+    errors: SimpleQueue[int] = SimpleQueue()
+    value, began, sent, acked = os.urandom(value_bytes), time.monotonic(), 0, 0
+    while time.monotonic() < began + seconds:
+        if sent >= outstanding:
+            acked += not errors.get()
+        store.put(b"key-%08d" % (sent % keys), value, callback=lambda _, error: errors.put(error))
+        sent += 1
+    acked += sum(not errors.get() for _ in range(min(sent, outstanding)))
+    return acked / (time.monotonic() - began)
+
 
 class _Gateway(BaseHTTPRequestHandler):
     store: _Map
@@ -45,11 +65,12 @@ class _Gateway(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         request = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
         with contextlib.suppress(SyncObjException, OSError):  # the client gets no answer
-            answer = (
-                self.store.serve(request, sync=True, timeout=TIMEOUT_S)
-                if request
-                else self._status()
-            )
+            if self.path == "/load":
+                answer = {"ops_per_s": _load(self.store, **request)}
+            elif request:
+                answer = self.store.serve(request, sync=True, timeout=TIMEOUT_S)
+            else:
+                answer = self._status()
             self.send_response_only(200)
             self.end_headers()
             self.wfile.write(json.dumps(answer).encode())

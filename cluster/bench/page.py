@@ -1,0 +1,172 @@
+"""The results of a bench for people: sections that become text for a terminal, or one HTML file."""
+
+from __future__ import annotations
+
+import math
+import textwrap
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from html import escape
+from typing import Final
+
+from cluster.bench.report import BenchReport
+from cluster.check.linearizable.picture import STYLE
+from cluster.view.signs import UNKNOWN
+from cluster.view.tables import aligned
+
+TEXT_COLUMNS: Final = 100
+ROWS_OPEN_MAX: Final = 40
+"""A longer table is folded in HTML."""
+_LEFT, _RIGHT, _HEIGHT = 58, 345, 150
+_COLOURS: Final = ("#2b7bd6", "#e07b1f", "#1f9e89", "#a050c8", "#8a9097")
+_STYLE: Final = """
+h2 { font-size: 1.05rem; margin: 1.5rem 0 .4rem; } h3 { font-size: .85rem; margin: 0; }
+.charts { display: grid; grid-template-columns: repeat(auto-fill, minmax(20rem, 1fr)); gap: 1rem; }
+.charts p { grid-column: 1 / -1; margin: 0; } .key { border: 0; } summary { cursor: pointer; }
+polyline { fill: none; stroke-width: 2; stroke-linejoin: round; } svg { font-size: 11px; }
+td, th { white-space: nowrap; font-size: .85rem; } .number { text-align: right; }
+"""
+
+Curve = Mapping[int, float]
+"""Values by the number of nodes."""
+
+
+@dataclass(frozen=True, slots=True)
+class Chart:
+    """Curves over the number of nodes, by name. The scale of their values is logarithmic."""
+
+    title: str
+    curves: Mapping[str, Curve]
+
+    @property
+    def places(self) -> list[int]:
+        """The numbers on the horizontal axis. They are drawn at equal distances."""
+        return sorted({place for curve in self.curves.values() for place in curve})
+
+    @property
+    def decades(self) -> range:
+        """The powers of ten that enclose all values: at least two."""
+        values = [y for curve in self.curves.values() for y in curve.values() if y > 0] or [1]
+        low = math.floor(math.log10(min(values)))
+        return range(low, max(low + 1, math.ceil(math.log10(max(values)))) + 1)
+
+    def share(self, value: float) -> float:
+        """Return the height of a value, from 0 to 1."""
+        decades = self.decades
+        return (math.log10(value) - decades[0]) / (len(decades) - 1) if value > 0 else 0
+
+
+@dataclass(frozen=True, slots=True)
+class Section:
+    """A title with paragraphs, charts (only in HTML) and a table. Each of them may be empty."""
+
+    title: str
+    paragraphs: Sequence[str] = ()
+    columns: Sequence[str] = ()
+    rows: Sequence[Sequence[str | float | None]] = ()
+    charts: Sequence[Chart] = ()
+
+    @property
+    def numeric(self) -> frozenset[str]:
+        """The columns without words."""
+        cells = zip(self.columns, *self.rows, strict=True)
+        return frozenset(
+            str(x[0]) for x in cells if not any(isinstance(y, str) and y for y in x[1:])
+        )
+
+
+def figure(value: str | float | None) -> str:
+    """Return a cell as text. A number below 100 gets three digits."""
+    if value is None or isinstance(value, str):
+        return UNKNOWN if value is None else value
+    if isinstance(value, int) or not 0 < abs(value) < 100:
+        return f"{value:,.0f}"
+    return f"{value:.{min(4, 2 - math.floor(math.log10(abs(value))))}f}"
+
+
+def decade_text(power: int) -> str:
+    """Return a power of ten for an axis: 0.1, 1, 10, 100, 1k and so on."""
+    return f"{10.0**power:g}" if power < 3 else f"{10 ** (power % 3)}{' kMGT'[power // 3]}"
+
+
+def as_text(sections: Sequence[Section]) -> str:
+    """Return the sections for a terminal."""
+    parts = []
+    for section in sections:
+        lines = [textwrap.fill(text, TEXT_COLUMNS) for text in (section.title, *section.paragraphs)]
+        if section.rows:
+            cells = [[figure(cell) for cell in row] for row in section.rows]
+            lines.append(aligned(section.columns, cells, section.numeric))
+        parts.append("\n".join(lines))
+    return "\n\n".join(parts)
+
+
+def as_html(report: BenchReport, sections: Sequence[Section]) -> str:
+    """Return a page that needs no other file. It begins with the ratios."""
+    ratios = [(x.name, x.value, x.goal_text, x.verdict) for x in report.ratios]
+    ratios.sort(key=lambda row: not row[2])
+    first = [Section("Ratios", (), ("NAME", "VALUE", "LIMIT", "VERDICT"), ratios)] if ratios else []
+    body = "\n".join(part for section in (*first, *sections) for part in _section(section))
+    return f"""<!doctype html>
+<html lang="en"><head><meta charset="utf-8"><title>raftdeck bench {report.bench}</title>
+<meta name="viewport" content="width=device-width, initial-scale=1">
+<style>{STYLE}{_STYLE}</style></head><body>
+<h1>raftdeck bench {report.bench}</h1><p class="soft">{escape(report.machine_line())}</p>
+{body}
+</body></html>
+"""
+
+
+def _section(section: Section) -> Iterator[str]:
+    yield f"<h2>{escape(section.title)}</h2>"
+    yield from (f"<p>{escape(text)}</p>" for text in section.paragraphs)
+    if section.charts:
+        legend = "".join(
+            f'<span class="key" style="background:{colour}"></span>{escape(name)}'
+            for name, colour in zip(section.charts[0].curves, _COLOURS, strict=False)
+        )
+        charts = "".join(map(_chart, section.charts))
+        yield f'<div class="card charts"><p class="soft">{legend}</p>{charts}</div>'
+    if section.rows:
+        yield f'<div class="card">{_table(section)}</div>'
+
+
+def _table(section: Section) -> str:
+    styles = [' class="number"' * (name in section.numeric) for name in section.columns]
+
+    def line(tag: str, row: Sequence[str | float | None]) -> str:
+        cells = zip(styles, row, strict=True)
+        return "<tr>" + "".join(f"<{tag}{style}>{escape(figure(x))}</{tag}>" for style, x in cells)
+
+    lines = [line("th", section.columns), *(line("td", row) for row in section.rows)]
+    table = f"<table>{''.join(lines)}</table>"
+    if len(section.rows) > ROWS_OPEN_MAX:
+        return f"<details><summary>{len(section.rows)} rows</summary>{table}</details>"
+    return table
+
+
+def _chart(chart: Chart) -> str:
+    step = (_RIGHT - _LEFT) / len(chart.places)
+    x = {place: round(_LEFT + (n + 0.5) * step) for n, place in enumerate(chart.places)}
+
+    def y(value: float) -> float:
+        return round(_HEIGHT * (1 - chart.share(value)), 1)
+
+    def label(text: object, left: float, top: float, anchor: str = "end") -> str:
+        return f'<text class="soft" text-anchor="{anchor}" x="{left}" y="{top + 4}">{text}</text>'
+
+    shapes = [label("nodes", _LEFT - 6, _HEIGHT + 16)]
+    shapes += [label(place, left, _HEIGHT + 16, "middle") for place, left in x.items()]
+    for power in chart.decades:
+        shapes.append(f'<path class="lane" d="M{_LEFT} {y(10**power)}H{_RIGHT}"/>')
+        shapes.append(label(decade_text(power), _LEFT - 6, y(10**power)))
+    for (name, curve), colour in zip(chart.curves.items(), _COLOURS, strict=False):
+        points = " ".join(f"{x[place]},{y(value)}" for place, value in sorted(curve.items()))
+        shapes.append(f'<polyline stroke="{colour}" points="{points}"/>')
+        shapes += [
+            f'<circle fill="{colour}" cx="{x[place]}" cy="{y(value)}" r="3">'
+            f"<title>{escape(name)}: {figure(value)}</title></circle>"
+            for place, value in curve.items()
+        ]
+    box = f"0 -10 {_RIGHT + 5} {_HEIGHT + 36}"
+    return f'<div><h3>{escape(chart.title)}</h3><svg viewBox="{box}">{"".join(shapes)}</svg></div>'

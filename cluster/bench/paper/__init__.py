@@ -1,0 +1,1 @@
+"""`bench smr-vs-wal`: the throughput paper (docs/sources.md), measured."""

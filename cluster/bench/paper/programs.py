@@ -1,0 +1,83 @@
+"""The paper's two Go programs, step by step in Python, with their mistakes.
+
+Neither syncs a file, and neither uses a network. As printed, neither is valid Go: the first returns outside of
+its function, and the second takes three results from functions that have two.
+"""
+
+from __future__ import annotations
+
+import random
+import threading
+import time
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from node.limits import MIB
+
+MESSAGES: Final = (
+    "Initial Configuration",
+    "Updated Configuration",
+    "Service Restart",
+    "Backup Completed",
+)
+LINES: Final = 1_000
+FILES: Final = 5
+WRITES: Final = 10_000
+ENTRY_BYTES: Final = 128
+
+
+@dataclass(frozen=True, slots=True)
+class Printed:
+    """A figure that a program prints as "MB/s", and the bytes and time behind it."""
+
+    program: str
+    step: str
+    printed: float
+    size: int
+    seconds: float
+
+
+def smr(directory: Path) -> Iterator[Printed]:
+    """Append a message to three lists in memory. Then time an unrelated file, in lines per second."""
+    for message in MESSAGES:
+        time.sleep(random.randrange(100) / 1e3)  # its network; it is not timed
+        nodes: list[list[str]] = [[], [], []]
+        threads = [threading.Thread(target=node.append, args=(message,)) for node in nodes]
+        for thread in threads:
+            thread.start()
+        for thread in threads:
+            thread.join()
+        size, seconds = _written(
+            directory / "testfile.txt", (b"Line %d\n" % n for n in range(LINES))
+        )
+        yield Printed("SMR", message, LINES / seconds, size, seconds)
+
+
+def wal(directory: Path) -> Iterator[Printed]:
+    """Write five files one after the other, then one with entries of random sizes. It has no nodes."""
+    files = [
+        _written(directory / f"wal_log_{n}.log", _entries([ENTRY_BYTES] * WRITES))
+        for n in range(FILES)
+    ]
+    size, seconds = sum(file[0] for file in files), sum(file[1] for file in files)
+    yield Printed("WAL", f"{FILES} files", size / seconds / MIB, size, seconds)
+    sizes = (random.randrange(64, 1_024) for _ in range(WRITES))
+    size, seconds = _written(directory / "random_wal.log", _entries(sizes))
+    yield Printed("WAL", "random sizes", size / seconds / MIB, size, seconds)
+
+
+def _entries(sizes: Iterable[int]) -> Iterator[bytes]:
+    for number, size in enumerate(sizes):
+        yield b"LogEntryID-%d-Timestamp-%d-Data-%s\n" % (number, time.time_ns(), bytes(size))
+
+
+def _written(path: Path, lines: Iterable[bytes]) -> tuple[int, float]:
+    """Write each line with a system call of its own, as Go's `os.File` does. Return bytes and seconds."""
+    began = time.monotonic()
+    with path.open("wb", buffering=0) as file:
+        size = sum(map(file.write, lines))
+        seconds = time.monotonic() - began
+    path.unlink()
+    return size, seconds

@@ -1,0 +1,190 @@
+"""The paper's nine tables beside what was measured, and a verdict on each sentence of its conclusion."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import pairwise
+from typing import Any, Final
+
+from cluster.bench.claims import claims
+from cluster.bench.contestants import size_text
+from cluster.bench.page import Chart, Section
+from cluster.bench.replication_page import Rows, notes_of
+from cluster.bench.report import BenchReport, Ratio, judge, quotient
+
+LOGS: Final = "logs"
+PER_ENTRY: Final = "per_entry"
+GROUPED: Final = "grouped"
+FEWEST: Final = "fewest_logs"
+"""The fewest logs, measured again by turns with the most. The growth is judged by these two."""
+SYSTEMS: Final = {
+    LOGS: "independent logs",
+    PER_ENTRY: "SMR, sync per entry",
+    GROUPED: "SMR, group commit",
+}
+
+NODES: Final = (3, 5, 7, 9, 11)
+SMR_CLAIMED: Final = (
+    (400, 375, 350, 325, 300),
+    (420, 390, 370, 340, 310),
+    (450, 400, 375, 350, 320),
+)
+WAL_CLAIMED: Final = (
+    (800, 850, 900, 950, 1000),
+    (810, 860, 920, 970, 1020),
+    (830, 880, 930, 980, 1050),
+)
+"""MB/s in tables 1 to 3, and 4 to 6. Tables 7 to 9 repeat them."""
+NOISE: Final = 0.1
+"""A smaller change does not count. The paper claims a growth of a quarter."""
+
+_REASON: Final = (
+    "The paper compares a whole with its part. State machine replication (SMR) contains a write-ahead log"
+    " (WAL): every node writes each entry to its own. The WAL figures add up files that nobody replicates,"
+    " and the SMR figures count an entry once although N nodes store it. ALL COPIES counts them in the"
+    " same way. Here all nodes share one disk and its cores; the paper does not name its machines."
+)
+
+
+def claimed(place: int) -> dict[str, dict[int, float]]:
+    """Return the two curves of the paper's first, second or third set of tables (`place` from 0)."""
+    both = {"claimed WAL": WAL_CLAIMED, "claimed SMR": SMR_CLAIMED}
+    return {name: dict(zip(NODES, sets[place], strict=True)) for name, sets in both.items()}
+
+
+def _by_size(rows: Rows) -> dict[str, Rows]:
+    sizes = sorted({row["value_bytes"] for row in rows})
+    return {size_text(size): [row for row in rows if row["value_bytes"] == size] for size in sizes}
+
+
+def _speed(row: Mapping[str, Any], system: str) -> float:
+    return float(row[system]["mb_per_s"])
+
+
+def ratios(rows: Rows) -> list[Ratio]:
+    """Return how the logs grow, and what group commit gains with the fewest nodes. None has a limit."""
+    found = []
+    for size, own in _by_size(rows).items():
+        first, last, name = own[0], own[-1], size.replace(" ", "")
+        gain = quotient(_speed(first, GROUPED), _speed(first, PER_ENTRY))
+        found.append(judge(f"group_commit_vs_per_entry_{first['nodes']}_{name}", gain, None))
+        if FEWEST in last:
+            found.append(
+                judge(f"logs_{last['nodes']}_vs_{first['nodes']}_{name}", _growth(own), None)
+            )
+    return found
+
+
+def _growth(own: Rows) -> float:
+    return _speed(own[-1], LOGS) / _speed(own[-1], FEWEST)
+
+
+def verdicts(rows: Rows) -> list[dict[str, Any]]:
+    """Return a row for each sentence of the conclusion; none if only one number of nodes was measured."""
+    if not rows or FEWEST not in rows[-1]:
+        return []
+    sentences = {claim.name: claim.sentence for claim in claims()}
+    return [
+        {"section": "conclusion", "claim": name, "sentence": sentences[name], "verdict": verdict, "reason": reason}
+        for name, verdict, reason in _judged(_by_size(rows))
+    ]  # fmt: skip
+
+
+def _judged(sizes: Mapping[str, Rows]) -> Iterator[tuple[str, str, str]]:
+    def verdict(*held: bool) -> str:
+        return "holds" if all(held) else "partly" if any(held) else "not reproduced"
+
+    def listed(values: Sequence[float]) -> str:
+        return ", ".join(f"{x:.2f} ({size})" for x, size in zip(values, sizes, strict=True))
+
+    largest, own = list(sizes.items())[-1]
+    few, most = own[0]["nodes"], own[-1]["nodes"]
+    growth = [_growth(each) for each in sizes.values()]
+    text = f"The sum of {most} logs over the sum of {few} logs is {listed(growth)}."
+    yield "wal-scales", verdict(*(x > 1 + NOISE for x in growth)), text
+    single = [x * few / most for x in growth]
+    text = f"One log keeps {listed(single)} of its speed. In the paper's own table 4 it keeps 0.34."
+    yield "wal-keeps-speed", verdict(*(x > 1 - NOISE for x in single)), text
+    text = f"With entries of {largest}, the disk gets {growth[-1]:.2f} times as much from {most} logs as from {few}."
+    yield "wal-uses-disk", verdict(growth[-1] > 1 + NOISE), text
+    rises = [[_speed(b, LOGS) > _speed(a, LOGS) for a, b in pairwise(x)] for x in sizes.values()]
+    steady = [all(steps) and x > 1 + NOISE for steps, x in zip(rises, growth, strict=True)]
+    text = f"The sum rose in {sum(map(sum, rises))} of {sum(map(len, rises))} steps to more nodes."
+    yield "wal-rises-steadily", verdict(*steady), text
+    logs, grouped = _speed(own[-1], LOGS), _speed(own[-1], GROUPED)
+    text = (
+        f"The logs do less work. With entries of {largest}, {most} logs store {logs:,.0f} MB/s once. The"
+        f" cluster stores {grouped:,.0f} MB/s {most} times, which is {most * grouped:,.0f} MB/s."
+    )
+    yield "wal-has-advantages", "misleading", text
+    text = (
+        "This needs no measurement. An entry is in one log only, and is lost with its disk. A cluster of"
+        f" {most} nodes survives the loss of {(most - 1) // 2}: raftdeck test amnesia-rejoin wipes one."
+    )
+    yield "wal-is-reliable", "wrong", text
+
+
+def sections(report: BenchReport) -> list[Section]:
+    """Return the tables, the programs and the verdicts."""
+    rows = report.section("measured")
+    sets = [(place, *each) for place, each in enumerate(_by_size(rows).items())]
+    charts = [_chart(*each) for each in sets]
+    found = [Section("SMR and WAL", [_REASON, *notes_of(rows)], charts=charts)] if rows else []
+    found += [
+        table for kind in zip(*(_tables(*each) for each in sets), strict=True) for table in kind
+    ]
+    found.append(_programs(report.section("programs")))
+    found += [
+        Section(
+            f"Conclusion, sentence {number}: {row['verdict']}",
+            [f'"{row["sentence"]}"', row["reason"]],
+        )
+        for number, row in enumerate(report.section("conclusion"), 1)
+    ]
+    return found
+
+
+def _chart(place: int, size: str, rows: Rows) -> Chart:
+    curves = {
+        name: {x["nodes"]: _speed(x, system) for x in rows} for system, name in SYSTEMS.items()
+    }
+    return Chart(f"Entries of {size}: MB/s", curves | claimed(place))
+
+
+def _tables(place: int, size: str, rows: Rows) -> Iterator[Section]:
+    """Yield the three tables of one set."""
+    wal, smr = claimed(place).values()
+    figures = [
+        {
+            "NODES": (nodes := row["nodes"]),
+            "CLAIMED SMR": smr.get(nodes),
+            "CLAIMED WAL": wal.get(nodes),
+            "SYNC PER ENTRY": _speed(row, PER_ENTRY),
+            "GROUP COMMIT": _speed(row, GROUPED),
+            "ALL COPIES": nodes * _speed(row, GROUPED),
+            "SUM OF LOGS": _speed(row, LOGS),
+            "ONE LOG": _speed(row, LOGS) / nodes,
+        }
+        for row in rows
+    ]
+    for first, name, columns in (
+        (1, "SMR", ("CLAIMED SMR", "SYNC PER ENTRY", "GROUP COMMIT")),
+        (4, "WAL", ("CLAIMED WAL", "SUM OF LOGS", "ONE LOG")),
+        (7, "SMR vs WAL", ("CLAIMED SMR", "CLAIMED WAL", "SYNC PER ENTRY", "GROUP COMMIT", "ALL COPIES", "SUM OF LOGS")),
+    ):  # fmt: skip
+        cells = [[line[column] for column in ("NODES", *columns)] for line in figures]
+        title = f"Table {first + place}: {name} in MB/s, measured with entries of {size}"
+        yield Section(title, (), ("NODES", *columns), cells)
+
+
+def _programs(rows: Rows) -> Section:
+    text = (
+        "The SMR program prints lines per second of a file that has nothing to do with its nodes. The WAL"
+        " program has no nodes. Neither syncs, so both measure the page cache. They run in Python here."
+    )
+    cells = [
+        (x["program"], x["step"], x["printed"], x["size"], x["size"] / x["seconds"] / 1e6)
+        for x in rows
+    ]
+    columns = ("PROGRAM", "STEP", 'PRINTS "MB/S"', "BYTES", "TRUE MB/S")
+    return Section("The paper's two programs", [text], columns, cells)

@@ -1,0 +1,137 @@
+"""etcd and PySyncObj in `bench replication --peers`: three members each, with their default settings."""
+
+from __future__ import annotations
+
+import contextlib
+import http.client
+import shutil
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Sequence
+from importlib.util import find_spec
+from itertools import count
+from pathlib import Path
+from typing import Any, Final, TypeVar
+
+from cluster.bench.children import ANSWER_TIMEOUT_S, ChildError
+from cluster.bench.contestants import Case, Sample
+from cluster.bench.failover_peers import Command, etcd_command, find_etcd, post
+from cluster.bench.peers.members import Members
+from cluster.bench.peers.proxy import HOST
+from cluster.closing import Closing
+from cluster.exits import CommandError, Exit
+
+T = TypeVar("T")
+
+LOOK_S: Final = 0.1
+ETCD_PUT_BYTES: Final = 256 + 1_024
+ETCD_CLIENTS: Final = 1_000
+"""Key and value, and the clients, of `etcdctl check perf --load=xl`. It sends at most 15,000 puts a second."""
+
+
+def require_peers() -> Path:
+    """Return the path of etcd. Raises `CommandError` if one of the products is not installed."""
+    etcd = find_etcd()
+    if etcd is None or not etcd.with_name("etcdctl").exists() or find_spec("pysyncobj") is None:
+        text = "etcd or PySyncObj is missing; in raftdeck's directory, run: pip install '.[peers]'"
+        raise CommandError(Exit.UNFIT, text)
+    return etcd
+
+
+def syncobj_command(
+    directory: Path, member: int, client: int, inner: int, outer: Sequence[int]
+) -> list[str]:
+    """Return how to start a member of PySyncObj (see `Command`)."""
+    ports = [inner, *outer[member:], *outer[:member]]
+    module = [sys.executable, "-P", "-m", "cluster.bench.peers.syncobj"]
+    return [*module, str(directory), str(client), *(f"{HOST}:{port}" for port in ports)]
+
+
+class _Side(Closing):
+    """Three members that reach each other directly."""
+
+    def __init__(self, command: Command, directory: Path) -> None:
+        self._name = directory.name
+        directory.mkdir(parents=True)
+        with contextlib.ExitStack() as stack:
+            stack.callback(shutil.rmtree, directory, ignore_errors=True)
+            self.members = stack.enter_context(Members(command, 3, directory, proxies=False))
+            self._leader_port()
+            self._stack = stack.pop_all()
+
+    def close(self) -> None:
+        """End its processes, and remove its files."""
+        self._stack.close()
+
+    def _leader_port(self) -> int:
+        leader = self._wait(lambda: self.members.frame().leader(), "it has no leader")
+        return self.members.ports[leader - 1]
+
+    def _wait(self, look: Callable[[], T | None], trouble: str) -> T:
+        deadline = time.monotonic() + ANSWER_TIMEOUT_S
+        while not (found := look()):
+            if time.monotonic() > deadline:
+                raise ChildError(f"{self._name}: {trouble}")
+            time.sleep(LOOK_S)
+        return found
+
+    def _ask(self, port: int, path: str, **body: float) -> dict[str, Any]:
+        timeout_s = ANSWER_TIMEOUT_S + body.get("seconds", 0)
+        with contextlib.closing(http.client.HTTPConnection(HOST, port, timeout_s)) as link:
+            answer = post(link, path, body)
+        if answer is None:
+            raise ChildError(f"{self._name}: its leader does not answer")
+        return answer
+
+
+class EtcdSide(_Side):
+    """etcd, loaded by its own tool."""
+
+    def __init__(self, directory: Path) -> None:
+        etcd = require_peers()
+        self._tool = etcd.with_name("etcdctl")
+        self._turns = count()
+        super().__init__(etcd_command(etcd), directory)
+
+    def measure(self, seconds: float) -> Sample:
+        """Count puts by the revision, once all clients write. The tool would report only after a minute."""
+        port = self._leader_port()
+
+        def revision() -> int:
+            return int(self._ask(port, "/v3/maintenance/status")["header"]["revision"])
+
+        command = [
+            str(self._tool), f"--endpoints={HOST}:{port}", "check", "perf", "--load=xl",
+            f"--prefix=/turn-{next(self._turns)}/",
+        ]  # fmt: skip
+        warm = revision() + 3 * ETCD_CLIENTS
+        with subprocess.Popen(
+            command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
+        ) as tool:
+            try:
+                self._wait(lambda: revision() >= warm, "`etcdctl check perf` writes nothing")
+                first, began = revision(), time.monotonic()
+                time.sleep(seconds)
+                rate = (revision() - first) / (time.monotonic() - began)
+            finally:
+                tool.kill()
+        last = 0
+        while last != (last := revision()):  # it still has requests
+            time.sleep(3 * LOOK_S)
+        return Sample(rate, rate * ETCD_PUT_BYTES / 1e6)
+
+
+class SyncObjSide(_Side):
+    """PySyncObj. It is a library, so the load runs inside its leader. It never syncs its journal."""
+
+    def __init__(self, directory: Path) -> None:
+        super().__init__(syncobj_command, directory)
+
+    def measure(self, case: Case, seconds: float) -> Sample:
+        """Drive a case for about `seconds`."""
+        rate = self._ask(
+            self._leader_port(), "/load",
+            seconds=seconds, outstanding=case.outstanding, value_bytes=case.value_bytes, keys=case.keys,
+        )["ops_per_s"]  # fmt: skip
+        return Sample(rate, rate * case.value_bytes / 1e6)

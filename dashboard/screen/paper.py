@@ -1,0 +1,87 @@
+"""Shows `bench smr-vs-wal` while it runs on another thread."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+from concurrent.futures import Future, ThreadPoolExecutor
+
+from textual import events
+from textual.app import App, ComposeResult
+
+from cluster.bench.paper.run import CASES, Point, Settings, smr_vs_wal
+from cluster.bench.report import BenchReport
+from dashboard.presenter.paper import paper_rows
+from dashboard.presenter.text import Row
+from dashboard.presenter.view import Size
+from dashboard.screen.app import Look
+from dashboard.widgets.canvas import Canvas
+
+TICK_S = 0.5
+"""The screen takes processor time from the bench, so it is drawn rarely."""
+
+
+class PaperApp(App[None]):
+    """The screen. The bench's thread calls `say` and `add`."""
+
+    CSS = "Screen { overflow: hidden; }"
+    ENABLE_COMMAND_PALETTE = False
+
+    def __init__(self, look: Look) -> None:
+        super().__init__(ansi_color=True if look.theme == "mono" else None)
+        self.canvas = Canvas(self._rows, look.theme, ascii_only=look.ascii_only)
+        self._points: list[Point] = []
+        self._status = "starting the logs"
+        self._chosen = 0
+        """The entry size that is shown, from 1; 0: the one that is measured now."""
+        self._left = False
+
+    def show(self, settings: Settings) -> BenchReport:
+        """Run the bench. Raises its errors, and KeyboardInterrupt if the user leaves before its end."""
+        with ThreadPoolExecutor(1) as thread:
+            report = thread.submit(smr_vs_wal, settings, self.say, self.add)
+            report.add_done_callback(self._ended)
+            try:
+                self.run()
+            finally:
+                self._left = True
+            return report.result()
+
+    def say(self, text: str) -> None:
+        """Show what the bench does. If the user has left, end the bench."""
+        if self._left:
+            raise KeyboardInterrupt
+        self._status = text
+
+    def add(self, point: Point) -> None:
+        """Show the result of a turn."""
+        self._points.append(point)
+        self.say(f"measuring {point.nodes} nodes")
+
+    def _ended(self, report: Future[BenchReport]) -> None:
+        self._status = (
+            "failed: q prints why" if report.exception() else "done: q prints the verdicts"
+        )
+
+    def compose(self) -> ComposeResult:
+        """Make the canvas."""
+        yield self.canvas
+
+    def on_mount(self) -> None:
+        """Begin to draw, and let signals end the screen."""
+        self.set_interval(TICK_S, self.canvas.paint)
+        for number in () if self.is_headless else (signal.SIGTERM, signal.SIGHUP, signal.SIGINT):
+            asyncio.get_running_loop().add_signal_handler(number, self.exit)
+
+    def on_key(self, event: events.Key) -> None:
+        """Choose an entry size, or leave."""
+        if event.key in ("q", "ctrl+c"):
+            self.exit()
+        elif event.key in map(str, range(len(CASES) + 1)):
+            self._chosen = int(event.key)
+            self.canvas.paint()
+
+    def _rows(self, size: Size) -> tuple[Row, ...]:
+        points, sizes = self._points[:], [case.value_bytes for case in CASES]
+        latest = sizes.index(points[-1].value_bytes) if points else 0
+        return paper_rows(points, self._chosen - 1 if self._chosen else latest, self._status, size)
