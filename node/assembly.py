@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
+import msgspec
+
 from node.kv.machine import KeyValueMachine
 from node.lanes.codec import batch_builder
 from node.multiraft import MultiRaft
@@ -73,8 +75,7 @@ class Member:
         )
 
 
-@dataclass(frozen=True, slots=True)
-class Ports:
+class Ports(msgspec.Struct, frozen=True):
     """The implementations of `node.ports` for one node."""
 
     clock: Clock

@@ -23,6 +23,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Final, get_args
 
+import msgspec
+
 from node.config import NodeConfig
 from node.console import say
 from wal import Log
@@ -155,8 +157,7 @@ def _checked(name: str, value: object) -> int | str:
     return value
 
 
-@dataclass(frozen=True, slots=True)
-class DiskState:
+class DiskState(msgspec.Struct, frozen=True):
     """What a node's status says about its disk faults."""
 
     standing: int = 0

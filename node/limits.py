@@ -153,7 +153,7 @@ DRAIN_CONTROL_BYTES_MAX: Final = 2 * MIB
 """Bytes read per turn from the control socket: twice the largest frame, about 100 ms of work."""
 
 DRAIN_BYTES_MAX: Final = 8 * MIB
-"""Bytes of Appends read per turn: one window (CoreConfig.window_bytes_max). So a follower makes one
+"""Bytes of Appends read per turn: half a window (CoreConfig.window_bytes_max). So a follower makes one
 write, one fsync and one reply for all that it received.
 """
 
@@ -195,7 +195,7 @@ refuse a write, the node would stop.
 """
 
 CACHE_BYTES_MAX: Final = 64 * MIB
-"""Durable batches kept in memory for followers that are behind: 8 windows of 8 MiB."""
+"""Durable batches kept in memory for followers that are behind: 4 windows of 16 MiB."""
 
 FORGET_SPREAD_NS: Final = 30_000_000
 """Followers of a dead leader campaign within this time, at different moments, so that they rarely

@@ -12,6 +12,7 @@ import errno
 import gc
 import os
 import signal
+import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
@@ -24,6 +25,7 @@ from node.exits import NodeExit, StartError
 from node.faults import DiskFaults
 from node.identity import Identity, claim_directory, recognise_directory, write_atomically
 from node.lifeline import die_with_parent
+from node.memory import keep_freed_memory
 from node.process import NodeProcess, Start, Wake
 from node.storage.guard import LogGuard
 from wal import (
@@ -48,6 +50,9 @@ from wal.filesystem import TunableFilesystem
 INCARNATION_FILE: Final = "INCARNATION"
 INCARNATION_MAX: Final = 1 << 48
 """More than any node can be started. The number fits every field that contains it."""
+SWITCH_S: Final = 1e-4
+"""How long the thread of the log waits for the interpreter. With the usual 5 ms, the disk would rest while
+the main thread applies batches."""
 BEGIN_LOOK_S: Final = 0.05
 """How often a first start checks for a full disk while it waits for its first write."""
 
@@ -94,6 +99,8 @@ def main(
 
 def run(config: NodeConfig, parsed: argparse.Namespace, disk: DiskFaults) -> int:
     """Check the data directory, open the log, run the main loop, and stop cleanly."""
+    keep_freed_memory()
+    sys.setswitchinterval(SWITCH_S)
     require(CODECS[config.compression])
     with _starting(config):
         guard = LogGuard(config.data_dir)

@@ -21,7 +21,10 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from operator import attrgetter
+
+import msgspec
+from msgspec.structs import replace
 
 from node.limits import LATE_MESSAGES_MAX, LATE_TURN_NS
 from node.ports import Clock, GroupWrite, LogStore, Transport
@@ -42,6 +45,8 @@ from node.storage.compression import BatchCompression
 from node.storage.transfer import SnapshotTransfer
 from wal.compression import Codec
 
+_has_backlog = attrgetter("has_backlog")
+
 
 def _fitting(message: Append, room: int) -> tuple[Append, int]:
     """Return an Append with as many batches as fit into `room` bytes, and the remaining room."""
@@ -53,8 +58,7 @@ def _fitting(message: Append, room: int) -> tuple[Append, int]:
     return message, room
 
 
-@dataclass(frozen=True, slots=True)
-class _Stored:
+class _Stored(msgspec.Struct, frozen=True):
     """A write to the log that is not durable yet, with the messages that wait for it."""
 
     number: int
@@ -130,14 +134,16 @@ class MultiRaft:
     def next_deadline(self) -> int:
         """When the next turn must run at the latest (ns)."""
         due = self.pulse.next_deadline
-        return min([due, *[group.core.next_deadline for group in self._awake.values()]])
+        for group in self._awake.values():
+            due = min(due, group.core.next_deadline)
+        return due
 
     @property
     def has_backlog(self) -> bool:
         """Whether the next turn must run at once, to apply batches or continue a snapshot."""
         if self.compactor is not None and self.compactor.busy:
             return True
-        return any(group.has_backlog for group in self._awake.values())
+        return any(map(_has_backlog, self._awake.values()))
 
     def peer_lost(self, peer: NodeId, now: int, spread_ns: int) -> None:
         """Handle the death of a peer's process: groups that follow it forget their leader."""
@@ -197,7 +203,7 @@ class MultiRaft:
             if type(message) is NodeBeat:
                 self.pulse.asked(message)
                 continue
-            if isinstance(message, SnapshotFetch | SnapshotPart):
+            if isinstance(message, (SnapshotFetch, SnapshotPart)):
                 self._copy_snapshot(message, now)
                 continue
             group = self.groups.get(message.group)
@@ -350,6 +356,8 @@ class MultiRaft:
 
         The next call starts with the group after the last one.
         """
+        if not any(map(_has_backlog, self._awake.values())):
+            return
         stop_at = self._clock.now_ns() + apply_ns
         waiting = [item for item in self._awake.items() if item[1].has_backlog]
         last = self._applied_last

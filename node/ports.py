@@ -7,8 +7,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
 from typing import Protocol
+
+import msgspec
 
 from node.kv.outcomes import Outcomes
 from node.raft.messages import Message
@@ -44,8 +45,7 @@ class Transport(Protocol):
         """Send each message on the connection for its kind. Messages on one connection stay in order."""
 
 
-@dataclass(frozen=True, slots=True)
-class GroupWrite:
+class GroupWrite(msgspec.Struct, frozen=True):
     """One group's part of a write to the log. Order: truncation, start, hard state, append."""
 
     group: GroupId
@@ -57,15 +57,13 @@ class GroupWrite:
     """The log begins anew here, because a snapshot replaces all of it."""
 
 
-@dataclass(frozen=True, slots=True)
-class WriteDone:
+class WriteDone(msgspec.Struct, frozen=True):
     """A write to the log is durable. Writes complete in the order in which they were made."""
 
     number: int
 
 
-@dataclass(frozen=True, slots=True)
-class StoredGroup:
+class StoredGroup(msgspec.Struct, frozen=True):
     """What recovery found for one group."""
 
     group: GroupId
@@ -82,6 +80,9 @@ class LogStore(Protocol):
 
     def completions(self) -> Sequence[WriteDone]:
         """Return the completions since the last call."""
+
+    def uncache(self, group: GroupId, base_index: Index) -> None:
+        """Note that a batch will probably not be read again. It stays readable."""
 
     def read(self, group: GroupId, base_index: Index) -> Batch:
         """Return a batch by its base index, from memory or from the disk, where its checksums are verified."""
@@ -210,8 +211,7 @@ class SnapshotSink(Protocol):
         """Give up, and remove what was written."""
 
 
-@dataclass(frozen=True, slots=True)
-class SnapshotDone:
+class SnapshotDone(msgspec.Struct, frozen=True):
     """A snapshot became durable or failed (`error`)."""
 
     group: GroupId
@@ -219,8 +219,7 @@ class SnapshotDone:
     error: Exception | None
 
 
-@dataclass(frozen=True, slots=True)
-class Loaded:
+class Loaded(msgspec.Struct, frozen=True):
     """A snapshot that is on the disk. `chunks` reads and checks the file step by step."""
 
     path: str

@@ -10,10 +10,10 @@ import contextlib
 import os
 import time
 from collections.abc import Mapping
-from dataclasses import dataclass
 from itertools import cycle
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
+import msgspec
 import zmq
 
 from node.assembly import Member, Ports, assemble
@@ -38,6 +38,7 @@ from node.limits import (
 from node.raft.cause import Reason
 from node.raft.types import NodeId, Role
 from node.runtime import GroupRuntime
+from node.sockets import Socket
 from node.status.metrics import GroupSnapshot
 from node.status.status import StatusSource, group_row, row_key, snapshot
 from node.status.wire import RowTable, encode_status
@@ -49,54 +50,42 @@ from node.waiter import Waiter
 from wal import Log, LogIdentity, Recovered, SegmentIO
 from wal.compression import CODECS
 
-if TYPE_CHECKING:
-    Socket = zmq.Socket[bytes]
-else:
-    Socket = zmq.Socket
-
 _NS_PER_MS: Final = 1_000_000
 _NS_PER_S: Final = 1_000_000_000
 SNAPSHOT_SEGMENTS: Final = 3
-"""Log segments between two snapshots. With a state of 64 MiB, snapshots then add a third to the data
-written.
-"""
+"""Log segments between two snapshots, at least."""
 _WAIT_S_MAX: Final = 1.0
 _WRONG_CLOCK_S: Final = 0.005
 """A clock with a fault does not tell how long to wait, so the node looks at it this often."""
 _TELL_NS: Final = 1_000_000_000
 _LANE_NAMES: Final = frozenset(LANES)
+_USUAL_NAMES: Final = _LANE_NAMES | {"wake"}
+_ANSWERING: Final = frozenset(("client", "admin"))
 _LAST_REPLIES_MS: Final = 100
 """How long a stopping node waits until its last answers are sent."""
 
 
 class Wake:
-    """A pipe with which the log's thread and signal handlers wake the main loop."""
+    """A counter of the kernel, with which the log's thread and signal handlers wake the main loop."""
 
     def __init__(self) -> None:
-        """Open a non-blocking pipe."""
-        self.fd, self._write_fd = os.pipe()
-        os.set_blocking(self.fd, False)
-        os.set_blocking(self._write_fd, False)
+        """Open it. It never blocks."""
+        self.fd = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
 
     def __call__(self) -> None:
-        """Wake the main loop. If the pipe is full, the loop will wake up anyway."""
-        with contextlib.suppress(BlockingIOError):
-            os.write(self._write_fd, b"\0")
+        """Wake the main loop."""
+        os.eventfd_write(self.fd, 1)
 
     def drain(self) -> None:
-        """Read all bytes from the pipe."""
-        with contextlib.suppress(BlockingIOError):
-            while len(os.read(self.fd, 4096)) == 4096:
-                pass
+        """Reset the counter. Call this only if `fd` is readable."""
+        os.eventfd_read(self.fd)
 
     def close(self) -> None:
-        """Close both ends."""
+        """Close it."""
         os.close(self.fd)
-        os.close(self._write_fd)
 
 
-@dataclass(frozen=True, slots=True)
-class Start:
+class Start(msgspec.Struct, frozen=True):
     """What a node process gets at its start, in addition to its configuration."""
 
     incarnation: int
@@ -182,6 +171,9 @@ class NodeProcess:
                 return NodeExit.CLEAN
             if self._start.guard.look(self._store.log, now):  # before anything is acknowledged
                 self._look_at_snapshot()
+                self._tell_stalls(now)
+                self._tell_failed_snapshots()
+                self._tell_failed_fetch()
             if self._clock.now_ns() >= self._node.next_deadline:
                 ready |= _LANE_NAMES  # read all sockets before a timer counts as expired
             messages = self._transport.receive(ready)
@@ -196,15 +188,13 @@ class NodeProcess:
             self._node.turn(self._clock.now_ns(), messages, APPLY_SLICE_NS)
             self._transport.faulty.release()
             self._follow_members()
-            self._waiter.touched(ready & _LANE_NAMES)
+            self._waiter.touched(self._transport.unread)
+            self._waiter.touched(ready & _ANSWERING)
             if self._clients.sends != replied:
                 self._waiter.touched(("client",))
-            self._tell_stalls(now)
-            self._tell_failed_snapshots()
-            self._tell_failed_fetch()
             if self._store.failure is not None:
                 raise self._store.failure
-            if self._store.disk_full and now >= self._retry_at:
+            if now >= self._retry_at and self._store.disk_full:
                 self._retry_at = now + DISK_FULL_RETRY_NS
                 self._store.log.retry()
 
@@ -250,6 +240,8 @@ class NodeProcess:
         if "lifeline" in ready:
             # Nobody writes to the lifeline: readable means end of file. The other nodes end too.
             self._orphaned = True
+        if ready <= _USUAL_NAMES:
+            return ready
         for monitor, peer in self._transport.monitors.items():
             if _monitor_name(peer) in ready and self._transport.lost_peer(monitor) is not None:
                 self._node.peer_lost(peer, self._clock.now_ns(), FORGET_SPREAD_NS)
@@ -329,8 +321,8 @@ class NodeProcess:
             " it is fetched again every second"
         )
 
-    def _make_waiter(self) -> Waiter:
-        waiter = Waiter()
+    def _make_waiter(self) -> Waiter[str]:
+        waiter = Waiter[str]()
         for lane, socket in self._lanes.items():
             waiter.add_socket(lane, socket)
         waiter.add_file("wake", self._wake.fd)
@@ -493,6 +485,7 @@ def _member(config: NodeConfig) -> Member:
             SNAPSHOT_SEGMENTS * config.wal.segment_bytes,
             config.retain_bytes or config.wal.segment_bytes,
             retain_ns=config.retain_s * _NS_PER_S,
+            seldom=True,
         ),
         compression=CODECS[config.compression],
     )

@@ -78,7 +78,7 @@ class Pulse:
     @property
     def next_deadline(self) -> int:
         """When the quiescent groups need a turn (ns)."""
-        return min(self._beat_at, self._next_judgement())
+        return min(self._beat_at, self._next_judgement()) if self.quiescent else FOREVER
 
     def set_peers(self, members: Iterable[NodeId]) -> None:
         """Take the nodes with which we share groups."""
@@ -185,6 +185,8 @@ class Pulse:
 
     def beats(self, now: int) -> list[NodeBeat]:
         """Return the beats that are due, and the answers that were asked for."""
+        if not self._asked and now < self._beat_at:
+            return []
         leaving = [self._beat(node, ack=False) for node in self._asked]
         self._asked.clear()
         if now >= self._beat_at:

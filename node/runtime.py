@@ -9,7 +9,8 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+
+import msgspec
 
 from node.kv.commands import frees_space
 from node.kv.outcomes import Outcomes
@@ -50,8 +51,7 @@ _WORDS = {
 """Explanations for people. A client handles the other statuses itself."""
 
 
-@dataclass(frozen=True, slots=True)
-class _Waiting:
+class _Waiting(msgspec.Struct, frozen=True):
     """The clients that wait for a batch: (client, request id, entries), in the order of the batch."""
 
     term: Term
@@ -275,6 +275,8 @@ class GroupRuntime:
         self.applied = batch.meta.last_index
         self.entries_applied += batch.meta.count
         self.bytes_applied += batch.meta.size
+        if self.core.leadership is None or self.core.leadership.has_sent(self.applied):
+            self._store.uncache(self._group, base)
         waiting = self._waiting.pop(base, None)
         if waiting is not None:
             assert waiting.term == batch.meta.term, "fail_lost removes batches of other leaders"

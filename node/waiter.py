@@ -15,27 +15,26 @@ from __future__ import annotations
 
 import select
 from collections.abc import Collection
-from typing import TYPE_CHECKING
+from typing import Generic, TypeVar
 
 import zmq
 
-if TYPE_CHECKING:
-    Socket = zmq.Socket[bytes]
-else:
-    Socket = zmq.Socket
+from node.sockets import Socket, has_message
+
+Name = TypeVar("Name")
 
 
-class Waiter:
+class Waiter(Generic[Name]):
     """Waits for named sockets and files in one thread. No other thread may use the sockets."""
 
     def __init__(self) -> None:
         """Open an epoll descriptor."""
         self._epoll = select.epoll()
-        self._names: dict[int, str] = {}
-        self._sockets: dict[str, Socket] = {}
-        self._touched: set[str] = set()
+        self._names: dict[int, Name] = {}
+        self._sockets: dict[Name, Socket] = {}
+        self._touched: set[Name] = set()
 
-    def add_socket(self, name: str, socket: Socket) -> None:
+    def add_socket(self, name: Name, socket: Socket) -> None:
         """Wait for messages on a socket. The first `wait` asks it directly."""
         self._sockets[name] = socket
         fd = socket.getsockopt(zmq.FD)
@@ -43,16 +42,16 @@ class Waiter:
         self.add_file(name, fd)
         self._touched.add(name)
 
-    def add_file(self, name: str, fd: int) -> None:
+    def add_file(self, name: Name, fd: int) -> None:
         """Wait for a file descriptor to become readable."""
         self._names[fd] = name
         self._epoll.register(fd, select.EPOLLIN)
 
-    def watches(self, name: str) -> bool:
+    def watches(self, name: Name) -> bool:
         """Tell whether this waits for a socket."""
         return name in self._sockets
 
-    def forget(self, name: str) -> None:
+    def forget(self, name: Name) -> None:
         """Stop waiting for a socket, which the caller closes next."""
         self._sockets.pop(name)
         self._touched.discard(name)
@@ -60,12 +59,12 @@ class Waiter:
         del self._names[fd]
         self._epoll.unregister(fd)
 
-    def touched(self, names: Collection[str]) -> None:
+    def touched(self, names: Collection[Name]) -> None:
         """Report sockets that were used and may still have messages."""
         self._touched.update(names)
 
-    def wait(self, timeout_s: float) -> set[str]:
-        """Wait up to `timeout_s`. Return the names that may have something to read.
+    def wait(self, timeout_s: float | None) -> set[Name]:
+        """Wait up to `timeout_s` (None: without end). Return the names that may have something to read.
 
         The set may be empty after a spurious wake-up.
         """
@@ -78,10 +77,3 @@ class Waiter:
     def close(self) -> None:
         """Close the epoll descriptor. The caller closes the sockets and files."""
         self._epoll.close()
-
-
-def has_message(socket: Socket) -> bool:
-    """Tell whether a receive would succeed now. This is much cheaper than a receive that fails."""
-    events = socket.getsockopt(zmq.EVENTS)
-    assert isinstance(events, int)
-    return bool(events & zmq.POLLIN)

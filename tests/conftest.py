@@ -7,6 +7,7 @@
 from __future__ import annotations
 
 import ctypes
+import gc
 import hashlib
 import importlib
 import os
@@ -100,6 +101,12 @@ def pytest_sessionstart() -> None:
         origin = importlib.import_module(name).__file__
         if origin is None or not Path(origin).resolve().is_relative_to(ROOT):
             raise pytest.UsageError(f"package {name!r} comes from {origin}, not from {ROOT}")
+
+
+def pytest_collection_finish() -> None:
+    """Modules and tests stay until the end, so the garbage collector need not visit them again."""
+    gc.collect()
+    gc.freeze()
 
 
 def pytest_sessionfinish(session: pytest.Session, exitstatus: int) -> None:

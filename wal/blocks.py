@@ -31,7 +31,7 @@ from wal.filesystem import Buffer, TunedFile
 BLOCK_BYTES: Final = 4096
 """The block size of every device that we know, or a multiple of what it needs (512)."""
 _BUFFER_BYTES: Final = 1 << 20
-"""Grows to the size of the largest job (4 MiB by default) or record."""
+"""Grows to the size of the largest job (16 MiB by default) or record."""
 _ZERO_BYTES: Final = 1 << 20
 
 

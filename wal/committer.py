@@ -243,7 +243,7 @@ class Committer:
         if found is None and reserve.is_short(min(self._unbuilt_bytes, self._bytes_max)):
             if under_way:
                 return None  # a file grows alone
-            found = self._job([*reserve.grow()], self.head.durable, alone=True)
+            found = self._job([*reserve.grow(self.policy)], self.head.durable, alone=True)
         if found is None and self._queue and (not self.policy.gather_us or self._is_due(now_ns)):
             # Read this once per job, because it may change. Prepared space is used in any case.
             end = 0 if reserve.cramped else self.pool.segment_bytes
@@ -420,7 +420,7 @@ class Committer:
         if size:
             if head.offset > head.filled_to:
                 end = min(head.filled_to + self.pool.fill_step_bytes, self.pool.segment_bytes)
-                operations += prepare_ahead(policy, head, end)
+                operations += prepare_ahead(policy, head, end, size)
             operations.append(Write(self._sync.name, start, tuple(buffers), size))
         if policy.commit == "buffered" and not flushes and not self._sealed:
             operations += write_behind(policy, head, size)

@@ -22,6 +22,8 @@ from dataclasses import dataclass
 from mmap import mmap
 from typing import Final, NamedTuple, Protocol, runtime_checkable
 
+import msgspec
+
 from wal.errors import LockedError
 from wal.policy import Capability
 
@@ -151,8 +153,7 @@ class TunedFile(File, Protocol):
         """Start to write the dirty pages of this range. Returns at once, and makes nothing durable."""
 
 
-@dataclass(frozen=True, slots=True)
-class FileMode:
+class FileMode(msgspec.Struct, frozen=True):
     """How a file is written."""
 
     direct: bool = False

@@ -21,10 +21,11 @@ CRC-32C comes to the same, and would bind the prefix to no header in particular 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from enum import IntEnum
 from struct import Struct
 from typing import Final, NamedTuple
+
+import msgspec
 
 from wal.checksum import Checksum, crc32c
 from wal.errors import FrameError, OtherFormatError
@@ -67,8 +68,7 @@ class Kind(IntEnum):
 _KINDS: Final = {int(kind): kind for kind in Kind}
 
 
-@dataclass(frozen=True, slots=True)
-class RecordHeader:
+class RecordHeader(msgspec.Struct, frozen=True):
     """The decoded 64-byte header. Unsigned: group, count u32; term, index, time u64."""
 
     kind: Kind
@@ -141,8 +141,7 @@ def _foreign(magic: int, version: int, kind: int) -> FrameError | OtherFormatErr
     return FrameError(f"magic {magic:08x}, version {version}, kind {kind}: not of this format")
 
 
-@dataclass(frozen=True, slots=True)
-class Record:
+class Record(msgspec.Struct, frozen=True):
     """An encoded record: header bytes and body. It is written as it is."""
 
     header: bytes

@@ -19,6 +19,8 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Final
 
+import msgspec
+
 from wal.checksum import crc32c
 from wal.committer import Committer, CommitterState
 from wal.driver import Driver, InlineDriver, JobRunner, OnComplete, ThreadDriver
@@ -97,8 +99,7 @@ class OpenOptions:
     """The owner knows the log to be durable up to this position. A log that ends before it is refused."""
 
 
-@dataclass(frozen=True, slots=True)
-class LogStats:
+class LogStats(msgspec.Struct, frozen=True):
     """What a log did since it was opened. Latencies in ns over the last jobs (`wal.driver.SyncTimes`)."""
 
     syncs: int

@@ -5,41 +5,37 @@ A crash may happen between any two. A failed operation may be repeated, except t
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Final
+
+import msgspec
 
 from wal.frame import Buffer
 
 
-@dataclass(frozen=True, slots=True)
-class Create:
+class Create(msgspec.Struct, frozen=True):
     """Create a new, empty file. If it exists, it is emptied."""
 
     name: str
 
 
-@dataclass(frozen=True, slots=True)
-class Rename:
+class Rename(msgspec.Struct, frozen=True):
     """Rename a file: a spare becomes a segment, or a segment a spare."""
 
     source: str
     target: str
 
 
-@dataclass(frozen=True, slots=True)
-class Unlink:
+class Unlink(msgspec.Struct, frozen=True):
     """Remove a file."""
 
     name: str
 
 
-@dataclass(frozen=True, slots=True)
-class SyncDir:
+class SyncDir(msgspec.Struct, frozen=True):
     """Make the directory's names durable."""
 
 
-@dataclass(frozen=True, slots=True)
-class ZeroFill:
+class ZeroFill(msgspec.Struct, frozen=True):
     """Write zeros ahead of the head."""
 
     name: str
@@ -47,25 +43,22 @@ class ZeroFill:
     length: int
 
 
-@dataclass(frozen=True, slots=True)
-class Truncate:
+class Truncate(msgspec.Struct, frozen=True):
     """Cut a file at `length`."""
 
     name: str
     length: int
 
 
-@dataclass(frozen=True, slots=True)
-class Allocate:
+class Allocate(msgspec.Struct, frozen=True):
     """Reserve blocks up to `length` without writing them."""
 
     name: str
     length: int
 
 
-@dataclass(slots=True)
-class Write:
-    """Write frames at the head. There is one per job. Like `wal.job.Job`, it is not frozen, for speed."""
+class Write(msgspec.Struct, frozen=True):
+    """Write frames at the head. There is one per job."""
 
     name: str
     offset: int
@@ -73,15 +66,13 @@ class Write:
     size: int
 
 
-@dataclass(frozen=True, slots=True)
-class Sync:
+class Sync(msgspec.Struct, frozen=True):
     """Make the segment's content durable. After that the job's records are durable."""
 
     name: str
 
 
-@dataclass(frozen=True, slots=True)
-class DropCache:
+class DropCache(msgspec.Struct, frozen=True):
     """Drop durable bytes from the page cache. It is advice: it may be ignored."""
 
     name: str
@@ -89,8 +80,7 @@ class DropCache:
     length: int
 
 
-@dataclass(frozen=True, slots=True)
-class StartWriteback:
+class StartWriteback(msgspec.Struct, frozen=True):
     """Start to write dirty bytes to the disk, without waiting. This makes nothing durable."""
 
     name: str

@@ -12,11 +12,13 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, fields, replace
 from typing import Final, Literal, get_args
 
+import msgspec
+
 Prepare = Literal["recycle", "zero_fill", "fallocate", "append"]
 """How the blocks ahead of the head are prepared.
 
 recycle: released segments are renamed and overwritten, and new ones are filled with zeros ahead of the
-head. zero_fill: the same without reuse. fallocate: blocks are reserved as unwritten extents, in the same
+head (for large writes: reserved). zero_fill: always zeros, and no reuse. fallocate: blocks are reserved as unwritten extents, in the same
 steps. append: no preparation.
 """
 
@@ -72,9 +74,8 @@ class SyncPolicy:
     reserve_bytes: int = 2 << 20
     """Zeros that are always on the disk ahead of the head (at most a quarter of a segment), so that a full
     disk still takes terms, votes and deletes: some thousands of them. Only with "recycle". 0: none."""
-    job_bytes_max: int = 4 << 20
-    """Maximum size of one write. A larger record is written alone. 4 MiB with fdatasync reach 1,690 MB/s
-    where 1 MiB reaches 1,300."""
+    job_bytes_max: int = 16 << 20
+    """Maximum size of one write. A larger record is written alone. It holds all that a leader sends ahead."""
     job_records_max: int = 256
     """Records per write. With three buffers each, they stay below IOV_MAX (1,024)."""
     queue_bytes_max: int = 256 << 20
@@ -234,8 +235,7 @@ def _value_of(base: SyncPolicy, name: str, text: str) -> int | str:
 # ---- what a file system can do ---------------------------------------------------------------
 
 
-@dataclass(frozen=True, slots=True)
-class Missing:
+class Missing(msgspec.Struct, frozen=True):
     """Something that a policy asked for and the system cannot do, and what is used instead."""
 
     capability: Capability

@@ -11,8 +11,9 @@ still stores terms, votes, deletes and the release of old segments there.
 from __future__ import annotations
 
 from collections import deque
-from dataclasses import dataclass
 from typing import Final
+
+import msgspec
 
 from wal.operations import Rename, Unlink
 from wal.policy import SyncPolicy
@@ -24,8 +25,7 @@ SEGMENTS_IN_ROOM: Final = 32
 """So many segments fit into the free space. If three nodes share a disk, each gets ten, which is enough."""
 
 
-@dataclass(frozen=True, slots=True)
-class Spare:
+class Spare(msgspec.Struct, frozen=True):
     """One spare file. `size` bytes of it can be overwritten in place."""
 
     name: str

@@ -34,6 +34,8 @@ from contextlib import closing
 from dataclasses import dataclass, field
 from typing import Final, Literal, get_args
 
+import msgspec
+
 from wal.errors import (
     CorruptLogError,
     FrameError,
@@ -70,8 +72,7 @@ _CHECKPOINT_BYTES: Final = 64 << 10
 """Holds the checkpoint of some hundred groups. A larger checkpoint is read again, completely."""
 
 
-@dataclass(frozen=True, slots=True)
-class TornTail:
+class TornTail(msgspec.Struct, frozen=True):
     """Data at the end that was written and never acknowledged.
 
     `position` is where the log ends. `bytes` is the size of what follows in its files, with zeros.

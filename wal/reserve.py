@@ -17,8 +17,10 @@ from collections.abc import Sequence
 
 from wal.job import Head
 from wal.operations import Create, Operation, ZeroFill
+from wal.policy import SyncPolicy
 from wal.pool import Spare, SparePool
-from wal.segment import segment_name, spare_name
+from wal.segment import spare_name
+from wal.surroundings import preparation
 
 
 class Reserve:
@@ -34,6 +36,8 @@ class Reserve:
         """Whether to try it. Not after a failure, until `retry`."""
         self._wanted = 0
         """Up to where the current segment should be filled."""
+        self._write_bytes = 0
+        """Size of the next write, or else of the last one."""
         self._growing: int | Spare | None = None
         """What the job under way prepares: up to where the current segment is filled, or a spare file."""
 
@@ -54,13 +58,14 @@ class Reserve:
         head, pool = self._head, self._pool
         if not self._may_grow or not pool.reserve_bytes or not head.number:
             return False
+        self._write_bytes = queued_bytes or self._write_bytes
         self._wanted = head.offset + max(pool.reserve_bytes, queued_bytes)
         if self._wanted > head.filled_to and (head.filled_to < pool.segment_bytes or not pool):
             return True
         self.cramped = False
         return False
 
-    def grow(self) -> Sequence[Operation]:
+    def grow(self, policy: SyncPolicy) -> Sequence[Operation]:
         """Return operations that prepare more: in the current segment, or else for the next one.
 
         No segment has the number 0, so no other spare has this name: the pool is empty now, and the next
@@ -70,7 +75,7 @@ class Reserve:
         if head.filled_to < pool.segment_bytes:
             end = min(max(self._wanted, head.filled_to + pool.fill_step_bytes), pool.segment_bytes)
             self._growing = end
-            return (ZeroFill(segment_name(head.number), head.filled_to, end - head.filled_to),)
+            return (preparation(policy, head, end, self._write_bytes),)
         spare = Spare(spare_name(0), pool.reserve_bytes, recycled=False)
         self._growing = spare
         return Create(spare.name), ZeroFill(spare.name, 0, spare.size)

@@ -14,9 +14,10 @@ A position is `number << 32 | offset`: it only grows over the life of a log.
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
 from struct import Struct, error
 from typing import Final
+
+import msgspec
 
 from wal.errors import FrameError, OtherFormatError
 from wal.frame import Buffer, Kind, Record, RecordHeader, record_of
@@ -70,8 +71,7 @@ def offset_of_position(position: int) -> int:
     return position & 0xFFFF_FFFF
 
 
-@dataclass(frozen=True, slots=True)
-class LogIdentity:
+class LogIdentity(msgspec.Struct, frozen=True):
     """The owner of a log: a 16-byte cluster id and a node number."""
 
     cluster_id: bytes
@@ -83,8 +83,7 @@ class LogIdentity:
             raise ValueError(f"a cluster id has 16 bytes, not {len(self.cluster_id)}")
 
 
-@dataclass(frozen=True, slots=True)
-class GroupCheckpoint:
+class GroupCheckpoint(msgspec.Struct, frozen=True):
     """What must survive the release of older segments: hard state and compaction point."""
 
     group: int
@@ -97,8 +96,7 @@ class GroupCheckpoint:
     config: bytes = b""
 
 
-@dataclass(frozen=True, slots=True)
-class SegmentCheckpoint:
+class SegmentCheckpoint(msgspec.Struct, frozen=True):
     """The first record of a segment. `previous_end` links it to the segment before."""
 
     identity: LogIdentity

@@ -15,18 +15,34 @@ from wal.segment import position_at, segment_name
 
 DROP_STEP_BYTES: Final = 1 << 20
 """How much is dropped from the page cache at a time: one call per MiB, not per job."""
+LARGE_BYTES: Final = 512 << 10
+"""From this size on, a write into reserved blocks is about as fast as one over zeros."""
 _PAGE_BYTES: Final = 4096
 
 
-def prepare_ahead(policy: SyncPolicy, head: Head, end: int) -> Sequence[Operation]:
+def preparation(policy: SyncPolicy, head: Head, end: int, write_bytes: int) -> Operation:
+    """Return what prepares the current segment up to `end`, for writes of about `write_bytes`.
+
+    Zeros make small syncs faster. For large writes they would only double what is written. Where a file
+    system cannot reserve blocks, the C library writes them, which it cannot do with O_DIRECT.
+    """
+    name = segment_name(head.number)
+    is_large = policy.prepare == "recycle" and policy.io == "cached" and write_bytes >= LARGE_BYTES
+    if is_large or policy.prepare == "fallocate":
+        return Allocate(name, end)
+    return ZeroFill(name, head.filled_to, end - head.filled_to)
+
+
+def prepare_ahead(
+    policy: SyncPolicy, head: Head, end: int, write_bytes: int
+) -> Sequence[Operation]:
     """Write zeros or reserve blocks up to `end`, so that the head never reaches a missing block."""
     if policy.prepare == "append" or head.offset <= head.filled_to:
         return ()
-    name, begin = segment_name(head.number), head.filled_to
-    head.filled_to = max(head.offset, end)
-    if policy.prepare == "fallocate":
-        return (Allocate(name, head.filled_to),)
-    return (ZeroFill(name, begin, head.filled_to - begin),)
+    end = max(head.offset, end)
+    operation = preparation(policy, head, end, write_bytes)
+    head.filled_to = end
+    return (operation,)
 
 
 def drop_behind(policy: SyncPolicy, head: Head) -> Sequence[Operation]:

@@ -34,7 +34,7 @@ from cluster.bench.peers.speed import EtcdSide, SyncObjSide, require_peers
 from cluster.bench.report import BenchReport, Ratio, commit, judge, limit, median, quotient
 from cluster.local import LocalCluster
 from node.limits import KIB, MIB
-from node.storage.compaction import LOG_STATES
+from node.storage.compaction import LOG_STATES, LOG_STATES_SMALL
 
 OURS: Final = "ours"
 BARE: Final = "bare_pipe"
@@ -131,6 +131,8 @@ def _beside_bare_pipe(settings: Settings, nodes: int, say: Say) -> Iterator[Row]
         for case, part in cases:
             seconds = settings.seconds / (8 if part == "matrix" else 1)
             ours.fill(case)
+            if (case, part) == (LARGE, "goals"):  # a larger state needs more segments
+                ours.write(case, (LOG_STATES_SMALL + 4) * STATE_BYTES)
             bare.measure(case, seconds / 4)
             sides = {
                 OURS: partial(ours.measure, case, seconds),

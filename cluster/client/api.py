@@ -75,9 +75,9 @@ class ClientFuture(Call, Generic[T]):
         node: NodeId | None = None,
         mode: ReadMode | None = None,
     ) -> None:
-        super().__init__(subject, deadline, node, mode)
+        Call.__init__(self, subject, deadline, node, mode)  # twice as fast as super()
         self._completion: Completion | None = None
-        self._callbacks: list[Callable[[ClientFuture[T]], object]] | None = None
+        self._callbacks: list[Callable[[ClientFuture[T]], object]] = []
 
     def done(self) -> bool:
         """Whether the operation has ended."""
@@ -103,10 +103,6 @@ class ClientFuture(Call, Generic[T]):
         # This needs no lock, because of the order: this method appends the callback and then checks for
         # the completion, while `complete` sets the completion and then takes the callbacks. So at least
         # one of them runs the callback, and only one, since `list.pop` is atomic.
-        if self._callbacks is None:
-            with _callbacks_lock:
-                if self._callbacks is None:
-                    self._callbacks = []
         self._callbacks.append(callback)
         if self._completion is not None:
             self._run_callbacks()
@@ -115,7 +111,7 @@ class ClientFuture(Call, Generic[T]):
         """End the operation. The engine calls this; only the first call counts."""
         if self._completion is None:
             self._completion = completion
-        if self._callbacks is not None:
+        if self._callbacks:
             self._run_callbacks()
 
     def disown(self, error: ClientError) -> None:
@@ -151,10 +147,6 @@ class ClientFuture(Call, Generic[T]):
                 raise TimeoutError(f"the operation has not ended after {timeout} s")
         assert self._completion is not None
         return self._completion
-
-
-_callbacks_lock: Final = threading.Lock()
-"""Protects the creation of a callback list. All futures share it, and hold it for nanoseconds."""
 
 
 def _deliver_to_futures(completed: list[tuple[Call, Completion]]) -> None:

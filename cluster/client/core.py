@@ -41,6 +41,7 @@ from wal.checksum import crc32c
 
 _EXPIRY_GRAIN_NS: Final = 5_000_000
 """Deadlines are exact to 5 ms, because each search for late operations visits all pending ones."""
+_ONLY_GROUP: Final = GroupId(0)
 _LANES_MIN: Final = 1_024
 """So many lanes are always kept: about 1 MB."""
 
@@ -120,7 +121,7 @@ class ClientCore:
         self._admit(len(listed), deadline)
         bulk = Bulk(self._take_ticket(), listed, now, deadline)
         if self._groups == 1:
-            self._submit(self._lane(GroupId(0), *reader), BulkPart(bulk, range(len(listed))))
+            self._submit(self._lane(_ONLY_GROUP, *reader), BulkPart(bulk, range(len(listed))))
         for group, own in places.items():
             self._submit(self._lane(group, *reader), BulkPart(bulk, own))
         return bulk.ticket
@@ -146,7 +147,7 @@ class ClientCore:
             group = group_of(query.key, self._groups)
             self._submit(self._lane(group, *reader), pending)
         elif self._groups == 1:
-            self._submit(self._lane(GroupId(0), *reader), pending)
+            self._submit(self._lane(_ONLY_GROUP, *reader), pending)
         else:
             gather = Gather(pending.ticket, query, self._groups)
             for number in range(self._groups):
@@ -166,6 +167,8 @@ class ClientCore:
 
     def _group_of_all(self, keys: Sequence[bytes]) -> GroupId:
         """Return the group of an operation's keys. Raises DefiniteError if there are several."""
+        if self._groups == 1:
+            return _ONLY_GROUP
         group = group_of(keys[0], self._groups)
         for key in keys[1:]:
             if group_of(key, self._groups) != group:

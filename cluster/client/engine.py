@@ -31,6 +31,7 @@ import zmq
 from cluster.client.bulk import Listed
 from cluster.client.core import ClientCore
 from cluster.client.types import (
+    PIPELINED_MIN,
     ClientConfig,
     ClientError,
     Completion,
@@ -46,6 +47,8 @@ from node.config import lane_endpoint
 from node.kv.commands import Operation
 from node.limits import WRITE_DETAILS_BYTES_MAX
 from node.raft.types import NodeId
+from node.sockets import Socket, receive_parts, send_parts
+from node.waiter import Waiter
 
 _RECONNECT_MS: Final = 10
 _HIGH_WATER_MARK: Final = 64
@@ -54,7 +57,9 @@ _REPLIES_PER_TURN: Final = 64
 """Replies read from one socket before the core runs again."""
 _MEMBERS_NS: Final = 250_000_000
 """How often a client that has work looks for new members. The nodes that it knows may all be silent."""
-_NS_PER_MS: Final = 1_000_000
+_WAKE: Final = 0
+_WAIT_S_MAX: Final = 3_600.0
+"""epoll refuses to wait for a month, and a deadline may be a year away."""
 _GOODBYE_NS: Final = 100_000_000
 """How long a closing client waits until the nodes have closed its sessions: many commits."""
 
@@ -135,9 +140,10 @@ class Engine:
         self._run_dir = endpoints.run_dir
         self._members_at = 0
         self._context = zmq.Context()
-        self._poller = zmq.Poller()
-        self._sockets: dict[NodeId, zmq.Socket[bytes]] = {}
-        self._monitors: dict[NodeId, zmq.Socket[bytes]] = {}
+        self._waiter = Waiter[int]()
+        """Names the socket of a node by its number, and the monitor of that by the negative number."""
+        self._sockets: dict[NodeId, Socket] = {}
+        self._monitors: dict[NodeId, Socket] = {}
         self._wake_out, self._wake_in = os.pipe()
         os.set_blocking(self._wake_out, False)
         os.set_blocking(self._wake_in, False)
@@ -214,7 +220,7 @@ class Engine:
 
     def _run(self) -> None:
         try:
-            self._poller.register(self._wake_out, zmq.POLLIN)
+            self._waiter.add_file(_WAKE, self._wake_out)
             while not self._stopping:
                 self._turn()
             self._say_goodbye()
@@ -234,21 +240,21 @@ class Engine:
 
     def _wait(self, deadline: int | None) -> int:
         """Wait until something arrives or the deadline passes. Receive it, and return the time."""
-        wait_ms: int | None = None
-        if deadline is not None:
-            # Rounded up: after waking before the deadline, the thread would have to wait again.
-            wait_ms = max(0, -((time.monotonic_ns() - deadline) // _NS_PER_MS))
-        ready = dict(self._poller.poll(wait_ms))
-        if self._wake_out in ready:
+        wait_s = (
+            None
+            if deadline is None
+            else min(_WAIT_S_MAX, max(0, deadline - time.monotonic_ns()) / 1e9)
+        )
+        ready = self._waiter.wait(wait_s)
+        if _WAKE in ready:
             os.read(self._wake_out, 1 << 16)
             self._awake = False  # before the inbox is read, so a later call writes a new byte
         now = time.monotonic_ns()
         for node, socket in self._sockets.items():
-            if socket in ready:
+            if node in ready:
                 self._receive(node, socket, now)
         for node, monitor in self._monitors.items():
-            if monitor in ready:
-                monitor.recv_multipart()  # it reports only EVENT_DISCONNECTED
+            while -node in ready and receive_parts(monitor):  # it reports only EVENT_DISCONNECTED
                 self._core.peer_lost(node, now)
         return now
 
@@ -292,13 +298,17 @@ class Engine:
         if refused:
             self._complete(refused)
 
-    def _receive(self, node: NodeId, socket: zmq.Socket[bytes], now: int) -> None:
+    def _receive(self, node: NodeId, socket: Socket, now: int) -> None:
+        """Receive replies. Stop early after many operations, so that the nodes get new work sooner."""
+        enough = self._core.pending - PIPELINED_MIN
         for _ in range(_REPLIES_PER_TURN):
-            try:
-                parts = socket.recv_multipart(zmq.NOBLOCK)
-            except zmq.Again:
+            parts = receive_parts(socket)
+            if not parts:
                 return
             self._core.receive(node, parts, now)
+            if self._core.pending <= enough:
+                break
+        self._waiter.touched((node,))
 
     def _send(self, now: int) -> None:
         if now >= self._members_at:
@@ -311,9 +321,9 @@ class Engine:
     def _try_to_send(self, outgoing: Outgoing) -> bool:
         if outgoing.node not in self._sockets:
             return False
+        self._waiter.touched((outgoing.node,))
         try:
-            # Copying takes 0.1 µs per KiB. The zero-copy mode of pyzmq would need one more thread.
-            self._sockets[outgoing.node].send_multipart(outgoing.parts, zmq.NOBLOCK)
+            send_parts(self._sockets[outgoing.node], outgoing.parts)
         except zmq.Again:
             return False
         return True
@@ -372,15 +382,16 @@ class Engine:
         socket.setsockopt(zmq.RCVHWM, _HIGH_WATER_MARK)
         socket.setsockopt(zmq.MAXMSGSIZE, WRITE_DETAILS_BYTES_MAX)
         self._monitors[node] = socket.get_monitor_socket(zmq.EVENT_DISCONNECTED)
-        self._poller.register(socket, zmq.POLLIN)
-        self._poller.register(self._monitors[node], zmq.POLLIN)
+        self._waiter.add_socket(node, socket)
+        self._waiter.add_socket(-node, self._monitors[node])
         socket.connect(address)
 
     def _disconnect(self, node: NodeId) -> None:
         self._sockets[node].disable_monitor()
+        for name in filter(self._waiter.watches, (node, -node)):
+            self._waiter.forget(name)
         for socket in (self._sockets.pop(node), self._monitors.pop(node, None)):
             if socket is not None:  # `_connect` may have failed before it had a monitor
-                self._poller.register(socket, 0)
                 socket.close(linger=0)
 
     def _close(self) -> None:
@@ -390,6 +401,7 @@ class Engine:
             os.close(self._wake_in)
         for node in list(self._sockets):
             self._disconnect(node)
+        self._waiter.close()
         self._context.term()
 
 

@@ -42,6 +42,7 @@ from cluster.client.request import (
 from cluster.client.route import FollowerRoute, Route
 from cluster.client.types import (
     LINEARIZABLE,
+    PIPELINED_MIN,
     ClientConfig,
     ClientError,
     Completion,
@@ -256,7 +257,8 @@ class Lane:
         """Build a write request from the queue, as large as one request and the sequence numbers allow.
 
         If the window has room for more requests (`free`), a bulk gets its own request. Its caller
-        chose the size, and while one request is written to disk another can travel.
+        chose the size, and while one request is written to disk another can travel. For the same reason,
+        many single operations are shared among the requests of the window.
         """
         session = self._session
         first_seq = seq = self._next_seq
@@ -267,6 +269,7 @@ class Lane:
         config = self._shared.config
         last = min(first_seq + config.request_operations, acked_below + REPLIES_PER_SESSION_MAX)
         room = config.request_bytes
+        share = max(PIPELINED_MIN, -(-self._shared.pending // config.requests_in_flight))
         queue = self._writes
         operations: list[Waiting] = []
         lengths: list[int] = []
@@ -290,7 +293,7 @@ class Lane:
             else:
                 operation = waiting.subject
                 assert isinstance(operation, Operation)
-                if operations and operation.size > room:
+                if operations and (operation.size > room or len(operations) >= share):
                     break
                 queue.popleft()
                 lengths.append(operation.size)
@@ -416,13 +419,14 @@ class Lane:
         doubt = flight.in_doubt
         self._drop(flight)
         expired: list[Waiting] = []
-        for waiting, outcomes in zip(
-            flight.operations, reply.outcomes.split(flight.spans), strict=True
-        ):
+        outcomes, end = reply.outcomes, 0
+        singles = outcomes.run or outcomes  # a run finds an outcome three times faster
+        for waiting, span in zip(flight.operations, flight.spans, strict=True):
+            start, end = end, end + span
             if isinstance(waiting, BulkPart):
-                expired += self._bulk_written(waiting, outcomes, doubt=doubt)
+                expired += self._bulk_written(waiting, outcomes[start:end], doubt=doubt)
             elif waiting is not None:
-                outcome = outcomes[0]
+                outcome = singles[start]
                 if outcome.code in _RESULTS:
                     self._complete(waiting, outcome)
                 elif outcome.code == OutcomeCode.SESSION_EXPIRED and not doubt:

@@ -11,6 +11,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final, NewType
 
+import msgspec
+
 from node.kv.commands import check_bytes
 from node.kv.outcomes import Outcome
 from node.lanes.client_wire import Consistency
@@ -28,6 +30,8 @@ Ticket = NewType("Ticket", int)
 """Number of a submitted operation."""
 
 _MS = 1_000_000
+PIPELINED_MIN: Final = 128
+"""So many operations take the client as long as a request takes the nodes. With more, both work at once."""
 
 
 class ClientError(Exception):
@@ -102,8 +106,7 @@ class ClientConfig:
         assert 0 < self.backoff_ns_min <= self.backoff_ns_max
 
 
-@dataclass(frozen=True, slots=True)
-class ReadMode:
+class ReadMode(msgspec.Struct, frozen=True):
     """What a read promises, and which nodes may answer it: docs/reads.md. Use one of the names below."""
 
     consistency: Consistency
@@ -146,8 +149,7 @@ def read_mode(text: str) -> ReadMode:
     return modes[text]
 
 
-@dataclass(frozen=True, slots=True)
-class Get:
+class Get(msgspec.Struct, frozen=True):
     """Read one key."""
 
     key: bytes
@@ -186,8 +188,7 @@ def key_after(key: bytes) -> bytes:
     return key + b"\0" if len(key) < KEY_BYTES_MAX else prefix_end(key)
 
 
-@dataclass(frozen=True, slots=True)
-class KeyValue:
+class KeyValue(msgspec.Struct, frozen=True):
     """A key and its value at the time of the read."""
 
     key: bytes
@@ -197,16 +198,14 @@ class KeyValue:
     version: int
 
 
-@dataclass(frozen=True, slots=True)
-class GetResult:
+class GetResult(msgspec.Struct, frozen=True):
     """The item, or None, and the revision of its group at the time of the read."""
 
     revision: int
     item: KeyValue | None
 
 
-@dataclass(frozen=True, slots=True)
-class RangeResult:
+class RangeResult(msgspec.Struct, frozen=True):
     """Items in key order. If `more` is true, there are further items after the last key.
 
     `revisions` has one revision per group. The part of each group is linearizable by itself, but
@@ -224,8 +223,7 @@ RangeResult. A bulk returns one for each operation (`cluster.client.bulk.BulkRes
 """
 
 
-@dataclass(frozen=True, slots=True)
-class Completion:
+class Completion(msgspec.Struct, frozen=True):
     """The end of an operation: a result or an error."""
 
     ticket: Ticket
@@ -233,8 +231,7 @@ class Completion:
     error: ClientError | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class Outgoing:
+class Outgoing(msgspec.Struct, frozen=True):
     """A request frame for one node. If it cannot be sent, call `ClientCore.not_sent`."""
 
     node: NodeId

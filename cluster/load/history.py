@@ -10,8 +10,9 @@ from __future__ import annotations
 import hashlib
 import os
 import time
-from dataclasses import replace
 from typing import TYPE_CHECKING, Final, TextIO
+
+from msgspec import structs
 
 from cluster.check.recorder import HistoryRecorder
 from cluster.client.types import GetResult
@@ -60,7 +61,7 @@ class LoadHistory:
             return
         if isinstance(answer, GetResult) and answer.item is not None:
             seen = _digest(answer.item.value)
-            answer = replace(answer, item=replace(answer.item, value=seen.encode()))
+            answer = structs.replace(answer, item=structs.replace(answer.item, value=seen.encode()))
         try:
             self._recorder.answered(process, answer)
         except OSError as error:

@@ -292,8 +292,10 @@ class Load:
         reads = plan.read_percent and self._written
         if reads and self._rng.randrange(100) < plan.read_percent:
             self._get(self._rng.choices(self._written, k=count), due)
-        else:
+        elif count > 1:
             self._put(list(islice(self._items, count)), due)
+        else:
+            self._put_one(next(self._items), due)
 
     def _get(self, keys: Sequence[bytes], due: int) -> None:
         observer = self._observer
@@ -317,7 +319,26 @@ class Load:
         self._outstanding += len(items)
         future.add_done_callback(partial(self._bulk_ended, len(items), items, operations, due))
 
+    def _put_one(self, item: Item, due: int) -> None:
+        """Submit a put with its own future. A bulk of one put would take twice as long."""
+        if self._plan.read_percent and len(self._written) < OUTSTANDING_MAX:
+            self._written.append(item.key)
+        key, value = item
+        operation = None if self._observer is None else self._observer.submitted(key, value)
+        future = self._client.put_nowait(key, value, self._plan.timeout_s)
+        self.submitted += 1
+        self._outstanding += 1
+        future.add_done_callback(partial(self._one_ended, len(key) + len(value), operation, due))
+
     # ---- answers, on the client's thread ---------------------------------------------------
+
+    def _one_ended(
+        self, size: int, operation: Any, due: int, future: ClientFuture[Outcome]
+    ) -> None:
+        error = future.exception()
+        if self._observer is not None:
+            self._observer.answered(operation, error or future.result())
+        self._ended(1, 0 if error else size, due, {0: error} if error else {})
 
     def _bulk_ended(
         self,

@@ -9,12 +9,12 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
 from typing import overload
 
+import msgspec
 
-@dataclass(frozen=True, slots=True)
-class Outcome:
+
+class Outcome(msgspec.Struct, frozen=True):
     """The state machine's answer to one entry (codes: docs/ARCHITECTURE.md §7)."""
 
     code: int
@@ -22,8 +22,7 @@ class Outcome:
     detail: bytes = b""
 
 
-@dataclass(frozen=True, slots=True)
-class OkRun:
+class OkRun(msgspec.Struct, frozen=True):
     """`count` outcomes that are all OK. Their revisions are `revision`, `revision + 1`, and so on."""
 
     revision: int

@@ -19,10 +19,10 @@ its request id. The control socket of the supervisor speaks the same two layouts
 from __future__ import annotations
 
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping
-from dataclasses import dataclass
 from typing import Any, Final
 
 import msgpack
+import msgspec
 import zmq
 
 from node.raft.types import FOREVER
@@ -62,8 +62,7 @@ class AdminError(Exception):
     """A verb raises this to reply with `ok` False and this text."""
 
 
-@dataclass(frozen=True, slots=True)
-class Request:
+class Request(msgspec.Struct, frozen=True):
     """One decoded request."""
 
     number: int
@@ -71,8 +70,7 @@ class Request:
     args: Mapping[str, Any]
 
 
-@dataclass(frozen=True, slots=True)
-class Reply:
+class Reply(msgspec.Struct, frozen=True):
     """One decoded reply. `payload` is the verb's result, or a text if `ok` is False."""
 
     number: int
@@ -136,8 +134,7 @@ Verb = Callable[[Mapping[str, Any], int], Any]
 `AdminError`. Runs on the main thread."""
 
 
-@dataclass(frozen=True, slots=True)
-class _Standing:
+class _Standing(msgspec.Struct, frozen=True):
     """A request that is answered at regular times until it ends, and its sender."""
 
     client: bytes
@@ -252,8 +249,7 @@ class AdminLane:
             return Reply(request.number, False, str(error))
 
 
-@dataclass(frozen=True, slots=True)
-class NodeReply:
+class NodeReply(msgspec.Struct, frozen=True):
     """A reply, and the node that sent it."""
 
     node: int

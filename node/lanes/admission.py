@@ -23,14 +23,11 @@ import threading
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import zmq
 
-if TYPE_CHECKING:
-    Socket = zmq.Socket[bytes]
-else:
-    Socket = zmq.Socket
+from node.sockets import Socket
 
 DESCRIPTORS_MAX: Final = 8_192
 """How many descriptors a process asks for."""

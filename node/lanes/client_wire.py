@@ -23,11 +23,11 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Sequence
-from dataclasses import dataclass
 from enum import IntEnum
-from typing import Final
+from typing import Annotated, Final, Literal
 
 import msgpack
+import msgspec
 
 from node.console import shortened
 from node.kv.commands import holds_membership
@@ -100,6 +100,21 @@ class Consistency(IntEnum):
 
 _CONSISTENCY_MAX: Final = max(Consistency)
 
+_Natural = Annotated[int, msgspec.Meta(ge=0)]
+_U32 = Annotated[int, msgspec.Meta(ge=0, le=_U32_MAX)]
+_RequestId = Annotated[int, msgspec.Meta(gt=0)]
+_ClusterId = Annotated[
+    bytes, msgspec.Meta(min_length=CLUSTER_ID_BYTES, max_length=CLUSTER_ID_BYTES)
+]
+_Text = Annotated[str, msgspec.Meta(max_length=REPLY_TEXT_BYTES_MAX)]
+_REQUEST_HEADER: Final = msgspec.msgpack.Decoder(
+    tuple[Literal[2], int, _RequestId, _ClusterId, _U32, int]
+)
+_REPLY_HEADER: Final = msgspec.msgpack.Decoder(
+    tuple[Literal[2], _Natural, Status, _U32, _U32, _Natural, _Text]
+)
+_pack: Final = msgspec.msgpack.encode
+
 
 class WireError(ValueError):
     """A frame that is malformed or over a limit.
@@ -113,8 +128,7 @@ class WireError(ValueError):
         self.group = GroupId(group)
 
 
-@dataclass(frozen=True, slots=True)
-class WriteRequest:
+class WriteRequest(msgspec.Struct, frozen=True):
     """`count` lengths (u32), then the entries without gaps. The lengths add up to their size.
 
     `client` is the identity that the node's ROUTER gave to the sender. At the client it is empty.
@@ -138,8 +152,7 @@ class WriteRequest:
         return memoryview(self.body)[4 * self.count :]
 
 
-@dataclass(frozen=True, slots=True)
-class ReadRequest:
+class ReadRequest(msgspec.Struct, frozen=True):
     """Checked queries, in the format of `KeyValueMachine.query`. `client`: see above.
 
     `max_age_ms` limits how old the answer to a FOLLOWER read may be.
@@ -167,8 +180,7 @@ class ReadRequest:
 Request = WriteRequest | ReadRequest
 
 
-@dataclass(frozen=True, slots=True)
-class ReplyOrigin:
+class ReplyOrigin(msgspec.Struct, frozen=True):
     """What a reply belongs to: the request, its group, and the leader as this node knows it (0: none)."""
 
     request_id: int
@@ -177,24 +189,21 @@ class ReplyOrigin:
     term: Term = NO_TERM
 
 
-@dataclass(frozen=True, slots=True)
-class WriteReply:
+class WriteReply(msgspec.Struct, frozen=True):
     """OK to a write: one outcome per entry. The codes may be newer than this program."""
 
     origin: ReplyOrigin
     outcomes: Outcomes
 
 
-@dataclass(frozen=True, slots=True)
-class ReadReply:
+class ReadReply(msgspec.Struct, frozen=True):
     """OK to a read: `[revision, item | None]` per get, `[revision, [item, …], more]` per range."""
 
     origin: ReplyOrigin
     results: tuple[list[object], ...]
 
 
-@dataclass(frozen=True, slots=True)
-class Refusal:
+class Refusal(msgspec.Struct, frozen=True):
     """Anything but OK. `text` is for a person."""
 
     origin: ReplyOrigin
@@ -210,7 +219,7 @@ Reply = WriteReply | ReadReply | Refusal
 
 def encode_write_request(request: WriteRequest) -> list[Buffer]:
     """Encode a write in two parts. The body is not copied."""
-    header: bytes = msgpack.packb(
+    header = _pack(
         (
             WIRE_VERSION,
             _KIND_WRITE,
@@ -225,7 +234,7 @@ def encode_write_request(request: WriteRequest) -> list[Buffer]:
 
 def encode_read_request(request: ReadRequest) -> list[Buffer]:
     """Encode a read in two parts."""
-    header: bytes = msgpack.packb(
+    header = _pack(
         (
             WIRE_VERSION,
             _KIND_READ,
@@ -235,7 +244,7 @@ def encode_read_request(request: ReadRequest) -> list[Buffer]:
             request.consistency | request.max_age_ms << 8,
         )
     )
-    queries: bytes = msgpack.packb(request.queries)
+    queries = _pack(request.queries)
     return [header, queries]
 
 
@@ -243,16 +252,10 @@ def decode_request(parts: Sequence[Buffer], client: bytes = b"") -> Request:
     """Decode the parts after the ROUTER's identity, which is `client`. Raises WireError."""
     if not 2 <= len(parts) <= 3 or len(parts[0]) > REQUEST_HEADER_BYTES_MAX:
         raise WireError("a request has 2 parts and a short header")
-    match _unpack(parts[0]):
-        case [2, int(kind), int(request_id), bytes(cluster_id), int(group), int(extra)] if (
-            bool not in map(type, (kind, request_id, group, extra))  # True is an int as well
-            and 0 < request_id <= _U64_MAX
-            and len(cluster_id) == CLUSTER_ID_BYTES
-            and 0 <= group <= _U32_MAX
-        ):
-            pass
-        case _:
-            raise WireError("a malformed request header")
+    try:
+        _, kind, request_id, cluster_id, group, extra = _REQUEST_HEADER.decode(parts[0])
+    except msgspec.DecodeError:
+        raise WireError("a malformed request header") from None
     try:
         if len(parts) != 2:
             raise WireError(f"a request has 2 parts, not {len(parts)}")
@@ -316,12 +319,12 @@ def encode_write_reply(origin: ReplyOrigin, outcomes: Outcomes) -> list[Buffer]:
     codes = bytes([outcome.code for outcome in outcomes])
     revisions = struct.pack(f"<{count}Q", *[outcome.revision for outcome in outcomes])
     details = {i: outcome.detail for i, outcome in enumerate(outcomes) if outcome.detail}
-    return [header, codes, revisions, msgpack.packb(details)]
+    return [header, codes, revisions, _pack(details)]
 
 
 def encode_read_reply(origin: ReplyOrigin, results: Sequence[object]) -> list[Buffer]:
     """Encode OK to a read, from the result of `KeyValueMachine.query_all`, in two parts."""
-    return [_reply_header(origin, Status.OK, ""), msgpack.packb(results)]
+    return [_reply_header(origin, Status.OK, ""), _pack(results)]
 
 
 def encode_refusal(origin: ReplyOrigin, status: Status, text: str) -> list[Buffer]:
@@ -331,7 +334,7 @@ def encode_refusal(origin: ReplyOrigin, status: Status, text: str) -> list[Buffe
 
 
 def _reply_header(origin: ReplyOrigin, status: Status, text: str) -> bytes:
-    packed: bytes = msgpack.packb(
+    return _pack(
         (
             WIRE_VERSION,
             origin.request_id,
@@ -342,22 +345,17 @@ def _reply_header(origin: ReplyOrigin, status: Status, text: str) -> bytes:
             text,
         )
     )
-    return packed
 
 
 def decode_reply(parts: Sequence[Buffer]) -> Reply:
     """Decode a reply. WireError if it is malformed or over a limit."""
     if not 1 <= len(parts) <= 4 or len(parts[0]) > _REPLY_HEADER_BYTES_MAX:
         raise WireError("a reply has 1 to 4 parts and a short header")
-    match _unpack(parts[0]):
-        case [2, int(request_id), int(status), int(group), int(leader), int(term), str(text)] if (
-            status in Status._value2member_map_
-            and min(request_id, group, leader, term) >= 0
-            and max(group, leader) <= _U32_MAX
-        ):
-            origin = ReplyOrigin(request_id, GroupId(group), NodeId(leader), Term(term))
-        case _:
-            raise WireError("a malformed reply header")
+    try:
+        _, request_id, status, group, leader, term, text = _REPLY_HEADER.decode(parts[0])
+    except (msgspec.DecodeError, UnicodeError):
+        raise WireError("a malformed reply header") from None
+    origin = ReplyOrigin(request_id, GroupId(group), NodeId(leader), Term(term))
     if status == Status.OK and len(parts) == 4:
         return _decode_write_reply(origin, parts)
     if status == Status.OK and len(parts) == 3:
@@ -365,7 +363,7 @@ def decode_reply(parts: Sequence[Buffer]) -> Reply:
     if status == Status.OK and len(parts) == 2:
         return ReadReply(origin, _decode_results(parts[1]))
     if status != Status.OK and len(parts) == 1:
-        return Refusal(origin, Status(status), text)
+        return Refusal(origin, status, text)
     raise WireError(f"a reply with status {status} in {len(parts)} parts")
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 import zmq
 
@@ -18,13 +17,7 @@ from node.lanes.client_wire import (
 from node.limits import DRAIN_FRAMES_MAX, REQUESTS_BYTES_PER_TURN_MAX
 from node.multiraft import MultiRaft
 from node.raft.types import Buffer, GroupId
-
-if TYPE_CHECKING:
-    Socket = zmq.Socket[bytes]
-else:
-    Socket = zmq.Socket
-
-_COPY_BELOW = 64 << 10
+from node.sockets import Socket, receive_parts, send_parts
 
 
 class ClientLane:
@@ -54,15 +47,13 @@ class ClientLane:
         """Receive waiting requests, up to a limit of bytes and requests, and pass them to the groups."""
         budget = REQUESTS_BYTES_PER_TURN_MAX
         for _ in range(DRAIN_FRAMES_MAX):
-            try:
-                frames = self._socket.recv_multipart(zmq.NOBLOCK, copy=False)
-            except zmq.Again:
+            parts = receive_parts(self._socket)
+            if not parts:
                 return
-            size = sum(len(frame) for frame in frames)
+            size = sum(map(len, parts))
             self.frames_in += 1
             self.bytes_in += size
-            client, *parts = frames
-            self._take(node, client.bytes, [part.buffer for part in parts])
+            self._take(node, bytes(parts[0]), parts[1:])
             budget -= size
             if budget <= 0:
                 return
@@ -73,9 +64,9 @@ class ClientLane:
         If the client is gone or too slow, the reply is dropped, and the client asks again. The ROUTER
         comes from `node.lanes.peers.bind_router`, so it reports when it cannot send.
         """
-        size = sum(len(part) for part in parts)
+        size = sum(map(len, parts))
         try:
-            self._socket.send_multipart([client, *parts], zmq.NOBLOCK, copy=size < _COPY_BELOW)
+            send_parts(self._socket, [client, *parts])
         except zmq.ZMQError:
             self.dropped += 1
             return

@@ -25,12 +25,13 @@ and applied. The other way into a log, a leader's own `build_batch`, joins reque
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import fields, replace
 from operator import attrgetter
 from struct import Struct, unpack_from
 from typing import Final
 
 import msgpack
+import msgspec
+from msgspec.structs import fields, replace
 
 from node.kv.commands import encode_membership, encode_noop, holds_membership, membership_in
 from node.limits import (
@@ -84,11 +85,16 @@ _TAKE: Final = {
     kind: attrgetter("group", "term", *(spec.name for spec in fields(kind)[_HEAD_FIELDS:]))
     for kind in MESSAGE_TYPES.values()
 }
-_BOOLEANS: Final = {
-    kind: tuple(spec.type == "bool" for spec in fields(kind)[_HEAD_FIELDS:])
+_TYPES: Final = {
+    kind: [
+        int,
+        int,
+        int,
+        *(bool if spec.type is bool else int for spec in fields(kind)[_HEAD_FIELDS:]),
+    ]
     for kind in MESSAGE_TYPES.values()
 }
-_FIELDS_MAX: Final = 3 + max(map(len, _BOOLEANS.values()))
+_FIELDS_MAX: Final = max(map(len, _TYPES.values()))
 """Type number, group, term, and the remaining fields of the longest message."""
 
 
@@ -301,8 +307,7 @@ def _open_seal(me: NodeId, parts: Sequence[Buffer]) -> int:
 
 def _pack(sender: Sender, bodies: Sequence[Sequence[object]]) -> bytes:
     frame = [VERSION, sender.cluster_id, sender.node, sender.incarnation, bodies]
-    packed: bytes = msgpack.packb(frame)
-    return packed
+    return msgspec.msgpack.encode(frame)
 
 
 class _Envelopes:
@@ -371,15 +376,12 @@ def _decode_message(sender: NodeId, to: NodeId, body: object, parts: Sequence[Bu
     kind = MESSAGE_TYPES.get(body[0])
     if kind is None:
         raise WireError(f"message: type {body[0]} is unknown")
-    flags = _BOOLEANS[kind]
-    if len(body) != len(flags) + 3:
+    types = _TYPES[kind]
+    if len(body) != len(types):
         raise WireError(f"{kind.__name__}: {len(body)} fields")
+    if list(map(type, body)) != types or min(body) < 0 or max(body) > _NUMBER_MAX:
+        raise WireError(f"{kind.__name__}: a field is out of range")
     _, group, term, *values = body
-    if not (_is_number(group) and _is_number(term)):
-        raise WireError(f"{kind.__name__}: group or term")
-    for value, boolean in zip(values, flags, strict=True):
-        if not (type(value) is bool if boolean else _is_number(value)):
-            raise WireError(f"{kind.__name__}: a field is out of range")
     head = (GroupId(group), sender, to, Term(term))
     if kind is Append:
         prev_index, prev_term, commit, count = values

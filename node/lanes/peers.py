@@ -19,7 +19,7 @@ import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import count
-from typing import TYPE_CHECKING, Any, Final, get_args
+from typing import Any, Final, get_args
 
 import zmq
 
@@ -43,15 +43,8 @@ from node.limits import (
 )
 from node.raft.messages import Append, Message, SnapshotPart
 from node.raft.types import NO_NODE, Buffer, NodeId
-from node.waiter import has_message
+from node.sockets import Socket, receive_parts, send_parts
 
-if TYPE_CHECKING:
-    Socket = zmq.Socket[bytes]
-else:
-    Socket = zmq.Socket
-
-_COPY_BELOW = 64 << 10
-"""Smaller parts are copied into ZeroMQ's own memory. That is cheaper than tracking a Python buffer."""
 _RECONNECT_MS = 10
 _FIRST_INCARNATION = 1
 """The first incarnation. Frames of earlier ones are dropped."""
@@ -101,13 +94,12 @@ def bind_router(context: zmq.Context[Any], endpoint: str, frame_bytes_max: int) 
 class _Lane:
     """One lane: where it receives, its connections to the peers, and the newest frame of each."""
 
-    __slots__ = ("budget", "copy", "counters", "out", "router", "seen")
+    __slots__ = ("budget", "counters", "out", "router", "seen")
 
-    def __init__(self, router: Socket, budget: int, *, copy: bool) -> None:
-        """`budget`: bytes to read per turn. `copy`: whether frames are small enough to be copied."""
+    def __init__(self, router: Socket, budget: int) -> None:
+        """`budget`: bytes to read per turn."""
         self.router = router
         self.budget = budget
-        self.copy = copy
         self.counters = LaneCounters()
         self.out: dict[NodeId, Socket] = {}
         self.seen: dict[NodeId, int] = {}
@@ -138,6 +130,8 @@ class PeerTransport:
         """
         self.dropped = 0
         """Messages that found a full queue."""
+        self.unread: list[str] = []
+        """The lanes on which the last `receive` reached a limit, and may have left messages."""
         self.monitors: dict[Socket, NodeId] = {}
         self.faulty = FaultyLinks(FaultRules(me.node, time.monotonic_ns), self._send_frame_of)
         self._credentials = credentials or {}
@@ -145,9 +139,9 @@ class PeerTransport:
         self._me = me
         self._endpoint_of = endpoint_of
         self._lanes: dict[PeerLane, _Lane] = {
-            "control": _Lane(routers["control"], DRAIN_CONTROL_BYTES_MAX, copy=True),
-            "data": _Lane(routers["data"], DRAIN_BYTES_MAX, copy=False),
-            "snapshot": _Lane(routers["snapshot"], DRAIN_BYTES_MAX, copy=False),
+            "control": _Lane(routers["control"], DRAIN_CONTROL_BYTES_MAX),
+            "data": _Lane(routers["data"], DRAIN_BYTES_MAX),
+            "snapshot": _Lane(routers["snapshot"], DRAIN_BYTES_MAX),
         }
         self._incarnations: dict[NodeId, int] = {}
         self._numbers = count(1)
@@ -190,7 +184,7 @@ class PeerTransport:
             if message.to in disturbed:
                 # The frame has no number, so that duplicates and late frames reach Raft itself.
                 self.faulty.take(message, encode_alone(self._me, message))
-            elif isinstance(message, Append | SnapshotPart):
+            elif isinstance(message, (Append, SnapshotPart)):
                 parts = encode_bulk(self._me, message, next(self._numbers))
                 self._send(self._lanes[_lane_of(message)], message.to, parts)
             else:
@@ -204,6 +198,7 @@ class PeerTransport:
     def receive(self, lanes: Collection[str] = PEER_LANES) -> list[Message]:
         """Receive from the named lanes, control first, up to a limit of frames and bytes for each."""
         messages: list[Message] = []
+        self.unread.clear()
         for name in PEER_LANES:
             if name in lanes:
                 self._receive(name, messages)
@@ -213,17 +208,17 @@ class PeerTransport:
         lane = self._lanes[name]
         counters, budget = lane.counters, lane.budget
         for _ in range(DRAIN_FRAMES_MAX):
-            if not has_message(lane.router):
+            parts = receive_parts(lane.router)
+            if not parts:
                 return
-            parts: list[Any] = lane.router.recv_multipart(zmq.NOBLOCK, copy=lane.copy)
-            size = sum(len(part) for part in parts)
+            size = sum(map(len, parts))
             counters.frames_in += 1
             counters.bytes_in += size
-            buffers = parts[1:] if lane.copy else [part.buffer for part in parts[1:]]
-            messages += self._decode(buffers, name)
+            messages += self._decode(parts[1:], name)
             budget -= size
             if budget <= 0:
-                return
+                break
+        self.unread.append(name)
 
     def lost_peer(self, monitor: Socket) -> NodeId | None:
         """Read all events of a peer's monitor; return the peer if its connection broke."""
@@ -283,18 +278,15 @@ class PeerTransport:
 
     def _send(self, lane: _Lane, peer: NodeId, parts: Sequence[Any]) -> None:
         """Send one frame, or count that it was dropped."""
-        size = sum(len(part) for part in parts)
-        if size >= _COPY_BELOW:
-            parts = [_shared(part) for part in parts]
         try:
             if peer not in lane.out:
                 self._connect(peer)
-            lane.out[peer].send_multipart(parts, zmq.NOBLOCK, copy=size < _COPY_BELOW)
+            send_parts(lane.out[peer], parts)
         except zmq.ZMQError:  # the queue is full, or no connection could be opened
             self.dropped += 1
             return
         lane.counters.frames_out += 1
-        lane.counters.bytes_out += size
+        lane.counters.bytes_out += sum(map(len, parts))
 
     def _dealer(self, endpoint: str) -> Socket:
         socket: Socket = self._context.socket(zmq.DEALER)
@@ -310,13 +302,3 @@ class PeerTransport:
             socket.close()
             raise
         return socket
-
-
-def _shared(part: Any) -> Any:
-    """Return the received frame that a view covers completely, so that ZeroMQ can share it.
-
-    With any other buffer, each send wakes a Python thread to release it.
-    """
-    frame: Any = part.obj if type(part) is memoryview else None
-    whole = isinstance(frame, zmq.Frame) and len(frame) == len(part)
-    return frame if whole else part

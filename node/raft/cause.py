@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from enum import IntEnum
+
+import msgspec
 
 from node.raft.types import NO_NODE, NodeId
 
@@ -35,8 +36,7 @@ class Reason(IntEnum):
     """The leader handed over, because its disk was full and a quorum had space."""
 
 
-@dataclass(frozen=True, slots=True)
-class Cause:
+class Cause(msgspec.Struct, frozen=True):
     """Why a node lost its leader, as that node saw it. It stays until the node loses the next one.
 
     `leader` is the lost leader, and `at` the time when the node noticed. `after_ns` says for how long

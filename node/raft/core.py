@@ -144,7 +144,7 @@ class Core(Follower):
 
     def has_ready(self) -> bool:
         """Tell whether `ready()` would return something to do."""
-        leads = self.leadership is not None and not self.quiescent
+        leads = self.leadership is not None and not self.quiescent and self.leadership.has_work
         return leads or bool(self._outbox or self._asks)
 
     # ---- events from the runtime ---------------------------------------------------------
@@ -476,13 +476,15 @@ class Core(Follower):
 
     def _advance_commit(self, leadership: Leadership) -> None:
         """Commit what a quorum has stored, if it is of this term (Raft §5.4.2)."""
+        if not leadership.uncommitted_bytes:
+            return
         index = leadership.quorum_match(self.durable_index)
         if index > self.commit and self.log.term_at(index) == self.term:
             self._commit_up_to(index)
 
     def _start_read_round(self, leadership: Leadership, now: int) -> None:
         """Send heartbeats for the reads of this turn, once an entry of this term is committed."""
-        if self.log.term_at(self.commit) != self.term:
+        if not leadership.reads or self.log.term_at(self.commit) != self.term:
             return
         leadership.grant_reads(leadership.reads.take_proven(now, self.commit))
         if leadership.reads.register(self.commit, now):

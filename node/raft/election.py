@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Collection
-from dataclasses import dataclass
+
+import msgspec
 
 from node.raft.log_view import LogView
 from node.raft.types import CoreConfig, HardState, Index, NodeId, Term
@@ -16,8 +17,7 @@ scheduler delays heartbeats, not the network.
 _STRETCHED_NS_MAX = 2_000_000_000
 
 
-@dataclass(frozen=True, slots=True)
-class Timeouts:
+class Timeouts(msgspec.Struct, frozen=True):
     """The range from which election timeouts are drawn (ns)."""
 
     low: int

@@ -6,7 +6,8 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+
+import msgspec
 
 from node.raft.log_view import LogView
 from node.raft.membership import Memberships
@@ -27,8 +28,7 @@ from node.raft.types import (
 from node.raft.voter import Voter
 
 
-@dataclass(frozen=True, slots=True)
-class Accepted:
+class Accepted(msgspec.Struct, frozen=True):
     """Our log matches the leader's at the previous entry.
 
     It now matches the leader's log up to `verified`. `new` are the batches that we lack.
@@ -40,8 +40,7 @@ class Accepted:
     new: tuple[Batch, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class Refused:
+class Refused(msgspec.Struct, frozen=True):
     """Our log does not contain (prev_index, prev_term). The leader may continue at the hint."""
 
     hint_index: Index

@@ -260,6 +260,17 @@ class Leadership:
 
     # ---- sending -------------------------------------------------------------------------
 
+    @property
+    def has_work(self) -> bool:
+        """Whether there may be something to send: for reads, a transfer, or a follower that lacks entries."""
+        return (
+            self.transfer is not None or bool(self.reads) or not self.has_sent(self._log.last_index)
+        )
+
+    def has_sent(self, index: Index) -> bool:
+        """Tell whether every follower was sent the entries up to `index`."""
+        return all(progress.next > index for progress in self.progress.values())
+
     def replicate(self, commit: Index, now: int) -> None:
         """Send every follower the entries that it lacks, as its window allows. Called once per `Ready`."""
         for peer, progress in self.progress.items():

@@ -5,13 +5,12 @@ Every message has a group, sender, receiver and term. Numbers are never reused.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+import msgspec
 
 from node.raft.types import NO_INDEX, Batch, BatchMeta, Buffer, GroupId, Index, NodeId, Term
 
 
-@dataclass(frozen=True, slots=True)
-class PreVote:
+class PreVote(msgspec.Struct, frozen=True):
     """Asks: would you vote for me in `term`? The sender has not entered that term yet. Thesis §9.6."""
 
     group: GroupId
@@ -22,8 +21,7 @@ class PreVote:
     last_term: Term
 
 
-@dataclass(frozen=True, slots=True)
-class PreVoteReply:
+class PreVoteReply(msgspec.Struct, frozen=True):
     """If granted, `term` is the proposed one. If refused, it is the voter's own."""
 
     group: GroupId
@@ -33,8 +31,7 @@ class PreVoteReply:
     granted: bool
 
 
-@dataclass(frozen=True, slots=True)
-class Vote:
+class Vote(msgspec.Struct, frozen=True):
     """RequestVote of Raft §5.2. It leaves only after the sender's term and own vote are durable.
 
     `transfer`: the leader itself asked for this election, so its followers may vote (thesis
@@ -50,8 +47,7 @@ class Vote:
     transfer: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class VoteReply:
+class VoteReply(msgspec.Struct, frozen=True):
     """Leaves only after the voter's term and vote are durable (Raft figure 2)."""
 
     group: GroupId
@@ -61,8 +57,7 @@ class VoteReply:
     granted: bool
 
 
-@dataclass(frozen=True, slots=True)
-class Append:
+class Append(msgspec.Struct, frozen=True):
     """AppendEntries of Raft §5.3 with whole batches. Without batches it is a probe.
 
     An outgoing Append contains `BatchMeta` only; the runtime adds the bytes before sending. An
@@ -79,8 +74,7 @@ class Append:
     batches: tuple[Batch | BatchMeta, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class AppendReply:
+class AppendReply(msgspec.Struct, frozen=True):
     """The answer to an Append (Raft §5.3).
 
     Accepted: the log matches up to `index`, and this is durable. Refused: `index` is the refused
@@ -97,8 +91,7 @@ class AppendReply:
     hint_term: Term
 
 
-@dataclass(frozen=True, slots=True)
-class Heartbeat:
+class Heartbeat(msgspec.Struct, frozen=True):
     """Tells the followers that the leader is alive.
 
     `commit` is the leader's commit index; a follower uses it only as far as it has checked its log.
@@ -117,8 +110,7 @@ class Heartbeat:
     quiesce: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class HeartbeatReply:
+class HeartbeatReply(msgspec.Struct, frozen=True):
     """Answers a heartbeat with the same `round`. It proves that the sender still followed this leader.
 
     `commit` is the sender's commit index. If it is lower than its match, the follower has
@@ -138,8 +130,7 @@ class HeartbeatReply:
     full: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class TimeoutNow:
+class TimeoutNow(msgspec.Struct, frozen=True):
     """Tells a node with a complete log to start an election at once, to become the leader (thesis §3.10).
 
     `reason` is a number of `node.raft.cause.Reason`.
@@ -152,8 +143,7 @@ class TimeoutNow:
     reason: int
 
 
-@dataclass(frozen=True, slots=True)
-class SnapshotOffer:
+class SnapshotOffer(msgspec.Struct, frozen=True):
     """Tells a follower that the leader's log no longer has the entries that it needs next (Raft §7).
 
     The leader has a snapshot of all entries up to `index`, whose term is `last_term`. It repeats the
@@ -168,8 +158,7 @@ class SnapshotOffer:
     last_term: Term
 
 
-@dataclass(frozen=True, slots=True)
-class SnapshotFetch:
+class SnapshotFetch(msgspec.Struct, frozen=True):
     """Asks a node for the part of its snapshot at `index` that begins at byte `offset`.
 
     Fetches and parts only copy a file (see `node.storage.transfer`). Raft takes no part in that, so
@@ -184,8 +173,7 @@ class SnapshotFetch:
     offset: int
 
 
-@dataclass(frozen=True, slots=True)
-class SnapshotPart:
+class SnapshotPart(msgspec.Struct, frozen=True):
     """A part of a snapshot's file, which has `size` bytes. An empty part: the sender no longer has it."""
 
     group: GroupId
@@ -198,8 +186,7 @@ class SnapshotPart:
     content: Buffer
 
 
-@dataclass(frozen=True, slots=True)
-class ReadIndex:
+class ReadIndex(msgspec.Struct, frozen=True):
     """A follower asks the leader: how far must I have applied the log to serve my reads? Thesis §6.4."""
 
     group: GroupId
@@ -209,8 +196,7 @@ class ReadIndex:
     round: int
 
 
-@dataclass(frozen=True, slots=True)
-class ReadIndexReply:
+class ReadIndexReply(msgspec.Struct, frozen=True):
     """The leader's commit index, confirmed by a quorum after the question with the same `round` arrived."""
 
     group: GroupId
@@ -221,8 +207,7 @@ class ReadIndexReply:
     index: Index
 
 
-@dataclass(frozen=True, slots=True)
-class NodeBeat:
+class NodeBeat(msgspec.Struct, frozen=True):
     """Says that the sender's process is alive, for all its quiescent groups.
 
     `ack` asks for a beat in return. `group` and `term` are 0, because every message has these

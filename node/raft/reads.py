@@ -48,6 +48,10 @@ class PendingReads:
         """Return how many reads are pending."""
         return len(self._waiting) + sum(len(contexts) for *_, contexts in self._rounds)
 
+    def __bool__(self) -> bool:
+        """Tell whether any read is pending."""
+        return bool(self._waiting or self._rounds)
+
     def add(self, context: ReadContext | ReadIndex, max_age_ns: int = 0) -> None:
         """Add a read. It may use a proof that is up to `max_age_ns` old, else it needs a new round."""
         self._waiting.append((context, max_age_ns))

@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+import msgspec
 
 from node.raft.log_view import LogView
 from node.raft.messages import AppendReply, Message, ReadIndex, SnapshotOffer
 from node.raft.types import Batch, HardState, Index, LogStart, ReadContext, Term
 
 
-@dataclass(frozen=True, slots=True)
-class PersistToken:
+class PersistToken(msgspec.Struct, frozen=True):
     """Identifies a storage request. The caller passes it to `Core.persisted` when the request is durable.
 
     `epoch` counts truncations of the log. An entry written in an older epoch may have been
@@ -23,8 +22,7 @@ class PersistToken:
     last_term: Term
 
 
-@dataclass(frozen=True, slots=True)
-class ReadGrant:
+class ReadGrant(msgspec.Struct, frozen=True):
     """The answer to a read (thesis §6.4): serve it once `index` is applied, or refuse it (`ok` is False)."""
 
     context: ReadContext | ReadIndex
@@ -32,8 +30,7 @@ class ReadGrant:
     ok: bool
 
 
-@dataclass(frozen=True, slots=True)
-class Ready:
+class Ready(msgspec.Struct, frozen=True):
     """Everything that the core wants done. The caller takes it once per turn.
 
     The caller must:

@@ -11,6 +11,8 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import Final, NewType
 
+import msgspec
+
 Term = NewType("Term", int)
 Index = NewType("Index", int)
 NodeId = NewType("NodeId", int)
@@ -37,8 +39,7 @@ class Role(Enum):
     LEADER = "leader"
 
 
-@dataclass(frozen=True, slots=True)
-class BatchMeta:
+class BatchMeta(msgspec.Struct, frozen=True, gc=False):
     """The identity and size of a batch. The core never needs its bytes.
 
     (term, base_index) identifies a batch in a group, because a leader creates only one batch per
@@ -53,11 +54,10 @@ class BatchMeta:
     @property
     def last_index(self) -> Index:
         """Index of the last entry in the batch."""
-        return Index(self.base_index + self.count - 1)
+        return self.base_index + self.count - 1  # type: ignore[return-value]  # `Index()` doubles the time
 
 
-@dataclass(frozen=True, slots=True)
-class Batch:
+class Batch(msgspec.Struct, frozen=True):
     """An encoded batch. The bytes are the same in messages, in every log and in memory.
 
     The core passes on `header`, `body` and `leader_time_ms` (replicated time) without reading them.
@@ -71,8 +71,7 @@ class Batch:
     """Set if this is the entry of a membership."""
 
 
-@dataclass(frozen=True, slots=True)
-class Membership:
+class Membership(msgspec.Struct, frozen=True):
     """The nodes of a group (Raft §6).
 
     A change to other voters takes three steps, each an entry of the log:
@@ -107,8 +106,7 @@ class Membership:
         return node in self.voters or node in self.outgoing
 
 
-@dataclass(frozen=True, slots=True)
-class MembershipChange:
+class MembershipChange(msgspec.Struct, frozen=True):
     """A membership and the place of its entry. A node uses it from the moment when it has the entry."""
 
     index: Index
@@ -116,8 +114,7 @@ class MembershipChange:
     membership: Membership
 
 
-@dataclass(frozen=True, slots=True)
-class HardState:
+class HardState(msgspec.Struct, frozen=True):
     """Term and vote. They must be durable before any reply that depends on them (Raft figure 2).
 
     `changes` are the membership entries of the log: the last committed one, and those after it. So a
@@ -129,8 +126,7 @@ class HardState:
     changes: tuple[MembershipChange, ...] = ()
 
 
-@dataclass(frozen=True, slots=True)
-class LogStart:
+class LogStart(msgspec.Struct, frozen=True):
     """The compaction point: a snapshot contains all entries up to `index` (0, 0: none)."""
 
     index: Index = NO_INDEX
@@ -173,7 +169,7 @@ class CoreConfig:
     message_batches_max: int = 16
     """Each batch costs time, however small it is. A window of 64 messages has at most 1,024 batches. By
     bytes alone it could have 80,000, and the leader would send no heartbeat for seconds."""
-    window_bytes_max: int = 8 << 20
+    window_bytes_max: int = 16 << 20
     window_messages_max: int = 64
     uncommitted_bytes_max: int = 64 << 20
     hold_bytes_max: int = HOLD_BYTES_MAX

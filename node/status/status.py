@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import os
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final
+
+import msgspec
 
 from node.config import NodeConfig
 from node.faults import DiskState
@@ -33,8 +35,7 @@ RUNS_MAX: Final = 16
 """Runs of terms in a snapshot: the last 16 elections."""
 
 
-@dataclass(frozen=True, slots=True)
-class StatusSource:
+class StatusSource(msgspec.Struct, frozen=True):
     """Facts that no part of the node counts itself."""
 
     config: NodeConfig

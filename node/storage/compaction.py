@@ -2,8 +2,8 @@
 
 Theory of operation
 -------------------
-A group is due when the log has grown by `log_bytes_min`, or by 1.5 times the size of its state if that is
-more. So snapshots add at most two thirds to what is written, and a start reads at most 2.5 times the state,
+A group is due when the log has grown by `CompactionPolicy.log_bytes`: three times a large state, eight times a
+small one. So snapshots add at most a third to what is written. A start reads at most four times a large state,
 and what the log got while the snapshot was written. The machine is frozen at `applied`, which is a batch
 end and must be durable here (after a crash the log must reach the snapshot); its chunks are read
 out in slices between turns, and the file is written and synced in the background. Only then the
@@ -46,6 +46,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import Final
 
+import msgspec
+
 from node.limits import QUEUED_BYTES_MAX as LOG_QUEUED_BYTES_MAX
 from node.ports import Clock, FrozenState, LogStore, SnapshotDone, Snapshots, SnapshotSink
 from node.raft.types import GroupId, Index, LogStart
@@ -53,8 +55,10 @@ from node.runtime import GroupRuntime
 
 _ALWAYS_DUE: Final = 1 << 62
 """More bytes than any state or log has."""
-LOG_STATES: Final = 4
-"""The log between two snapshots is so many times as large as the state (docs/adr/0019)."""
+LOG_STATES: Final = 3
+"""The log between two snapshots is at least so many times as large as the state (docs/adr/0019)."""
+LOG_STATES_SMALL: Final = 8
+"""The same for a small state, whose log is quickly read at a start."""
 CHUNK_BYTES: Final = 256 << 10
 """About 250 entries of 1 KiB take 0.3 ms, which is much less than a slice."""
 QUEUED_BYTES_MAX: Final = 8 << 20
@@ -95,6 +99,15 @@ class CompactionPolicy:
     look_ns: int = LOOK_NS
     retain_ns: int = 0
     retain_bytes_max: int = RETAIN_BYTES_MAX
+    seldom: bool = False
+    """True in a process. The simulator's runs are short, so it takes a snapshot after 1.5 states of log."""
+
+    def log_bytes(self, state_bytes: int) -> int:
+        """Return how much the log grows between two snapshots of a state."""
+        if not self.seldom:
+            return max(self.log_bytes_min, state_bytes * 3 // 2)
+        small = min(LOG_STATES_SMALL * state_bytes, LOG_STATES * self.log_bytes_min)
+        return max(self.log_bytes_min, small, LOG_STATES * state_bytes)
 
     def within(self, share_bytes: int) -> CompactionPolicy:
         """Return this policy, with at most `share_bytes` for each purpose."""
@@ -106,8 +119,7 @@ class CompactionPolicy:
         )
 
 
-@dataclass(frozen=True, slots=True)
-class CompactionPorts:
+class CompactionPorts(msgspec.Struct, frozen=True):
     """What compaction needs from its surroundings."""
 
     store: LogStore
@@ -335,8 +347,7 @@ class Compactor:
             return (
                 True  # keys were deleted: the new snapshot takes at most half of what it replaces
             )
-        more = min(state_bytes // 2, self._share_bytes)
-        return grown >= max(policy.log_bytes_min, state_bytes + more)
+        return grown >= min(policy.log_bytes(state_bytes), state_bytes + self._share_bytes)
 
     def _copy_slice(self) -> None:
         """Append the next slice of the first tail again."""

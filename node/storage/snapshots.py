@@ -32,9 +32,10 @@ import re
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
 from struct import Struct
 from typing import Final, Protocol
+
+import msgspec
 
 from node.kv.commands import pack_membership, unpack_membership
 from node.limits import SNAPSHOT_CHUNK_BYTES_MAX
@@ -59,8 +60,7 @@ _CRC: Final = Struct("<I")
 _END: Final = 0xFFFF_FFFF
 _NAME: Final = re.compile(r"(\d{6,})-(\d{16,})\.snap")
 SYNC_BYTES: Final = 4 << 20
-"""A snapshot is synced after so many bytes. It is also the log's largest write, so neither waits longer for
-the other than for itself."""
+"""A snapshot is synced after so many bytes, so that the log never waits long behind it."""
 
 Done = Callable[[Exception | None], None]
 
@@ -262,8 +262,7 @@ class ReceivedSnapshot(SnapshotWriter):
         self._end()
 
 
-@dataclass(frozen=True, slots=True)
-class SnapshotHeader:
+class SnapshotHeader(msgspec.Struct, frozen=True):
     """The header of a snapshot file. `owner` is the node that has the file."""
 
     owner: LogIdentity

@@ -4,7 +4,8 @@ The main thread calls everything here except `_on_complete`, which the WAL threa
 only appends to a deque (atomic under the interpreter) and wakes the main thread.
 
 A batch stays in memory until it is durable *and* older than CACHE_BYTES_MAX of newer ones; after
-that it is read back from its segment, both CRCs verified. What is counted is its bytes and
+that it is read back from its segment, both CRCs verified. A large one leaves earlier (`uncache`).
+What is counted is its bytes and
 SLOT_BYTES for the objects around them.
 
 A batch that keeps old segments from being used again can be appended again (`append_again`): until
@@ -21,6 +22,8 @@ from dataclasses import dataclass, field
 from itertools import takewhile
 from struct import Struct
 from typing import Final
+
+import msgspec
 
 from node.kv.commands import holds_membership, membership_in, pack_membership, unpack_membership
 from node.limits import CACHE_BYTES_MAX, QUEUED_BYTES_MAX
@@ -43,6 +46,8 @@ from wal.segment import number_of_position
 
 SLOT_BYTES: Final = 512
 """Memory of a cached batch in addition to its own bytes: objects, slot, table entry."""
+UNCACHED_BYTES_MIN: Final = 64 << 10
+"""A smaller batch stays in the cache in any case, because reading it back costs much per byte."""
 LOOK_NS: Final = 1_000_000
 """How often a busy node checks the free space (3 µs). At 1 GB/s the disk gets 1 MB in this time."""
 SMALL_BYTES: Final = 4096
@@ -61,8 +66,7 @@ def _nobody(end: int) -> None:
     del end  # does nothing: the caller does not want to know
 
 
-@dataclass(slots=True)
-class _Slot:
+class _Slot(msgspec.Struct, gc=False):
     """Where one batch is: in memory, on disk, or both. `ref` is None until it is durable."""
 
     batch: Batch | None
@@ -104,16 +108,14 @@ class _GroupSlots:
         slot.segment = 0
 
 
-@dataclass(frozen=True, slots=True)
-class _Request:
+class _Request(msgspec.Struct, frozen=True):
     """One storage request: its number and, per record, the group and slot of a batch or None."""
 
     number: int
     slots: tuple[tuple[_GroupSlots, _Slot] | None, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class _Copies:
+class _Copies(msgspec.Struct, frozen=True):
     """Batches that are being copied to the head of the log."""
 
     group: _GroupSlots
@@ -222,9 +224,9 @@ class WalStore:
         self.stalled_ns = now - self._moved_at
         if now < self._look_at:
             return
-        self._look_at = now + LOOK_NS
         with contextlib.suppress(OSError):  # the log will find the problem itself and report it
             self._space = self._log.look_at_disk()
+        self._look_at = now + LOOK_NS
 
     @property
     def share_bytes(self) -> int:
@@ -289,7 +291,9 @@ class WalStore:
         records: list[Record] = []
         slots: list[tuple[_GroupSlots, _Slot] | None] = []
         for write in writes:
-            group = self._groups.setdefault(write.group, _GroupSlots())
+            if write.group not in self._groups:
+                self._groups[write.group] = _GroupSlots()
+            group = self._groups[write.group]
             by_base = group.by_base
             if write.truncate_from is not None:
                 records.append(truncate_record(write.group, write.truncate_from))
@@ -421,6 +425,12 @@ class WalStore:
             return slot.batch
         assert slot.ref is not None, "a batch is in memory until it is durable"
         return batch_of_record(self._log.read(group, slot.ref))
+
+    def uncache(self, group: GroupId, base_index: Index) -> None:
+        """Free a large, durable batch. The next one gets its memory, which is still in the processor's cache."""
+        slot = self._groups[group].by_base[base_index]
+        if slot.size >= UNCACHED_BYTES_MIN and slot.ref is not None:
+            slot.batch = None
 
     def _remember(self, slot: _Slot) -> None:
         self._cached.append(slot)

@@ -30,6 +30,11 @@ class FakeClient:
             PutList(items), BulkResult(len(items), [(range(len(items)), outcomes)], {})
         )
 
+    def put_nowait(self, key: bytes, value: bytes, timeout_s: float) -> ClientFuture[Outcome]:
+        """Take one put."""
+        self.bulks.append(1)
+        return self._take(None, Outcome(0, 1))
+
     def get_many_nowait(
         self, keys: Sequence[bytes], timeout_s: float, *, mode: ReadMode | None
     ) -> ClientFuture[BulkResult[GetResult]]:

@@ -2,12 +2,10 @@
 
 import os
 import signal
-from collections.abc import Sequence
 
 import pytest
 
 from cluster.client.api import ClientFuture
-from cluster.client.bulk import BulkResult
 from cluster.load.run import Interrupted, Load, LoadPlan
 from cluster.load.workload import synthetic
 from node.kv.outcomes import Outcome
@@ -25,13 +23,11 @@ class Interrupting(FakeClient):
         self._number = number
         self._times = times
 
-    def put_many_nowait(
-        self, items: Sequence[tuple[bytes, bytes]], timeout_s: float
-    ) -> ClientFuture[BulkResult[Outcome]]:
+    def put_nowait(self, key: bytes, value: bytes, timeout_s: float) -> ClientFuture[Outcome]:
         if len(self.bulks) == self._at - 1:
             for _ in range(self._times):
                 os.kill(os.getpid(), self._number)
-        return super().put_many_nowait(items, timeout_s)
+        return super().put_nowait(key, value, timeout_s)
 
 
 def load(client: FakeClient) -> Load:

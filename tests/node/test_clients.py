@@ -6,11 +6,11 @@ import struct
 import tempfile
 import time
 from collections.abc import Iterator
-from dataclasses import replace
 
 import msgpack
 import pytest
 import zmq
+from msgspec import structs
 
 from node.kv.outcomes import Outcome
 from node.lanes.client_wire import (
@@ -294,12 +294,23 @@ def test_a_large_request_that_is_a_batch_of_its_own_is_not_copied(rig):
     assert rig.node.runtime._gathered == []
 
 
-def test_requests_that_are_joined_give_their_memory_back(rig):
+def test_requests_that_are_joined_give_their_memory_back(rig, monkeypatch):
+    monkeypatch.setattr("node.storage.store.UNCACHED_BYTES_MIN", 1 << 30)
     runtime = rig.node.runtime
     for number in (8, 9):
         request = write_of(b"x" * 70_000, request_id=number)
-        runtime.write(replace(request, body=memoryview(request.body)))
+        runtime.write(structs.replace(request, body=memoryview(request.body)))
     rig.node.run_until_idle()
     last = rig.node.core.log.batches[-1]
     assert last.count == 2
     assert type(rig.node.store.read(GroupId(0), last.base_index).body) is bytes
+
+
+@pytest.mark.parametrize(("size", "is_kept"), [(1_000, True), (70_000, False)])
+def test_a_large_batch_leaves_the_memory_when_it_is_applied_and_stays_readable(rig, size, is_kept):
+    request = write_of(b"x" * size)
+    rig.node.runtime.write(request)
+    rig.node.run_until_idle()
+    place = GroupId(0), rig.node.core.log.batches[-1].base_index
+    batch = rig.node.store.read(*place)
+    assert (batch.body, batch is rig.node.store.read(*place)) == (request.body, is_kept)

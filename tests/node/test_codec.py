@@ -5,10 +5,10 @@ from __future__ import annotations
 import random
 import struct
 import tracemalloc
-from dataclasses import fields, replace
 from typing import Any
 
 import pytest
+from msgspec import structs
 
 from node.lanes.admin import Malformed, encode_request
 from node.lanes.admin import decode_request as decode_admin_request
@@ -53,7 +53,7 @@ def messages_with(number: int) -> list:
     made = []
     for kind in MESSAGE_TYPES.values():
         values: dict[str, Any] = {
-            spec.name: True if spec.type == "bool" else number for spec in fields(kind)
+            spec.name: True if spec.type is bool else number for spec in structs.fields(kind)
         }
         values |= {"sender": 2, "to": 1}
         if kind is Append:
@@ -101,7 +101,7 @@ def test_every_message_survives_the_wire(number):
 
 
 def test_a_control_frame_carries_the_messages_of_many_groups_in_order():
-    beats = [replace(BEAT, group=GroupId(group)) for group in range(1024)]
+    beats = [structs.replace(BEAT, group=GroupId(group)) for group in range(1024)]
     assert decode_peer_frame(TO, [encode_control(ME, beats)])[1] == beats
 
 
@@ -287,7 +287,7 @@ def test_an_envelope_over_its_limit_is_refused_unread():
 def forged(body: bytes, **changes) -> tuple[bytes, bytes]:
     """A batch whose header is sound, CRCs included, and says what a test wants."""
     header = RecordHeader(Kind.BATCH, group=0, count=1, term=3, base_index=5)
-    record = record_of(replace(header, **changes), body)
+    record = record_of(structs.replace(header, **changes), body)
     return record.header, bytes(record.body)
 
 
@@ -410,13 +410,13 @@ def honest_admin_frames() -> list[list[bytes]]:
 
 def check_sound(message: object) -> None:
     """What got through is within every limit: it may be appended and applied."""
-    for spec in fields(message):  # type: ignore[arg-type]  # every message is a dataclass
+    for spec in structs.fields(message):  # type: ignore[arg-type]  # every message is a Struct
         value = getattr(message, spec.name)
         if spec.name == "batches":
             for batch in value:
                 assert len(split_batch_body(batch.meta.count, batch.body)) == batch.meta.count
                 assert RecordHeader.unpack(batch.header).group == message.group  # type: ignore[attr-defined]  # likewise
-        elif spec.type == "bool":
+        elif spec.type is bool:
             assert type(value) is bool
         else:
             assert type(value) is int

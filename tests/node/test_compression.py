@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import random
 import struct
-from dataclasses import replace
 from typing import Any
 
 import pytest
+from msgspec import structs
 
 from node.assembly import Member, Ports, assemble
 from node.lanes.codec import WireError, build_batch, decode_batch
@@ -78,7 +78,7 @@ def test_without_a_codec_nothing_is_tried() -> None:
 
 def forged(body: bytes, count: int, flags: int) -> tuple[bytes, bytes]:
     header = RecordHeader.unpack(build_batch(PLACE, 0, [(1, body_of(b"x"))]).header)
-    record = record_of(replace(header, count=count, flags=flags), body)
+    record = record_of(structs.replace(header, count=count, flags=flags), body)
     return record.header, bytes(record.body)
 
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import errno
 import os
-from dataclasses import replace
 
 import pytest
+from msgspec import structs
 
 import node.storage.store
 from node.lanes.codec import WireError
@@ -178,8 +178,8 @@ def test_a_damaged_batch_is_stopped_at_the_edge(three):
     [append, _] = [m for m in leader.turn() if isinstance(m, Append)]
     [batch] = append.batches
     assert isinstance(batch, Batch)
-    damaged = replace(batch, body=bytes(batch.body)[:-1] + b"?")
-    broken = replace(append, batches=(damaged,))
+    damaged = structs.replace(batch, body=bytes(batch.body)[:-1] + b"?")
+    broken = structs.replace(append, batches=(damaged,))
     with pytest.raises(WireError, match="CRC"):
         over_the_wire(broken)
 

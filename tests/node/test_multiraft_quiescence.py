@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
-from dataclasses import replace
 
 import pytest
+from msgspec import structs
 
 from node.raft.messages import Message, NodeBeat, TimeoutNow
 from node.raft.types import GroupId, NodeId, Role, Term
@@ -135,7 +135,7 @@ def write(town: Town, group: int) -> int:
     """Write to a group at its leader; return how many answers there are."""
     leader = town.cluster[town.leader(group)]
     leader.replies.take()
-    request = replace(write_of(SESSION), group=GroupId(group))
+    request = structs.replace(write_of(SESSION), group=GroupId(group))
     leader.multi.groups[GroupId(group)].write(request)
     leader.turn()
     town.run(0)
@@ -184,7 +184,7 @@ def test_one_group_works_while_the_others_stay_quiescent(town):
 
 def test_a_linearizable_read_wakes_its_group_and_is_answered(town):
     leader = town.cluster[town.leader(9)]
-    leader.multi.groups[GroupId(9)].read(replace(read_of([1, b"k"]), group=GroupId(9)))
+    leader.multi.groups[GroupId(9)].read(structs.replace(read_of([1, b"k"]), group=GroupId(9)))
     leader.turn()
     assert leader.replies.take() == [], "not without a round"
     town.run(0)
@@ -194,7 +194,7 @@ def test_a_linearizable_read_wakes_its_group_and_is_answered(town):
 
 def test_a_local_read_wakes_no_group(town):
     node = town.cluster[2]
-    request = replace(read_of([1, b"k"], local=True), group=GroupId(0))
+    request = structs.replace(read_of([1, b"k"], local=True), group=GroupId(0))
     node.multi.groups[GroupId(0)].read(request)
     node.turn()
     assert len(node.replies.take()) == 1

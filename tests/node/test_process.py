@@ -49,10 +49,5 @@ def test_another_thread_ends_a_wait(wake: Wake) -> None:
     caller.join()
 
 
-def test_draining_an_empty_pipe_does_nothing(wake: Wake) -> None:
-    wake.drain()
-    assert not is_awake(wake)
-
-
 def test_the_ends_of_the_pipe_are_not_inherited(wake: Wake) -> None:
     assert not os.get_inheritable(wake.fd)

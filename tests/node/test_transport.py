@@ -5,14 +5,15 @@ from __future__ import annotations
 import tempfile
 import time
 from collections.abc import Iterator, Sequence
-from dataclasses import replace
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 import zmq
+from msgspec import structs
 
 from node.lanes.codec import Sender, decode_peer_frame, encode_bulk, encode_control
-from node.lanes.peers import PEER_LANES, PeerTransport, _shared, bind_router
+from node.lanes.peers import PEER_LANES, PeerTransport, bind_router
 from node.limits import (
     DRAIN_CONTROL_BYTES_MAX,
     DRAIN_FRAMES_MAX,
@@ -22,6 +23,7 @@ from node.limits import (
 )
 from node.raft.messages import Append, Heartbeat, Message
 from node.raft.types import Batch, Buffer, GroupId, Index, NodeId, Term
+from node.sockets import send_parts
 from tests.node.mutants import DEEP, SEAL_BYTES, peer_mutants
 from tests.node.rig import CLUSTER, batch_of
 
@@ -291,7 +293,9 @@ def test_a_frame_that_comes_again_is_dropped_and_counted_on_its_lane(rig):
     assert rig.control.replayed == rig.data.replayed == 2
     control.send(frame_of(beat(), incarnation=2, number=1))
     control.send(frame_of(beat(), node=OTHER, number=1))
-    assert rig.receive(10) == [beat(), replace(beat(), sender=OTHER)], "a life, a node of its own"
+    assert rig.receive(10) == [beat(), structs.replace(beat(), sender=OTHER)], (
+        "a life, a node of its own"
+    )
 
 
 def test_a_frame_replayed_on_the_other_lane_is_malformed_there_and_moves_no_number(rig):
@@ -464,6 +468,7 @@ def test_two_clients_of_one_name_leave_the_router_working(rig):
 def test_only_a_view_of_a_whole_frame_is_sent_as_that_frame():
     frame = zmq.Frame(bytes(range(256)) * 512)
     whole = frame.buffer
-    assert _shared(whole) is frame
-    for part in (whole[1:], whole[:-1], bytes(whole), memoryview(bytes(whole)), b""):
-        assert _shared(part) is part
+    others, socket = [whole[1:], whole[:-1], bytes(whole), memoryview(bytes(whole)), b""], Mock()
+    send_parts(socket, [whole, *others])
+    for call, part in zip(socket.send.call_args_list, [frame, *others], strict=True):
+        assert call.args[0] is part

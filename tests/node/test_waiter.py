@@ -12,7 +12,8 @@ import zmq
 from node.lanes.client_wire import encode_write_request
 from node.lanes.clients import ClientLane
 from node.lanes.peers import bind_router
-from node.waiter import Waiter, has_message
+from node.sockets import has_message
+from node.waiter import Waiter
 from tests.node.rig import CLUSTER, SESSION, Node, write_of
 
 PATIENCE_S = 60
@@ -24,7 +25,7 @@ class Rig:
 
     def __init__(self) -> None:
         self.context: zmq.Context = zmq.Context()
-        self.waiter = Waiter()
+        self.waiter = Waiter[str]()
         self.ours: dict[str, zmq.Socket] = {}
         self.theirs: dict[str, zmq.Socket] = {}
 
@@ -186,7 +187,7 @@ def test_many_sockets_and_files_are_told_apart(rig):
 
 def test_closing_leaves_no_descriptor_and_no_owner_without_its_own():
     before = len(os.listdir("/proc/self/fd"))
-    waiter = Waiter()
+    waiter = Waiter[str]()
     read_end, write_end = os.pipe()
     waiter.add_file("pipe", read_end)
     waiter.close()

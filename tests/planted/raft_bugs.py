@@ -8,9 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager
-from dataclasses import replace
 from typing import Any
 from unittest.mock import patch
+
+from msgspec import structs
 
 import node.raft.core as core_module
 import node.raft.follower as follower_module
@@ -54,7 +55,7 @@ def ack_before_fsync() -> AbstractContextManager[object]:
     def planted(self: Core, now: int) -> Ready:
         ready = original(self, now)
         early = ready.send_now + ready.send_after_sync
-        return replace(ready, send_now=early, send_after_sync=())
+        return structs.replace(ready, send_now=early, send_after_sync=())
 
     return patch.object(Core, "ready", planted)
 
@@ -137,7 +138,7 @@ def late_completion_accepted() -> AbstractContextManager[object]:
     original = Core.persisted
 
     def planted(self: Core, token: PersistToken, now: int) -> None:
-        original(self, replace(token, epoch=self._outbox.epoch), now)
+        original(self, structs.replace(token, epoch=self._outbox.epoch), now)
 
     return patch.object(Core, "persisted", planted)
 
@@ -228,7 +229,7 @@ def ack_overtakes_its_fsync() -> AbstractContextManager[object]:
         acks = tuple(m for m in ready.send_after_sync if isinstance(m, AppendReply))
         if ready.token is not None or not acks:
             return ready
-        return replace(ready, send_now=ready.send_now + acks, send_after_sync=())
+        return structs.replace(ready, send_now=ready.send_now + acks, send_after_sync=())
 
     return patch.object(Core, "ready", planted)
 

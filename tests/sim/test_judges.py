@@ -5,6 +5,7 @@ from dataclasses import replace
 from unittest.mock import patch
 
 import pytest
+from msgspec import structs
 
 from cluster.check import judge as judges_of_models
 from cluster.client.lane import Lane
@@ -57,7 +58,7 @@ def test_a_read_of_an_unwritten_value_is_refused_by_both_judges(world: World) ->
         if isinstance(op.result, GetResult) and op.result.item is not None
     )
     assert told.item is not None
-    op.result = replace(told, item=replace(told.item, value=b"another value"))
+    op.result = structs.replace(told, item=structs.replace(told.item, value=b"another value"))
     try:
         found = verdicts(world)
     finally:

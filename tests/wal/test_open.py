@@ -7,11 +7,11 @@ import random
 import subprocess
 import sys
 from collections.abc import Callable
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec import structs
 
 from tests.wal.support import (
     DIRECTORY,
@@ -228,11 +228,11 @@ SECOND = f"{DIRECTORY}/00000002.wal"
 
 
 def one_group_more(groups: Groups) -> Groups:
-    return *groups, replace(groups[0], group=9)
+    return *groups, structs.replace(groups[0], group=9)
 
 
 def other_group(**changes: Any) -> Callable[[Groups], Groups]:
-    return lambda groups: (replace(groups[0], **changes), *groups[1:])
+    return lambda groups: (structs.replace(groups[0], **changes), *groups[1:])
 
 
 def two_segments() -> MemoryDisk:
@@ -252,7 +252,7 @@ def forge_checkpoint(
     frame = next(read_frames(file, 2, Stop()))
     file.close()
     true = decode_checkpoint(frame.body)
-    record = replace(true, groups=forge(true.groups)).record()
+    record = structs.replace(true, groups=forge(true.groups)).record()
     prefix = frame.prefix._replace(
         sequence=frame.sequence + sequence,
         frame_len=96 + len(record.body),

@@ -20,6 +20,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final, Literal, get_args
 
+import msgspec
+
 from wal.faults.draws import Stream
 
 DiskOperation = Literal["create", "write", "sync", "truncate", "rename", "unlink", "dir-sync"]
@@ -94,8 +96,7 @@ class Fault:
         return f"{what}{share}{often}, for {self.for_ms / 1000:g} s"
 
 
-@dataclass(frozen=True, slots=True)
-class FaultReport:
+class FaultReport(msgspec.Struct, frozen=True):
     """The state of a fault: the proof that it took effect, or that it did not."""
 
     fault: Fault

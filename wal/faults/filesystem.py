@@ -12,7 +12,8 @@ import errno
 import os
 from collections.abc import Sequence
 from contextlib import closing
-from dataclasses import dataclass
+
+import msgspec
 
 from wal.faults.faults import FaultBoard
 from wal.faults.power_loss import WriteBackFile
@@ -236,8 +237,7 @@ class FaultFilesystem:
         return self._inner.lock(path)
 
 
-@dataclass(frozen=True, slots=True)
-class Flip:
+class Flip(msgspec.Struct, frozen=True):
     """A bit that was flipped in a file."""
 
     path: str

@@ -12,8 +12,9 @@ Synced data never changes. `wal.faults.memory_disk` and `wal.faults.power_loss` 
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
 from typing import Final, TypeVar
+
+import msgspec
 
 from wal.faults.draws import Stream
 
@@ -30,8 +31,7 @@ class PowerCut(BaseException):
     """
 
 
-@dataclass(frozen=True, slots=True)
-class Remains:
+class Remains(msgspec.Struct, frozen=True):
     """What a power cut leaves of a file's unsynced part."""
 
     size: int

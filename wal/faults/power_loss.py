@@ -32,8 +32,9 @@ import os
 import threading
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
-from dataclasses import dataclass
 from typing import Final, Literal
+
+import msgspec
 
 from wal.faults.draws import Stream
 from wal.faults.journal import Entry, EntryState, Inode, tear_file
@@ -45,8 +46,7 @@ JOURNAL_BYTES_MAX: Final = 256 << 20
 """For all files together. The log's own queue may hold as much."""
 
 
-@dataclass(frozen=True, slots=True)
-class _Step:
+class _Step(msgspec.Struct, frozen=True):
     """One change of names."""
 
     kind: Literal["create", "rename", "unlink"]
@@ -58,8 +58,7 @@ class _Step:
 Moment = Literal["mid-write", "mid-sync"]
 
 
-@dataclass(frozen=True, slots=True)
-class Unsynced:
+class Unsynced(msgspec.Struct, frozen=True):
     """What a power cut would lose now."""
 
     size: int
@@ -68,8 +67,7 @@ class Unsynced:
     names: int
 
 
-@dataclass(frozen=True, slots=True)
-class Torn:
+class Torn(msgspec.Struct, frozen=True):
     """How much of the unsynced data a torn power cut stored."""
 
     sectors_kept: int

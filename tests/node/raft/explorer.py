@@ -25,6 +25,8 @@ from itertools import combinations, pairwise
 from pathlib import Path
 from traceback import extract_tb
 
+from msgspec import structs
+
 from node.raft.messages import Append, Heartbeat, Message, VoteReply
 from node.raft.quorum import is_quorum
 from node.raft.types import Batch, Index, LogStart, Membership, MembershipChange, NodeId, Role
@@ -190,7 +192,7 @@ class Explorer:
             for batch in log
             if batch.membership is not None
         )
-        disk = Disk(replace(self.bounds.votes[number - 1], changes=changes), log)
+        disk = Disk(structs.replace(self.bounds.votes[number - 1], changes=changes), log)
         if self.bounds.snapshots and self.bounds.snapshots[number - 1]:
             last = log[self.bounds.snapshots[number - 1] - 1].meta
             disk.snapshot = LogStart(last.base_index, last.term)
@@ -201,7 +203,7 @@ class Explorer:
         """Return the log on a node's disk at the start."""
         memberships = dict(self.bounds.memberships)
         return [
-            replace(batch, membership=memberships.get(batch.meta.base_index))
+            structs.replace(batch, membership=memberships.get(batch.meta.base_index))
             for batch in make_log(self.bounds.logs[number - 1])
         ]
 
@@ -230,7 +232,7 @@ class Explorer:
         for request in node.in_flight:
             request.messages = sorted(set(request.messages), key=repr)
             stored = request.ready
-            request.ready = replace(
+            request.ready = structs.replace(
                 stored, send_now=(), send_after_sync=(), reads=(), commit=Index(0)
             )
         vars(node).pop("ready", None)

@@ -15,6 +15,8 @@ from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 
+from msgspec import structs
+
 from node.raft.core import Core
 from node.raft.leader import Leadership
 from node.raft.log_view import LogView
@@ -58,7 +60,7 @@ def make_batch(term: int, base: int, count: int = 1, payload: str = "") -> Batch
 
 
 def build_batch(term: Term, base: Index, membership: Membership | None) -> Batch:
-    return replace(make_batch(term, base), membership=membership)
+    return structs.replace(make_batch(term, base), membership=membership)
 
 
 def make_log(terms: Sequence[int]) -> list[Batch]:
@@ -271,7 +273,7 @@ class Node:
                 names = [batch for batch in message.batches if isinstance(batch, BatchMeta)]
                 batches = tuple(self.log_of(names))
                 assert [batch.meta for batch in batches] == names, "an Append names the log"
-                return replace(message, batches=batches)
+                return structs.replace(message, batches=batches)
             case AppendReply(ok=True):
                 ends = {batch.meta.last_index for batch in self.disk.batches}
                 ends |= {Index(0), self.disk.start.index}
@@ -355,7 +357,7 @@ class Cluster:
         for message in messages:
             self.nodes[message.to].hear(message, self.now)
             if isinstance(message, NodeBeat) and message.ack:
-                answer = replace(message, sender=message.to, to=message.sender, ack=False)
+                answer = structs.replace(message, sender=message.to, to=message.sender, ack=False)
                 answers.append(answer)
         self._send(answers)
         return self.turn(messages[-1].to)

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 import pytest
+from msgspec import structs
 
 from node.raft.messages import AppendReply, Message, PreVote, PreVoteReply, Vote, VoteReply
 from node.raft.types import GroupId, HardState, NodeId, Role, Term
@@ -84,7 +83,7 @@ def test_a_message_of_an_older_term_changes_nothing_and_is_answered_with_our_ter
 def test_messages_for_others_and_of_other_groups_are_ignored():
     node = make_node()
     node.core.step(append((2, 3), 5), START)
-    node.core.step(replace(append((2, 1), 5), group=GroupId(8)), START)
+    node.core.step(structs.replace(append((2, 1), 5), group=GroupId(8)), START)
     assert node.core.term == 0
     assert not node.core.has_ready()
 

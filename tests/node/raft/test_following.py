@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 import pytest
+from msgspec import structs
 
 from node.raft.messages import Append, AppendReply, HeartbeatReply
 from node.raft.types import HardState, Index, NodeId, Role, Term
@@ -314,7 +313,7 @@ def test_a_heartbeat_reply_echoes_the_round_and_tells_commit_and_what_arrived():
     node.core.step(append(TO_ME, 1, (2, 1)), START)
     node.core.step(heartbeat(TO_ME, 1, commit=1, number=8), START)
     replies = [m for m in node.take(START) if isinstance(m, HeartbeatReply)]
-    arrived = replace(heartbeat_reply(TO_LEADER, 1, number=8, commit=1), received=Index(2))
+    arrived = structs.replace(heartbeat_reply(TO_LEADER, 1, number=8, commit=1), received=Index(2))
     assert replies == [arrived]
 
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from itertools import pairwise
 
 import pytest
+from msgspec import structs
 
 from node.raft.messages import (
     Heartbeat,
@@ -199,7 +199,7 @@ def test_followers_with_a_leader_vote_only_for_the_node_that_it_chose(quiescent)
     request = vote((3, 1), 2, (1, 1))
     lone.step(request)
     assert [m for m in lone.sync() if isinstance(m, VoteReply)] == []
-    lone.step(replace(request, transfer=True))
+    lone.step(structs.replace(request, transfer=True))
     replies = [m for m in lone.sync() if isinstance(m, VoteReply)]
     assert [(reply.granted, reply.term) for reply in replies] == [(True, 2)]
 
@@ -208,14 +208,14 @@ def test_a_leader_votes_for_whom_it_chose():
     lone = Lone(3, quiescence=True)
     lone.lead()
     lone.sync()
-    lone.step(replace(vote((2, 1), 2, (1, 1)), transfer=True))
+    lone.step(structs.replace(vote((2, 1), 2, (1, 1)), transfer=True))
     assert [m.granted for m in lone.sync() if isinstance(m, VoteReply)] == [True]
     assert (lone.core.role, lone.core.term) == (Role.FOLLOWER, 2)
 
 
 def test_the_chosen_one_still_needs_a_good_log():
     lone = make_follower()
-    lone.step(replace(vote((3, 1), 2, (0, 0)), transfer=True))
+    lone.step(structs.replace(vote((3, 1), 2, (0, 0)), transfer=True))
     assert [m.granted for m in lone.sync() if isinstance(m, VoteReply)] == [False]
 
 

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import replace
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec import structs
 
 from node.raft.follower import Accepted, Refused, judge_append
 from node.raft.log_view import LogView
@@ -163,7 +163,9 @@ def test_the_decision_agrees_with_the_entry_by_entry_rules(history, first, count
     position = min(first, len(leader))
     behind = leader[position - 1].meta if position else BatchMeta(Term(0), Index(0), 1, 0)
     prev = (behind.last_index, behind.term) if position else (0, 0)
-    message = replace(append((2, 1), 9, prev), batches=tuple(leader[position : position + count]))
+    message = structs.replace(
+        append((2, 1), 9, prev), batches=tuple(leader[position : position + count])
+    )
     view = LogView(LogStart(), [batch.meta for batch in follower])
     outcome = judge_append(view, Index(commit), message)
     expected = naive(entries(follower), commit, message)

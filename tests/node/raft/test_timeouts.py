@@ -105,7 +105,7 @@ def test_the_vote_of_a_term_is_free_or_already_the_candidates(vote, leader_known
         {"heartbeat_ns": 0},
         {"heartbeat_ns": 150 * MS},
         {"election_ns_min": 301 * MS},
-        {"message_bytes_max": 9 << 20},
+        {"message_bytes_max": 17 << 20},
         {"voters": (1, 2, 2)},
     ],
 )

@@ -1,0 +1,56 @@
+"""Sends and receives the parts of a ZeroMQ message, without ever blocking.
+
+pyzmq's `send_multipart` and `recv_multipart` compute with enums for each part. That takes 2 to 6 µs, which
+is more than the part itself takes. These functions use plain numbers.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any, Final
+
+import zmq
+
+if TYPE_CHECKING:
+    Socket = zmq.Socket[bytes]
+else:
+    Socket = zmq.Socket
+
+COPY_BELOW: Final = 512 << 10
+"""Smaller parts are copied. That is cheaper than waking the Python thread that releases a shared part."""
+_EVENTS: Final = int(zmq.EVENTS)
+_POLLIN: Final = int(zmq.POLLIN)
+_NOW: Final = int(zmq.NOBLOCK)
+_NOW_AND_MORE: Final = int(zmq.NOBLOCK | zmq.SNDMORE)
+
+
+def has_message(socket: Socket) -> bool:
+    """Tell whether a receive would succeed now. This takes half as long as a receive that fails."""
+    events: Any = socket.get(_EVENTS)
+    return bool(events & _POLLIN)
+
+
+def receive_parts(socket: Socket) -> list[memoryview]:
+    """Return the parts of the next message, without a copy; none if no message waits."""
+    parts = []
+    more = has_message(socket)
+    while more:
+        frame = socket.recv(_NOW, copy=False)
+        parts.append(frame.buffer)
+        more = frame.more
+    return parts
+
+
+def send_parts(socket: Socket, parts: Sequence[Any]) -> None:
+    """Send a message. Raises ZMQError if it cannot be queued; then no part was sent.
+
+    A part that was received is shared with ZeroMQ, and so is a large one. They must not change afterwards.
+    """
+    left = len(parts)
+    for part in parts:
+        left -= 1
+        frame: Any = part.obj if type(part) is memoryview else None
+        is_whole = type(frame) is zmq.Frame and len(frame) == len(part)
+        socket.send(
+            frame if is_whole else part, _NOW_AND_MORE if left else _NOW, len(part) < COPY_BELOW
+        )
