@@ -136,7 +136,7 @@ PEER_ENVELOPE_BYTES_MAX: Final = 1 * MIB
 """Part 0 of a peer frame: 16,384 messages × 60 bytes = 960 KiB."""
 
 BATCHES_PER_APPEND_MAX: Final = 16_384
-"""Batches in one Append: 1 MiB of the smallest batches (64 + 36 bytes) is 10,486."""
+"""Batches that one received Append may have. A leader sends far fewer (CoreConfig.message_batches_max)."""
 
 PEER_FRAME_BYTES_MAX: Final = 16 * MIB
 """One part of a peer frame: the largest batch is 8 MiB + 32 KiB (REQUEST_BYTES_MAX), twice."""

@@ -9,6 +9,7 @@ it submits puts at fixed times, in bulks of the same size.
 from __future__ import annotations
 
 import dataclasses
+import gc
 import json
 import signal
 import sys
@@ -84,7 +85,9 @@ def load_plan(plan: PacedPlan) -> LoadPlan:
 
 def drive(client: Client, plan: PacedPlan) -> dict[str, Any]:
     """Run the plan. Return what the bare pipe's client returns, and the errors."""
-    report = Load(client, load_plan(plan)).run()
+    load = Load(client, load_plan(plan))
+    gc.freeze()  # the collector need not visit the modules and the items of the bench
+    report = load.run()
     return {
         "seconds": report.seconds,
         "acked": report.acked,

@@ -5,7 +5,7 @@ Theory of operation. The sides of a comparison are started and warmed up once. T
 machine and its other load affect both. The absolute figures are only information.
 
 The bench has parts. `matrix` is every combination of nodes, value size and outstanding operations. Its turns
-are short. The other parts have the limits, and their turns are long enough to contain snapshots.
+are short. The other parts have the limits, and their turns are longer.
 """
 
 from __future__ import annotations
@@ -131,13 +131,15 @@ def _beside_bare_pipe(settings: Settings, nodes: int, say: Say) -> Iterator[Row]
         for case, part in cases:
             seconds = settings.seconds / (8 if part == "matrix" else 1)
             ours.fill(case)
-            if (case, part) == (LARGE, "goals"):  # a larger state needs more segments
-                ours.write(case, (LOG_STATES_SMALL + 4) * STATE_BYTES)
             bare.measure(case, seconds / 4)
             sides = {
                 OURS: partial(ours.measure, case, seconds),
                 BARE: partial(bare.measure, case, seconds),
             }
+            if (case, part) == (LARGE, "goals"):  # each turn has one snapshot, as in `_state`
+                period = LOG_STATES_SMALL * STATE_BYTES
+                ours.write(case, period * 3 // 2)
+                sides[OURS] = partial(ours.write, case, period)
             if part == "matrix" or case == SMALL:
                 sides[READS] = partial(ours.measure, case, seconds / 2, reads=True)
             yield take_turns(head_of(part, nodes, case), sides, settings.rounds, say)

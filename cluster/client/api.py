@@ -157,7 +157,7 @@ def _deliver_to_futures(completed: list[tuple[Call, Completion]]) -> None:
 def _deadline(timeout: float) -> int:
     if not timeout <= TIMEOUT_S_MAX:  # this also refuses nan
         raise ValueError(f"timeout: {timeout} s; the maximum is {TIMEOUT_S_MAX} s (a year)")
-    return time.monotonic_ns() + int(max(timeout, 0.0) * 1e9)
+    return time.monotonic_ns() + (int(timeout * 1e9) if timeout > 0 else 0)
 
 
 def _ranged(query: Range) -> Range:

@@ -14,8 +14,9 @@ A key belongs to group CRC-32C(key) mod G. Each group has its own session, windo
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from typing import Final
+import itertools
+from collections.abc import Callable, Iterator, Sequence
+from typing import Final, cast
 
 from cluster.client.bulk import Bulk, BulkPart, Listed
 from cluster.client.gather import Gather
@@ -73,7 +74,7 @@ class ClientCore:
         self._lanes_max = _LANES_MIN
         """With so many lanes, idle ones are forgotten (`_forget_ages`)."""
         self._active: dict[Lane, None] = {}
-        self._next_ticket = 1
+        self._take_ticket = cast("Callable[[], Ticket]", itertools.count(1).__next__)
         self._expire_at = NEVER
         self.malformed = 0
         """Replies that could not be decoded and were dropped."""
@@ -190,12 +191,8 @@ class ClientCore:
                 f"{shared.pending} operations of {shared.pending_bytes} bytes are pending; the "
                 f"client holds {config.pending_operations_max} or {config.pending_bytes_max} bytes"
             )
-        self._expire_at = min(self._expire_at, deadline)
-
-    def _take_ticket(self) -> Ticket:
-        ticket = Ticket(self._next_ticket)
-        self._next_ticket += 1
-        return ticket
+        if deadline < self._expire_at:  # noqa: PLR1730 - `min` takes five times as long
+            self._expire_at = deadline
 
     def _lane(
         self, group: GroupId, pinned: NodeId = NO_NODE, mode: ReadMode = LINEARIZABLE

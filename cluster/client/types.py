@@ -106,7 +106,7 @@ class ClientConfig:
         assert 0 < self.backoff_ns_min <= self.backoff_ns_max
 
 
-class ReadMode(msgspec.Struct, frozen=True):
+class ReadMode(msgspec.Struct, frozen=True, cache_hash=True):
     """What a read promises, and which nodes may answer it: docs/reads.md. Use one of the names below."""
 
     consistency: Consistency

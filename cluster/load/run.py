@@ -19,7 +19,7 @@ import random
 import signal
 import threading
 import time
-from collections import Counter
+from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass
 from functools import partial
@@ -48,15 +48,16 @@ class LatencyHistogram:
     """Latencies in ns, in logarithmic buckets: about 2,000 of them cover 1 µs to 1 h."""
 
     def __init__(self) -> None:
-        self._counts: Counter[int] = Counter()
+        self._counts: dict[int, int] = defaultdict(int)
         self._total = 0
         self.longest_ns = 0
 
     def add(self, latency_ns: int, count: int = 1) -> None:
         """Count the latency of `count` operations."""
-        self._counts[int(math.log2(max(1, latency_ns)) * _BUCKETS_PER_DOUBLING)] += count
+        self._counts[int(math.log2(latency_ns or 1) * _BUCKETS_PER_DOUBLING)] += count
         self._total += count
-        self.longest_ns = max(self.longest_ns, latency_ns)
+        if latency_ns > self.longest_ns:  # noqa: PLR1730 - `max` takes five times as long
+            self.longest_ns = latency_ns
 
     def quantile_ms(self, fraction: float) -> float | None:
         """Return the middle of the bucket with the quantile; None if nothing was counted."""
@@ -256,7 +257,7 @@ class Load:
         try:
             while not self._stopped:
                 now = time.monotonic_ns()
-                due = self._due_ns(now)
+                due = now if plan.rate is None else self._due_ns(now)
                 full = self._outstanding + plan.bulk > plan.outstanding
                 if due >= self._end or (full and now >= self._end):
                     self._stopped = True

@@ -88,7 +88,7 @@ class EncodeError(ValueError):
     """An operation that does not fit into an entry. Nothing was sent."""
 
 
-class Operation(msgspec.Struct, frozen=True):
+class Operation(msgspec.Struct, frozen=True, gc=False):
     """One operation without a session. `put`, `delete`, `cas` and `batch` make it.
 
     `body` follows the header in the request. It is kept in pieces, so that a value is copied only
@@ -132,7 +132,7 @@ def put(key: bytes, value: bytes) -> Operation:
     if not 0 < key_len <= KEY_BYTES_MAX or value_len > VALUE_BYTES_MAX:
         _refuse_sizes(key, value)
     size = ENTRY_HEADER_BYTES + key_len + value_len
-    return Operation(Opcode.PUT, 0, key_len, 0, (key, value), (key,), size)
+    return Operation(_OP_PUT, 0, key_len, 0, (key, value), (key,), size)
 
 
 def put_sizes(keys: Sequence[bytes], values: Sequence[bytes]) -> list[int]:

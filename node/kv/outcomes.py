@@ -14,7 +14,7 @@ from typing import overload
 import msgspec
 
 
-class Outcome(msgspec.Struct, frozen=True):
+class Outcome(msgspec.Struct, frozen=True, gc=False):
     """The state machine's answer to one entry (codes: docs/ARCHITECTURE.md §7)."""
 
     code: int

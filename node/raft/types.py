@@ -164,7 +164,7 @@ class CoreConfig:
     heartbeat_ns: int = 50_000_000
     election_ns_min: int = 150_000_000
     election_ns_max: int = 300_000_000
-    message_bytes_max: int = 1 << 20
+    message_bytes_max: int = 4 << 20
     """Maximum size of the batches in one Append. A single larger batch is sent alone."""
     message_batches_max: int = 16
     """Each batch costs time, however small it is. A window of 64 messages has at most 1,024 batches. By

@@ -60,6 +60,13 @@ def test_what_waits_while_the_window_is_full_goes_out_as_one_request():
     assert [x.request.count for x in s.poll()] == [16]
 
 
+def test_many_single_puts_are_shared_among_the_requests_of_the_window():
+    s = opened()
+    for _ in range(1_000):
+        s.put()
+    assert [x.request.count for x in s.poll()] == [250] * 4
+
+
 def test_requests_are_cut_at_their_bounds_and_a_large_operation_travels_alone():
     s = opened(request_operations=3, request_bytes=1_000)
     for size in (1, 1, 1, 1, 600, 600, 5_000, 1):
