@@ -102,11 +102,15 @@ def as_text(sections: Sequence[Section]) -> str:
 
 
 def as_html(report: BenchReport, sections: Sequence[Section]) -> str:
-    """Return a page that needs no other file. It begins with the ratios."""
+    """Return a page that needs no other file. Ratios with limits come first."""
     ratios = [(x.name, x.value, x.goal_text, x.verdict) for x in report.ratios]
     ratios.sort(key=lambda row: not row[2])
-    first = [Section("Ratios", (), ("NAME", "VALUE", "LIMIT", "VERDICT"), ratios)] if ratios else []
-    body = "\n".join(part for section in (*first, *sections) for part in _section(section))
+    if any(x.goal_text for x in report.ratios):
+        ordered = [Section("Ratios", (), ("NAME", "VALUE", "LIMIT", "VERDICT"), ratios), *sections]
+    else:
+        last = Section("Ratios", (), ("NAME", "VALUE"), [row[:2] for row in ratios])
+        ordered = [*sections, last] if ratios else [*sections]
+    body = "\n".join(part for section in ordered for part in _section(section))
     return f"""<!doctype html>
 <html lang="en"><head><meta charset="utf-8"><title>raftdeck bench {report.bench}</title>
 <meta name="viewport" content="width=device-width, initial-scale=1">

@@ -11,7 +11,7 @@ from cluster.bench.contestants import size_text
 from cluster.bench.page import Chart, decade_text, figure
 from cluster.bench.paper.run import CASES, Point
 from cluster.bench.paper.tables import SYSTEMS, claimed
-from dashboard.presenter.text import Row, Span, box, fit, spread
+from dashboard.presenter.text import Row, Span, box, clip, fit, spread
 from dashboard.presenter.view import Size
 
 MARKS: Final = (("a", "term1"), ("b", "term0"), ("c", "term2"), ("W", "dim"), ("S", "dim"))
@@ -42,7 +42,7 @@ def paper_rows(points: Sequence[Point], place: int, status: str, size: Size) -> 
     return (
         spread(
             [(title, "headstrong")],
-            [(f" {status[: size.width // 2]} ", "head")],
+            [(f" {clip(status, size.width // 2)} ", "head")],
             size.width,
             "head",
         ),

@@ -100,7 +100,7 @@ def _judged(sizes: Mapping[str, Rows]) -> Iterator[tuple[str, str, str]]:
     largest, own = list(sizes.items())[-1]
     few, most = own[0]["nodes"], own[-1]["nodes"]
     growth = [_growth(each) for each in sizes.values()]
-    text = f"The sum of {most} logs over the sum of {few} logs is {listed(growth)}."
+    text = f"Measured again by turns, the sum of {most} logs over the sum of {few} logs is {listed(growth)}."
     yield "wal-scales", verdict(*(x > 1 + NOISE for x in growth)), text
     single = [x * few / most for x in growth]
     text = f"One log keeps {listed(single)} of its speed. In the paper's own table 4 it keeps 0.34."
