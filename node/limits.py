@@ -195,7 +195,8 @@ refuse a write, the node would stop.
 """
 
 CACHE_BYTES_MAX: Final = 64 * MIB
-"""Durable batches kept in memory for followers that are behind: 4 windows of 16 MiB."""
+"""Durable batches kept in memory for followers that are behind: 4 windows of 16 MiB. Large ones that
+all followers have got leave earlier, but still count."""
 
 FORGET_SPREAD_NS: Final = 30_000_000
 """Followers of a dead leader campaign within this time, at different moments, so that they rarely

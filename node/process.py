@@ -42,7 +42,7 @@ from node.sockets import Socket
 from node.status.metrics import GroupSnapshot
 from node.status.status import StatusSource, group_row, row_key, snapshot
 from node.status.wire import RowTable, encode_status
-from node.storage.compaction import CompactionPolicy
+from node.storage.compaction import LOG_STATES, LOG_STATES_SMALL, CompactionPolicy
 from node.storage.guard import LogGuard
 from node.storage.snapshots import SNAPSHOT_DIRECTORY, OperationThread, SnapshotStore
 from node.storage.store import WalStore, stored_groups
@@ -485,7 +485,8 @@ def _member(config: NodeConfig) -> Member:
             SNAPSHOT_SEGMENTS * config.wal.segment_bytes,
             config.retain_bytes or config.wal.segment_bytes,
             retain_ns=config.retain_s * _NS_PER_S,
-            seldom=True,
+            log_states=LOG_STATES,
+            log_states_small=LOG_STATES_SMALL,
         ),
         compression=CODECS[config.compression],
     )

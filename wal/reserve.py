@@ -1,4 +1,4 @@
-"""Keeps zeros on the disk ahead of the head, so that a full disk still takes small records.
+"""Keeps prepared space on the disk ahead of the head, so that a full disk still takes small records.
 
 Theory of operation
 -------------------

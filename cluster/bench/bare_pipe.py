@@ -1,4 +1,4 @@
-"""The bare pipe: what Python can do with no Raft in it. The upper bound of `bench replication`.
+"""The bare pipe: what Python can do with no Raft in it. The yardstick of `bench replication`.
 
 One file of the standard library, ZeroMQ and a CRC-32C; it imports nothing of this project, so
 that nothing of this project can slow it down.

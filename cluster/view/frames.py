@@ -60,7 +60,7 @@ class ProcessState(Enum):
 
 
 FAR_BEHIND_ENTRIES: Final = 20_000
-"""So many entries are not sent to a node yet. The window of 8 MiB that is under way holds 8,000 of 1 KiB."""
+"""So many entries are not sent to a node yet. The window of 16 MiB that is under way holds 16,000 of 1 KiB."""
 
 
 class Obstacle(Enum):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-from dataclasses import field
 from typing import Final
 
 import msgspec
@@ -42,11 +41,11 @@ class StatusSource(msgspec.Struct, frozen=True):
     incarnation: int
     uptime_ns: int
     recovered: Recovered
-    recovery_ns: int = 0
-    started_ns: int = 0
-    disk: DiskState = field(default_factory=DiskState)
-    strikes: dict[int, int] = field(default_factory=dict)
-    clock_offset_ns: int = 0
+    recovery_ns: int
+    started_ns: int
+    disk: DiskState
+    strikes: dict[int, int]
+    clock_offset_ns: int
 
 
 def snapshot(

@@ -3,8 +3,9 @@
 Theory of operation
 -------------------
 A group is due when the log has grown by `CompactionPolicy.log_bytes`: three times a large state, eight times a
-small one. So snapshots add at most a third to what is written. A start reads at most four times a large state,
-and what the log got while the snapshot was written. The machine is frozen at `applied`, which is a batch
+small one. So snapshots add at most a third to what is written, while the disk has room. A start reads at
+most four times a large state, and what the log got while the snapshot was written.
+The machine is frozen at `applied`, which is a batch
 end and must be durable here (after a crash the log must reach the snapshot); its chunks are read
 out in slices between turns, and the file is written and synced in the background. Only then the
 log releases its prefix, and never beyond
@@ -99,15 +100,14 @@ class CompactionPolicy:
     look_ns: int = LOOK_NS
     retain_ns: int = 0
     retain_bytes_max: int = RETAIN_BYTES_MAX
-    seldom: bool = False
-    """True in a process. The simulator's runs are short, so it takes a snapshot after 1.5 states of log."""
+    log_states: float = 1.5
+    log_states_small: float = 1.5
+    """A process uses LOG_STATES and LOG_STATES_SMALL. Simulated runs are short, and need snapshots sooner."""
 
     def log_bytes(self, state_bytes: int) -> int:
         """Return how much the log grows between two snapshots of a state."""
-        if not self.seldom:
-            return max(self.log_bytes_min, state_bytes * 3 // 2)
-        small = min(LOG_STATES_SMALL * state_bytes, LOG_STATES * self.log_bytes_min)
-        return max(self.log_bytes_min, small, LOG_STATES * state_bytes)
+        small = min(self.log_states_small * state_bytes, self.log_states * self.log_bytes_min)
+        return int(max(self.log_bytes_min, small, self.log_states * state_bytes))
 
     def within(self, share_bytes: int) -> CompactionPolicy:
         """Return this policy, with at most `share_bytes` for each purpose."""

@@ -370,4 +370,6 @@ def test_one_busy_group_and_63_idle_ones_over_20_segments() -> None:
 
 @pytest.mark.parametrize(("state", "log"), [(1, 192), (64, 512), (100, 576), (1_000, 3_000)])
 def test_a_process_takes_snapshots_seldom_but_keeps_the_log_of_a_large_state_short(state, log):
-    assert replace(EAGER, log_bytes_min=192, seldom=True).log_bytes(state) == log
+    assert (
+        replace(EAGER, log_bytes_min=192, log_states=3, log_states_small=8).log_bytes(state) == log
+    )

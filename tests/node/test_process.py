@@ -34,7 +34,7 @@ def test_a_wake_up_is_seen_once_however_often_it_was_called(wake: Wake) -> None:
     assert is_awake(wake)
 
 
-def test_a_full_pipe_neither_blocks_nor_fails(wake: Wake) -> None:
+def test_many_wake_ups_neither_block_nor_fail(wake: Wake) -> None:
     """Whoever wakes may be a signal handler or the log's thread: neither may wait."""
     for _ in range(200_000):  # a pipe holds 65,536 bytes
         wake()
@@ -49,5 +49,5 @@ def test_another_thread_ends_a_wait(wake: Wake) -> None:
     caller.join()
 
 
-def test_the_ends_of_the_pipe_are_not_inherited(wake: Wake) -> None:
+def test_the_descriptor_is_not_inherited(wake: Wake) -> None:
     assert not os.get_inheritable(wake.fd)

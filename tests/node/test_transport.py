@@ -394,6 +394,16 @@ def test_a_turn_takes_a_bounded_number_of_frames_however_small(rig):
         assert rig.control.frames_in + rig.data.frames_in == wanted
 
 
+def test_a_lane_that_was_not_read_to_its_end_is_named(rig, monkeypatch):
+    """Its descriptor will not wake the main loop again."""
+    monkeypatch.setattr("node.lanes.peers.DRAIN_FRAMES_MAX", 1)
+    rig.dealer("data").send(b"")
+    assert rig.routers["data"].poll(DEADLINE_S * 1000)
+    for unread in (["data"], []):
+        rig.transport.receive()
+        assert rig.transport.unread == unread
+
+
 def test_a_turn_takes_a_bounded_number_of_control_bytes(rig):
     dealer = rig.dealer("control")
     frame = frame_of(*[beat()] * MESSAGES_PER_FRAME_MAX)

@@ -63,7 +63,7 @@ def test_nothing_is_lost_whatever_codec_each_life_writes_with(tmp_path: Path) ->
             cluster.wait_ready(TIMEOUT_S)
             with cluster.client() as client:
                 check(client, expected)
-                for _ in range(12):
+                for _ in range(40 if codec == "zstd" else 12):
                     pairs = {b"key %d" % n: text(stream) for n in range(KEYS)}
                     client.put_many(list(pairs.items()), TIMEOUT_S)
                     expected |= pairs

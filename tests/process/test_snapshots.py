@@ -98,7 +98,7 @@ def test_a_node_whose_snapshot_is_damaged_refuses_to_start_and_the_others_go_on(
         cluster.wait_ready(TIMEOUT_S)
         snapshots = spec.node_dir(1) / "snap"
         with cluster.client() as client:
-            write(client, rounds=8, seed=1)
+            write(client, rounds=12, seed=1)
             cluster.wait_for(lambda _: bool(list(snapshots.glob("*.snap"))), TIMEOUT_S)
             cluster.act("kill", "n1")
             newest = max(snapshots.glob("*.snap"))  # the one before may not be removed yet

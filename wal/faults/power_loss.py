@@ -108,9 +108,10 @@ class WriteBackFile:
             self.datasync()
 
     def allocate(self, offset: int, length: int) -> None:
-        """See `File.allocate`."""
-        if offset + length > self.size():
-            self.truncate(offset + length)
+        """See `File.allocate`. This writes zeros, because a hole would reserve nothing on the real disk."""
+        size = self.size()
+        if offset + length > size:
+            self._fs.add(self._inode, Entry(size, offset + length - size))
 
     def truncate(self, length: int) -> None:
         """See `File.truncate`."""

@@ -1,0 +1,15 @@
+"""Simulated batches are small. Here they count as large: they leave the cache early, and get no zeros."""
+
+import pytest
+
+from cluster.sim.campaign import SeedFailure, run_seed
+from node.assembly import assemble
+
+
+@pytest.mark.parametrize("seeds", [4, pytest.param(400, marks=pytest.mark.long("sim"))])
+def test_the_paths_of_large_batches_survive_every_fault(seeds, monkeypatch):
+    monkeypatch.setattr("node.storage.store.UNCACHED_BYTES_MIN", 0)
+    monkeypatch.setattr("wal.surroundings.LARGE_BYTES", 0)
+    for seed in range(1, seeds + 1):
+        outcome = run_seed(seed, assemble, profile="swarm")
+        assert not isinstance(outcome, SeedFailure), outcome
