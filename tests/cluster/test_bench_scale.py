@@ -3,6 +3,7 @@
 import json
 from dataclasses import replace
 from itertools import product
+from pathlib import Path
 
 import pytest
 
@@ -52,6 +53,11 @@ def test_the_errors_come_from_rows_that_were_not_fitted(tmp_path):
     assert small["limit"] == "processor"
     assert small["simulated"]["ops_per_s"] == pytest.approx(small["ops_per_s"], rel=0.3)
     assert "predicted, not measured" in as_text(sections(report))
+
+
+def test_the_report_in_the_docs_can_be_read():
+    path = Path(__file__).parents[2] / "docs/replication.json"
+    assert scale(path, Hosts(), [1], print).section("costs")[0]["checked"] == 45
 
 
 @pytest.mark.parametrize(
