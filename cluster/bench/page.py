@@ -15,6 +15,8 @@ from cluster.view.signs import UNKNOWN
 from cluster.view.tables import aligned
 
 TEXT_COLUMNS: Final = 100
+KEY_COLUMNS: Final = ("NODES", "CASE", "WHO", "VALUE", "COST")
+"""These columns stand first, and name a row. Each part of a wide table repeats them."""
 ROWS_OPEN_MAX: Final = 40
 """A longer table is folded in HTML."""
 _LEFT, _RIGHT, _HEIGHT = 58, 345, 150
@@ -89,27 +91,44 @@ def decade_text(power: int) -> str:
     return f"{10.0**power:g}" if power < 3 else f"{10 ** (power % 3)}{' kMGT'[power // 3]}"
 
 
-def as_text(sections: Sequence[Section]) -> str:
-    """Return the sections for a terminal."""
+def as_text(sections: Sequence[Section], width: int = 200) -> str:
+    """Return the sections for a terminal. A table that is wider than it comes in parts."""
     parts = []
     for section in sections:
-        lines = [textwrap.fill(text, TEXT_COLUMNS) for text in (section.title, *section.paragraphs)]
+        lines = [
+            textwrap.fill(text, min(width, TEXT_COLUMNS))
+            for text in (section.title, *section.paragraphs)
+        ]
         if section.rows:
-            cells = [[figure(cell) for cell in row] for row in section.rows]
-            lines.append(aligned(section.columns, cells, section.numeric))
+            lines.append("\n\n".join(_text_tables(section, width)))
         parts.append("\n".join(lines))
     return "\n\n".join(parts)
 
 
+def _text_tables(section: Section, width: int) -> Iterator[str]:
+    def table(places: list[int]) -> str:
+        cells = [[figure(row[place]) for place in places] for row in section.rows]
+        return aligned([section.columns[place] for place in places], cells, section.numeric)
+
+    keys = [place for place, name in enumerate(section.columns) if name in KEY_COLUMNS]
+    shown = keys
+    for place in range(len(keys), len(section.columns)):
+        if shown != keys and max(map(len, table([*shown, place]).splitlines())) > width:
+            yield table(shown)
+            shown = keys
+        shown = [*shown, place]
+    yield table(shown)
+
+
 def as_html(report: BenchReport, sections: Sequence[Section]) -> str:
     """Return a page that needs no other file. Ratios with limits come first."""
-    ratios = [(x.name, x.value, x.goal_text, x.verdict) for x in report.ratios]
-    ratios.sort(key=lambda row: not row[2])
-    if any(x.goal_text for x in report.ratios):
-        ordered = [Section("Ratios", (), ("NAME", "VALUE", "LIMIT", "VERDICT"), ratios), *sections]
-    else:
-        last = Section("Ratios", (), ("NAME", "VALUE"), [row[:2] for row in ratios])
-        ordered = [*sections, last] if ratios else [*sections]
+    limits = [(x.name, x.value, x.goal_text, x.verdict) for x in report.ratios if x.goal_text]
+    others = [(x.name, x.value) for x in report.ratios if not x.goal_text]
+    ordered = (
+        [Section("Limits", (), ("NAME", "VALUE", "LIMIT", "VERDICT"), limits)] if limits else []
+    )
+    ordered += sections
+    ordered += [Section("Further figures", (), ("NAME", "VALUE"), others)] if others else []
     body = "\n".join(part for section in ordered for part in _section(section))
     return f"""<!doctype html>
 <html lang="en"><head><meta charset="utf-8"><title>raftdeck bench {report.bench}</title>
@@ -140,7 +159,8 @@ def _table(section: Section) -> str:
 
     def line(tag: str, row: Sequence[str | float | None]) -> str:
         cells = zip(styles, row, strict=True)
-        return "<tr>" + "".join(f"<{tag}{style}>{escape(figure(x))}</{tag}>" for style, x in cells)
+        start = '<tr class="bad">' if "missed" in row else "<tr>"
+        return start + "".join(f"<{tag}{style}>{escape(figure(x))}</{tag}>" for style, x in cells)
 
     lines = [line("th", section.columns), *(line("td", row) for row in section.rows)]
     table = f"<table>{''.join(lines)}</table>"

@@ -68,7 +68,7 @@ def _matrix(rows: Rows) -> Section:
         lines.append(
             [row["nodes"], row["case"], writes, bare, quotient(writes, bare), *ours, reads]
         )
-        curves = charts.setdefault(f"{row['case']} outstanding: operations per second", {})
+        curves = charts.setdefault(f"{row['case']} outstanding: ops/s", {})
         for side, name in _CURVES.items():
             curves.setdefault(name, {})[row["nodes"]] = row[side]["ops_per_s"]
     text = "Reads are linearizable. These turns are short, so most of them contain no snapshot."

@@ -228,7 +228,7 @@ def paper_command(
 
             require_terminal("leave out --dash")
             look = look_of(ascii_only=False, light=False, hz=None, data_dir=None)
-            report = PaperApp(look).show(settings)
+            report = PaperApp(look).show(settings, note)
         else:
             report = smr_vs_wal(settings, note)
     return _conclude_page(report, sections(report), html, as_json=as_json)
@@ -471,7 +471,9 @@ def _conclude_page(
     """Print a report, and then write it as HTML; return the exit code."""
     from cluster.bench.page import as_html, as_text
 
-    code = _conclude(report, as_text(sections), as_json=as_json)
+    code = _conclude(
+        report, as_text(sections, shutil.get_terminal_size((200, 0)).columns), as_json=as_json
+    )
     if html is not None:
         try:
             html.write_text(as_html(report, sections), encoding="utf-8")
@@ -509,5 +511,8 @@ def _scratch(data: Path | None) -> Iterator[Path]:
         ) from None
     try:
         yield directory
+    except KeyboardInterrupt:
+        note("interrupted: there is no report")
+        raise
     finally:
         shutil.rmtree(directory, ignore_errors=True)

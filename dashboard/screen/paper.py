@@ -9,6 +9,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from textual import events
 from textual.app import App, ComposeResult
 
+from cluster.bench.contestants import Say
 from cluster.bench.paper.run import CASES, Point, Settings, smr_vs_wal
 from cluster.bench.report import BenchReport
 from dashboard.presenter.paper import paper_rows
@@ -36,7 +37,7 @@ class PaperApp(App[None]):
         """The entry size that is shown, from 1; 0: the one that is measured now."""
         self._left = False
 
-    def show(self, settings: Settings) -> BenchReport:
+    def show(self, settings: Settings, note: Say) -> BenchReport:
         """Run the bench. Raises its errors, and KeyboardInterrupt if the user leaves before its end."""
         with ThreadPoolExecutor(1) as thread:
             report = thread.submit(smr_vs_wal, settings, self.say, self.add)
@@ -45,6 +46,8 @@ class PaperApp(App[None]):
                 self.run()
             finally:
                 self._left = True
+            if not report.done():
+                note("stopping after the current step; that can take some seconds")
             return report.result()
 
     def say(self, text: str) -> None:

@@ -110,6 +110,7 @@ def test_text_and_html_show_every_side_and_what_disturbed_it():
     rows.append(row_of("goals", LARGE, 3, "<an election>", ours=77, bare_pipe=100))
     report = BenchReport("replication", rows, list(ratios_of(rows[-1])))
     text, html = as_text(sections(report)), as_html(report, sections(report))
+    assert max(map(len, as_text(sections(report), 60).splitlines())) <= 60
     for shown in ("12,345", "3,000", "bare pipe", "77", "an election"):
         assert shown in text
         assert shown in html

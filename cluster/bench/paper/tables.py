@@ -39,10 +39,12 @@ NOISE: Final = 0.1
 """A smaller change does not count. The paper claims a growth of a quarter."""
 
 _REASON: Final = (
-    "The paper compares a whole with its part. State machine replication (SMR) contains a write-ahead log"
+    "The paper is 'Efficient Management of Disk Throughput in Distributed Architectures'."
+    " It compares a whole with its part. State machine replication (SMR) contains a write-ahead log"
     " (WAL): every node writes each entry to its own. The WAL figures add up files that nobody replicates,"
     " and the SMR figures count an entry once although N nodes store it. ALL COPIES counts them in the"
     " same way. Here all nodes share one disk and its cores; the paper does not name its machines."
+    " Nor does it say how its three sets of tables differ, so the three entry sizes are ours."
 )
 
 
@@ -119,7 +121,7 @@ def _judged(sizes: Mapping[str, Rows]) -> Iterator[tuple[str, str, str]]:
     yield "wal-has-advantages", "misleading", text
     text = (
         "This needs no measurement. An entry is in one log only, and is lost with its disk. A cluster of"
-        f" {most} nodes survives the loss of {(most - 1) // 2}: raftdeck test amnesia-rejoin wipes one."
+        " three or more nodes survives that: raftdeck test amnesia-rejoin wipes one."
     )
     yield "wal-is-reliable", "wrong", text
 
@@ -133,6 +135,13 @@ def sections(report: BenchReport) -> list[Section]:
     found += [
         table for kind in zip(*(_tables(*each) for each in sets), strict=True) for table in kind
     ]
+    if again := [row for row in rows if FEWEST in row]:
+        text = "The rows above were measured minutes apart. The verdicts on growth use this comparison."
+        cells = [(size_text(x["value_bytes"]), _speed(x, FEWEST), _speed(x, LOGS)) for x in again]
+        columns = ("ENTRY", f"SUM OF {rows[0]['nodes']}", f"SUM OF {rows[-1]['nodes']}")
+        found.append(
+            Section("The fewest and the most logs by turns, in MB/s", [text], columns, cells)
+        )
     found.append(_programs(report.section("programs")))
     found += [
         Section(

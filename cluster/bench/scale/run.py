@@ -128,6 +128,8 @@ def _fitted(matrix: Sequence[_Measured]) -> Iterator[Row]:
 def predicted(model: Model, hosts: Hosts, shape: Shape) -> Row:
     """Return the costs of a put, and the speed that the busiest part of real hosts allows."""
     costs = {name: cost_of(weights, shape) for name, weights in model.items()}
+    if shape.nodes == 1:
+        costs["follower_us"] = 0
     seconds = {
         "processor": max(costs["leader_us"], costs["follower_us"]) / 1e6,
         "network": max(1, shape.nodes - 1) * costs["written_bytes"] / hosts.network_bytes_per_s,
@@ -142,7 +144,7 @@ def _simulated(model: Model, hosts: Hosts, shape: Shape, say: Say) -> Row:
     def price(per_batch_us: float, per_put_us: float, per_kib_us: float) -> Price:
         return Price(per_batch_us * 1e3, per_put_us * 1e3, per_kib_us * 1e3 / KIB)
 
-    if shape.value_bytes > SIMULATED_BYTES_MAX:
+    if shape.value_bytes > SIMULATED_BYTES_MAX or predicted(model, hosts, shape)["limit"] == "disk":
         return {}
     say(f"simulating {shape.nodes} nodes with values of {size_text(shape.value_bytes)}")
     *leading, per_batch, per_kib = model["leader_us"]
@@ -179,6 +181,7 @@ def sections(report: BenchReport) -> list[Section]:
         f" {hosts['network_gbit']:g} Gb/s and a disk of {hosts['disk_mb_per_s']:,g} MB/s. Snapshots, TCP and"
         " encryption would cost more. The simulator runs the code of the nodes with these processor and"
         f" network costs, 1,000 outstanding puts, {ONE_WAY_NS // 1000} µs per way and {SYNC_NS // 1000} µs per sync."
+        " It leaves out large values, and loads whose limit is the disk."
     )
     lines = [
         (
