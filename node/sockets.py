@@ -16,8 +16,6 @@ if TYPE_CHECKING:
 else:
     Socket = zmq.Socket
 
-COPY_BELOW: Final = 512 << 10
-"""Smaller parts are copied. That is cheaper than waking the Python thread that releases a shared part."""
 _EVENTS: Final = int(zmq.EVENTS)
 _POLLIN: Final = int(zmq.POLLIN)
 _NOW: Final = int(zmq.NOBLOCK)
@@ -44,13 +42,12 @@ def receive_parts(socket: Socket) -> list[memoryview]:
 def send_parts(socket: Socket, parts: Sequence[Any]) -> None:
     """Send a message. Raises ZMQError if it cannot be queued; then no part was sent.
 
-    A part that was received is shared with ZeroMQ, and so is a large one. They must not change afterwards.
+    A part that was received is shared with ZeroMQ. Any other part is copied. To share it, pyzmq would start
+    a thread for the whole process, which is not safe across a fork or at exit.
     """
     left = len(parts)
     for part in parts:
         left -= 1
         frame: Any = part.obj if type(part) is memoryview else None
         is_whole = type(frame) is zmq.Frame and len(frame) == len(part)
-        socket.send(
-            frame if is_whole else part, _NOW_AND_MORE if left else _NOW, len(part) < COPY_BELOW
-        )
+        socket.send(frame if is_whole else part, _NOW_AND_MORE if left else _NOW)

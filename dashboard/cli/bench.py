@@ -255,6 +255,10 @@ def scale_command(
     """
     from cluster.bench.scale.run import NODES, Hosts, scale, sections
 
+    if html is not None and html.resolve() == path.resolve():
+        raise CommandError(
+            Exit.USAGE, f"--html {html} would overwrite the report; name another file"
+        )
     report = scale(path, Hosts(**_given(hosts)), nodes or NODES, note)
     return _conclude_page(report, sections(report), html, as_json=as_json)
 

@@ -20,9 +20,8 @@ from __future__ import annotations
 
 import reprlib
 import struct
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from enum import IntEnum
-from functools import lru_cache
 from itertools import chain
 from typing import Final
 
@@ -307,8 +306,6 @@ pack_header: Final = _HEADER.pack
 acked_below.
 """
 
-_SHAPE: Final = struct.Struct("8s")
-"""Opcode, flags, key_len and expect_len."""
 _PREFIX: Final = struct.Struct("<BBHIQ")
 _STAMP: Final = struct.Struct(f"<{_PREFIX.size}sQQ")
 assert _STAMP.size == ENTRY_HEADER_BYTES
@@ -321,27 +318,6 @@ unpack_prefix: Final = _PREFIX.unpack
 
 unpack_header: Final = _HEADER.unpack_from
 """Returns opcode, flags, key_len, expect_len, session, seq and acked_below of the entry at an offset."""
-
-
-PutReader = Callable[[Buffer, int], tuple[bytes, int, int, bytes, bytes]]
-"""Returns what `unpack_stamp` does, and copies of key and value."""
-
-
-def put_reader(body: Buffer, start: int, length: int) -> PutReader | None:
-    """Return a reader for all puts with the sizes of the entry at `start`; None if that is no valid put."""
-    if length <= ENTRY_HEADER_BYTES:
-        return None
-    return _put_reader(_SHAPE.unpack_from(body, start)[0], length)
-
-
-@lru_cache(maxsize=4_096)
-def _put_reader(shape: bytes, length: int) -> PutReader | None:
-    opcode, flags, key_len, expect_len = struct.unpack("<BBHI", shape)
-    value_len = length - ENTRY_HEADER_BYTES - key_len
-    fits = 0 < key_len <= KEY_BYTES_MAX and 0 <= value_len <= VALUE_BYTES_MAX
-    if opcode != _OP_PUT or flags or expect_len or not fits:
-        return None
-    return struct.Struct(f"{_STAMP.format}{key_len}s{value_len}s").unpack_from
 
 
 def decode(body: Buffer, start: int, end: int) -> Command | None:

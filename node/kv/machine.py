@@ -1,7 +1,7 @@
 """The key-value state machine (docs/ARCHITECTURE.md §7): applies committed batches and returns outcomes.
 
 Theory of operation. Every replica runs `apply` for every operation, so a put takes a short path: it
-unpacks header, key and value in one call, and stores one dictionary item. `_apply_puts` does once what is
+unpacks one header, makes two slices and stores one dictionary item. `_apply_puts` does once what is
 the same for a run of puts; otherwise it does exactly what `_apply_one` does. `apply` never raises:
 an entry that cannot be decoded gets BAD_OPERATION and changes nothing, on every replica. It is
 deterministic: the state depends only on the applied batches, and nothing iterates over a set.
@@ -18,12 +18,12 @@ import gc
 import hashlib
 import struct
 from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
 from itertools import chain
 from typing import Final, Self
 
-import msgspec
-
 from node.kv.commands import (
+    ENTRY_HEADER_BYTES,
     MULTI_OUTCOME,
     SESSION_ID,
     VIEW_BYTES_MIN,
@@ -31,7 +31,6 @@ from node.kv.commands import (
     Opcode,
     OutcomeCode,
     decode,
-    put_reader,
     unpack_prefix,
     unpack_stamp,
 )
@@ -44,6 +43,7 @@ from node.limits import (
     RANGE_ITEMS_MAX,
     RANGE_REPLY_BYTES_MAX,
     READ_REPLY_BYTES_TARGET,
+    VALUE_BYTES_MAX,
 )
 from node.raft.types import BatchMeta, Buffer
 
@@ -85,7 +85,8 @@ _ITEM_BYTES: Final = 48
 """What an item takes in a reply besides its key and value."""
 
 
-class SnapshotTotals(msgspec.Struct, frozen=True):
+@dataclass(frozen=True, slots=True)
+class SnapshotTotals:
     """What the first chunk of a `Frozen` says about the whole state."""
 
     revision: int
@@ -208,11 +209,12 @@ class KeyValueMachine:
                 outcomes.add(Outcome(_BAD_OPERATION, self._revision))
             return outcomes
         large = len(body) >= meta.count * VIEW_BYTES_MIN
-        source = memoryview(body) if large else body  # large values are not copied
+        # For small values, a slice of bytes is the cheapest copy. Large values are not copied.
+        source: Buffer = memoryview(body) if large else bytes(body)
         index = 0
         while index < meta.count:
             done = 0
-            if not large:
+            if isinstance(source, bytes):
                 done, start = self._apply_puts(source, (lengths, index, start), outcomes)
             if not done:
                 end = start + lengths[index]
@@ -223,7 +225,7 @@ class KeyValueMachine:
         return outcomes
 
     def _apply_puts(
-        self, source: Buffer, place: tuple[tuple[int, ...], int, int], outcomes: Outcomes
+        self, source: bytes, place: tuple[tuple[int, ...], int, int], outcomes: Outcomes
     ) -> tuple[int, int]:
         """Apply the run of puts at `place` (lengths, first entry, its start), if there is one.
 
@@ -233,30 +235,35 @@ class KeyValueMachine:
         where the last one ends.
         """
         lengths, first, start = place
-        size = lengths[first]
-        read = put_reader(source, start, size)
-        if read is None:
-            return 0, start
-        prefix, seq, acked = its_prefix, its_seq, its_acked = unpack_stamp(source, start)
-        session_id = unpack_prefix(prefix)[-1]
-        session, room = self._begin_run(session_id, seq, acked)
         items, before, revision = self._items, self._before, self._revision
-        key, value, growth = b"", b"", 0
-        for length in lengths[first : first + max(0, room)]:
-            if length == size:
-                its_prefix, its_seq, its_acked, key, value = read(source, start)
-            if length != size or its_prefix != prefix:
-                size, read = length, put_reader(source, start, length)
-                if read is None:
+        session: Session | None = None
+        session_id = its_session = acked = seq = room = growth = count = 0
+        prefix, offset = b"", 0
+        for length in lengths[first:] if first else lengths:
+            if length <= ENTRY_HEADER_BYTES:
+                break
+            its_prefix, its_seq, its_acked = unpack_stamp(source, start)
+            if its_prefix != prefix:
+                opcode, flags, key_len, expect_len, its_session = unpack_prefix(its_prefix)
+                if opcode != _OP_PUT or flags or expect_len or not 0 < key_len <= KEY_BYTES_MAX:
                     break
-                its_prefix, its_seq, its_acked, key, value = read(source, start)
-                if its_prefix != prefix and unpack_prefix(its_prefix)[-1] != session_id:
+                if session is not None and its_session != session_id:
                     break
-                prefix = its_prefix
-            if its_seq != seq or its_acked != acked:
+                prefix, offset = its_prefix, ENTRY_HEADER_BYTES + key_len
+            value_at, end = start + offset, start + length
+            if not 0 <= end - value_at <= VALUE_BYTES_MAX:
+                break
+            if session is None:
+                session_id, seq, acked = its_session, its_seq, its_acked
+                session, room = self._begin_run(session_id, seq, acked)
+            elif its_seq != seq or its_acked != acked:
+                break
+            if count >= room:
                 break
             seq += 1
+            count += 1
             revision += 1
+            key, value = source[start + ENTRY_HEADER_BYTES : value_at], source[value_at:end]
             stored = items.get(key)
             if stored is None:
                 items[key] = (value, revision, revision, 1)
@@ -267,8 +274,7 @@ class KeyValueMachine:
                 growth += len(value) - len(stored[0])
                 if before is not None and stored[1] >= self._frozen_from:
                     before.setdefault(key, stored)
-            start += length
-        count = revision - self._revision
+            start = end
         if count:
             assert session is not None
             self._sessions.record_run(session, seq - count, count, self._revision + 1)

@@ -244,7 +244,7 @@ def encode_read_request(request: ReadRequest) -> list[Buffer]:
             request.consistency | request.max_age_ms << 8,
         )
     )
-    queries = _pack(request.queries)
+    queries: bytes = msgpack.packb(request.queries)  # msgspec refuses subclasses of bytes
     return [header, queries]
 
 

@@ -495,3 +495,12 @@ def test_a_deadline_is_kept_to_within_the_grain():
         times += [s.now - SECOND] * len(s.done())
     assert times[0] == 20 * MS
     assert times[1] <= 26 * MS
+
+
+def test_a_key_may_be_a_subclass_of_bytes():
+    class Key(bytes):
+        pass
+
+    s = opened()
+    s.core.submit_read(Get(Key(b"k")), s.now, 2 * s.now)
+    assert s.poll_one().request.queries == ([1, b"k"],)

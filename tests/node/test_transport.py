@@ -482,3 +482,11 @@ def test_only_a_view_of_a_whole_frame_is_sent_as_that_frame():
     send_parts(socket, [whole, *others])
     for call, part in zip(socket.send.call_args_list, [frame, *others], strict=True):
         assert call.args[0] is part
+
+
+def test_a_large_part_is_sent_without_the_garbage_thread_of_pyzmq(rig, monkeypatch):
+    """In a user's process, that thread hung after a fork, and failed in `atexit` handlers."""
+    store = Mock(side_effect=AssertionError("the part was shared"))
+    monkeypatch.setattr("zmq.utils.garbage.gc.store", store)
+    send_parts(rig.dealer("data"), [bytes(1 << 20)])
+    assert not store.called

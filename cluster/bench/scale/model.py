@@ -18,7 +18,6 @@ from typing import Final
 from cluster.bench.bare_pipe import KEY_BYTES
 from node.kv.commands import VIEW_BYTES_MIN
 from node.limits import KIB
-from node.sockets import COPY_BELOW
 
 TERMS: Final = ("per batch", "per put", "per KiB", "per batch and follower", "per KiB and follower")
 COSTS: Final[Mapping[str, Sequence[int]]] = {
@@ -50,12 +49,11 @@ class Shape:
     def copied_bytes(self) -> int:
         """Bytes that processors copy for one put. They are counted from the code, and not measured.
 
-        The client joins a request, and copies a small one for ZeroMQ. For each node, the kernel copies it
-        into and out of a socket, and into the page cache. A small value is copied again when it is applied.
+        The client joins a request, and copies it for ZeroMQ. For each node, the kernel copies it
+        into and out of a socket, and into the page cache. A small value is copied twice when it is applied.
         """
-        client = 2 if self.batch * self.value_bytes < COPY_BELOW else 1
-        per_node = 4 if self.value_bytes < VIEW_BYTES_MIN else 3
-        return (client + self.nodes * per_node) * (KEY_BYTES + self.value_bytes)
+        per_node = 5 if self.value_bytes < VIEW_BYTES_MIN else 3
+        return (2 + self.nodes * per_node) * (KEY_BYTES + self.value_bytes)
 
 
 def cost_of(weights: Sequence[float], shape: Shape) -> float:

@@ -30,7 +30,7 @@ class Plain(KeyValueMachine):
     __slots__ = ()
 
     def _apply_puts(
-        self, source: object, place: tuple[tuple[int, ...], int, int], outcomes: Outcomes
+        self, source: bytes, place: tuple[tuple[int, ...], int, int], outcomes: Outcomes
     ) -> tuple[int, int]:
         return 0, place[2]
 
