@@ -20,8 +20,8 @@ nothing. So the caller that cuts the power sets `strike`: it is called in the mi
 sync while all that the sync covers still lies here. No thread holds the lock while the disk syncs.
 
 A file opened with `FileMode.dsync` is synced after each write, whole; `FileMode.direct` goes through
-the journal like everything else, and below through the page cache. Blocks that are reserved are only
-a length here. More than `JOURNAL_BYTES_MAX` are written below early, unsynced, names first: a disk may
+the journal like everything else, and below through the page cache. Blocks that are reserved are
+zeros here. More than `JOURNAL_BYTES_MAX` are written below early, unsynced, names first: a disk may
 do that at any time. `LOCK` and directories are the file system's own.
 """
 
