@@ -10,7 +10,6 @@ from __future__ import annotations
 import contextlib
 import os
 import shutil
-import time
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, fields, replace
@@ -23,6 +22,7 @@ from cluster.bench.bare_pipe import Plan, encode_plan
 from cluster.bench.children import ANSWER_TIMEOUT_S, BarePipe, start_driver
 from cluster.bench.driver import PacedPlan
 from cluster.bench.report import median
+from cluster.bench.stage import cpu_seconds
 from cluster.closing import Closing
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
@@ -139,8 +139,7 @@ def _usage(nodes: Sequence[int], client: int) -> Counter[str]:
 
 
 def _cpu_ns(pid: int) -> int:
-    """Read the CPU clock of a process, as `clock_getcpuclockid` names it. /proc has steps of 10 ms."""
-    return time.clock_gettime_ns(~pid << 3 | 2)
+    return round(cpu_seconds(pid) * 1e9)
 
 
 def _sample(seen: Mapping[str, Any], used: Counter[str], nodes: int) -> Sample:

@@ -29,9 +29,8 @@ _PAGE: Final = os.sysconf("SC_PAGE_SIZE")
 
 
 def cpu_seconds(pid: int) -> float:
-    """Return the user and system time of a process and all its threads, in steps of 10 ms."""
-    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / _TICKS
+    """Return the CPU time of a process and all its threads. /proc has it only in steps of 10 ms."""
+    return time.clock_gettime(~pid << 3 | 2)  # the number that `clock_getcpuclockid` returns
 
 
 def waited_seconds(pid: int) -> float:
