@@ -392,6 +392,7 @@ def _policies(
 @click.option(
     "--svg",
     type=click.Path(path_type=Path, dir_okay=False, writable=True),
+    callback=_new_file,
     help="Write the charts to this file.",
 )
 @_data_option
@@ -409,8 +410,6 @@ def wal_command(
     from cluster.bench.wal import Settings, wal
     from cluster.bench.wal_charts import drawn, save_svg
 
-    if svg is not None and not svg.absolute().parent.is_dir():  # known before minutes are spent
-        raise CommandError(Exit.USAGE, f"--svg {svg}: its directory does not exist")
     with _scratch(data) as directory:
         settings = Settings(directory, quick, rounds or (3 if quick else 5), policies, peers)
         report = wal(settings, note)
