@@ -59,14 +59,15 @@ _WRONG_CLOCK_S: Final = 0.005
 """A clock with a fault does not tell how long to wait, so the node looks at it this often."""
 _TELL_NS: Final = 1_000_000_000
 _LANE_NAMES: Final = frozenset(LANES)
-_USUAL_NAMES: Final = _LANE_NAMES | {"wake"}
+_NOT_MONITORS: Final = _LANE_NAMES | {"wake"}
 _ANSWERING: Final = frozenset(("client", "admin"))
+"""The lanes that send on the socket on which they receive. `node.waiter` says why that matters."""
 _LAST_REPLIES_MS: Final = 100
 """How long a stopping node waits until its last answers are sent."""
 
 
 class Wake:
-    """A counter of the kernel, with which the log's thread and signal handlers wake the main loop."""
+    """An eventfd, with which the log's thread and signal handlers wake the main loop."""
 
     def __init__(self) -> None:
         """Open it. It never blocks."""
@@ -240,7 +241,7 @@ class NodeProcess:
         if "lifeline" in ready:
             # Nobody writes to the lifeline: readable means end of file. The other nodes end too.
             self._orphaned = True
-        if ready <= _USUAL_NAMES:
+        if ready <= _NOT_MONITORS:
             return ready
         for monitor, peer in self._transport.monitors.items():
             if _monitor_name(peer) in ready and self._transport.lost_peer(monitor) is not None:

@@ -75,7 +75,9 @@ class ClientFuture(Call, Generic[T]):
         node: NodeId | None = None,
         mode: ReadMode | None = None,
     ) -> None:
-        Call.__init__(self, subject, deadline, node, mode)  # twice as fast as super()
+        Call.__init__(
+            self, subject, deadline, node, mode
+        )  # saves the call of super() for every put
         self._completion: Completion | None = None
         self._callbacks: list[Callable[[ClientFuture[T]], object]] = []
 

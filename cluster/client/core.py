@@ -191,7 +191,7 @@ class ClientCore:
                 f"{shared.pending} operations of {shared.pending_bytes} bytes are pending; the "
                 f"client holds {config.pending_operations_max} or {config.pending_bytes_max} bytes"
             )
-        if deadline < self._expire_at:  # noqa: PLR1730 - `min` takes five times as long
+        if deadline < self._expire_at:  # noqa: PLR1730 - `min` is a call, and this runs for every put
             self._expire_at = deadline
 
     def _lane(

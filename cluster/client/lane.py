@@ -420,7 +420,7 @@ class Lane:
         self._drop(flight)
         expired: list[Waiting] = []
         outcomes, end = reply.outcomes, 0
-        singles = outcomes.run or outcomes  # a run finds an outcome three times faster
+        singles = outcomes.run or outcomes  # a run finds an outcome without a search
         for waiting, span in zip(flight.operations, flight.spans, strict=True):
             start, end = end, end + span
             if isinstance(waiting, BulkPart):

@@ -56,7 +56,7 @@ class LatencyHistogram:
         """Count the latency of `count` operations."""
         self._counts[int(math.log2(latency_ns or 1) * _BUCKETS_PER_DOUBLING)] += count
         self._total += count
-        if latency_ns > self.longest_ns:  # noqa: PLR1730 - `max` takes five times as long
+        if latency_ns > self.longest_ns:  # noqa: PLR1730 - `max` is a call, and this runs for every put
             self.longest_ns = latency_ns
 
     def quantile_ms(self, fraction: float) -> float | None:
