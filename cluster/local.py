@@ -32,6 +32,7 @@ import msgspec
 
 from cluster.actions import ActionResult
 from cluster.control import REQUEST_TIMEOUT_S, Control, FrameStream
+from cluster.etcd.endpoints import HOST, Published
 from cluster.exits import CommandError, Exit, exit_of_node
 from cluster.paths import (
     FileLock,
@@ -45,13 +46,13 @@ from cluster.paths import (
     remove_leftover,
     run_dir_of,
 )
-from cluster.spec import SPEC_FILE, ClusterSpec, load_spec
+from cluster.spec import SPEC_FILE, ClusterSpec, load_spec, require_extra
 from cluster.stored import how_to_begin
 from cluster.supervisor.processes import NodeProgram, module_environment
 from cluster.verbs import Verbs
 from cluster.view.conditions import parse_conditions
 from cluster.view.frames import ClusterFrame, Event, FaultTruth, NodeFrame, ProcessState
-from node.config import lane_endpoint
+from node.config import DISK_ENGINES, lane_endpoint
 from node.exits import NodeExit
 
 if TYPE_CHECKING:
@@ -286,6 +287,8 @@ class LocalCluster:
             alive = len(frame.nodes) - len(ended)
             return all(len(frame.following(group)) == alive for group in groups)
 
+        if self.spec.etcd:
+            self.etcd_endpoints(timeout_s)
         return self.wait_for(ready, timeout_s, "the nodes have not elected a leader")
 
     def _not_ready(self, ended: list[NodeFrame], nodes: int) -> CommandError:
@@ -357,6 +360,23 @@ class LocalCluster:
         nodes = {NodeId(node): lane_endpoint(self.run_dir, node, "client") for node in members}
         return Endpoints(bytes.fromhex(self.spec.cluster_id), nodes, self.spec.groups, self.run_dir)
 
+    def etcd_endpoints(self, timeout_s: float = READY_TIMEOUT_S) -> dict[int, str]:
+        """Return "HOST:PORT" of etcd's API for each node. Raises `CommandError`."""
+        if not self.spec.etcd:
+            text = f"cluster {self.spec.name} does not serve etcd's API; stop it, and start it with --etcd"
+            raise CommandError(Exit.USAGE, text)
+
+        def has_ports(frame: ClusterFrame) -> bool:
+            published = Published.read(self.run_dir)
+            if published.problem:
+                raise CommandError(
+                    Exit.UNFIT, f"{published.problem}; choose another --etcd-port, or 0"
+                )
+            return published.ports.keys() == {part.node for part in frame.nodes}
+
+        self.wait_for(has_ports, timeout_s, "the etcd gateway has not started; see supervisor.log")
+        return {node: f"{HOST}:{port}" for node, port in Published.read(self.run_dir).ports.items()}
+
     def client(self) -> Client:
         """Return a new client of this cluster. The caller closes it."""
         from cluster.client.api import Client
@@ -381,6 +401,10 @@ def _start_supervisor(spec: ClusterSpec, lifeline: int | None, program: NodeProg
 
     A data directory that holds a cluster keeps its id, so that clients find the same cluster.
     """
+    if spec.etcd:
+        require_extra("etcd", "aetcd")
+    if spec.engine in DISK_ENGINES:
+        require_extra("engines", DISK_ENGINES[spec.engine][2])
     if (found := load_spec(spec.data_dir)) is not None:
         spec = replace(spec, cluster_id=found.cluster_id)
     run_dir = run_dir_of(spec.name)

@@ -7,7 +7,7 @@
      "compression": "none", "retain_bytes": 0, "retain_s": 0, "power_loss": false,
      "recovery": "default", "seed": 1, "recording_bytes": 67108864}
 
-Cluster id, name, nodes and groups are fixed when the data directory is made; the rest may change
+Cluster id, name, nodes, groups and engine are fixed when the data directory is made; the rest may change
 from one `up` to the next.
 """
 
@@ -18,6 +18,7 @@ import re
 import secrets
 import shlex
 from dataclasses import asdict, dataclass, field, fields, replace
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Any, Final
 
@@ -34,7 +35,7 @@ RECORDING_BYTES_MAX: Final = 16 << 30
 
 _IGNORED: Final = frozenset({"entry_module", "entry_paths", "entry_options"})
 """Earlier versions stored a module here, which was run as a node. It is never run now."""
-_FIXED: Final = ("cluster_id", "name", "nodes", "groups")
+_FIXED: Final = ("cluster_id", "name", "nodes", "groups", "engine")
 _OWN_FILES: Final = frozenset({"LOCK", "supervisor.log", "supervisor.log.1"})
 _LEFTOVER = re.compile(r"\.CLUSTER\.json\.[0-9]+\.tmp")
 """A launcher that was killed while it wrote the first `CLUSTER.json` leaves this file."""
@@ -127,6 +128,13 @@ class ClusterSpec(NodeSettings):
             raise CommandError(Exit.USAGE, f"not a cluster's description: {error!r}") from None
 
 
+def require_extra(extra: str, module: str) -> None:
+    """Raise `CommandError` (unfit) unless a module of one of raftdeck's extras is installed."""
+    if find_spec(module) is None:
+        text = f"{module} is missing; in raftdeck's directory, run: pip install '.[{extra}]'"
+        raise CommandError(Exit.UNFIT, text)
+
+
 def load_spec(data_dir: Path) -> ClusterSpec | None:
     """Read a data directory's `CLUSTER.json`; None if there is none. Errors name the file."""
     path = data_dir / SPEC_FILE
@@ -180,8 +188,9 @@ def _typed(document: dict[str, Any]) -> dict[str, Any]:
     known = {spec.name for spec in fields(ClusterSpec)} - {"data_dir"}
     if unknown := sorted(document.keys() - known - _IGNORED):
         raise CommandError(Exit.USAGE, f"unknown key {unknown[0]!r}")
-    if type(document.get("power_loss", False)) is not bool:
-        raise ValueError("power_loss is true or false")
+    for name in ("power_loss", "etcd"):
+        if type(document.get(name, False)) is not bool:
+            raise ValueError(f"{name} is true or false")
     typed = {name: value for name, value in document.items() if name in known}
     for name in ("members", "leaving"):
         if name in typed:

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 import msgspec
 
+from node.engines.directory import EngineDirectory
+from node.kv.commands import encode_noop
 from node.kv.machine import KeyValueMachine
 from node.lanes.codec import batch_builder
 from node.multiraft import MultiRaft
-from node.ports import Clock, Loaded, LogStore, ReplySink, StoredGroup, Transport
+from node.ports import Clock, LogStore, ReplySink, StoredGroup, Transport
 from node.raft.core import Core
 from node.raft.log_view import LogView
 from node.raft.types import (
@@ -19,8 +21,10 @@ from node.raft.types import (
     CoreConfig,
     GroupId,
     HardState,
+    Index,
     LogStart,
     NodeId,
+    Term,
 )
 from node.runtime import GroupRuntime
 from node.storage.compaction import CompactionPolicy, CompactionPorts, Compactor
@@ -48,6 +52,8 @@ class Member:
     compression: Codec = Codec.NONE
     hold_bytes_max: int = HOLD_BYTES_MAX
     piece_bytes: int = PIECE_BYTES
+    noop: bytes = encode_noop()
+    """What the node writes when it begins to lead."""
 
     def core_config(self, group: GroupId) -> CoreConfig:
         """Return the configuration of one group's core.
@@ -84,6 +90,8 @@ class Ports(msgspec.Struct, frozen=True):
     replies: ReplySink
     snapshots: SnapshotStore | None = None
     """None: the logs are never released."""
+    engines: Sequence[EngineDirectory] = ()
+    """One for each group. Empty: the state is in memory."""
 
 
 def assemble(member: Member, stored: Mapping[GroupId, StoredGroup], ports: Ports) -> MultiRaft:
@@ -97,16 +105,12 @@ def assemble(member: Member, stored: Mapping[GroupId, StoredGroup], ports: Ports
         found = stored.get(group, StoredGroup(group, HardState(), LogStart(), ()))
         log = LogView(found.start, found.batches)
         config = member.core_config(group)
-        core = Core(config, found.hard_state, log, batch_builder(group), now, contacts=contacts)
+        builder = batch_builder(group, member.noop)
+        core = Core(config, found.hard_state, log, builder, now, contacts=contacts)
         if found.hard_state.term:
             core.promise(now)
-        snapshot = None
-        if ports.snapshots is not None:
-            snapshot = ports.snapshots.newest(group, found.start.index)
-        groups[group] = GroupRuntime(core, _load(snapshot), ports.store, ports.replies)
-        groups[group].compression = compression
-        if snapshot is not None:
-            groups[group].restored(snapshot)
+        groups[group] = _runtime(core, ports)
+        groups[group].compression, groups[group].noop = compression, member.noop
     node = MultiRaft(groups, ports.store, ports.transport, ports.clock, contacts)
     node.compression = compression
     if ports.snapshots is not None:
@@ -116,14 +120,30 @@ def assemble(member: Member, stored: Mapping[GroupId, StoredGroup], ports: Ports
     return node
 
 
-def _load(snapshot: Loaded | None) -> KeyValueMachine:
-    """Return the state of the latest snapshot, or an empty machine.
-
-    Raises SnapshotError if the snapshot is damaged.
-    """
-    if snapshot is None:
-        return KeyValueMachine()
-    try:
-        return KeyValueMachine.restore(snapshot.chunks)
-    except ValueError as error:
-        raise SnapshotError(snapshot.path, str(error)) from None
+def _runtime(core: Core, ports: Ports) -> GroupRuntime:
+    """Give a group the state in its engine, or else that of its snapshot. Raises SnapshotError."""
+    group = core.config.group
+    disk = ports.engines[group] if ports.engines else None
+    snapshot = ports.snapshots.newest(group, core.log.start.index) if ports.snapshots else None
+    machine = KeyValueMachine(disk=disk)
+    kept = Index(machine.state.index)
+    is_behind = snapshot is not None and kept < snapshot.place.index
+    if disk and kept and (is_behind or not core.log.matches(kept, Term(machine.state.term))):
+        disk.clear(f"the log does not continue from its index {kept}")
+        machine, kept = KeyValueMachine(disk=disk), Index(0)
+    if snapshot is not None:
+        try:
+            # A damaged snapshot is refused in both cases, because the next power cut would need it.
+            for _ in snapshot.chunks if kept else machine.load(snapshot.chunks):
+                pass
+        except ValueError as error:
+            raise SnapshotError(snapshot.path, str(error)) from None
+    runtime = GroupRuntime(core, machine, ports.store, ports.replies)
+    if snapshot is not None:
+        runtime.restored(snapshot)
+    if kept:
+        runtime.resumed(kept)
+    if disk is not None:
+        runtime.machine_on_disk = True
+        disk.trust()
+    return runtime

@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import Any, Final, Literal, get_args
 
 from node.exits import NodeExit, StartError
-from node.limits import LOG_QUEUE_BYTES_MIN
+from node.limits import HISTORY_BYTES_MAX, LOG_QUEUE_BYTES_MIN
 from wal.compression import CODECS
 from wal.policy import SyncPolicy
 from wal.recovery import RECOVERY_MODES, RecoveryMode
@@ -41,6 +41,17 @@ TIMER_MS_MAX: Final = 60_000
 RETAIN_BYTES_MAX: Final = 1 << 40
 RETAIN_S_MAX: Final = 10 * 366 * 86_400
 """Ten years."""
+
+DISK_ENGINES: Final = {
+    "lmdb": ("btree", "LmdbEngine", "lmdb"),
+    "rocksdb": ("lsm", "RocksEngine", "rocksdict"),
+    "rocksdb-blob": ("lsm", "BlobEngine", "rocksdict"),
+    "ledger": ("ledger", "LedgerEngine", "nacl"),
+}
+"""For each name: the module in `node.engines`, the class, and the library that it needs."""
+ENGINES: Final = ("memory", *DISK_ENGINES)
+ENGINE_GROUPS_MAX: Final = 16
+"""Each group has an engine of its own, and RocksDB takes up to 64 MB."""
 
 PeerLane = Literal["control", "data", "snapshot"]
 Lane = PeerLane | Literal["client", "admin"]
@@ -104,6 +115,17 @@ class NodeSettings:
     tcp_port: int = _setting(
         0, "Nodes talk to each other over TCP with CURVE, on this port and the next two. 0: no TCP.", "PORT"
     )  # fmt: skip
+    engine: str = _setting(
+        "memory", "Where a node keeps the keys (docs/engines.md).", choices=ENGINES
+    )
+    history_bytes: int = _setting(
+        0, "Keep so much history for watches and past revisions. 0: 1/16 segment; with --etcd 1 segment.", "BYTES",
+    )  # fmt: skip
+    etcd: bool = False
+    """Whether the cluster serves etcd's API (`cluster.etcd`)."""
+    etcd_port: int = _setting(
+        2379, "With --etcd: the port of n1; the others follow. 0: any free ports.", "PORT"
+    )
     power_loss: bool = False
     """Whether unsynced data stays in the memory of the process, so that a power cut can be simulated
     (`wal.faults.power_loss`).
@@ -124,12 +146,26 @@ class NodeSettings:
         _require_int("preferred_leader", self.preferred_leader, 0, 0xFFFF_FFFF)
         _require_int("tcp_port", self.tcp_port, 0, 65_533)
         _require_int("retain_s", self.retain_s, 0, RETAIN_S_MAX)
+        _require_int("history_bytes", self.history_bytes, 0, HISTORY_BYTES_MAX)
+        _require_int("etcd_port", self.etcd_port, 0, 65_535 - NODES_MAX)
+        if self.engine not in ENGINES:
+            raise ConfigError(f"engine: {self.engine!r} is not one of {', '.join(ENGINES)}")
+        if self.engine in DISK_ENGINES and self.groups > ENGINE_GROUPS_MAX:
+            raise ConfigError(f"groups: an engine on disk allows at most {ENGINE_GROUPS_MAX}")
+        if self.etcd and self.groups > 1:
+            raise ConfigError("groups: etcd has one revision for all keys, so it needs one group")
         if self.compression not in CODECS:
             raise ConfigError(
                 f"compression: {self.compression!r} is not one of {', '.join(CODECS)}"
             )
         if self.recovery not in RECOVERY_MODES:
             raise ConfigError(f"recovery: {self.recovery!r} is not one of {RECOVERY_MODES}")
+
+    @property
+    def history_bytes_max(self) -> int:
+        """The limit of the history. Several groups have none, because they have no common revision."""
+        default = min(HISTORY_BYTES_MAX, self.wal.segment_bytes // (1 if self.etcd else 16))
+        return self.history_bytes or default if self.groups == 1 else 0
 
     def shared_settings(self) -> dict[str, Any]:
         """Return the fields of this class by name."""
@@ -259,6 +295,7 @@ _JSON_TYPES: Final[dict[str, type]] = {
     "data_dir": str,
     "wal": dict,
     "compression": str,
+    "etcd": bool,
     "power_loss": bool,
     "recovery": str,
     "entry_options": dict,

@@ -92,12 +92,33 @@ deleted.
 """
 
 WRITE_DETAILS_BYTES_MAX: Final = 64 * MIB
-"""All details in one write reply: 8,192 × (4 KiB + 5 + 8 + 1) = 32.1 MiB, with some room."""
+"""All details in one write reply: 8,192 × (4 KiB + 5 + 8 + 1) = 32.1 MiB, and RESULTS_BYTES_MAX."""
+
+# --- etcd's model ---------------------------------------------------------------------
+
+RESULT_BYTES_MAX: Final = 8 * MIB
+"""The result of a write, with the items that it returns. A session keeps it, as a detail."""
+
+RESULTS_BYTES_MAX: Final = 24 * MIB
+RESULT_BYTES_MIN: Final = DETAIL_BYTES_MAX
+"""When the results of a batch have taken RESULTS_BYTES_MAX, each further one may only be so large."""
+
+ITEM_BYTES: Final = 48
+"""What an item takes in a reply besides its key and value."""
+
+HISTORY_BYTES_MAX: Final = 512 * MIB
+"""One batch may fill the whole history, and its events must fit into one chunk of a snapshot."""
+
+LEASES_MAX: Final = 1 << 19
+"""They take 150 MB of memory, and the list of their ids has 4.5 MiB."""
 
 # --- reads ----------------------------------------------------------------------------
 
 QUERIES_PER_REQUEST_MAX: Final = 1_024
 """Queries in one read request."""
+
+QUERY_BYTES_MAX: Final = 2 * KEY_BYTES_MAX + 128
+"""An encoded query of etcd's model: two keys and some numbers."""
 
 READ_AGE_MS_MAX: Final = 3_600_000
 """The oldest state that a read may ask for: an hour."""

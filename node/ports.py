@@ -169,6 +169,10 @@ class StateMachine(Protocol):
         """Replicated time: the highest `leader_time_ms` of all applied batches."""
 
     @property
+    def due_ms(self) -> int | None:
+        """The replicated time at which the machine needs a batch, so that leases can end; None: never."""
+
+    @property
     def state_bytes(self) -> int:
         """Approximate size of a snapshot."""
 

@@ -17,12 +17,15 @@ import msgspec
 import zmq
 
 from node.assembly import Member, Ports, assemble
-from node.config import LANES, ConfigError, Lane, NodeConfig, check_members, lane_path
+from node.config import DISK_ENGINES, LANES, ConfigError, Lane, NodeConfig, check_members, lane_path
 from node.console import say
 from node.drain import Drain
+from node.engines.directory import EngineDirectory
+from node.engines.protocol import EngineError
 from node.exits import NodeExit, StartError
 from node.fault_rules import read_rules
 from node.faults import DiskFaults, FaultError
+from node.kv.commands import encode_noop
 from node.lanes.admin import AdminError, AdminLane
 from node.lanes.admission import CLIENTS_SHARE, PEERS_SHARE, Admission
 from node.lanes.clients import ClientLane
@@ -147,10 +150,19 @@ class NodeProcess:
             }
             self._admin = AdminLane(self._lanes["admin"], verbs)
             self._snapshots = self._open_snapshots(opening)
+            on_disk = range(config.groups if config.engine in DISK_ENGINES else 0)
+            self._engines = [EngineDirectory(config, group, say) for group in on_disk]
             self._node = assemble(
                 _member(config),
                 stored_groups(recovered),
-                Ports(self._clock, self._transport, self._store, self._clients, self._snapshots),
+                Ports(
+                    self._clock,
+                    self._transport,
+                    self._store,
+                    self._clients,
+                    self._snapshots,
+                    self._engines,
+                ),
             )
             self._groups_in_turn = cycle(self._node.groups.items())
             self._waiter = self._make_waiter()
@@ -165,11 +177,24 @@ class NodeProcess:
 
     def run(self) -> NodeExit:
         """Run turns until a stop is requested or the log fails. Return the exit code."""
+        try:
+            self._run_turns()
+            for engine in self._engines:
+                engine.close()
+        except EngineError as error:
+            for engine in self._engines:
+                engine.distrust()
+            raise EngineError(
+                f"{error}; check the disk. The next start rebuilds the engine"
+            ) from None
+        return NodeExit.CLEAN
+
+    def _run_turns(self) -> None:
         while True:
             ready = self._wait()
             now = time.monotonic_ns()
             if self._may_end(self._clock.now_ns()):
-                return NodeExit.CLEAN
+                return
             if self._start.guard.look(self._store.log, now):  # before anything is acknowledged
                 self._look_at_snapshot()
                 self._tell_stalls(now)
@@ -490,4 +515,5 @@ def _member(config: NodeConfig) -> Member:
             log_states_small=LOG_STATES_SMALL,
         ),
         compression=CODECS[config.compression],
+        noop=encode_noop(config.history_bytes_max, int(config.etcd)),
     )

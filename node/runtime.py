@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 
 import msgspec
 
-from node.kv.commands import frees_space
+from node.kv.commands import encode_noop, frees_space
 from node.kv.outcomes import Outcomes
 from node.lanes.client_wire import (
     Consistency,
@@ -37,7 +37,7 @@ from node.raft.cause import Reason
 from node.raft.core import Core
 from node.raft.ready import ReadGrant
 from node.raft.transfer import TransferRefusal
-from node.raft.types import NO_NODE, GroupId, Index, NodeId, ReadContext, Role, Term
+from node.raft.types import NO_NODE, Buffer, GroupId, Index, NodeId, ReadContext, Role, Term
 from node.storage.compression import BatchCompression
 from node.storage.snapshots import SnapshotError
 from wal.compression import Codec
@@ -78,6 +78,11 @@ class GroupRuntime:
         """Size of the state at that time."""
         self.compression = BatchCompression(Codec.NONE, lambda: 0)
         """All groups of the node share it (see `node.assembly`)."""
+        self.noop = encode_noop()
+        """The entry with which we tell the time, as a leader."""
+        self.machine_on_disk = False
+        """Then only what is durable here is applied. After a kill, the log must reach the machine."""
+        self._has_leases = machine.due_ms is not None
         self.attention: dict[GroupId, GroupRuntime] = {}
         """The groups that take part in the next turn. This group adds itself when a client request
         arrives.
@@ -97,7 +102,6 @@ class GroupRuntime:
         self._led_term = Term(0)
         self._led_since_ns = 0
         self._time_base_ms = 0
-        self._time_issued_ms = 0
 
     @property
     def snapshot_index(self) -> Index:
@@ -109,6 +113,12 @@ class GroupRuntime:
         self.core.restored(snapshot.place, snapshot.membership)
         self.applied = snapshot.place.index
         self.state_at_snapshot = self.machine.state_bytes
+
+    def resumed(self, index: Index) -> None:
+        """Set the applied index at start. The machine has kept its state on disk up to `index`."""
+        self.core.resumed(index)
+        self.bytes_at_snapshot = -self.core.log.bytes_between(self.applied, index)
+        self.applied = index
 
     def install(self, snapshot: Loaded) -> bool:
         """Take over a snapshot of another node. `apply_next` loads it, one chunk per call.
@@ -166,6 +176,8 @@ class GroupRuntime:
         The number of entries is limited too, because a batch is applied as a whole. During a transfer
         of the leadership, the writes wait. Then the answer can name the new leader.
         """
+        if self._has_leases and not self._gathered:
+            self._tell_time(now)
         if not self._gathered or self.core.hands_over or self.core.leader == NO_NODE:
             return
         requests, self._gathered, self._gathered_bytes = self._gathered, [], 0
@@ -193,17 +205,17 @@ class GroupRuntime:
             self._propose(part, now)
 
     def _propose(self, requests: Sequence[WriteRequest], now: int) -> None:
-        core = self.core
-        batch = build_batch(
-            (self._group, core.term, Index(core.log.last_index + 1)),
-            self._leader_time_ms(now),
-            [(request.count, request.body) for request in requests],
-            self.compression,
-        )
-        core.propose(batch)
-        self.batches_proposed += 1
+        base = self._append([(request.count, request.body) for request in requests], now)
         waiting = tuple((request.client, request.request_id, request.count) for request in requests)
-        self._waiting[batch.meta.base_index] = _Waiting(core.term, waiting)
+        self._waiting[base] = _Waiting(self.core.term, waiting)
+
+    def _append(self, parts: Sequence[tuple[int, Buffer]], now: int) -> Index:
+        core = self.core
+        base = Index(core.log.last_index + 1)
+        time_ms = self._leader_time_ms(now)
+        core.propose(build_batch((self._group, core.term, base), time_ms, parts, self.compression))
+        self.batches_proposed += 1
+        return base
 
     def _refusal(self, request: WriteRequest) -> Status | None:
         if self.core.role is not Role.LEADER:
@@ -243,7 +255,7 @@ class GroupRuntime:
         if self._loading is not None:
             self._load_next()
             return True
-        if self.applied < self.core.commit:
+        if self._may_apply:
             self._apply_batch()
         self._serve_granted()
         return self.has_backlog
@@ -263,6 +275,7 @@ class GroupRuntime:
         except ValueError as error:
             raise SnapshotError(snapshot.path, str(error)) from None
         self._loading = None
+        self._has_leases = self.machine.due_ms is not None
         self.applied = snapshot.place.index
 
     def _apply_batch(self) -> None:
@@ -273,6 +286,7 @@ class GroupRuntime:
         outcomes = self.machine.apply(batch.meta, batch.leader_time_ms, body)
         assert len(outcomes) == batch.meta.count, "one outcome per entry"
         self.applied = batch.meta.last_index
+        self._has_leases = self.machine.due_ms is not None
         self.entries_applied += batch.meta.count
         self.bytes_applied += batch.meta.size
         if self.core.leadership is None or self.core.leadership.has_sent(self.applied):
@@ -284,14 +298,21 @@ class GroupRuntime:
 
     @property
     def needs_core(self) -> bool:
-        """Whether there are client requests that need a group that is not quiescent."""
-        return bool(self._gathered or self._reads)
+        """Whether there are client requests or leases that need a group that is not quiescent."""
+        keeps_time = self._has_leases and self.core.role is Role.LEADER
+        return keeps_time or bool(self._gathered or self._reads)
 
     @property
     def has_backlog(self) -> bool:
         """Whether `apply_next` has something to do."""
         due = bool(self._granted) and self._granted[0][0] <= self.applied
-        return due or self.applied < self.core.commit  # also while a snapshot is loaded
+        return due or self._may_apply or self._loading is not None
+
+    @property
+    def _may_apply(self) -> bool:
+        return self.applied < self.core.commit and (
+            not self.machine_on_disk or self.applied < self.core.durable_index
+        )
 
     def fail_lost(self) -> None:
         """Tell the clients of pending batches if this node is no longer the leader (indefinite).
@@ -341,15 +362,29 @@ class GroupRuntime:
 
     # ---- replicated time -------------------------------------------------------------------
 
+    def _tell_time(self, now: int) -> None:
+        """As a leader without other writes, write the time when the machine needs it."""
+        core, due_ms = self.core, self.machine.due_ms
+        if core.role is not Role.LEADER or core.hands_over or self.applied < core.log.last_index:
+            return
+        self._note_leadership(now)
+        if due_ms is not None and self._leader_time_ms(now) >= due_ms and not self._store.disk_full:
+            self._append([(1, len(self.noop).to_bytes(4, "little") + self.noop)], now)
+
     def _note_leadership(self, now: int) -> None:
-        """At the first write as a new leader, connect replicated time to our monotonic clock."""
+        """At the first write as a new leader, connect replicated time to our monotonic clock.
+
+        It continues from what we have applied. So it may stand for a while, but it never jumps ahead,
+        and no lease ends early.
+        """
         if self._led_term != self.core.term:
             self._led_term = self.core.term
             self._led_since_ns = now
-            self._time_base_ms = max(self.machine.leader_time_ms, self._time_issued_ms)
+            self._time_base_ms = self.machine.leader_time_ms
 
     def _leader_time_ms(self, now: int) -> int:
-        elapsed = (now - self._led_since_ns) // _NS_PER_MS
-        issued = max(self._time_issued_ms, self._time_base_ms + elapsed)
-        self._time_issued_ms = issued
-        return issued
+        elapsed = max(0, now - self._led_since_ns) // _NS_PER_MS
+        if self.machine.leader_time_ms > self._time_base_ms + elapsed:
+            # We have applied later batches of the leaders before us.
+            self._time_base_ms, self._led_since_ns, elapsed = self.machine.leader_time_ms, now, 0
+        return self._time_base_ms + elapsed

@@ -26,7 +26,7 @@ from typing import BinaryIO, Final
 
 from cluster.exits import CommandError, Exit
 from cluster.spec import SPEC_BYTES_MAX, ClusterSpec
-from node.kv.machine import SnapshotTotals
+from node.kv.chunks import SnapshotTotals
 from node.raft.types import LogStart
 from node.storage.snapshots import open_snapshot
 from wal import OsFilesystem
@@ -40,7 +40,7 @@ _TITLE: Final = "BACKUP.json"
 
 @dataclass(frozen=True, slots=True)
 class GroupState:
-    """The state of one group. `chunks` is what `node.kv.machine.Frozen` gave; reading them checks them."""
+    """The state of one group. `chunks` is what `node.kv.chunks.Frozen` gave; reading them checks them."""
 
     group: int
     place: LogStart

@@ -20,7 +20,7 @@ from cluster.closing import Closing
 from cluster.control import Control
 from cluster.exits import CommandError, Exit
 from cluster.local import LocalCluster
-from node.kv.machine import SnapshotTotals
+from node.kv.chunks import SnapshotTotals
 from node.storage.snapshots import SNAPSHOT_DIRECTORY, open_snapshot
 from wal import OsFilesystem
 

@@ -18,9 +18,10 @@ from __future__ import annotations
 
 import os
 import shutil
+import tempfile
 from collections.abc import Iterator, Mapping
-from contextlib import ExitStack
-from dataclasses import dataclass, field
+from contextlib import ExitStack, closing, contextmanager
+from dataclasses import dataclass, field, replace
 from itertools import chain, count
 from pathlib import Path
 from typing import Final
@@ -31,7 +32,10 @@ from cluster.backup.save import newest_file
 from cluster.closing import Closing
 from cluster.exits import CommandError, Exit
 from cluster.paths import DATA_LOCK_FILE, FileLock, Holder, holder_of_data, how_to_end
-from cluster.spec import load_spec
+from cluster.spec import load_spec, require_extra
+from node.config import DISK_ENGINES
+from node.console import say
+from node.engines.directory import EngineDirectory
 from node.exits import StartError
 from node.kv.machine import KeyValueMachine
 from node.ports import Loaded
@@ -147,6 +151,8 @@ class LostCluster(Closing):
             if not place.exists():
                 aside.rename(place)
             shutil.rmtree(made, ignore_errors=True)
+            if isinstance(error, StartError):
+                raise CommandError(Exit.UNFIT, f"{error}; nothing was changed") from None
             if isinstance(error, OSError):
                 text = f"{place}: cannot be renamed ({error.strerror}); nothing was changed"
                 raise CommandError(Exit.UNFIT, text) from None
@@ -215,15 +221,32 @@ class LostCluster(Closing):
             survivor = self.latest(group)
             end = survivor.ends[group]
             if end.index:  # otherwise the group has never had an entry
-                yield GroupState(group, end, _chunks_of(self._machine(survivor, group)))
+                with self._engine(group) as disk:
+                    yield GroupState(group, end, _chunks_of(self._machine(survivor, group, disk)))
 
-    def _machine(self, survivor: Survivor, group: int) -> KeyValueMachine:
+    @contextmanager
+    def _engine(self, group: int) -> Iterator[EngineDirectory | None]:
+        """Yield an empty engine of the cluster's kind: the state may be large, or be a ledger."""
+        if self.spec.engine not in DISK_ENGINES:
+            yield None
+            return
+        require_extra("engines", DISK_ENGINES[self.spec.engine][2])
+        with tempfile.TemporaryDirectory(".tmp", ".", self.spec.data_dir) as directory:
+            config = replace(self.spec.node_config(1, Path(directory)), data_dir=Path(directory))
+            with closing(EngineDirectory(config, group, say)) as disk:
+                yield disk
+
+    def _machine(
+        self, survivor: Survivor, group: int, disk: EngineDirectory | None
+    ) -> KeyValueMachine:
         """Load a group's snapshot, and apply the log behind it."""
         assert survivor.log is not None
         log = survivor.log.groups.get(group, GroupLog())
         snapshot = self._snapshot(survivor.node, log, group)
         machine = (
-            KeyValueMachine() if snapshot is None else KeyValueMachine.restore(snapshot.chunks)
+            KeyValueMachine(disk=disk)
+            if snapshot is None
+            else KeyValueMachine.restore(snapshot.chunks, disk=disk)
         )
         compression = BatchCompression(Codec.NONE, lambda: 0)
         for ref in _behind(LogStart() if snapshot is None else snapshot.place, log):

@@ -71,13 +71,14 @@ class Child:
         *,
         environment: dict[str, str] | None = None,
         new_session: bool = False,
+        program: Path | None = None,
     ) -> None:
-        """Start `python -P COMMAND`. Its stderr goes to the file `errors`."""
+        """Start `python -P COMMAND`, or `PROGRAM COMMAND`. Its stderr goes to the file `errors`."""
         self.name = name
         self._errors = errors
         with errors.open("wb") as stderr:
             self._process = subprocess.Popen(
-                [sys.executable, "-P", *command],
+                [str(program), *command] if program else [sys.executable, "-P", *command],
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=stderr,

@@ -20,7 +20,7 @@ KEY_COLUMNS: Final = ("NODES", "CASE", "WHO", "VALUE", "COST")
 ROWS_OPEN_MAX: Final = 40
 """A longer table is folded in HTML."""
 _LEFT, _RIGHT, _HEIGHT = 58, 345, 150
-_COLOURS: Final = ("#2b7bd6", "#e07b1f", "#1f9e89", "#a050c8", "#8a9097")
+_COLOURS: Final = ("#2b7bd6", "#e07b1f", "#1f9e89", "#a050c8", "#8a9097", "#d0455a")
 _STYLE: Final = """
 h2 { font-size: 1.05rem; margin: 1.5rem 0 .4rem; } h3 { font-size: .85rem; margin: 0; }
 .charts { display: grid; grid-template-columns: repeat(auto-fill, minmax(20rem, 1fr)); gap: 1rem; }
@@ -30,15 +30,16 @@ td, th { white-space: nowrap; font-size: .85rem; } .number { text-align: right; 
 """
 
 Curve = Mapping[int, float]
-"""Values by the number of nodes."""
+"""Values by their place on the horizontal axis."""
 
 
 @dataclass(frozen=True, slots=True)
 class Chart:
-    """Curves over the number of nodes, by name. The scale of their values is logarithmic."""
+    """Curves over `axis`, by name. The scale of their values is logarithmic."""
 
     title: str
     curves: Mapping[str, Curve]
+    axis: str = "nodes"
 
     @property
     def places(self) -> list[int]:
@@ -179,7 +180,7 @@ def _chart(chart: Chart) -> str:
     def label(text: object, left: float, top: float, anchor: str = "end") -> str:
         return f'<text class="soft" text-anchor="{anchor}" x="{left}" y="{top + 4}">{text}</text>'
 
-    shapes = [label("nodes", _LEFT - 6, _HEIGHT + 16)]
+    shapes = [label(chart.axis, _LEFT - 6, _HEIGHT + 16)]
     shapes += [label(place, left, _HEIGHT + 16, "middle") for place, left in x.items()]
     for power in chart.decades:
         shapes.append(f'<path class="lane" d="M{_LEFT} {y(10**power)}H{_RIGHT}"/>')

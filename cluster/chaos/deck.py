@@ -18,6 +18,7 @@ from cluster.chaos.run import Run, run_scenario, spec_of
 from cluster.chaos.scenario import Scenario, WorkloadKind, check, load
 from cluster.check.verdict import Finding, Verdict
 from cluster.local import LocalCluster
+from wal import SyncPolicy
 
 
 @dataclass(slots=True)
@@ -61,6 +62,13 @@ class Deck:
                 error.add_note(f"raftdeck: seed {self.seed}, report: {directory / REPORT}")
                 raise
         self._demand(conclude(directory))
+
+    def etcd(
+        self, nodes: int = 3, **settings: Any
+    ) -> contextlib.AbstractContextManager[LocalCluster]:
+        """As `cluster`, with etcd's API on free ports: see `LocalCluster.etcd_endpoints`."""
+        defaults: dict[str, Any] = {"etcd": True, "etcd_port": 0, "wal": SyncPolicy()}
+        return self.cluster(nodes, **defaults | settings)
 
     def play(self, scenario: str | Path) -> Result:
         """Run a scenario, by its name or file. Raises AssertionError if the verdict is not `pass`."""

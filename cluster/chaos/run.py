@@ -13,7 +13,6 @@ import time
 import zlib
 from collections.abc import Callable, Hashable
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
@@ -25,11 +24,12 @@ from cluster.chaos.judges import Result
 from cluster.chaos.player import Player
 from cluster.chaos.report import conclude
 from cluster.chaos.scenario import Scenario
+from cluster.chaos.workloads import OneNode
 from cluster.check.fsck import check_directory
 from cluster.check.replicas import Replica, check_replicas
 from cluster.check.verdict import Finding, Verdict, worst
 from cluster.client.api import Client
-from cluster.client.types import FOLLOWER, ClientError, GetResult, Range, RangeResult, prefix_end
+from cluster.client.types import FOLLOWER, ClientError, Range, prefix_end
 from cluster.closing import Closing
 from cluster.exits import CommandError, Exit
 from cluster.load.workload import WorkloadError
@@ -89,6 +89,8 @@ def spec_of(scenario: Scenario, seed: int, directory: Path) -> ClusterSpec:
         data_dir=directory / "data",
         nodes=shape.nodes,
         groups=shape.groups,
+        engine=shape.engine,
+        history_bytes=shape.history_kib << 10,
         heartbeat_ms=min(50, shape.election_ms // 3),
         election_ms_min=shape.election_ms,
         election_ms_max=2 * shape.election_ms,
@@ -96,20 +98,6 @@ def spec_of(scenario: Scenario, seed: int, directory: Path) -> ClusterSpec:
         power_loss=scenario.needs_power_loss,
         seed=seed % (1 << 64),
     )
-
-
-@dataclass(frozen=True, slots=True)
-class _OneNode:
-    """Linearizable reads that only one node may answer (a `Reader`)."""
-
-    client: Client
-    node: NodeId
-
-    def get(self, key: bytes) -> GetResult:
-        return self.client.get(key, mode=FOLLOWER, node=self.node)
-
-    def range(self, query: Range) -> RangeResult:
-        return self.client.range(query, mode=FOLLOWER, node=self.node)
 
 
 class Run(Closing):
@@ -146,7 +134,7 @@ class Run(Closing):
             self._open.enter_context(opening.pop_all())
         self._open.enter_context(self._clients)
         samples = self._evidence.samples
-        self._clients.start(lambda: [_OneNode(probing, NodeId(n)) for n in samples[-1].states])
+        self._clients.start(lambda: [OneNode(probing, NodeId(n)) for n in samples[-1].states])
         return self._clients
 
     def finish(self) -> None:

@@ -30,7 +30,7 @@ from cluster.exits import CommandError, Exit
 from cluster.options import OPTIONS, Options
 from cluster.view.conditions import parse_conditions
 from cluster.view.selectors import is_selector
-from node.config import GROUPS_MAX, NODES_MAX
+from node.config import ENGINES, GROUPS_MAX, NODES_MAX
 from node.faults import FOR_MS_MAX, NEEDS_POWER_LOSS
 from wal.faults.draws import Stream
 
@@ -40,7 +40,9 @@ SECONDS_MAX: Final = 3_600
 FILE_BYTES_MAX: Final = 1 << 20
 EXPECTATIONS: Final = ("writes", "no writes", "strike")
 """What a step can expect, besides the conditions of `status --wait`."""
-WorkloadKind = Literal["register", "cas", "set", "counter", "bank", "list-append", "files"]
+WorkloadKind = Literal[
+    "register", "cas", "set", "counter", "bank", "list-append", "files", "watch", "lock"
+]
 
 
 class _Table(Struct, frozen=True, forbid_unknown_fields=True):
@@ -56,6 +58,9 @@ class Shape(_Table, frozen=True):
     election_ms: Annotated[int, Meta(ge=30, le=5_000)] = 150
     segment_kib: Annotated[int, Meta(ge=64, le=1 << 20, multiple_of=4)] = 1_024
     """Small, so that a short run has new segments and snapshots."""
+    engine: str = "memory"
+    history_kib: Annotated[int, Meta(ge=0, le=1 << 19)] = 0
+    """0: the default of a node."""
 
 
 class Traffic(_Table, frozen=True):
@@ -221,9 +226,11 @@ def check(scenario: Scenario) -> None:
     shape, workload = scenario.cluster, scenario.workload
     if shape.nodes < shape.nodes_min:
         raise _wrong(f"{scenario.name} needs at least {shape.nodes_min} nodes")
-    if workload.kind in ("set", "bank", "list-append") and shape.groups > 1:
+    if shape.engine not in ENGINES:
+        raise _wrong(f"engine: valid are {', '.join(ENGINES)}")
+    if workload.kind in ("set", "bank", "list-append", "watch", "lock") and shape.groups > 1:
         raise _wrong(f"the workload {workload.kind} reads several keys at once; it needs one group")
-    if workload.kind in ("bank", "list-append") and not 2 <= workload.keys <= 100:
+    if workload.kind in ("bank", "list-append", "watch") and not 2 <= workload.keys <= 100:
         raise _wrong(f"the workload {workload.kind} needs 2 to 100 keys")
     known: list[str] = []
     latest = 0.0

@@ -7,10 +7,13 @@ call the methods.
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 import threading
+import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Hashable, Mapping, Sequence
+from dataclasses import dataclass
 from itertools import accumulate, count
 from pathlib import Path
 from random import Random
@@ -18,15 +21,34 @@ from typing import Final, Protocol
 
 from cluster.chaos.scenario import Traffic, WorkloadKind
 from cluster.check.recorder import HistoryRecorder
-from cluster.client.types import ClientError, GetResult, Range, RangeResult, prefix_end
+from cluster.client.api import Client
+from cluster.client.types import (
+    FOLLOWER,
+    LOCAL,
+    ClientError,
+    GetResult,
+    Range,
+    RangeResult,
+    prefix_end,
+)
+from cluster.etcd.store import Store as EtcdStore
+from cluster.etcd.store import with_prefix
 from cluster.load.workload import read_input, standard_library
+from node.kv import model
 from node.kv.commands import Operation, OutcomeCode, cas
+from node.kv.model import Event
 from node.kv.outcomes import Outcome
+from node.raft.types import NodeId
 
 BALANCE: Final = 100
 """What each account of the bank has at first."""
 GENERATION: Final = 100
 """Changes of a set, or of the lists, before the next ones begin."""
+KEPT_REVISIONS: Final = 150
+"""What the workload `watch` leaves when it compacts. A slow watcher may be twice as far behind."""
+PAUSE_EVERY: Final = 25
+"""Of so many holders of a lock, one pauses for longer than its lease."""
+LOCK_WAIT_S: Final = 0.1
 _SET_BYTES_MAX: Final = 4 << 10
 """Of one element. A whole set must fit into one reply."""
 
@@ -52,6 +74,22 @@ class Store(Reader, Protocol):
 
     def batch(self, operations: Sequence[Operation]) -> Outcome:
         """Apply all operations, or none."""
+
+
+@dataclass(frozen=True, slots=True)
+class OneNode:
+    """A `Reader` whose linearizable reads only one node may answer."""
+
+    client: Client
+    node: NodeId
+
+    def get(self, key: bytes) -> GetResult:
+        """Read one key."""
+        return self.client.get(key, mode=FOLLOWER, node=self.node)
+
+    def range(self, query: Range) -> RangeResult:
+        """Read several keys at one instant."""
+        return self.client.range(query, mode=FOLLOWER, node=self.node)
 
 
 class Workload(ABC):
@@ -278,6 +316,94 @@ class ListAppend(Workload):
         return tuple(_list_read(which, one, stored) for one in range(self._traffic.keys)), None
 
 
+class Watched(Register):
+    """Transactions on two keys, compactions, and watchers that ask another node each time.
+
+    Watcher 0 sees all keys. Each other one sees only the key of its number.
+    """
+
+    model = "watch"
+
+    def __init__(self, traffic: Traffic, recorder: HistoryRecorder, prefix: bytes) -> None:
+        super().__init__(traffic, recorder, prefix)
+        self._following = [1] * traffic.keys
+        """The next revision of each watcher."""
+
+    def change(self, store: Store, rng: Random) -> bool:
+        """Put one key, and put or delete another one. Sometimes compact, or set a watcher back."""
+        etcd, number = _etcd(store), next(self._numbers)
+        if number % GENERATION == 0:
+            with contextlib.suppress(model.RefusedError):  # it is compacted already
+                etcd.do(model.Compact(self._following[0] - KEPT_REVISIONS))
+        one, other = rng.sample(range(self._traffic.keys), 2)
+        if number % 10 == 0:
+            self._following[one] -= rng.randrange(2 * KEPT_REVISIONS)
+        changes = (one, number), (other, rng.choice((number, None)))
+        steps = [
+            model.Put(self._key(key), self._value(value)) if value else model.Delete(self._key(key))
+            for key, value in changes
+        ]
+        return self._write("write", 0, changes, lambda: _outcome(etcd.do(model.Txn(then=steps))))
+
+    def read(self, reader: Reader, which: int) -> bool:
+        """Let a watcher get its next events."""
+        first = max(1, self._following[which])
+        keys = with_prefix(self._key(which) if which else self._prefix)
+        process = self._recorder.invoke("read", which, (first, which or None))
+        try:
+            result = _etcd(reader).do(model.ReadEvents(*keys, first))
+        except (ClientError, model.RefusedError) as error:
+            self._recorder.fail(process, str(error))
+            if isinstance(error, model.RefusedError):
+                self._following[which] = error.oldest
+            return False
+        self._following[which] = following = result.next_event[0]
+        self._recorder.ok(process, (following - 1, tuple(map(self._event, result.events))))
+        return following > result.revision
+
+    def _event(self, event: Event) -> Hashable:
+        items = event.item, event.previous
+        values = (self._name(item.value) if item and item.version else None for item in items)
+        return event.item.mod_revision, int(event.item.key[len(self._prefix) : -1]), *values
+
+
+class Locked(Register):
+    """Counters that only the holder of their lock may raise."""
+
+    model = "lock"
+
+    def change(self, store: Store, rng: Random) -> bool:
+        """Take a lock, read its counter, perhaps pause, and write: once without fencing, once with it."""
+        etcd, which = _etcd(store), self._skewed(rng)
+        key, lease = self._key(which), etcd.do(model.Grant(model.TTL_S_MIN)).lease
+        try:
+            held = etcd.acquire(key + b"lock", lease, LOCK_WAIT_S)
+            item = store.get(key).item
+            following = 1 + int(item.value if item else 0)
+            if next(self._numbers) % PAUSE_EVERY == 0:
+                time.sleep(1.25 * model.TTL_S_MIN)
+            value, told = self._value(following), (held.token, following)
+            self._write("unfenced", which, told, lambda: store.put(key + b"unfenced", value))
+            fenced = model.Txn([held.guard], [model.Put(key, value)])
+            return self._write("write", which, told, lambda: _outcome(etcd.do(fenced)))
+        except (TimeoutError, model.RefusedError):
+            return False
+        finally:
+            with contextlib.suppress(model.RefusedError):  # it has ended
+                etcd.do(model.Revoke(lease))
+
+
+def _etcd(reader: Reader) -> EtcdStore:
+    if isinstance(reader, OneNode):
+        return EtcdStore(reader.client, mode=LOCAL, node=reader.node)
+    assert isinstance(reader, Client), "only raftdeck runs the workloads of etcd's model"
+    return EtcdStore(reader)
+
+
+def _outcome(result: model.Result) -> Outcome:
+    return Outcome(OutcomeCode.OK if result.succeeded else OutcomeCode.CONFLICT, result.revision)
+
+
 def _list_read(which: int, one: int, stored: Mapping[int, bytes]) -> Hashable:
     return "r", f"{which}.{one}", tuple(map(int, stored.get(one, b"").split()))
 
@@ -294,4 +420,6 @@ WORKLOADS: Final[Mapping[WorkloadKind, type[Workload]]] = {
     "bank": Bank,
     "list-append": ListAppend,
     "files": Files,
+    "watch": Watched,
+    "lock": Locked,
 }

@@ -12,8 +12,10 @@ from cluster.check.data_types.bank import check_bank
 from cluster.check.data_types.counter import check_counter
 from cluster.check.data_types.cycles import Consistency
 from cluster.check.data_types.list_append import check_list_append
+from cluster.check.data_types.lock import check_locks
 from cluster.check.data_types.queue import check_queue
 from cluster.check.data_types.set import check_set
+from cluster.check.data_types.watch import check_watches
 from cluster.check.formats.keyed_values import split_keys
 from cluster.check.history import History
 from cluster.check.linearizable.methods import Counterexample, Method, check_linearizable
@@ -104,6 +106,8 @@ JUDGES: Final[Mapping[str, Callable[[History, Rules], Judgement]]] = {
     "queue": lambda history, _: _each(split_keys(history), check_queue),
     "counter": _counter,
     "bank": lambda history, rules: _each(history, lambda one: check_bank(one, rules.total)),
+    "watch": lambda history, _: Judgement([check_watches(history)]),
+    "lock": lambda history, _: Judgement([check_locks(history)]),
 }
 
 

@@ -296,23 +296,23 @@ class Client(Closing):
         self, key: bytes, value: bytes, timeout: float | None = None
     ) -> ClientFuture[Outcome]:
         """Start a `put`."""
-        return self._submit(_definite(commands.put, key, value), timeout)
+        return self.submit(_definite(commands.put, key, value), timeout)
 
     def delete_nowait(self, key: bytes, timeout: float | None = None) -> ClientFuture[Outcome]:
         """Start a `delete`."""
-        return self._submit(_definite(commands.delete, key), timeout)
+        return self.submit(_definite(commands.delete, key), timeout)
 
     def cas_nowait(
         self, key: bytes, expect: bytes | None, value: bytes, timeout: float | None = None
     ) -> ClientFuture[Outcome]:
         """Start a `cas`."""
-        return self._submit(_definite(commands.cas, key, expect, value), timeout)
+        return self.submit(_definite(commands.cas, key, expect, value), timeout)
 
     def batch_nowait(
         self, operations: Sequence[Operation], timeout: float | None = None
     ) -> ClientFuture[Outcome]:
         """Start a `batch`."""
-        return self._submit(_definite(commands.batch, operations), timeout)
+        return self.submit(_definite(commands.batch, operations), timeout)
 
     def put_many_nowait(
         self, pairs: Iterable[tuple[bytes, bytes]], timeout: float | None = None
@@ -323,13 +323,13 @@ class Client(Closing):
         is done when all puts have ended. `BulkResult.errors` tells which of them failed. The future
         itself fails (DefiniteError) only if none was accepted.
         """
-        return self._submit(_definite(PutList, pairs), timeout)
+        return self.submit(_definite(PutList, pairs), timeout)
 
     def submit_many(
         self, operations: Iterable[Operation], timeout: float | None = None
     ) -> ClientFuture[BulkResult[Outcome]]:
         """Start many operations of any kind (see `node.kv.commands`) with one future."""
-        return self._submit(_definite(OperationList, operations), timeout)
+        return self.submit(_definite(OperationList, operations), timeout)
 
     def get_nowait(
         self,
@@ -340,7 +340,7 @@ class Client(Closing):
         node: NodeId | None = None,
     ) -> ClientFuture[GetResult]:
         """Start a `get`."""
-        return self._submit(Get(key), timeout, node, mode)
+        return self.submit(Get(key), timeout, node, mode)
 
     def get_many_nowait(
         self,
@@ -351,7 +351,7 @@ class Client(Closing):
         node: NodeId | None = None,
     ) -> ClientFuture[BulkResult[GetResult]]:
         """Start many gets with one future. `BulkResult.errors` tells which of them failed."""
-        return self._submit(_definite(KeyList, keys), timeout, node, mode)
+        return self.submit(_definite(KeyList, keys), timeout, node, mode)
 
     def range_nowait(
         self,
@@ -362,15 +362,16 @@ class Client(Closing):
         node: NodeId | None = None,
     ) -> ClientFuture[RangeResult]:
         """Start a `range`."""
-        return self._submit(_ranged(query), timeout, node, mode)
+        return self.submit(_ranged(query), timeout, node, mode)
 
-    def _submit(
+    def submit(
         self,
         subject: Subject,
-        timeout: float | None,
+        timeout: float | None = None,
         node: NodeId | None = None,
         mode: ReadMode | None = None,
     ) -> ClientFuture[Any]:
+        """Start any operation or query."""
         deadline = _deadline(self._timeout if timeout is None else timeout)
         future: ClientFuture[Any] = ClientFuture(subject, deadline, node, mode)
         self._engine.submit(future)
@@ -500,35 +501,35 @@ class AsyncClient:
         self, key: bytes, value: bytes, timeout: float | None = None
     ) -> asyncio.Future[Outcome]:
         """Start a `put`."""
-        return self._submit(_definite(commands.put, key, value), timeout)
+        return self.submit(_definite(commands.put, key, value), timeout)
 
     def delete_nowait(self, key: bytes, timeout: float | None = None) -> asyncio.Future[Outcome]:
         """Start a `delete`."""
-        return self._submit(_definite(commands.delete, key), timeout)
+        return self.submit(_definite(commands.delete, key), timeout)
 
     def cas_nowait(
         self, key: bytes, expect: bytes | None, value: bytes, timeout: float | None = None
     ) -> asyncio.Future[Outcome]:
         """Start a `cas`."""
-        return self._submit(_definite(commands.cas, key, expect, value), timeout)
+        return self.submit(_definite(commands.cas, key, expect, value), timeout)
 
     def batch_nowait(
         self, operations: Sequence[Operation], timeout: float | None = None
     ) -> asyncio.Future[Outcome]:
         """Start a `batch`."""
-        return self._submit(_definite(commands.batch, operations), timeout)
+        return self.submit(_definite(commands.batch, operations), timeout)
 
     def put_many_nowait(
         self, pairs: Iterable[tuple[bytes, bytes]], timeout: float | None = None
     ) -> asyncio.Future[BulkResult[Outcome]]:
         """As `Client.put_many_nowait`."""
-        return self._submit(_definite(PutList, pairs), timeout)
+        return self.submit(_definite(PutList, pairs), timeout)
 
     def submit_many(
         self, operations: Iterable[Operation], timeout: float | None = None
     ) -> asyncio.Future[BulkResult[Outcome]]:
         """As `Client.submit_many`."""
-        return self._submit(_definite(OperationList, operations), timeout)
+        return self.submit(_definite(OperationList, operations), timeout)
 
     def get_nowait(
         self,
@@ -539,7 +540,7 @@ class AsyncClient:
         node: NodeId | None = None,
     ) -> asyncio.Future[GetResult]:
         """Start a `get`."""
-        return self._submit(Get(key), timeout, node, mode)
+        return self.submit(Get(key), timeout, node, mode)
 
     def get_many_nowait(
         self,
@@ -550,7 +551,7 @@ class AsyncClient:
         node: NodeId | None = None,
     ) -> asyncio.Future[BulkResult[GetResult]]:
         """As `Client.get_many_nowait`."""
-        return self._submit(_definite(KeyList, keys), timeout, node, mode)
+        return self.submit(_definite(KeyList, keys), timeout, node, mode)
 
     def range_nowait(
         self,
@@ -561,15 +562,16 @@ class AsyncClient:
         node: NodeId | None = None,
     ) -> asyncio.Future[RangeResult]:
         """Start a `range`."""
-        return self._submit(_ranged(query), timeout, node, mode)
+        return self.submit(_ranged(query), timeout, node, mode)
 
-    def _submit(
+    def submit(
         self,
         subject: Subject,
-        timeout: float | None,
+        timeout: float | None = None,
         node: NodeId | None = None,
         mode: ReadMode | None = None,
     ) -> asyncio.Future[Any]:
+        """Start any operation or query."""
         deadline = _deadline(self._timeout if timeout is None else timeout)
         future: asyncio.Future[Any] = self._loop.create_future()
         self._engine.submit(_AsyncCall(subject, deadline, (node, mode), future))

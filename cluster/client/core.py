@@ -29,6 +29,7 @@ from cluster.client.types import (
     Completion,
     DefiniteError,
     Get,
+    ModelQuery,
     Outgoing,
     Query,
     ReadMode,
@@ -36,13 +37,14 @@ from cluster.client.types import (
 )
 from node.kv.commands import Operation
 from node.lanes.client_wire import WireError, decode_reply
-from node.limits import CLUSTER_ID_BYTES, KEY_BYTES_MAX
+from node.limits import CLUSTER_ID_BYTES, KEY_BYTES_MAX, QUERY_BYTES_MAX
 from node.raft.types import NO_NODE, Buffer, GroupId, NodeId
 from wal.checksum import crc32c
 
 _EXPIRY_GRAIN_NS: Final = 5_000_000
 """Deadlines are exact to 5 ms, because each search for late operations visits all pending ones."""
 _ONLY_GROUP: Final = GroupId(0)
+NEEDS_ONE_GROUP: Final = "transactions, watches, leases and proofs need a cluster with one group"
 _LANES_MIN: Final = 1_024
 """So many lanes are always kept: about 1 MB."""
 
@@ -149,6 +151,8 @@ class ClientCore:
             self._submit(self._lane(group, *reader), pending)
         elif self._groups == 1:
             self._submit(self._lane(_ONLY_GROUP, *reader), pending)
+        elif isinstance(query, ModelQuery):
+            raise DefiniteError(NEEDS_ONE_GROUP)
         else:
             gather = Gather(pending.ticket, query, self._groups)
             for number in range(self._groups):
@@ -170,6 +174,8 @@ class ClientCore:
         """Return the group of an operation's keys. Raises DefiniteError if there are several."""
         if self._groups == 1:
             return _ONLY_GROUP
+        if not keys:
+            raise DefiniteError(NEEDS_ONE_GROUP)
         group = group_of(keys[0], self._groups)
         for key in keys[1:]:
             if group_of(key, self._groups) != group:
@@ -301,5 +307,8 @@ def _check_query(query: Query) -> None:
     if isinstance(query, Get):
         if not 0 < len(query.key) <= KEY_BYTES_MAX:
             raise DefiniteError(f"a key of {len(query.key)} bytes; a key has 1 to {KEY_BYTES_MAX}")
+    elif isinstance(query, ModelQuery):
+        if len(query.packed) > QUERY_BYTES_MAX:
+            raise DefiniteError(f"range bounds have up to {KEY_BYTES_MAX} bytes")
     elif max(len(query.start), len(query.end)) > KEY_BYTES_MAX or query.limit < 0:
         raise DefiniteError(f"range bounds have up to {KEY_BYTES_MAX} bytes, and limit is ≥ 0")

@@ -18,6 +18,7 @@ from cluster.client.types import (
     Get,
     GetResult,
     KeyValue,
+    ModelQuery,
     Query,
     Range,
     RangeResult,
@@ -218,17 +219,23 @@ class ReadFlight(Flight):
 def _query_fields(subject: Operation | Query) -> list[object]:
     if isinstance(subject, Get):
         return [1, subject.key]
+    if isinstance(subject, ModelQuery):
+        return [3, subject.packed]
     assert isinstance(subject, Range)
     # A node returns at most RANGE_ITEMS_MAX items, and a larger limit may not fit into the message.
     return [2, subject.start, subject.end, min(subject.limit, RANGE_ITEMS_MAX)]
 
 
-def decode_result(subject: Operation | Query, fields: list[object]) -> GetResult | RangeResult:
+def decode_result(
+    subject: Operation | Query, fields: list[object]
+) -> GetResult | RangeResult | bytes:
     """Return one checked result of a READ reply. Raises ValueError if it does not match the query."""
     if isinstance(subject, Get):
         (result,) = GetResults([fields])
         return result
-    if len(fields) != 3:
+    if isinstance(subject, ModelQuery) and isinstance(fields[0], bytes):
+        return fields[0]
+    if len(fields) != 3 or not isinstance(subject, Range):
         raise ValueError("an answer to another kind of query")
     revision, items, more = cast("tuple[int, list[list[Any]], bool]", fields)
     return RangeResult((revision,), tuple(KeyValue(*item) for item in items), more)

@@ -174,7 +174,13 @@ class Range:
             raise TypeError(f"limit: a whole number is needed, not {type(self.limit).__name__}")
 
 
-Query = Get | Range
+class ModelQuery(msgspec.Struct, frozen=True):
+    """An encoded query of `node.kv.model`. Its result is encoded too. See `cluster.etcd.store`."""
+
+    packed: bytes
+
+
+Query = Get | Range | ModelQuery
 
 
 def prefix_end(prefix: bytes) -> bytes:
@@ -217,7 +223,7 @@ class RangeResult(msgspec.Struct, frozen=True):
     more: bool
 
 
-Result = Outcome | GetResult | RangeResult | Sequence[Outcome | GetResult]
+Result = Outcome | GetResult | RangeResult | bytes | Sequence[Outcome | GetResult]
 """A write returns an Outcome (OK, ABSENT, CONFLICT or BATCH_ABORTED), and a read a GetResult or a
 RangeResult. A bulk returns one for each operation (`cluster.client.bulk.BulkResult`).
 """

@@ -153,6 +153,10 @@ class _Observed:
         return self.machine.freeze()
 
     @property
+    def due_ms(self) -> int | None:
+        return self.machine.due_ms
+
+    @property
     def state_bytes(self) -> int:
         return self.machine.state_bytes
 

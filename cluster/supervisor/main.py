@@ -59,6 +59,7 @@ from cluster.supervisor.courses import COURSES
 from cluster.supervisor.damage import put_back
 from cluster.supervisor.events import EventLog
 from cluster.supervisor.faults import Faults
+from cluster.supervisor.gateway import GatewayProcess
 from cluster.supervisor.members import Members
 from cluster.supervisor.observer import Observer
 from cluster.supervisor.operations import Operation, Operations, Wanted
@@ -131,6 +132,7 @@ class Supervisor:
         self._faults = Faults(self._operations, self._members, run_dir, COURSES)
         recorder = _recorder_of(spec)
         self._publisher = Publisher(self._frames, self._observer, self._events, recorder)
+        self._gateway = GatewayProcess(run_dir, self._events, wanted=spec.etcd)
         self._poller = zmq.Poller()
         self._watched: set[int] = set()
         self._pending: deque[_Pending] = deque()
@@ -183,6 +185,7 @@ class Supervisor:
 
     def close(self) -> None:
         """Kill nodes that still run after a failure, and close the sockets."""
+        self._gateway.close()
         for process in self._processes.values():
             process.kill()
         deadline = time.monotonic() + 5
@@ -219,6 +222,7 @@ class Supervisor:
         if time.monotonic() >= self._next_poll_s:
             if not any(path.exists() for path in self._locks):
                 self._leave("its data directory and its run directory were removed")
+            self._gateway.step()
             self._ask()
         self._publish_when_answered()
         self._members.step()

@@ -32,6 +32,14 @@ BENCHES: Final[Mapping[str, LazyVerb]] = {
     "smr-vs-wal": LazyVerb(
         "dashboard.cli.bench", "paper_command", "Measure the tables of the throughput paper."
     ),
+    "engines": LazyVerb(
+        "dashboard.cli.bench_etcd",
+        "engines_command",
+        "Measure the storage engines and their paper.",
+    ),
+    "etcd": LazyVerb(
+        "dashboard.cli.bench_etcd", "etcd_command", "Measure etcd's API, and a million keys."
+    ),
     "scale": LazyVerb(
         "dashboard.cli.bench", "scale_command", "Predict the speed on real hosts, up to 101 nodes."
     ),
@@ -74,7 +82,7 @@ BENCHES: Final[Mapping[str, LazyVerb]] = {
 }
 """The benches there are. A new one is one line here and one command below."""
 
-_data_option: Final = click.option(
+data_option: Final = click.option(
     "--data",
     type=click.Path(path_type=Path, file_okay=False),
     help="Directory for temporary files, on the disk to be measured. [the state directory]",
@@ -121,15 +129,16 @@ def _new_file(_ctx: click.Context, _param: click.Parameter, path: Path | None) -
     return path
 
 
-def _given(options: Mapping[str, Any]) -> dict[str, Any]:
+def only_given(options: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the options that have a value."""
     return {name: value for name, value in options.items() if value}
 
 
-_html_option: Final = click.option(
+html_option: Final = click.option(
     "--html", type=click.Path(path_type=Path, dir_okay=False, writable=True), callback=_new_file,
     help="Also write a report with charts to this file.",
 )  # fmt: skip
-_rounds_option: Final = click.option(
+rounds_option: Final = click.option(
     "--rounds",
     type=click.IntRange(1, 100),
     metavar="N",
@@ -153,12 +162,12 @@ _rounds_option: Final = click.option(
 @_numbers_option("--nodes", NODES_MAX, "Cluster sizes in `goals` and `matrix`. [1,3,5,7,9,11]")
 @_numbers_option("--value-bytes", MIB, "Value sizes in `matrix`. [100,1024,16384,1048576]")
 @_numbers_option("--outstanding", 10_000, "Outstanding operations in `matrix`. [1,64,1000]")
-@_rounds_option
+@rounds_option
 @_amount_option(
     "--seconds", 0.1, 30, "Length of a turn; in `matrix` an eighth of it. [2; --quick: 1]"
 )
-@_html_option
-@_data_option
+@html_option
+@data_option
 @json_option
 def replication_command(
     *, quick: bool, peers: bool, html: Path | None, data: Path | None, as_json: bool, **options: Any
@@ -179,17 +188,17 @@ def replication_command(
     from cluster.bench.replication import Settings, replication
     from cluster.bench.replication_page import sections
 
-    with _scratch(data) as directory:
+    with scratch(data) as directory:
         settings = Settings(directory)
         if quick:
             settings = Settings(directory, ("goals",), (3,), rounds=3, seconds=1.0)
-        settings = replace(settings, **_given(options))
+        settings = replace(settings, **only_given(options))
         if peers:
             settings = replace(settings, parts=(*settings.parts, "peers"))
         if "matrix" not in settings.parts and (options["value_bytes"] or options["outstanding"]):
             raise CommandError(Exit.USAGE, "--value-bytes and --outstanding need --only matrix")
         report = replication(settings, note)
-    return _conclude_page(report, sections(report), html, as_json=as_json)
+    return conclude_page(report, sections(report), html, as_json=as_json)
 
 
 @verb(
@@ -200,10 +209,10 @@ def replication_command(
 @click.option("--dash", is_flag=True, help="Draw the curves while they are measured.")
 @click.option("--programs", is_flag=True, help="Only run the paper's two programs: a second.")
 @_numbers_option("--nodes", NODES_MAX, "Cluster sizes; verdicts need two. [3,5,7,9,11]")
-@_rounds_option
+@rounds_option
 @_amount_option("--seconds", 0.1, 30, "Length of a turn. [0.4]")
-@_html_option
-@_data_option
+@html_option
+@data_option
 @json_option
 def paper_command(
     *, quick: bool, dash: bool, programs: bool, html: Path | None, data: Path | None, **options: Any
@@ -220,9 +229,9 @@ def paper_command(
     from dashboard.cli.dash import look_of, require_terminal
 
     as_json = options.pop("as_json")
-    with _scratch(data) as directory:
+    with scratch(data) as directory:
         settings = Settings(directory, (3, 5), 3) if quick else Settings(directory)
-        settings = Settings(directory, ()) if programs else replace(settings, **_given(options))
+        settings = Settings(directory, ()) if programs else replace(settings, **only_given(options))
         if dash and not programs:
             from dashboard.screen.paper import PaperApp
 
@@ -231,7 +240,7 @@ def paper_command(
             report = PaperApp(look).show(settings, note)
         else:
             report = smr_vs_wal(settings, note)
-    return _conclude_page(report, sections(report), html, as_json=as_json)
+    return conclude_page(report, sections(report), html, as_json=as_json)
 
 
 @verb(
@@ -243,7 +252,7 @@ def paper_command(
 @_numbers_option("--nodes", 101, "Cluster sizes to predict. [3,5,11,21,51,101]")
 @_amount_option("--network-gbit", 1, 1e4, "Network of a host, in Gb/s. [25]")
 @_amount_option("--disk-mb-per-s", 1, 1e6, "Disk of a host. [2000]")
-@_html_option
+@html_option
 @json_option
 def scale_command(
     path: Path, nodes: tuple[int, ...], html: Path | None, *, as_json: bool, **hosts: Any
@@ -259,13 +268,13 @@ def scale_command(
         raise CommandError(
             Exit.USAGE, f"--html {html} would overwrite the report; name another file"
         )
-    report = scale(path, Hosts(**_given(hosts)), nodes or NODES, note)
-    return _conclude_page(report, sections(report), html, as_json=as_json)
+    report = scale(path, Hosts(**only_given(hosts)), nodes or NODES, note)
+    return conclude_page(report, sections(report), html, as_json=as_json)
 
 
 @verb("dashboard", example="raftdeck bench dashboard --quick")
 @click.option("--quick", is_flag=True, help="Shorter windows, 40 keys, 3 rounds: under 2 minutes.")
-@_data_option
+@data_option
 @json_option
 def dashboard_command(quick: bool, data: Path | None, *, as_json: bool) -> int:
     """Measure the dashboard with eleven nodes: CPU time, output, and delay after a key.
@@ -275,7 +284,7 @@ def dashboard_command(quick: bool, data: Path | None, *, as_json: bool) -> int:
     """
     from cluster.bench.dashboard import Settings, dashboard, table
 
-    with _scratch(data) as directory:
+    with scratch(data) as directory:
         settings = Settings(directory)
         if quick:
             settings = Settings(directory, full_s=3.0, window_s=8.0, keys=40, rounds=3, round_s=4.0)
@@ -295,7 +304,7 @@ def dashboard_command(quick: bool, data: Path | None, *, as_json: bool) -> int:
     help="How often to measure each case. [50]",
 )
 @click.option("--peers", is_flag=True, help="Also measure etcd (pip install '.[peers]').")
-@_data_option
+@data_option
 @json_option
 def failover_command(rounds: int, peers: bool, data: Path | None, *, as_json: bool) -> int:
     """Kill, freeze, stall and replace the leader of three nodes, again and again.
@@ -306,7 +315,7 @@ def failover_command(rounds: int, peers: bool, data: Path | None, *, as_json: bo
     """
     from cluster.bench.failover import Settings, failover, table
 
-    with _scratch(data) as directory:
+    with scratch(data) as directory:
         report = failover(Settings(directory, rounds, peers), note)
     return _conclude(report, table(report), as_json=as_json)
 
@@ -377,7 +386,7 @@ def _policies(
     "raftdeck bench wal --policy io=direct,driver=pipeline --peers --svg wal.svg",
 )
 @click.option("--quick", is_flag=True, help="Fewer sizes and rounds, no 4 GiB: under 2 minutes.")
-@_rounds_option
+@rounds_option
 @click.option(
     "--policy",
     "policies",
@@ -395,7 +404,7 @@ def _policies(
     callback=_new_file,
     help="Write the charts to this file.",
 )
-@_data_option
+@data_option
 @json_option
 def wal_command(
     quick: bool, rounds: int | None, policies: tuple[str, ...], *, peers: bool, svg: Path | None,
@@ -410,7 +419,7 @@ def wal_command(
     from cluster.bench.wal import Settings, wal
     from cluster.bench.wal_charts import drawn, save_svg
 
-    with _scratch(data) as directory:
+    with scratch(data) as directory:
         settings = Settings(directory, quick, rounds or (3 if quick else 5), policies, peers)
         report = wal(settings, note)
     if svg is not None:
@@ -430,7 +439,7 @@ def wal_command(
     type=click.Path(exists=True, path_type=Path),
     help="A file, or a directory of files. [the sources of the running Python]",
 )
-@_data_option
+@data_option
 @json_option
 def compression_command(
     quick: bool, source: Path | None, data: Path | None, *, as_json: bool
@@ -442,7 +451,7 @@ def compression_command(
     """
     from cluster.bench.compression import Settings, compression, table
 
-    with _scratch(data) as directory:
+    with scratch(data) as directory:
         settings = Settings(directory, source)
         if quick:
             settings = Settings(directory, source, rounds=3, megabytes=8)
@@ -452,7 +461,7 @@ def compression_command(
 
 @verb("cwal", example="raftdeck bench cwal --quick")
 @click.option("--quick", is_flag=True, help="3 rounds, 16 MB to read: under 2 minutes.")
-@_data_option
+@data_option
 @json_option
 def cwal_command(quick: bool, data: Path | None, *, as_json: bool) -> int:
     """Measure how fast raftdeck writes and reads CWal files.
@@ -462,13 +471,13 @@ def cwal_command(quick: bool, data: Path | None, *, as_json: bool) -> int:
     """
     from cluster.bench.cwal import Settings, cwal, table
 
-    with _scratch(data) as directory:
+    with scratch(data) as directory:
         settings = Settings(directory, 3, 16) if quick else Settings(directory)
         report = cwal(settings, note)
     return _conclude(report, table(report), as_json=as_json)
 
 
-def _conclude_page(
+def conclude_page(
     report: BenchReport, sections: Sequence[Section], html: Path | None, *, as_json: bool
 ) -> int:
     """Print a report, and then write it as HTML; return the exit code."""
@@ -500,7 +509,7 @@ def _conclude(report: BenchReport, rows: str, *, as_json: bool) -> int:
 
 
 @contextlib.contextmanager
-def _scratch(data: Path | None) -> Iterator[Path]:
+def scratch(data: Path | None) -> Iterator[Path]:
     """Give a new directory below `data` (or the state directory); it is gone afterwards."""
     from cluster.paths import default_data_dir
 

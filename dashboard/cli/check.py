@@ -18,7 +18,18 @@ if TYPE_CHECKING:
     from cluster.check.judge import Judgement, Rules
 
 CHECK_SCHEMA = "raftdeck.check/1"
-MODELS = ("register", "cas", "kv-append", "list-append", "set", "queue", "counter", "bank")
+MODELS = (
+    "register",
+    "cas",
+    "kv-append",
+    "list-append",
+    "set",
+    "queue",
+    "counter",
+    "bank",
+    "watch",
+    "lock",
+)
 FORMATS = ("json", "edn", "log")
 EXPORTS = ("jsonl", "edn", "elle", "porcupine")
 

@@ -15,6 +15,7 @@ from cluster.exits import CommandError, Exit
 from dashboard.cli.support import (
     CONTEXT,
     LazyGroup,
+    LazyVerb,
     attach,
     cluster_option,
     json_option,
@@ -28,7 +29,9 @@ from dashboard.cli.support import (
 if TYPE_CHECKING:
     from cluster.client.api import Client
     from cluster.client.types import KeyValue, ReadMode
+    from cluster.etcd.store import Store
     from cluster.local import LocalCluster
+    from node.kv.model import Item, Select
     from node.kv.outcomes import Outcome
     from node.raft.types import NodeId
 
@@ -38,7 +41,7 @@ _CODES: Final = (
 )  # fmt: skip
 SHOWN_MAX: Final = 100
 """Bytes of a value that are shown where it is one of many, or part of an error."""
-_timeout: Final = click.option(
+timeout_option: Final = click.option(
     "--timeout", type=float, default=5.0, metavar="S", help="Seconds to wait for an answer. [5]"
 )
 _node: Final = click.option(
@@ -57,10 +60,35 @@ _file: Final = click.option(
 )
 
 
+_revision: Final = click.option(
+    "--revision",
+    type=click.IntRange(1, 1 << 62),
+    metavar="N",
+    help="Read the state of a past revision.",
+)
+
+
+def lease_id(_ctx: click.Context, _param: click.Parameter, text: str | None) -> int:
+    """Read the id of a lease; 0 if none is given."""
+    with contextlib.suppress(ValueError):
+        if abs(number := 0 if text is None else int(text, 16)) < 1 << 63:
+            return number
+    raise click.BadParameter(f"{text!r} is no hexadecimal id; see: raftdeck kv lease ls")
+
+
 @click.group(
     "kv",
     cls=LazyGroup,
-    verbs={},
+    verbs={
+        name: LazyVerb("dashboard.cli.etcd", name, text)
+        for name, text in {
+            "txn": "Compare and change keys at one revision.",
+            "watch": "Print every change of some keys, in order.",
+            "lease": "Let keys end by themselves.",
+            "lock": "Hold a lock, with a fencing token.",
+            "compact": "Forget the history before a revision.",
+        }.items()
+    },
     context_settings=CONTEXT,
     epilog="\b\nExample:\n  raftdeck kv put colour blue",
 )
@@ -75,27 +103,36 @@ def kv() -> None:
 @click.argument("key")
 @click.argument("value", required=False)
 @_file
-@_timeout
+@click.option("--lease", callback=lease_id, metavar="ID", help="Delete KEY when this lease ends.")
+@timeout_option
 @cluster_option
 @json_option
 def put(
     key: str, value: str | None, path: Path | None, *, timeout: float, cluster: str | None,
-    as_json: bool,
+    lease: int, as_json: bool,
 ) -> None:  # fmt: skip
     """Set KEY to VALUE, to a file's content, or to standard input. Prints the new revision."""
-    name, content = _key(key), _value(value, path)
+    from node.kv.model import Put
+    from node.kv.outcomes import Outcome
+
+    name, content = key_of(key), _value(value, path)
+    if lease:
+        with store_of(attach(cluster), timeout) as store:
+            revision = store.do(Put(name, content, lease)).revision
+        _print_outcome("put", name, Outcome(0, revision), as_json=as_json)
+        return
     with _client(attach(cluster)) as client:
         _print_outcome("put", name, client.put(name, content, timeout), as_json=as_json)
 
 
 @verb("del", example="raftdeck kv del colour")
 @click.argument("key")
-@_timeout
+@timeout_option
 @cluster_option
 @json_option
 def delete(key: str, timeout: float, cluster: str | None, as_json: bool) -> None:
     """Remove KEY. It is no error if KEY does not exist."""
-    name = _key(key)
+    name = key_of(key)
     with _client(attach(cluster)) as client:
         _print_outcome("del", name, client.delete(name, timeout), as_json=as_json)
 
@@ -104,7 +141,7 @@ def delete(key: str, timeout: float, cluster: str | None, as_json: bool) -> None
 @click.argument("key")
 @click.argument("values", nargs=-1, required=True, metavar="[EXPECTED] VALUE")
 @click.option("--absent", is_flag=True, help="Set KEY only if it does not exist.")
-@_timeout
+@timeout_option
 @cluster_option
 @json_option
 def cas(
@@ -118,7 +155,7 @@ def cas(
     """
     if len(values) != (1 if absent else 2):
         raise click.UsageError("give EXPECTED and VALUE, or --absent and VALUE")
-    name, content = _key(key), _bounded(os.fsencode(values[-1]))
+    name, content = key_of(key), _bounded(os.fsencode(values[-1]))
     expected = None if absent else _bounded(os.fsencode(values[0]))
     with _client(attach(cluster)) as client:
         outcome = client.cas(name, expected, content, timeout)
@@ -126,7 +163,7 @@ def cas(
     if outcome.code != 0:
         found = "absent"
         if _CODES[outcome.code] == "CONFLICT":
-            found = f"it is {_legible(outcome.detail, SHOWN_MAX)}"
+            found = f"it is {legible(outcome.detail, SHOWN_MAX)}"
         raise CommandError(Exit.FAILED, f"key {key!r} was not changed: {found}")
 
 
@@ -136,24 +173,32 @@ def cas(
     "raftdeck kv get colour --local --node n3",
 )
 @click.argument("key")
+@_revision
 @mode_option
 @_local
 @_node
-@_timeout
+@timeout_option
 @cluster_option
 @json_option
 def get(
     key: str, mode: ReadMode | None, local: bool, node: str | None, *, timeout: float,
-    cluster: str | None, as_json: bool,
+    revision: int | None, cluster: str | None, as_json: bool,
 ) -> None:  # fmt: skip
     """Print the value of KEY. Exits with 1 if KEY does not exist."""
-    name = _key(key)
+    from cluster.client.types import GetResult
+    from node.kv.model import Select
+
+    name = key_of(key)
     found = attach(cluster)
     reader = _reader(found, node, mode, local=local)
-    with _client(found, "nothing was read") as client:
-        result = client.get(name, timeout, mode=mode, node=reader)
+    if revision:
+        past = _past(found, Select(name, revision=revision), timeout, mode, reader)
+        result = GetResult(revision, past[0] if past else None)
+    else:
+        with _client(found, "nothing was read") as client:
+            result = client.get(name, timeout, mode=mode, node=reader)
     if as_json:
-        item = None if result.item is None else _item(result.item)
+        item = None if result.item is None else item_json(result.item)
         print_json(
             {"schema": KV_SCHEMA, "op": "get", "revision": result.revision, "node": reader}
             | {"found": item is not None, "item": item}
@@ -161,7 +206,7 @@ def get(
     elif result.item is not None:
         # A terminal's prompt begins on a line of its own; a file or pipe gets the bytes as they are.
         value = result.item.value
-        click.echo(_legible(value) if sys.stdout.isatty() else value, nl=sys.stdout.isatty())
+        click.echo(legible(value) if sys.stdout.isatty() else value, nl=sys.stdout.isatty())
     if result.item is None:
         raise CommandError(Exit.FAILED, f"key {key!r} is absent")
 
@@ -180,10 +225,11 @@ def get(
     metavar="N",
     help="Print at most N keys; 0: all. [0]",
 )
+@_revision
 @mode_option
 @_local
 @_node
-@_timeout
+@timeout_option
 @cluster_option
 @json_option
 def range_(start: str, end: str, prefix: str | None, **options: Any) -> None:
@@ -193,6 +239,7 @@ def range_(start: str, end: str, prefix: str | None, **options: Any) -> None:
     are escaped; a file or a pipe gets the bytes as they are.
     """
     from cluster.client.types import Range, prefix_end
+    from node.kv.model import TO_THE_END, Select
 
     if prefix is not None and (start or end):
         raise click.UsageError("give --prefix, or START and END")
@@ -202,18 +249,24 @@ def range_(start: str, end: str, prefix: str | None, **options: Any) -> None:
         last = prefix_end(first)
     found = attach(options["cluster"])
     reader = _reader(found, options["node"], options["mode"], local=options["local"])
-    with _client(found, "not all was read") as client:
-        wanted = Range(first, last, options["limit"])
-        items = list(client.scan(wanted, options["timeout"], mode=options["mode"], node=reader))
+    if options["revision"]:
+        past = Select(
+            first or b"\0", last or TO_THE_END, options["revision"], min(options["limit"], 1 << 62)
+        )
+        items = _past(found, past, options["timeout"], options["mode"], reader)
+    else:
+        with _client(found, "not all was read") as client:
+            wanted = Range(first, last, options["limit"])
+            items = list(client.scan(wanted, options["timeout"], mode=options["mode"], node=reader))
     if options["as_json"]:
         print_json(
             {"schema": KV_SCHEMA, "op": "range", "node": reader}
-            | {"count": len(items), "items": [_item(item) for item in items]}
+            | {"count": len(items), "items": [item_json(item) for item in items]}
         )
         return
     if sys.stdout.isatty():
         for item in items:
-            click.echo(f"{_legible(item.key)}\t{_legible(item.value, SHOWN_MAX)}")
+            click.echo(f"{legible(item.key)}\t{legible(item.value, SHOWN_MAX)}")
         return
     click.echo(b"".join(item.key + b"\t" + item.value + b"\n" for item in items), nl=False)
 
@@ -222,14 +275,15 @@ for _command in (put, get, delete, range_, cas):
     kv.add_command(_command)
 
 
-def _legible(content: bytes, bytes_max: int = sys.maxsize) -> str:
+def legible(content: bytes, bytes_max: int = sys.maxsize) -> str:
     """Return bytes as text that cannot disturb a terminal: what is not printable is escaped."""
     text = content[:bytes_max].decode(errors="backslashreplace")
     signs = (sign if sign.isprintable() or sign in "\n\t" else ascii(sign)[1:-1] for sign in text)
     return "".join(signs) + ("…" if len(content) > bytes_max else "")
 
 
-def _key(text: str) -> bytes:
+def key_of(text: str) -> bytes:
+    """Return an argument as a key. Raises `CommandError` (usage)."""
     from node.limits import KEY_BYTES_MAX
 
     key = os.fsencode(text)
@@ -317,6 +371,44 @@ def _client(cluster: LocalCluster, effect: str = "") -> Iterator[Client]:
         raise CommandError(Exit.NO_QUORUM, f"{effect}: {reason}") from None
 
 
+@contextlib.contextmanager
+def store_of(cluster: LocalCluster, timeout: float, effect: str = "") -> Iterator[Store]:
+    """Yield a `Store` whose errors become exit codes, as in `_client`."""
+    from cluster.client.core import NEEDS_ONE_GROUP
+    from cluster.etcd.store import Store
+    from node.kv.model import RefusedError, Why
+
+    if cluster.spec.groups > 1:
+        raise CommandError(Exit.USAGE, NEEDS_ONE_GROUP)
+    hints = {
+        Why.COMPACTED: "; `raftdeck up --history-bytes` sets how much history is kept",
+        Why.LEASE_NOT_FOUND: "; see: raftdeck kv lease ls",
+        Why.NO_LEDGER: "; start a new one with: raftdeck up --engine ledger",
+    }
+    try:
+        with _client(cluster, effect) as client:
+            yield Store(client, timeout)
+    except RefusedError as error:
+        text = str(error).removeprefix("mvcc: ") + hints.get(error.why, "")
+        raise CommandError(Exit.FAILED, text) from None
+
+
+def _past(
+    cluster: LocalCluster,
+    request: Select,
+    timeout: float,
+    mode: ReadMode | None,
+    node: NodeId | None,
+) -> list[KeyValue]:
+    from dataclasses import replace
+
+    from cluster.client.types import KeyValue
+
+    with store_of(cluster, timeout, "nothing was read") as store:
+        items = replace(store, mode=mode, node=node).do(request).items
+    return [KeyValue(x.key, x.value, x.create_revision, x.mod_revision, x.version) for x in items]
+
+
 def _print_outcome(operation: str, key: bytes, outcome: Outcome, *, as_json: bool) -> None:
     code = _CODES[outcome.code]
     if as_json:
@@ -330,7 +422,7 @@ def _print_outcome(operation: str, key: bytes, outcome: Outcome, *, as_json: boo
         note(code.lower())
 
 
-def _item(item: KeyValue) -> dict[str, Any]:
+def item_json(item: KeyValue | Item) -> dict[str, Any]:
     """Return an item for JSON."""
     return (
         _bytes("key", item.key)

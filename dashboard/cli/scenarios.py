@@ -24,7 +24,7 @@ from cluster.chaos.scenario import (
 from cluster.check.verdict import Verdict
 from cluster.exits import CommandError, Exit
 from dashboard.cli.support import attach, json_option, note, print_json, verb
-from node.config import NODES_MAX
+from node.config import ENGINES, NODES_MAX
 
 if TYPE_CHECKING:
     from cluster.chaos.judges import Result
@@ -58,6 +58,7 @@ if TYPE_CHECKING:
     metavar="N",
     help="Operations per second; 0: as fast as the cluster answers.",
 )
+@click.option("--engine", type=click.Choice(ENGINES), help="Where the nodes keep the keys.")
 @click.option("--concurrency", type=click.IntRange(1, 256), metavar="N", help="Number of clients.")
 @click.option(
     "--seed",
@@ -108,10 +109,12 @@ def test(wanted: tuple[str, ...], *, listing: bool, as_json: bool, **given: Any)
         return _list(as_json=as_json)
     if not wanted:
         raise CommandError(Exit.USAGE, "name a scenario, a file, or all; see: raftdeck test --list")
-    real_only = ("running", "kind", "rate", "concurrency")
+    real_only = ("running", "kind", "rate", "concurrency", "engine")
     if given["simulated"] and any(given[name] is not None for name in real_only):
-        text = "--simulated has its own nodes and clients: no --cluster, --workload, --rate, --concurrency"
+        text = "--simulated has its own nodes and clients: no --cluster, --workload, --rate, --concurrency, --engine"
         raise CommandError(Exit.USAGE, text)
+    if given["running"] and given["engine"]:
+        raise CommandError(Exit.USAGE, "a running cluster has its engine: no --engine")
     cluster = attach(given["running"]) if given["running"] else None
     scenarios = [one for name in wanted for one in _chosen(name, given, cluster)]
     try:
@@ -151,7 +154,11 @@ def _chosen(name: str, given: dict[str, Any], cluster: LocalCluster | None) -> l
     for found in map(load, names() if name == "all" else [name]):
         if any(step.show for step in found.step):
             raise CommandError(Exit.USAGE, f"{name}: `show` is for lessons; see: scripts/workshop")
-        shape = replace(found.cluster, nodes=given["size"] or found.cluster.nodes)
+        shape = replace(
+            found.cluster,
+            nodes=given["size"] or found.cluster.nodes,
+            engine=given["engine"] or found.cluster.engine,
+        )
         if cluster is not None:
             if any(parse_command(step.do).verb.name == "remove" for step in found.step if step.do):
                 text = f"{found.name} removes nodes for good, so it needs a cluster of its own"

@@ -39,6 +39,7 @@ _POLICY: Final[tuple[str, ...]] = ("segment_bytes", "fill_step_bytes", "prepare"
     "up",
     example="raftdeck up -n 5 --detach\n"
     "raftdeck up --data ./deck --groups 4   # Ctrl-C ends it, its data stays\n"
+    "raftdeck up --etcd --engine lmdb        # then: etcdctl put colour blue\n"
     "raftdeck up --wal low_latency,io=direct\n"
     "raftdeck up --power-loss --detach       # then: raftdeck disk powercut all",
 )
@@ -63,6 +64,11 @@ _POLICY: Final[tuple[str, ...]] = ("segment_bytes", "fill_step_bytes", "prepare"
     default=None,
     help="Record what happens, for `raftdeck replay`. [--record]",
 )
+@click.option(
+    "--etcd/--no-etcd",
+    default=None,
+    help="Serve etcd's API on 127.0.0.1, to every user of this machine. [--no-etcd]",
+)
 @node_options
 @click.option(
     "--power-loss/--no-power-loss",
@@ -76,8 +82,8 @@ def up(
 ) -> None:
     """Start a cluster, or start one again from its data directory.
 
-    Without --detach the cluster runs until Ctrl-C, and raftdeck prints its events. The name and the
-    numbers of nodes and groups are fixed when the data directory is created.
+    Without --detach the cluster runs until Ctrl-C, and raftdeck prints its events. The name, the engine
+    and the numbers of nodes and groups are fixed when the data directory is created.
     """
     from cluster.local import LocalCluster, remove_leftovers
 
@@ -164,6 +170,8 @@ def _announce(cluster: LocalCluster, frame: ClusterFrame, ready_s: float, *, as_
     nodes = len(frame.nodes)
     count = f"{nodes - len(out)} of {nodes}" if out else f"{nodes}"
     click.echo(f"cluster {spec.name}: {count} nodes up, n{leader} leads, ready in {ready_s:.2f} s")
+    if spec.etcd:
+        click.echo(f"etcd: {','.join(cluster.etcd_endpoints().values())}")
     click.echo(f"data: {spec.data_dir}")
 
 

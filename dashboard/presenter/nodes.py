@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 
 from cluster.view.frames import ClusterFrame, NodeFrame, NodeRates
 from cluster.view.signs import PROCESSES, UNKNOWN, Standing, ending, standings
+from dashboard.presenter.etcd import map_summary
 from dashboard.presenter.history import Sample
 from dashboard.presenter.text import (
     Align,
@@ -97,6 +98,8 @@ def node_rows(picture: Picture, view: View, size: Size, *, boxed: bool) -> tuple
     title: list[Span] = [(f"NODES {len(frame.nodes)}", "title")]
     if len(shown) < len(frame.nodes):
         title += [(f"  n{shown[0].node}-n{shown[-1].node} shown", "dim")]
+    if summary := map_summary(frame):
+        title += [(f"  {summary}", "dim")]
     if boxed:
         return box(title, rows, size.width, size.height, f"spark 0 to {scaled(ceiling, 6)}/s")
     head: Row = (("─ ", "frame"), *title, (" ", "frame"))

@@ -19,6 +19,7 @@ from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
 from dashboard.presenter.charts import chart_rows
+from dashboard.presenter.etcd import map_page
 from dashboard.presenter.events import event_rows
 from dashboard.presenter.footer import caption_row, footer_row, timeline_row
 from dashboard.presenter.groups import group_page
@@ -196,6 +197,8 @@ def _page_rows(picture: Picture, view: View, size: Size, beside: Beside) -> tupl
         return microscope_page(picture, view, size, beside.sight)
     if view.page == "groups":
         return group_page(picture, view, size)
+    if view.page == "keys":
+        return map_page(picture, view, size)
     return help_rows(beside.help_keys, beside.choices, size, view.scroll)
 
 

@@ -12,7 +12,7 @@ from typing import Final
 
 from dashboard.presenter.view import Page
 
-EVERYWHERE: Final = frozenset({"main", "node", "link", "wal", "groups", "help"})
+EVERYWHERE: Final = frozenset({"main", "node", "link", "wal", "groups", "keys", "help"})
 _NODES: Final = frozenset({"main", "node", "link", "wal"})
 
 
@@ -50,6 +50,7 @@ KEYS: Final = (
     Key(("pageup",), "pgup", "page_up", "scroll up", frozenset({"main", "node", "wal"})),
     Key(("pagedown",), "pgdn", "page_down", "scroll down", frozenset({"main", "node", "wal"})),
     Key(("t",), "t", "groups", "table of groups", frozenset({"main", "groups"})),
+    Key(("d",), "d", "keys", "keys, watchers, leases, engine", frozenset({"main", "keys"})),
     Key(("comma",), ",", "previous_group", "previous group"),
     Key(("full_stop",), ".", "next_group", "next group"),
     Key(

@@ -2,10 +2,10 @@
 
     off size field
      0   1   opcode           0 noop 1 open_session 2 put 3 delete 4 cas 5 batch
-                              6 close_session
-     1   1   flags            CAS: bit 0 = "expect absent"; all others 0
+                              6 close_session 7 membership 8 request
+     1   1   flags            CAS: bit 0 = "expect absent"; noop: see `encode_noop`; else 0
      2   2   key_len          1 to 4,096; 0 where there is no key
-     4   4   expect_len       CAS: length of the expected value, else 0
+     4   4   expect_len       CAS: length of the expected value; noop: see `encode_noop`; else 0
      8   8   session          0 only for noop and open_session, and inside a batch
     16   8   seq              per session, from 1
     24   8   acked_below      replies below this sequence number may be dropped; ≤ seq
@@ -27,9 +27,11 @@ from typing import Final
 
 import msgspec
 
+from node.kv import model
 from node.limits import (
     BATCH_OPERATIONS_MAX,
     ENTRY_BYTES_MAX,
+    HISTORY_BYTES_MAX,
     KEY_BYTES_MAX,
     VALUE_BYTES_MAX,
 )
@@ -64,6 +66,8 @@ class Opcode(IntEnum):
     CLOSE_SESSION = 6
     MEMBERSHIP = 7
     """Only Raft itself writes it. Clients' requests with this opcode are refused."""
+    REQUEST = 8
+    """The value is a request of etcd's model (`node.kv.model`)."""
 
 
 class OutcomeCode(IntEnum):
@@ -198,6 +202,15 @@ def batch(operations: Sequence[Operation]) -> Operation:
     return Operation(Opcode.BATCH, 0, 0, 0, (body,), tuple(keys), size)
 
 
+def request(write: model.Write) -> Operation:
+    """Make a request of etcd's model. Raises `model.RefusedError`, or ValueError for a wrong type."""
+    packed = model.pack(write)
+    if len(packed) > VALUE_BYTES_MAX:
+        raise model.RefusedError(model.Why.TOO_LARGE)
+    model.unpack_write(packed)
+    return Operation(Opcode.REQUEST, 0, 0, 0, (packed,), (), ENTRY_HEADER_BYTES + len(packed))
+
+
 def entry_header(operation: Operation, session: int, seq: int, acked_below: int) -> bytes:
     """Pack the 32 bytes before `operation.body`."""
     return _HEADER.pack(
@@ -219,9 +232,19 @@ def encode(operation: Operation, session: int, seq: int, acked_below: int) -> by
     return b"".join((header, *operation.body))
 
 
-def encode_noop() -> bytes:
-    """Encode the entry in the first batch of a new leader (Raft §5.4.2)."""
-    return _HEADER.pack(Opcode.NOOP, 0, 0, 0, 0, 0, 0)
+def encode_noop(history_bytes: int = 0, least_revision: int = 0) -> bytes:
+    """Encode the entry with which a leader begins (Raft §5.4.2), and later tells the time.
+
+    It carries two settings, so that all replicas change them at the same index: the limit of the history,
+    and the revision of an empty map, which is 1 in etcd. If both are 0, nothing changes.
+    """
+    return _HEADER.pack(Opcode.NOOP, least_revision, 0, history_bytes, 0, 0, 0)
+
+
+def settings_in(noop: Buffer) -> tuple[int, int]:
+    """Return the arguments of `encode_noop`."""
+    _, least_revision, _, history_bytes, *_ = _HEADER.unpack(noop)
+    return history_bytes, least_revision
 
 
 def encode_membership(membership: Membership) -> bytes:
@@ -298,6 +321,7 @@ _OP_CAS: Final = int(Opcode.CAS)
 _OP_BATCH: Final = int(Opcode.BATCH)
 _OP_CLOSE_SESSION: Final = int(Opcode.CLOSE_SESSION)
 _OP_MEMBERSHIP: Final = int(Opcode.MEMBERSHIP)
+_OP_REQUEST: Final = int(Opcode.REQUEST)
 _ENTRY_AT: Final = 4
 """Where the entry begins in the body of a batch with one entry: behind its length."""
 
@@ -331,13 +355,7 @@ def decode(body: Buffer, start: int, end: int) -> Command | None:
         return None
     opcode, flags, key_len, expect_len, session, seq, acked_below = unpack_header(body, start)
     if session == 0 or not 0 < acked_below <= seq:
-        if opcode == _OP_MEMBERSHIP and session == seq == acked_below == 0:
-            return (Opcode.NOOP, 0, 0, 0, b"", None, b"", ())  # Raft has used it already
-        bare = end == key_start and not (flags or key_len or expect_len)
-        unstamped = session == seq == acked_below == 0
-        if bare and unstamped and opcode <= _OP_OPEN_SESSION:
-            return (opcode, 0, 0, 0, b"", None, b"", ())
-        return None
+        return None if session or seq or acked_below else _decode_unstamped(body, start, end)
     if opcode == _OP_PUT:
         value_start = key_start + key_len
         if (
@@ -358,12 +376,30 @@ def decode(body: Buffer, start: int, end: int) -> Command | None:
         if nested is None:
             return None
         return (_OP_BATCH, session, seq, acked_below, b"", None, b"", nested)
+    if opcode == _OP_REQUEST:
+        if flags or key_len or expect_len or end - key_start > VALUE_BYTES_MAX:
+            return None
+        return (opcode, session, seq, acked_below, b"", None, bytes(body[key_start:end]), ())
     if opcode == _OP_CLOSE_SESSION:
         if end != key_start or flags or key_len or expect_len:
             return None
         return (_OP_CLOSE_SESSION, session, seq, acked_below, b"", None, b"", ())
     fields = _decode_fields(body, start, end)
     return None if fields is None else (opcode, session, seq, acked_below, *fields, ())
+
+
+def _decode_unstamped(body: Buffer, start: int, end: int) -> Command | None:
+    """Decode an entry without a session. The value of a noop with settings is the entry itself."""
+    opcode, flags, key_len, expect_len, *_ = unpack_header(body, start)
+    if opcode == _OP_MEMBERSHIP:
+        return (Opcode.NOOP, 0, 0, 0, b"", None, b"", ())  # Raft has used it already
+    if opcode > _OP_OPEN_SESSION or key_len or end != start + ENTRY_HEADER_BYTES:
+        return None
+    if not (flags or expect_len):
+        return (opcode, 0, 0, 0, b"", None, b"", ())
+    if opcode == Opcode.NOOP and flags <= 1 and 0 < expect_len <= HISTORY_BYTES_MAX:
+        return (opcode, 0, 0, 0, b"", None, bytes(body[start:end]), ())
+    return None
 
 
 def frees_space(body: Buffer, count: int) -> bool:
@@ -382,6 +418,11 @@ def frees_space(body: Buffer, count: int) -> bool:
 
 def _frees(command: Command) -> bool:
     opcode, _, _, _, _, expected, value, nested = command
+    if opcode == _OP_REQUEST:
+        try:
+            return not model.needs_space(model.unpack_write(bytes(value)))
+        except ValueError:
+            return False
     if opcode == _OP_CAS:
         return expected is not None and len(value) < len(expected)
     return opcode != _OP_PUT and all(map(_frees, nested))

@@ -1,27 +1,31 @@
 """The key-value state machine (docs/ARCHITECTURE.md §7): applies committed batches and returns outcomes.
 
-Theory of operation. Every replica runs `apply` for every operation, so a put takes a short path: it
-unpacks one header, makes two slices and stores one dictionary item. `_apply_puts` does once what is
-the same for a run of puts; otherwise it does exactly what `_apply_one` does. `apply` never raises:
-an entry that cannot be decoded gets BAD_OPERATION and changes nothing, on every replica. It is
-deterministic: the state depends only on the applied batches, and nothing iterates over a set.
+Theory of operation. This file decodes entries, and lets `sessions` apply each at most once. `state` holds the
+keys, their history and the leases, on top of an engine. `writes` and `reads` are etcd's requests.
 
-`revision` counts the operations that changed something, as in etcd. An atomic batch is one
-operation, so all its writes have the same revision. A stored key is a plain tuple (value,
-create_revision, mod_revision, version), because that is the cheapest immutable object. `KeyIndex`
-keeps the keys in order.
+Every replica runs `apply` for every operation, so a put takes a short path. `_apply_puts` does once what is
+the same for a run of puts; otherwise it does exactly what `_apply_one` does. No entry makes `apply` raise:
+one that cannot be decoded gets BAD_OPERATION and changes nothing, on every replica. It is deterministic: the
+state depends only on the applied batches.
+
+`revision` counts the operations that changed something, as in etcd. An atomic batch is one operation, so all
+its writes have the same revision.
 """
 
 from __future__ import annotations
 
-import gc
 import hashlib
 import struct
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
-from itertools import chain
-from typing import Final, Self
+from itertools import chain, groupby
+from operator import itemgetter
+from typing import Any, Final, Self
 
+from node.engines.directory import EngineDirectory
+from node.engines.ledger import LedgerEngine
+from node.engines.memory import MemoryEngine
+from node.engines.protocol import Engine
+from node.kv.chunks import Frozen, SnapshotTotals, read_rows
 from node.kv.commands import (
     ENTRY_HEADER_BYTES,
     MULTI_OUTCOME,
@@ -31,25 +35,30 @@ from node.kv.commands import (
     Opcode,
     OutcomeCode,
     decode,
+    settings_in,
     unpack_prefix,
     unpack_stamp,
 )
-from node.kv.index import KeyIndex
+from node.kv.model import TO_THE_END, ReadEvents, pack, unpack_read, unpack_write
 from node.kv.outcomes import Outcome, Outcomes
+from node.kv.reads import Watchers, answer_read
+from node.kv.records import HEAD, ITEMS, LEASES, SESSIONS, Encoded, numbered, whole_table
 from node.kv.sessions import Session, SessionBounds, SessionTable
+from node.kv.state import State
+from node.kv.writes import apply_write
 from node.limits import (
     DETAIL_BYTES_MAX,
+    ITEM_BYTES,
     KEY_BYTES_MAX,
     RANGE_ITEMS_MAX,
     RANGE_REPLY_BYTES_MAX,
     READ_REPLY_BYTES_TARGET,
+    RESULT_BYTES_MAX,
+    RESULT_BYTES_MIN,
+    RESULTS_BYTES_MAX,
     VALUE_BYTES_MAX,
 )
 from node.raft.types import BatchMeta, Buffer
-
-Stored = tuple[Buffer, int, int, int]
-"""Value, create_revision, mod_revision, version."""
-
 
 _OP_OPEN_SESSION: Final = int(Opcode.OPEN_SESSION)
 _OP_PUT: Final = int(Opcode.PUT)
@@ -57,6 +66,7 @@ _OP_DELETE: Final = int(Opcode.DELETE)
 _OP_CAS: Final = int(Opcode.CAS)
 _OP_BATCH: Final = int(Opcode.BATCH)
 _OP_CLOSE_SESSION: Final = int(Opcode.CLOSE_SESSION)
+_OP_REQUEST: Final = int(Opcode.REQUEST)
 
 _OK: Final = int(OutcomeCode.OK)
 _ABSENT: Final = int(OutcomeCode.ABSENT)
@@ -66,125 +76,60 @@ _STALE: Final = int(OutcomeCode.STALE)
 _BAD_OPERATION: Final = int(OutcomeCode.BAD_OPERATION)
 _BATCH_ABORTED: Final = int(OutcomeCode.BATCH_ABORTED)
 
-_DIGEST_HEAD: Final = struct.Struct("<QQQ")
-_DIGEST_ITEM: Final = struct.Struct("<IIQQQ")
-SNAPSHOT_ITEM: Final = _DIGEST_ITEM
-_SNAPSHOT_HEAD: Final = struct.Struct("<QQQI")
-"""Revision, replicated time, number of keys, size of the session table. This is the first chunk. The
-chunks of the session table follow, then those of the keys.
-"""
-
-CHUNK_KEYS_MAX: Final = 1_024
-"""Keys in a chunk. Reading one takes 1 µs, so small values also take only 1 ms of a slice."""
-COLLECTED_KEYS_MAX: Final = 50_000
-"""Python's garbage collector would visit each key of a new list in its next pass, which stops the node for
-200 ms per million keys. So it is told to ignore longer lists (`gc.freeze`)."""
-
-
-_ITEM_BYTES: Final = 48
-"""What an item takes in a reply besides its key and value."""
-
-
-@dataclass(frozen=True, slots=True)
-class SnapshotTotals:
-    """What the first chunk of a `Frozen` says about the whole state."""
-
-    revision: int
-    keys: int
-
-    @classmethod
-    def of_chunk(cls, chunk: bytes) -> Self:
-        """Decode the first chunk. Raises ValueError if it is malformed."""
-        try:
-            revision, _, keys, _ = _SNAPSHOT_HEAD.unpack_from(chunk)
-        except struct.error as error:
-            raise ValueError(f"a malformed snapshot: {error}") from None
-        return cls(revision, keys)
-
-
-class Frozen:
-    """The state of a machine at one moment. It is read in chunks while the machine continues.
-
-    At the start only the list of keys is copied. While this is open, the machine keeps the old value of
-    every key that changes before it was read. A chunk contains the old value if there is one, else the
-    current one. Closing takes O(1), because there is nothing to merge (docs/adr/0003).
-    """
-
-    def __init__(self, machine: KeyValueMachine, head: bytes, sessions: bytes) -> None:
-        """Call `KeyValueMachine.freeze` instead."""
-        self._machine = machine
-        self._keys = machine.frozen_keys()
-        """Those that were not read yet, the next one last."""
-        self._head: bytes | None = head
-        self._sessions = memoryview(sessions)
-        if len(self._keys) > COLLECTED_KEYS_MAX:
-            gc.freeze()
-
-    def next_chunk(self, bytes_target: int) -> bytes | None:
-        """Return the next chunk of about `bytes_target` bytes, or of CHUNK_KEYS_MAX keys; None at the end."""
-        if self._head is not None:
-            head, self._head = self._head, None
-            return head
-        if self._sessions:
-            table = self._sessions
-            self._sessions = table[bytes_target:]
-            return bytes(table[:bytes_target])
-        keys = self._keys
-        if not keys:
-            return None
-        parts: list[Buffer] = []
-        size = 0
-        while keys and size < bytes_target and len(parts) < 3 * CHUNK_KEYS_MAX:
-            key = keys.pop()
-            value, create, mod, version = self._machine.read_frozen(key)
-            parts += (SNAPSHOT_ITEM.pack(len(key), len(value), create, mod, version), key, value)
-            size += SNAPSHOT_ITEM.size + len(key) + len(value)
-        return b"".join(parts)
-
-    def close(self) -> None:
-        """Let the machine drop the old values."""
-        self._machine.thaw()
+_AFTER_ITEMS: Final = bytes([ITEMS[0] + 1])
+TICK_MS: Final = 500
+"""While there are leases, the leader writes the time so often. A new leader gives them at most so much more."""
+LEDGER_SHARE: Final = 32
+"""A snapshot of a ledger has all its entries, and a ledger grows about three times as fast as the log. If the
+state counts as this part of it, the ledger grows by more than a third between two snapshots."""
 
 
 class KeyValueMachine:
     """The keys and sessions of one group on one replica. Not thread-safe; only the main loop uses it."""
 
-    __slots__ = (
-        "_before",
-        "_frozen_from",
-        "_index",
-        "_items",
-        "_leader_time_ms",
-        "_revision",
-        "_sessions",
-        "state_bytes",
-    )
+    __slots__ = ("_bounds", "_result_room", "_sessions", "disk", "state", "watchers")
 
-    def __init__(self, bounds: SessionBounds | None = None) -> None:
-        self._items: dict[bytes, Stored] = {}
-        self._before: dict[bytes, Stored] | None = None
-        """While a snapshot is read: the old values of the keys that it did not read yet."""
-        self._frozen_from = 0
-        """Keys with a lower `create_revision` were read. (A dictionary keeps the order of creation.)"""
-        self._index = KeyIndex()
-        self._sessions = SessionTable(bounds)
-        self._revision = 0
-        self._leader_time_ms = 0
-        self.state_bytes = 0
-        """Size of all keys and values: about the size of a snapshot."""
+    def __init__(
+        self, bounds: SessionBounds | None = None, disk: EngineDirectory | None = None
+    ) -> None:
+        """Continue with the state on `disk`, or begin an empty one in memory."""
+        self.disk = disk
+        self.watchers = Watchers()
+        self._bounds = bounds
+        self._result_room = 0
+        """Bytes that the results of this batch may still take."""
+        self._open(MemoryEngine() if disk is None else Encoded(disk.engine))
+
+    def _open(self, engine: Engine[Any]) -> None:
+        self.state = State(engine)
+        self._sessions = SessionTable(self._bounds)
+        self._sessions.load(whole_table(engine, SESSIONS))
 
     def __len__(self) -> int:
-        return len(self._items)
+        return self.state.keys
 
     @property
     def revision(self) -> int:
         """Number of operations that changed something."""
-        return self._revision
+        return self.state.revision
 
     @property
     def leader_time_ms(self) -> int:
         """Replicated time: the highest `leader_time_ms` of all applied batches."""
-        return self._leader_time_ms
+        return self.state.time_ms
+
+    @property
+    def due_ms(self) -> int | None:
+        """See `StateMachine.due_ms`."""
+        lease = self.state.first_to_end()
+        return None if lease is None else min(lease.deadline_ms, self.state.time_ms + TICK_MS)
+
+    @property
+    def state_bytes(self) -> int:
+        """Size of all keys and values. It decides how often snapshots are taken."""
+        if self.disk is not None and isinstance(self.disk.engine, LedgerEngine):
+            return max(self.state.item_bytes, self.disk.engine.end // LEDGER_SHARE)
+        return self.state.item_bytes
 
     @property
     def sessions(self) -> int:
@@ -194,11 +139,31 @@ class KeyValueMachine:
     # --- writes -----------------------------------------------------------------------
 
     def apply(self, meta: BatchMeta, leader_time_ms: int, body: Buffer) -> Outcomes:
-        """Apply a batch (its body: §4.1). Returns one outcome per entry, and never raises.
+        """Apply a batch (its body: §4.1). Returns one outcome per entry. Raises `EngineError`.
 
         If the lengths do not match the size of the body, every entry gets BAD_OPERATION.
         """
-        self._leader_time_ms = max(self._leader_time_ms, leader_time_ms)
+        state = self.state
+        state.index, state.term = meta.last_index, meta.term
+        state.time_ms = max(state.time_ms, leader_time_ms)
+        if state.leases:
+            state.expire()
+        self._result_room = RESULTS_BYTES_MAX
+        outcomes = self._apply_entries(meta, body)
+        state.end_batch()
+        if self.disk is not None:
+            self._save()
+        state.commit()
+        return outcomes
+
+    def _save(self) -> None:
+        """Add the sessions and the applied index to the next write of the engine."""
+        pending = self.state.pending
+        for number, saved in self._sessions.take_changes():
+            pending[numbered(SESSIONS, number)] = saved
+        pending[HEAD] = self.state.head()
+
+    def _apply_entries(self, meta: BatchMeta, body: Buffer) -> Outcomes:
         start = 4 * meta.count
         lengths: tuple[int, ...] = ()
         if start <= len(body):
@@ -206,7 +171,7 @@ class KeyValueMachine:
         outcomes = Outcomes()
         if len(lengths) != meta.count or start + sum(lengths) != len(body):
             for _ in range(meta.count):
-                outcomes.add(Outcome(_BAD_OPERATION, self._revision))
+                outcomes.add(Outcome(_BAD_OPERATION, self.revision))
             return outcomes
         large = len(body) >= meta.count * VIEW_BYTES_MIN
         # For small values, a slice of bytes is the cheapest copy. Large values are not copied.
@@ -235,9 +200,9 @@ class KeyValueMachine:
         where the last one ends.
         """
         lengths, first, start = place
-        items, before, revision = self._items, self._before, self._revision
+        pairs: list[tuple[bytes, bytes]] = []
         session: Session | None = None
-        session_id = its_session = acked = seq = room = growth = count = 0
+        session_id = its_session = acked = seq = room = count = 0
         prefix, offset = b"", 0
         for length in lengths[first:] if first else lengths:
             if length <= ENTRY_HEADER_BYTES:
@@ -262,25 +227,14 @@ class KeyValueMachine:
                 break
             seq += 1
             count += 1
-            revision += 1
-            key, value = source[start + ENTRY_HEADER_BYTES : value_at], source[value_at:end]
-            stored = items.get(key)
-            if stored is None:
-                items[key] = (value, revision, revision, 1)
-                self._index.add(key)
-                growth += len(key) + len(value)
-            else:
-                items[key] = (value, stored[1], revision, stored[3] + 1)
-                growth += len(value) - len(stored[0])
-                if before is not None and stored[1] >= self._frozen_from:
-                    before.setdefault(key, stored)
+            pairs.append((source[start + ENTRY_HEADER_BYTES : value_at], source[value_at:end]))
             start = end
         if count:
             assert session is not None
-            self._sessions.record_run(session, seq - count, count, self._revision + 1)
-            outcomes.add_run(self._revision + 1, count)
-            self._revision = revision
-            self.state_bytes += growth
+            revision = self.state.revision + 1
+            self._sessions.record_run(session, seq - count, count, revision)
+            outcomes.add_run(revision, count)
+            self.state.put_run(pairs, revision)
         return count, start
 
     def _begin_run(self, session_id: int, seq: int, acked_below: int) -> tuple[Session | None, int]:
@@ -301,56 +255,69 @@ class KeyValueMachine:
     def _apply_one(self, index: int, command: Command | None) -> Outcome:
         """Apply the entry at `index`. `command` is None if the entry could not be decoded."""
         if command is None:
-            return Outcome(_BAD_OPERATION, self._revision)
+            return Outcome(_BAD_OPERATION, self.revision)
         if command[1]:
-            return self._apply_once(command)
+            return self._apply_once(index, command)
         if command[0] == _OP_OPEN_SESSION:
             self._sessions.open(index)
-            return Outcome(_OK, self._revision, SESSION_ID.pack(index))
-        return Outcome(_OK, self._revision)
+            return Outcome(_OK, self.revision, SESSION_ID.pack(index))
+        if command[6]:
+            self.state.history.bytes_max, least = settings_in(command[6])
+            self.state.revision = max(self.state.revision, least)
+        return Outcome(_OK, self.revision)
 
-    def _apply_once(self, command: Command) -> Outcome:
+    def _apply_once(self, index: int, command: Command) -> Outcome:
         """Apply a command of a session, unless its sequence number was applied before."""
         opcode, session_id, seq, acked_below, key, _, value, _ = command
         session = self._sessions.touch(session_id)
         if session is None:
-            return Outcome(_SESSION_EXPIRED, self._revision)
+            return Outcome(_SESSION_EXPIRED, self.revision)
         if opcode == _OP_CLOSE_SESSION:
             self._sessions.close(session_id)
-            return Outcome(_OK, self._revision)
+            return Outcome(_OK, self.revision)
         if acked_below > session.floor:
             self._sessions.acknowledge(session, acked_below)
         if seq < session.floor:
-            return Outcome(_STALE, self._revision)
+            return Outcome(_STALE, self.revision)
         known = session.known(seq)
         if known is not None:
             return known
         if opcode == _OP_PUT:
-            self._revision += 1
-            self._store(key, value, self._revision)
-            outcome = Outcome(_OK, self._revision)
+            self.state.put(key, value, self.revision + 1)
+            outcome = Outcome(_OK, self.revision)
         elif opcode == _OP_BATCH:
             outcome = self._apply_batch(command[7])
+        elif opcode == _OP_REQUEST:
+            outcome = self._apply_request(index, bytes(value))
         else:
             code, detail = self._apply_conditional(command)
-            outcome = Outcome(code, self._revision, detail)
+            outcome = Outcome(code, self.revision, detail)
         self._sessions.record(session, seq, outcome)
         return outcome
+
+    def _apply_request(self, index: int, packed: bytes) -> Outcome:
+        """Apply a request of etcd's model. The detail is its result."""
+        try:
+            request = unpack_write(packed)
+        except ValueError:
+            return Outcome(_BAD_OPERATION, self.revision)
+        room = max(RESULT_BYTES_MIN, min(RESULT_BYTES_MAX, self._result_room))
+        result = apply_write(self.state, request, index, room)
+        self._result_room -= len(result)
+        return Outcome(_OK, self.revision, result)
 
     def _apply_conditional(self, command: Command) -> tuple[int, bytes]:
         """Apply a delete or a CAS. Return the outcome code and its detail."""
         opcode, _, _, _, key, expect, value, _ = command
-        stored = self._items.get(key)
+        stored = self.state.get(key)
         if opcode == _OP_DELETE:
             if stored is None:
                 return _ABSENT, b""
-            self._revision += 1
-            self._remove(key)
+            self.state.remove(key, self.revision + 1)
             return _OK, b""
-        code, detail = _compare(None if stored is None else stored[0], expect)
+        code, detail = _compare(None if stored is None else stored.value, expect)
         if code == _OK:
-            self._revision += 1
-            self._store(key, value, self._revision)
+            self.state.put(key, value, self.revision + 1)
         return code, detail
 
     def _apply_batch(self, commands: tuple[Command, ...]) -> Outcome:
@@ -358,119 +325,59 @@ class KeyValueMachine:
         overlay: dict[bytes, list[Buffer] | None] = {}
         for position, (opcode, _, _, _, key, expect, value, _) in enumerate(commands):
             if opcode == _OP_CAS:
-                stored = self._items.get(key)
-                current = None if stored is None else stored[0]
+                stored = self.state.get(key)
+                current: Buffer | None = None if stored is None else stored.value
                 if key in overlay:
                     written = overlay[key]
                     current = None if written is None else written[-1]
                 code, detail = _compare(current, expect)
                 if code != _OK:
                     head = MULTI_OUTCOME.pack(position, code)
-                    return Outcome(_BATCH_ABORTED, self._revision, head + detail)
+                    return Outcome(_BATCH_ABORTED, self.revision, head + detail)
             overlay[key] = None if opcode == _OP_DELETE else [value]
-        revision = self._revision + 1
+        revision = self.revision + 1
         for opcode, _, _, _, key, _, value, _ in commands:
-            if opcode != _OP_DELETE:
-                self._store(key, value, revision)
-                self._revision = revision
-            elif key in self._items:
-                self._remove(key)
-                self._revision = revision
-        return Outcome(_OK, self._revision)
-
-    def _store(self, key: bytes, value: Buffer, revision: int) -> None:
-        stored = self._items.get(key)
-        if stored is None:
-            self._items[key] = (value, revision, revision, 1)
-            self._index.add(key)
-            self.state_bytes += len(key) + len(value)
-        else:
-            self.state_bytes += len(value) - len(stored[0])
-            self._keep_old(key, stored)
-            self._items[key] = (value, stored[1], revision, stored[3] + 1)
-
-    def _remove(self, key: bytes) -> None:
-        stored = self._items.pop(key)
-        self.state_bytes -= len(key) + len(stored[0])
-        self._keep_old(key, stored)
-        self._index.discard(key)
-
-    def _keep_old(self, key: bytes, stored: Stored) -> None:
-        """Keep a value that is about to change, if an open snapshot did not read it yet."""
-        if self._before is not None and stored[1] >= self._frozen_from:
-            self._before.setdefault(key, stored)
+            if opcode == _OP_DELETE:
+                self.state.remove(key, revision)
+            else:
+                self.state.put(key, value, revision)
+        return Outcome(_OK, self.revision)
 
     # --- snapshots ----------------------------------------------------------------------
 
     def freeze(self) -> Frozen:
-        """Return the current state, which can be read in chunks while writes continue.
-
-        Only one can be open at a time; `Frozen.close` ends it. The cost is one list of all keys
-        (about 6.6 ms per million) and encoding the session table.
-        """
-        assert self._before is None, "one snapshot at a time"
-        self._before, self._frozen_from = {}, 0
-        sessions = self._sessions.encode()
-        head = _SNAPSHOT_HEAD.pack(
-            self._revision, self._leader_time_ms, len(self._items), len(sessions)
-        )
-        return Frozen(self, head, sessions)
-
-    def read_frozen(self, key: bytes) -> Stored:
-        """Return a key as it was at the time of `freeze`. `Frozen` calls this once per key, in order."""
-        assert self._before is not None
-        stored = self._before.pop(key, None) or self._items[key]
-        assert stored[1] >= self._frozen_from, "keys are in the order of their creation"
-        self._frozen_from = stored[1]
-        return stored
-
-    def thaw(self) -> None:
-        """Drop the old values that the frozen state needed. `Frozen` calls this."""
-        self._before = None
-
-    def frozen_keys(self) -> list[bytes]:
-        """Return the current keys, the newest first. `Frozen` calls this."""
-        return list(reversed(self._items))
+        """Return the current state, which can be read in chunks while writes continue."""
+        if self.disk is None:
+            self._save()
+            self.state.commit()
+        return Frozen(SnapshotTotals(self.revision, len(self)), self.state.engine.snapshot())
 
     @classmethod
-    def restore(cls, chunks: Iterator[bytes], bounds: SessionBounds | None = None) -> Self:
+    def restore(
+        cls,
+        chunks: Iterator[bytes],
+        bounds: SessionBounds | None = None,
+        disk: EngineDirectory | None = None,
+    ) -> Self:
         """Rebuild a machine from the chunks of a `Frozen`. Raises ValueError if they are not complete."""
-        machine = cls(bounds)
+        machine = cls(bounds, disk)
         for _ in machine.load(chunks):
             pass
         return machine
 
     def load(self, chunks: Iterator[bytes]) -> Iterator[None]:
         """See `StateMachine.load`. Until the last step, the machine holds only a part of the state."""
-        assert self._before is None, "no snapshot may be open"
-        self._items.clear()
-        self._index = KeyIndex()
-        self._sessions.clear()
-        self.state_bytes = 0
-        head = next(chunks, b"")
-        try:
-            self._revision, self._leader_time_ms, count, length = _SNAPSHOT_HEAD.unpack_from(head)
-            self._sessions.load(_session_table(head[_SNAPSHOT_HEAD.size :], chunks, length))
-            for chunk in chunks:
-                self._restore_chunk(chunk)
-                yield
-        except struct.error as error:
-            raise ValueError(f"a malformed snapshot: {error}") from None
-        if len(self._items) != count:
-            raise ValueError(f"{len(self._items)} keys, but the snapshot should have {count}")
-
-    def _restore_chunk(self, chunk: bytes) -> None:
-        offset = 0
-        while offset < len(chunk):
-            key_len, value_len, create, mod, version = SNAPSHOT_ITEM.unpack_from(chunk, offset)
-            start = offset + SNAPSHOT_ITEM.size
-            offset = start + key_len + value_len
-            if offset > len(chunk) or not key_len:
-                raise ValueError("an item of the snapshot is cut off")
-            key = chunk[start : start + key_len]
-            self._items[key] = (chunk[start + key_len : offset], create, mod, version)
-            self.state_bytes += key_len + value_len
-            self._index.add(key)
+        if self.disk is not None:
+            self.disk.clear()
+        self._open(MemoryEngine() if self.disk is None else Encoded(self.disk.engine))
+        engine = self.state.engine
+        for rows in read_rows(chunks):
+            for time_ms, same_time in groupby(rows, itemgetter(2)):
+                engine.batch(map(itemgetter(0, 1), same_time), time_ms)
+            yield
+        self._open(engine)
+        if self.disk is not None:
+            self.disk.trust()
 
     # --- reads ------------------------------------------------------------------------
 
@@ -478,7 +385,8 @@ class KeyValueMachine:
         """Answer one query in the format of §8. Raises ValueError if it is malformed.
 
         get: `[1, key]` returns `[revision, item | None]`. range: `[2, start, end, limit]` returns
-        `[revision, [item, …], more]` for start ≤ key < end.
+        `[revision, [item, …], more]` for start ≤ key < end. `[3, query]` returns `[result]`, both
+        encoded as `model` does.
         """
         return self._answer(query)[0]
 
@@ -502,12 +410,23 @@ class KeyValueMachine:
         """Return the result of one query, and its approximate size in bytes."""
         match query:  # for a get without class patterns, which are ten times slower
             case [1, key] if type(key) is bytes and 0 < len(key) <= KEY_BYTES_MAX:
-                stored = self._items.get(key)
-                if stored is None:
-                    return [self._revision, None], _ITEM_BYTES
-                value, create, mod, version = stored
-                item = key, value, create, mod, version
-                return [self._revision, item], _ITEM_BYTES + len(key) + len(value)
+                state = self.state
+                item = state.engine.get(ITEMS + key)
+                if item is None:
+                    return [state.revision, None], ITEM_BYTES
+                row = key, item.value, item.create_revision, item.mod_revision, item.version
+                return [state.revision, row], ITEM_BYTES + len(key) + len(item.value)
+            case [3, bytes(packed)]:
+                read = unpack_read(packed)
+                if isinstance(read, ReadEvents):
+                    self.watchers.note(read)
+                result = answer_read(self.state, read)
+                packed = pack(result)
+                # A query that has looked at all that it may has also used the time of this reply.
+                is_long = result.next_key or 0 < result.next_event[0] <= result.revision
+                return [packed], len(packed) + (
+                    READ_REPLY_BYTES_TARGET if is_long else ITEM_BYTES * result.count
+                )
             case [2, bytes(start), bytes(end), int(limit)] if (
                 len(start) <= KEY_BYTES_MAX and len(end) <= KEY_BYTES_MAX and limit >= 0
             ):
@@ -518,45 +437,32 @@ class KeyValueMachine:
         bound = min(limit or RANGE_ITEMS_MAX, RANGE_ITEMS_MAX)
         items: list[tuple[bytes, Buffer, int, int, int]] = []
         size = 0
-        for key in self._index.between(start, end):
-            stored = self._items[key]
-            size += len(key) + len(stored[0])
+        for _, item in self.state.engine.scan(ITEMS + start, ITEMS + end if end else _AFTER_ITEMS):
+            size += len(item.key) + len(item.value)
             if len(items) == bound or (items and size > RANGE_REPLY_BYTES_MAX):
-                return [self._revision, items, True], size + _ITEM_BYTES * len(items)
-            items.append((key, *stored))
-        return [self._revision, items, False], size + _ITEM_BYTES * len(items)
+                return [self.revision, items, True], size + ITEM_BYTES * len(items)
+            items.append(
+                (item.key, item.value, item.create_revision, item.mod_revision, item.version)
+            )
+        return [self.revision, items, False], size + ITEM_BYTES * len(items)
 
     # --- comparison of replicas -------------------------------------------------------
 
     def digest(self) -> bytes:
-        """Return a SHA-256 of revision, time, sessions and keys. Equal replicas have equal digests.
+        """Return a SHA-256 of all that a client can learn. Equal replicas have equal digests.
 
-        This takes O(keys + replies), so use it only in checks, not while the node is busy.
+        This reads the whole state, so use it only in checks, not while the node is busy.
         """
-        sessions = self._sessions.encode()
-        digest = hashlib.sha256(
-            _DIGEST_HEAD.pack(self._revision, self._leader_time_ms, len(sessions))
-        )
-        digest.update(sessions)
-        for piece in chain.from_iterable(self._digest_items()):
-            digest.update(piece)
+        state, oldest = self.state, self.state.history.oldest
+        digest = hashlib.sha256(pack((state.revision, state.time_ms, oldest, state.alarms)))
+        for part in chain(
+            self._sessions.answers(),
+            state.scan(b"", TO_THE_END),
+            state.history.since(oldest),
+            whole_table(state.engine, LEASES),
+        ):
+            digest.update(pack(part))
         return digest.digest()
-
-    def _digest_items(self) -> Iterator[tuple[bytes, bytes, Buffer]]:
-        for key in self._index.between(b"", b""):
-            value, create, mod, version = self._items[key]
-            yield _DIGEST_ITEM.pack(len(key), len(value), create, mod, version), key, value
-
-
-def _session_table(table: bytes, chunks: Iterator[bytes], length: int) -> bytes:
-    """Join the encoded session table from `table` (the first chunk in format 1) and the next chunks."""
-    pieces, size = [table], len(table)
-    while size < length and (chunk := next(chunks, b"")):
-        pieces.append(chunk)
-        size += len(chunk)
-    if size != length:
-        raise ValueError(f"the session table has {size} bytes, not {length}")
-    return b"".join(pieces)
 
 
 def _compare(current: Buffer | None, expect: bytes | None) -> tuple[int, bytes]:

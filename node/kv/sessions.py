@@ -9,7 +9,7 @@ and never applied.
 Nearly all outcomes are OK, and their numbers and revisions both grow by one. Such a run is stored
 as three numbers. A run always begins above all numbers that were kept before (`Session.newest`), so
 all its numbers are new. The way of storing never matters for an answer, for what is evicted, or for
-`encode`.
+`answers`.
 
 All limits depend only on committed entries, so all replicas evict the same things:
 
@@ -27,15 +27,15 @@ session is applied.
 
 from __future__ import annotations
 
-import struct
 from bisect import bisect_right
 from collections import OrderedDict
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from itertools import chain
 from operator import attrgetter
 from typing import Final
 
 from node.kv.outcomes import Outcome
+from node.kv.records import SavedSession
 from node.limits import (
     REPLIES_BYTES_MAX,
     REPLIES_PER_SESSION_MAX,
@@ -44,8 +44,6 @@ from node.limits import (
     SESSIONS_MAX,
 )
 
-_SESSION: Final = struct.Struct("<QQI")
-_REPLY: Final = struct.Struct("<QBQI")
 _OK: Final = 0
 _STALE: Final = 4
 
@@ -67,10 +65,12 @@ _first_of: Final = attrgetter("first")
 class Session:
     """The kept outcomes of one client, from sequence number `floor` on."""
 
-    __slots__ = ("_runs", "_singles", "details", "floor", "kept", "newest")
+    __slots__ = ("_runs", "_singles", "details", "floor", "kept", "newest", "used")
 
     def __init__(self) -> None:
         self.floor = 1
+        self.used = 0
+        """Orders the sessions by their last use."""
         self.newest = 0
         """The highest number that was ever kept."""
         self.kept = 0
@@ -154,6 +154,12 @@ class Session:
         self.floor = floor
         self.kept -= dropped
 
+    def saved(self, number: int) -> SavedSession:
+        """Return the record of this session."""
+        runs = [(run.first, run.end, run.revision) for run in self._runs]
+        singles = [(seq, one.code, one.revision, one.detail) for seq, one in self._singles.items()]
+        return SavedSession(number, self.used, self.floor, self.newest, runs, singles)
+
     def numbers(self) -> list[int]:
         """Return the numbers with a kept outcome, in order."""
         return sorted(chain(self._singles, *(range(run.first, run.end) for run in self._runs)))
@@ -183,11 +189,15 @@ class SessionBounds:
 class SessionTable:
     """All sessions of one group, the least recently used first."""
 
-    __slots__ = ("_bounds", "_sessions", "size")
+    __slots__ = ("_bounds", "_changed", "_saved", "_sessions", "size")
 
     def __init__(self, bounds: SessionBounds | None = None) -> None:
         self._bounds = SessionBounds() if bounds is None else bounds
         self._sessions: OrderedDict[int, Session] = OrderedDict()
+        self._saved: set[int] = set()
+        """The sessions that have a record."""
+        self._changed: set[int] = set()
+        """The sessions whose record must be written or removed."""
         self.size = 0
         """Approximate memory of all kept outcomes in bytes."""
 
@@ -197,18 +207,24 @@ class SessionTable:
     def open(self, index: int) -> None:
         """Open the session whose open_session entry has this index."""
         self._sessions[index] = Session()
+        self._changed.add(index)
         if len(self._sessions) > self._bounds.sessions:
             self._evict()
 
     def close(self, session_id: int) -> None:
         """Forget a session that exists."""
         self.size -= self._sessions.pop(session_id).size
+        if session_id in self._saved:
+            self._changed.add(session_id)
+        else:
+            self._changed.discard(session_id)
 
     def touch(self, session_id: int) -> Session | None:
         """Return a session and mark it as the most recently used one; None if it does not exist."""
         session = self._sessions.get(session_id)
         if session is not None:
             self._sessions.move_to_end(session_id)
+            self._changed.add(session_id)
         return session
 
     def record(self, session: Session, seq: int, outcome: Outcome) -> None:
@@ -249,41 +265,37 @@ class SessionTable:
     def _evict(self) -> None:
         self.close(next(iter(self._sessions)))
 
-    def clear(self) -> None:
-        """Forget all sessions."""
-        self._sessions.clear()
-        self.size = 0
+    def take_changes(self) -> Iterator[tuple[int, SavedSession | None]]:
+        """Yield the sessions that have changed since the last call. None: it was closed."""
+        changed, self._changed = self._changed, set()
+        recent, used = [], 0
+        for number, session in reversed(self._sessions.items()):
+            if number not in changed:
+                used = session.used
+                break
+            recent.append((number, session))
+        for number, session in reversed(recent):
+            session.used = used = used + 1
+            changed.remove(number)
+            self._saved.add(number)
+            yield number, session.saved(number)
+        self._saved -= changed
+        yield from ((number, None) for number in sorted(changed))
 
-    def load(self, data: bytes) -> None:
-        """Fill an empty table from the output of `encode`. Raises ValueError or struct.error."""
+    def load(self, records: Iterable[SavedSession]) -> None:
+        """Fill an empty table with the records from `take_changes`."""
         assert not self._sessions
-        offset = 0
-        while offset < len(data):
-            session_id, floor, count = _SESSION.unpack_from(data, offset)
-            offset += _SESSION.size
-            session = Session()
-            session.floor = floor
-            for _ in range(count):
-                seq, code, revision, length = _REPLY.unpack_from(data, offset)
-                offset += _REPLY.size
-                if offset + length > len(data):
-                    raise ValueError("a reply of the session table is cut off")
-                session.keep(seq, Outcome(code, revision, data[offset : offset + length]))
-                offset += length
-            self._sessions[session_id] = session
+        for saved in sorted(records, key=attrgetter("used")):
+            session = self._sessions[saved.id] = Session()
+            for first, end, revision in saved.runs:
+                session.keep_run(first, end - first, revision)
+            for seq, code, revision, detail in saved.singles:
+                session.keep(seq, Outcome(code, revision, detail))
+            session.used, session.floor, session.newest = saved.used, saved.floor, saved.newest
+            self._saved.add(saved.id)
             self.size += session.size
 
-    def encode(self) -> bytes:
-        """Encode the whole table, for `digest` and for snapshots (`load`).
-
-        Two tables have the same encoding exactly if they are equal.
-        """
-        pieces: list[bytes] = []
-        for session_id, session in self._sessions.items():
-            pieces.append(_SESSION.pack(session_id, session.floor, session.kept))
-            for seq in session.numbers():
-                kept = session.known(seq)
-                assert kept is not None
-                pieces.append(_REPLY.pack(seq, kept.code, kept.revision, len(kept.detail)))
-                pieces.append(kept.detail)
-        return b"".join(pieces)
+    def answers(self) -> Iterator[object]:
+        """Yield what each session would answer. Two tables are equal exactly if this is equal."""
+        for number, session in self._sessions.items():
+            yield number, session.floor, [(seq, session.known(seq)) for seq in session.numbers()]

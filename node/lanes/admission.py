@@ -72,7 +72,7 @@ class Admission:
         thread.
         """
         self._tell = tell
-        self._limit = _raised_limit()
+        self._limit = raised_limit()
         self._doors = [
             _Door(socket, _monitor_of(context, socket, path), path, int(self._limit * share))
             for socket, path, share in sockets
@@ -154,7 +154,7 @@ def _descriptors_in_use(most: int) -> int:
         return most
 
 
-def _raised_limit() -> int:
+def raised_limit() -> int:
     """Raise the soft limit of descriptors as far as useful and allowed. Return the limit."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     wanted = DESCRIPTORS_MAX if hard == resource.RLIM_INFINITY else min(hard, DESCRIPTORS_MAX)

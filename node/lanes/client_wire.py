@@ -34,10 +34,10 @@ from node.kv.commands import holds_membership
 from node.kv.outcomes import Outcome, Outcomes
 from node.limits import (
     CLUSTER_ID_BYTES,
-    DETAIL_BYTES_MAX,
     ENTRIES_PER_REQUEST_MAX,
     KEY_BYTES_MAX,
     QUERIES_PER_REQUEST_MAX,
+    QUERY_BYTES_MAX,
     RANGE_ITEMS_MAX,
     READ_AGE_MS_MAX,
     READ_REPLY_BYTES_MAX,
@@ -45,7 +45,7 @@ from node.limits import (
     REPLY_TEXT_BYTES_MAX,
     REQUEST_BYTES_MAX,
     REQUEST_HEADER_BYTES_MAX,
-    VALUE_BYTES_MAX,
+    RESULT_BYTES_MAX,
     WRITE_DETAILS_BYTES_MAX,
 )
 from node.raft.types import NO_NODE, NO_TERM, Buffer, GroupId, NodeId, Term
@@ -292,17 +292,21 @@ def _check_entries(count: int, body: Buffer) -> None:
 def _decode_queries(packed: Buffer) -> tuple[list[object], ...]:
     if len(packed) > READ_REQUEST_BYTES_MAX:
         raise WireError(f"{len(packed)} bytes of queries; at most {READ_REQUEST_BYTES_MAX}")
-    queries = _unpack(packed, array_len=QUERIES_PER_REQUEST_MAX, bin_len=KEY_BYTES_MAX)
+    queries = _unpack(packed, array_len=QUERIES_PER_REQUEST_MAX, bin_len=QUERY_BYTES_MAX)
     if not isinstance(queries, list):
         raise WireError("queries are not a list")
     for query in queries:
         match query:
-            case [1, key] if type(key) is bytes and key:
+            case [1, key] if type(key) is bytes and 0 < len(key) <= KEY_BYTES_MAX:
                 pass
-            case [2, bytes(), bytes(), int(limit)] if limit >= 0:
+            case [2, bytes(start), bytes(end), int(limit)] if (
+                limit >= 0 and max(len(start), len(end)) <= KEY_BYTES_MAX
+            ):
+                pass
+            case [3, bytes()]:
                 pass
             case _:
-                raise WireError("a query is [1, key] or [2, start, end, limit]")
+                raise WireError("a query is [1, key], [2, start, end, limit] or [3, query]")
     return tuple(queries)
 
 
@@ -374,8 +378,7 @@ def _decode_write_reply(origin: ReplyOrigin, parts: Sequence[Buffer]) -> WriteRe
         raise WireError(f"{count} codes with {len(revisions)} bytes of revisions")
     if len(packed) > WRITE_DETAILS_BYTES_MAX:
         raise WireError(f"{len(packed)} bytes of details; at most {WRITE_DETAILS_BYTES_MAX}")
-    # MULTI_OUTCOME may come before a detail.
-    details = _unpack(packed, map_len=count, bin_len=DETAIL_BYTES_MAX + 16)
+    details = _unpack(packed, map_len=count, bin_len=RESULT_BYTES_MAX)
     if not isinstance(details, dict):
         raise WireError("details are not a map")
     for position, detail in details.items():
@@ -402,7 +405,7 @@ def _decode_run(origin: ReplyOrigin, parts: Sequence[Buffer]) -> WriteReply:
 def _decode_results(packed: Buffer) -> tuple[list[object], ...]:
     if len(packed) > READ_REPLY_BYTES_MAX:
         raise WireError(f"{len(packed)} bytes of results; at most {READ_REPLY_BYTES_MAX}")
-    results = _unpack(packed, array_len=_RESULTS_ITEMS_MAX, bin_len=VALUE_BYTES_MAX)
+    results = _unpack(packed, array_len=_RESULTS_ITEMS_MAX, bin_len=READ_REPLY_BYTES_MAX)
     if not isinstance(results, list):
         raise WireError("results are not a list")
     for result in results:
@@ -410,6 +413,8 @@ def _decode_results(packed: Buffer) -> tuple[list[object], ...]:
             case [revision, item] if type(revision) is int and (item is None or _is_item(item)):
                 pass
             case [int(), [*items], bool()] if all(map(_is_item, items)):
+                pass
+            case [bytes()]:
                 pass
             case _:
                 raise WireError("a malformed result")

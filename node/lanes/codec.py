@@ -164,11 +164,11 @@ def build_batch(
     return Batch(meta, leader_time_ms, header.pack(), body)
 
 
-def batch_builder(group: GroupId) -> BatchBuilder:
+def batch_builder(group: GroupId, noop: bytes = encode_noop()) -> BatchBuilder:
     """Return the function that encodes the batches of Raft itself, of one entry each."""
 
     def build(term: Term, base_index: Index, membership: Membership | None) -> Batch:
-        entry = encode_noop() if membership is None else encode_membership(membership)
+        entry = noop if membership is None else encode_membership(membership)
         body = _LENGTH.pack(len(entry)) + entry
         batch = build_batch((group, term, base_index), 0, [(1, body)])
         return replace(batch, membership=membership)

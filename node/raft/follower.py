@@ -116,6 +116,10 @@ class Follower(Voter):
             self.commit = place.index
         self.log.snapshot = place
 
+    def resumed(self, index: Index) -> None:
+        """Set the commit index at start: an earlier process has applied our log up to `index`."""
+        self._commit_up_to(index)
+
     def install(self, place: LogStart, membership: Membership | None) -> bool:
         """Begin the log anew behind a snapshot of another node, which is durable here (Raft §7).
 

@@ -16,7 +16,7 @@ from operator import attrgetter
 from typing import Any, Final, Literal
 
 MetricKind = Literal["counter", "gauge"]
-Section = Literal["node", "group", "peer", "link", "wal", "lane", "traffic", "compression"]
+Section = Literal["node", "group", "peer", "link", "wal", "lane", "traffic", "compression", "map"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,6 +115,12 @@ CATALOGUE: Final[tuple[MetricSpec, ...]] = (
     MetricSpec("compression_stored_bytes_total", "counter", "Bytes of the same batches as stored.", "compression", "bytes_out"),
     MetricSpec("compression_shrink_ns_total", "counter", "Time spent on compressing, in vain included.", "compression", "compress_ns"),
     MetricSpec("compression_restore_ns_total", "counter", "Time spent on decompressing what is applied.", "compression", "decompress_ns"),
+    MetricSpec("map_keys_count", "gauge", "Keys, of all groups.", "map", "keys", etcd_name="etcd_debugging_mvcc_keys_total"),
+    MetricSpec("map_size_bytes", "gauge", "Size of their keys and values.", "map", "item_bytes"),
+    MetricSpec("map_leases_count", "gauge", "Leases that have not ended.", "map", "leases"),
+    MetricSpec("map_watchers_count", "gauge", "Watchers that this node serves.", "map", "watchers", etcd_name="etcd_debugging_mvcc_watcher_total"),
+    MetricSpec("engine_user_bytes_total", "counter", "Bytes of the records that the engine got.", "map", "user_bytes"),
+    MetricSpec("engine_written_bytes_total", "counter", "Bytes that the engine gave to the kernel.", "map", "written_bytes"),
     MetricSpec("wal_faults_count", "gauge", "Disk faults that stand on purpose.", "wal", "faults"),
     MetricSpec("wal_fault_bites_total", "counter", "Operations that a disk fault of ours hit.", "wal", "fault_bites"),
     MetricSpec("wal_fault_bit_at_ns", "gauge", "Uptime at which one last did; -1 never.", "wal", "fault_bit_ns"),
@@ -296,6 +302,19 @@ class CompressionSnapshot:
 
 
 @dataclass(frozen=True, slots=True)
+class MapSnapshot:
+    """The replicated map and its engine, of all groups. An empty `engine`: the node does not tell."""
+
+    engine: str = ""
+    keys: int = 0
+    item_bytes: int = 0
+    leases: int = 0
+    watchers: int = 0
+    user_bytes: int = 0
+    written_bytes: int = 0
+
+
+@dataclass(frozen=True, slots=True)
 class NodeSnapshot:
     """The complete status of a node at one moment."""
 
@@ -322,6 +341,7 @@ class NodeSnapshot:
     """The number of each recent fault, and how often it struck in this process."""
     clock_offset_ns: int = 0
     """How far faults have put the node's clock ahead; negative: behind."""
+    map: MapSnapshot = MapSnapshot()
 
     def group(self, group: int) -> GroupSnapshot | None:
         """Return the status of one group; None if the node does not run it."""
@@ -336,6 +356,7 @@ class NodeSnapshot:
         traffic["lanes"] = [plain(lane) for lane in self.traffic.lanes]
         document["links"] = [plain(link) for link in self.links]
         document["compression"] = plain(self.compression)
+        document["map"] = plain(self.map)
         return document
 
 
@@ -375,12 +396,8 @@ def samples(snapshot: NodeSnapshot) -> Iterator[Sample]:
 def _parts(snapshot: NodeSnapshot, section: Section) -> Iterator[tuple[dict[str, str], object]]:
     if section == "node":
         yield {}, snapshot
-    elif section == "wal":
-        yield {}, snapshot.wal
-    elif section == "traffic":
-        yield {}, snapshot.traffic
-    elif section == "compression":
-        yield {}, snapshot.compression
+    elif section in ("wal", "traffic", "compression", "map"):
+        yield {}, getattr(snapshot, section)
     elif section == "link":
         for link in snapshot.links:
             yield {"peer": f"n{link.node}"}, link

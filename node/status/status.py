@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import os
-from typing import Final
+from typing import Final, cast
 
 import msgspec
 
 from node.config import NodeConfig
 from node.faults import DiskState
+from node.kv.machine import KeyValueMachine
 from node.lanes.admin import AdminLane
 from node.lanes.clients import ClientLane
 from node.lanes.peers import PEER_LANES, PeerTransport
@@ -21,6 +22,7 @@ from node.status.metrics import (
     GroupSnapshot,
     LaneSnapshot,
     LinkSnapshot,
+    MapSnapshot,
     NodeSnapshot,
     PeerSnapshot,
     TrafficSnapshot,
@@ -78,6 +80,7 @@ def snapshot(
         clock_offset_ns=source.clock_offset_ns,
         links=links(pulse, now),
         compression=_compression(node.compression),
+        map=_map(node, source),
     )
 
 
@@ -172,6 +175,20 @@ def wal_snapshot(store: WalStore, source: StatusSource | None = None) -> WalSnap
         fault_bites=disk.bites,
         fault_bit_ns=-1 if disk.bit_ns < 0 else disk.bit_ns - started_ns,
         unsynced_bytes=disk.unsynced,
+    )
+
+
+def _map(node: MultiRaft, source: StatusSource) -> MapSnapshot:
+    machines = [cast("KeyValueMachine", group.machine) for group in node.groups.values()]
+    engines = [machine.disk.engine.stats() for machine in machines if machine.disk]
+    return MapSnapshot(
+        engine=source.config.engine,
+        keys=sum(machine.state.keys for machine in machines),
+        item_bytes=sum(machine.state.item_bytes for machine in machines),
+        leases=len(machines[0].state.leases),
+        watchers=machines[0].watchers.count(source.uptime_ns),
+        user_bytes=sum(engine.user_bytes for engine in engines),
+        written_bytes=sum(engine.written_bytes for engine in engines),
     )
 
 

@@ -49,8 +49,8 @@ from wal.operations import Operation, Rename, Sync, SyncDir, Truncate, Unlink, W
 
 SNAPSHOT_DIRECTORY: Final = "snap"
 """In the data directory of a node."""
-FORMAT: Final = 3
-"""Version 2 had no membership. In version 1, the first chunk held the session table. All can be read."""
+FORMAT: Final = 4
+"""Version 3 had no history and no leases (`node.kv.chunks`), and version 2 no membership. All can be read."""
 _MEMBERSHIP_SINCE: Final = 3
 _MAGIC: Final = b"RDSNAP01"
 _HEADER: Final = Struct("<8sIIQQ16sII8x")

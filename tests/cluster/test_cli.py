@@ -17,7 +17,7 @@ import pytest
 import dashboard.cli.status
 from cluster.exits import CommandError, Exit, exit_of_node
 from cluster.supervisor.processes import module_environment
-from dashboard.cli.kv import _legible
+from dashboard.cli.kv import legible
 from dashboard.cli.main import VERBS, main, raftdeck
 from dashboard.cli.settings import SETTINGS
 from dashboard.cli.support import run
@@ -56,11 +56,11 @@ ALL = list(commands(raftdeck))
 
 def test_the_table_of_verbs_is_the_documented_one():
     documented = (
-        ["demo", "dash", "up", "down", "ls", "rm", "status", "node", "disk", "net", "clock", "file", "faults", "test", "leader", "kv", "snapshot", "recover", "load", "sim", "bench", "claims", "check", "logs", "replay", "export", "mark", "runs", "wal", "doctor", "config"]
+        ["demo", "dash", "up", "down", "ls", "rm", "status", "node", "disk", "net", "clock", "file", "faults", "test", "leader", "kv", "endpoints", "ledger", "snapshot", "recover", "load", "sim", "bench", "claims", "check", "logs", "replay", "export", "mark", "runs", "wal", "doctor", "config"]
     )  # fmt: skip
     assert list(VERBS) == documented
     kv = {path[2] for path, _ in ALL if path[:2] == ("raftdeck", "kv") and len(path) == 3}
-    assert kv == {"put", "get", "del", "range", "cas"}
+    assert kv == {"put", "get", "del", "range", "cas", "txn", "watch", "lease", "lock", "compact"}
 
 
 @pytest.mark.parametrize(("path", "command"), ALL[1:], ids=[" ".join(p) for p, _ in ALL[1:]])
@@ -88,11 +88,11 @@ def test_data_verbs_have_json_and_cluster_verbs_have_cluster():
         assert "--debug" in options
         if path[1] in {"wal", "bench"}:
             continue  # a log needs no cluster; a bench makes clusters of its own
-        assert ("--json" in options) == (path[-1] not in without_json), path
+        assert ("--json" in options) == (path[-1] not in without_json or path[1] == "kv"), path
         if path[1:] == ("snapshot", "status"):
             continue  # it looks at a file
         wanted = path[-1] not in without_cluster and path[1] not in of_runs
-        assert ("--cluster" in options) == wanted, path
+        assert ("--cluster" in options) == (wanted or path[1] == "kv"), path
 
 
 def test_a_child_finds_these_packages_and_not_those_of_another_checkout():
@@ -144,6 +144,7 @@ def test_every_number_has_its_bounds(call, tmp_path, path, command, option):
         if isinstance(argument, click.Argument) and argument.required:
             only_files = isinstance(argument.type, click.Path) and not argument.type.dir_okay
             word = {"point": "wal.sync.before", "effect": "kill"}.get(argument.name)
+            word = "2" if path[1] == "kv" else word
             words.append(word or (tmp_path / "file" if only_files else tmp_path))
     wrong = ["-1"]
     if isinstance(option.type, click.types.FloatParamType):
@@ -407,9 +408,9 @@ def test_a_verb_of_a_group_is_found_without_its_group(capfd):
 
 
 def test_what_a_terminal_would_obey_is_escaped():
-    assert _legible("grün\n\t✓".encode()) == "grün\n\t✓"
-    assert _legible(b"\x1b[2J\x00\xff\r") == r"\x1b[2J\x00\xff\r"
-    assert _legible(b"x" * 101, 100) == "x" * 100 + "…"
+    assert legible("grün\n\t✓".encode()) == "grün\n\t✓"
+    assert legible(b"\x1b[2J\x00\xff\r") == r"\x1b[2J\x00\xff\r"
+    assert legible(b"x" * 101, 100) == "x" * 100 + "…"
 
 
 def test_an_error_names_the_variable_that_is_wrong(monkeypatch, capfd):

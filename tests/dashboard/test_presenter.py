@@ -38,7 +38,7 @@ from dashboard.screen.chord import choices_for, chord_view
 from dashboard.screen.keys import keys_on
 from dashboard.screen.palette import entries_for
 from dashboard.screen.themes import names_of, style_of
-from node.status.metrics import LinkSnapshot, WalSnapshot
+from node.status.metrics import LinkSnapshot, MapSnapshot, WalSnapshot
 from tests.dashboard.scenes import (
     EVENTS,
     SCENES,
@@ -112,6 +112,7 @@ TITLES = {
     "link": "LINK n",
     "wal": "WAL MICROSCOPE n",
     "groups": "GROUPS ",
+    "keys": "KEYS ",
     "help": "HELP",
 }
 
@@ -440,3 +441,21 @@ def test_a_node_that_a_fault_mutes_does_not_count_and_its_links_show_it():
     frame = replace(frames_of("healthy", 3, end_ms=0)[0], faults=(mute,))
     assert frame.present() == frame.healthy() == (2, 3)
     assert link_cell(frame, 2, 1)[0] == "CUT" != link_cell(frame, 1, 2)[0]
+
+
+def test_keys_watchers_leases_and_amplification_are_shown():
+    picture, own = (
+        picture_of(frames_of("healthy", 3)),
+        MapSnapshot("lmdb", 1_234, 9_000, 7, 2, 1_000, 8_400),
+    )
+    assert picture.frame is not None
+    nodes = [
+        replace(x, snapshot=replace(x.snapshot, map=own)) for x in picture.frame.nodes if x.snapshot
+    ]
+    picture = replace(picture, frame=replace(picture.frame, nodes=tuple(nodes)))
+    main, page = (
+        screen_text(compose(picture, view, Size(80, 24), Beside()))
+        for view in (View(), View(page="keys"))
+    )
+    assert f"keys 1,234 · watchers {2 * len(nodes)} · leases 7 · lmdb writes 8.4x" in main
+    assert re.search(r"n1 +1,234 .* 2 +7 .* 8.4x", page)

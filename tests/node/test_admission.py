@@ -57,7 +57,7 @@ class Guarded:
 
 @pytest.fixture
 def guarded(monkeypatch: pytest.MonkeyPatch) -> Iterator[Guarded]:
-    monkeypatch.setattr(admission, "_raised_limit", lambda: admission.DESCRIPTORS_MAX)
+    monkeypatch.setattr(admission, "raised_limit", lambda: admission.DESCRIPTORS_MAX)
     with tempfile.TemporaryDirectory(prefix="rd-") as directory, ExitStack() as stack:
         shut_path(Path(directory, "s")).touch()  # left by a life that was killed
         yield Guarded(Path(directory, "s"), stack)
@@ -108,5 +108,5 @@ def test_the_limit_is_raised_as_far_as_it_may(monkeypatch: pytest.MonkeyPatch) -
         given: list[tuple[int, int]] = []
         monkeypatch.setattr(resource, "getrlimit", lambda _, own=(soft, hard): own)
         monkeypatch.setattr(resource, "setrlimit", lambda _, new, to=given: to.append(new))
-        assert admission._raised_limit() == counted
+        assert admission.raised_limit() == counted
         assert given == ([] if raised is None else [raised])

@@ -13,6 +13,7 @@ from node.status.metrics import (
     GroupSnapshot,
     LaneSnapshot,
     LinkSnapshot,
+    MapSnapshot,
     NodeSnapshot,
     PeerSnapshot,
     QuantileWindow,
@@ -30,12 +31,14 @@ SECTIONS = {
     "wal": WalSnapshot,
     "lane": LaneSnapshot,
     "traffic": TrafficSnapshot,
+    "map": MapSnapshot,
     "compression": CompressionSnapshot,
 }
 NOT_METRICS = {
     ("node", "node"), ("node", "pid"), ("group", "group"), ("group", "role"), ("peer", "node"),
     ("group", "lost_reason"), ("peer", "state"), ("lane", "lane"), ("link", "node"),
     ("compression", "codec"),
+    ("map", "engine"),
 }  # fmt: skip
 
 SNAPSHOT = NodeSnapshot(
@@ -80,7 +83,17 @@ def test_every_number_in_a_snapshot_is_declared_and_every_declaration_has_its_nu
         for section, kind in SECTIONS.items()
         for spec in fields(kind)
         if spec.name
-        not in ("groups", "peers", "wal", "traffic", "lanes", "links", "compression", "strikes")
+        not in (
+            "groups",
+            "peers",
+            "wal",
+            "traffic",
+            "lanes",
+            "links",
+            "compression",
+            "map",
+            "strikes",
+        )
         and spec.type != "tuple[int, ...]"
     }
     assert all(is_dataclass(kind) for kind in SECTIONS.values())

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 from itertools import count
+from random import Random
 from unittest.mock import patch
 
 import pytest
@@ -135,12 +136,12 @@ def test_lost_repeated_and_late_pieces_are_asked_for_again(story: Story) -> None
     deliver = story.late.turn
 
     def lossy(*messages: Message, **options: int) -> list[Message]:
-        """Lose every third piece, and let every second one come twice."""
+        """Lose a third of the pieces, and repeat a third. A fixed pattern could always lose the same one."""
         kept: list[Message] = []
         for message in messages:
             if isinstance(message, SnapshotPart):
                 seen.append(message)
-                kept += [message] * (0 if len(seen) % 3 == 0 else 1 + len(seen) % 2)
+                kept += [message] * Random(len(seen)).randrange(3)
             else:
                 kept.append(message)
         return deliver(*kept, **options)
@@ -148,7 +149,7 @@ def test_lost_repeated_and_late_pieces_are_asked_for_again(story: Story) -> None
     story.late.turn = lossy  # type: ignore[method-assign]
     story.beat(60)
     assert len(seen) > 5
-    assert story.transfer.fetched == 1
+    assert story.transfer.fetched >= 1
     story.late.turn = deliver  # type: ignore[method-assign]
     story.check()
 

@@ -8,7 +8,12 @@ from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from unittest.mock import patch
 
+from msgspec.structs import replace
+
 from node.config import NodeConfig
+from node.kv import reads
+from node.kv.history import History
+from node.kv.writes import _Transaction
 from node.main import main
 from node.raft.core import Core
 from node.raft.leader import Leadership
@@ -113,7 +118,32 @@ def members_are_not_rolled_back() -> AbstractContextManager[object]:
     return patch.object(Memberships, "truncate_from", lambda self, index: False)
 
 
+def history_is_not_saved() -> AbstractContextManager[object]:
+    """A node loses its history at a restart, and does not know it (like etcd #17780)."""
+    original = History.__init__
+    return patch.object(
+        History, "__init__", lambda self, _pages, _oldest, most: original(self, (), 0, most)
+    )
+
+
+def late_watchers_skip_events() -> AbstractContextManager[object]:
+    """A watcher behind a compaction silently continues with what is left (like etcd #17529)."""
+    original = reads._events
+    return patch.object(
+        reads, "_events",
+        lambda state, query: original(state, replace(query, revision=max(query.revision, state.history.oldest))),
+    )  # fmt: skip
+
+
+def tokens_are_not_checked() -> AbstractContextManager[object]:
+    """Every holder of a lock may write, also one whose lease has ended."""
+    return patch.object(_Transaction, "_holds", lambda self, compare: True)
+
+
 BUGS: dict[str, raft_bugs.Planted] = {
+    "crash-mid-compaction": history_is_not_saved,
+    "lock-fencing": tokens_are_not_checked,
+    "watch-gauntlet": late_watchers_skip_events,
     "amnesia-rejoin": damage_bugs.wiped_node_begins_anew,
     "bridge-and-ring": commit_waits_for_all,
     "churn-under-partition": raft_bugs.refusals_do_not_move_the_probe,

@@ -269,8 +269,8 @@ def sessions_lost_in_a_snapshot() -> AbstractContextManager[object]:
     """A snapshot keeps the keys and forgets who was answered what."""
     original = SessionTable.load
 
-    def planted(self: SessionTable, data: bytes) -> None:
-        original(self, b"")
+    def planted(self: SessionTable, records: object) -> None:
+        original(self, ())
 
     return patch.object(SessionTable, "load", planted)
 

@@ -9,8 +9,6 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Sequence
-from importlib.util import find_spec
-from itertools import count
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
@@ -21,6 +19,7 @@ from cluster.bench.peers.members import Members
 from cluster.bench.peers.proxy import HOST
 from cluster.closing import Closing
 from cluster.exits import CommandError, Exit
+from cluster.spec import require_extra
 
 T = TypeVar("T")
 
@@ -30,13 +29,54 @@ ETCD_CLIENTS: Final = 1_000
 """Key and value, and the clients, of `etcdctl check perf --load=xl`. It sends at most 15,000 puts a second."""
 
 
-def require_peers() -> Path:
-    """Return the path of etcd. Raises `CommandError` if one of the products is not installed."""
+def require_etcd() -> Path:
+    """Return the path of etcd, with etcdctl beside it. Raises `CommandError`."""
     etcd = find_etcd()
-    if etcd is None or not etcd.with_name("etcdctl").exists() or find_spec("pysyncobj") is None:
-        text = "etcd or PySyncObj is missing; in raftdeck's directory, run: pip install '.[peers]'"
+    if etcd is None or not etcd.with_name("etcdctl").exists():
+        text = (
+            "etcd is missing; run: apt install etcd-server etcd-client, or: pip install '.[peers]'"
+        )
         raise CommandError(Exit.UNFIT, text)
     return etcd
+
+
+def require_peers() -> Path:
+    """Return the path of etcd. Raises `CommandError` if one of the products is not installed."""
+    require_extra("peers", "pysyncobj")
+    return require_etcd()
+
+
+def check_perf(endpoint: str, puts: Callable[[], int], seconds: float) -> float:
+    """Return the puts per second of `etcdctl check perf`, once all its clients write.
+
+    `puts` counts them at the server. The tool itself would report only after a minute.
+    """
+    command = [
+        str(require_etcd().with_name("etcdctl")), f"--endpoints={endpoint}", "check", "perf",
+        "--load=xl", f"--prefix=/turn-{puts()}/",
+    ]  # fmt: skip
+    warm = puts() + 3 * ETCD_CLIENTS
+    with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as tool:
+        try:
+            _wait(lambda: puts() >= warm, f"`etcdctl check perf` writes nothing to {endpoint}")
+            first, began = puts(), time.monotonic()
+            time.sleep(seconds)
+            rate = (puts() - first) / (time.monotonic() - began)
+        finally:
+            tool.kill()
+    last = 0
+    while last != (last := puts()):  # the server still has requests
+        time.sleep(3 * LOOK_S)
+    return rate
+
+
+def _wait(look: Callable[[], T | None], trouble: str) -> T:
+    deadline = time.monotonic() + ANSWER_TIMEOUT_S
+    while not (found := look()):
+        if time.monotonic() > deadline:
+            raise ChildError(trouble)
+        time.sleep(LOOK_S)
+    return found
 
 
 def syncobj_command(
@@ -65,16 +105,8 @@ class _Side(Closing):
         self._stack.close()
 
     def _leader_port(self) -> int:
-        leader = self._wait(lambda: self.members.frame().leader(), "it has no leader")
+        leader = _wait(lambda: self.members.frame().leader(), f"{self._name} has no leader")
         return self.members.ports[leader - 1]
-
-    def _wait(self, look: Callable[[], T | None], trouble: str) -> T:
-        deadline = time.monotonic() + ANSWER_TIMEOUT_S
-        while not (found := look()):
-            if time.monotonic() > deadline:
-                raise ChildError(f"{self._name}: {trouble}")
-            time.sleep(LOOK_S)
-        return found
 
     def _ask(self, port: int, path: str, **body: float) -> dict[str, Any]:
         timeout_s = ANSWER_TIMEOUT_S + body.get("seconds", 0)
@@ -89,36 +121,16 @@ class EtcdSide(_Side):
     """etcd, loaded by its own tool."""
 
     def __init__(self, directory: Path) -> None:
-        etcd = require_peers()
-        self._tool = etcd.with_name("etcdctl")
-        self._turns = count()
-        super().__init__(etcd_command(etcd), directory)
+        super().__init__(etcd_command(require_etcd()), directory)
 
     def measure(self, seconds: float) -> Sample:
-        """Count puts by the revision, once all clients write. The tool would report only after a minute."""
+        """Count puts by the revision."""
         port = self._leader_port()
 
         def revision() -> int:
             return int(self._ask(port, "/v3/maintenance/status")["header"]["revision"])
 
-        command = [
-            str(self._tool), f"--endpoints={HOST}:{port}", "check", "perf", "--load=xl",
-            f"--prefix=/turn-{next(self._turns)}/",
-        ]  # fmt: skip
-        warm = revision() + 3 * ETCD_CLIENTS
-        with subprocess.Popen(
-            command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
-        ) as tool:
-            try:
-                self._wait(lambda: revision() >= warm, "`etcdctl check perf` writes nothing")
-                first, began = revision(), time.monotonic()
-                time.sleep(seconds)
-                rate = (revision() - first) / (time.monotonic() - began)
-            finally:
-                tool.kill()
-        last = 0
-        while last != (last := revision()):  # it still has requests
-            time.sleep(3 * LOOK_S)
+        rate = check_perf(f"{HOST}:{port}", revision, seconds)
         return Sample(rate, rate * ETCD_PUT_BYTES / 1e6)
 
 

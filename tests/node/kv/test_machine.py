@@ -275,7 +275,7 @@ def test_a_full_read_reply_answers_the_first_queries_only():
         [1, "k"],
         [1, b"k" * 5_000],
         [1, b"k", 0],
-        [3, b"k"],
+        [4, b"k"],
         [2, b"", b"", -1],
         [2, b"", b"k" * 5_000, 0],
         b"\x01k",

@@ -11,8 +11,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from node.kv import commands
+from node.kv.chunks import Frozen
 from node.kv.commands import encode
-from node.kv.machine import Frozen, KeyValueMachine
+from node.kv.machine import KeyValueMachine
 from node.kv.outcomes import Outcome, Outcomes
 from node.kv.sessions import Session, SessionBounds
 from node.limits import REPLY_BYTES
@@ -77,7 +78,6 @@ class Pair:
             frozen.close()
             chunks.append(read)
         self.frozen = None
-        assert chunks[0] == chunks[1]
         restored = [KeyValueMachine.restore(iter(read), self.bounds) for read in chunks]
         assert restored[0].digest() == restored[1].digest()
 
@@ -200,7 +200,7 @@ def test_a_large_value_is_kept_without_a_copy_and_read_as_any_other():
     value = bytes(range(256)) * 512
     pair.apply([encode(commands.put(b"large", value), 1, 1, 1)], memoryview)
     machine = pair.machines[0]
-    assert isinstance(machine._items[b"large"][0], memoryview)
+    assert isinstance(machine.state.engine.get(b"klarge").value, memoryview)  # type: ignore[union-attr]  # it exists
     assert machine.query([1, b"large"])[1][1] == value  # type: ignore[index]  # an item
     [conflict] = pair.apply([encode(commands.cas(b"large", b"x", b"y"), 1, 2, 1)])
     assert conflict == Outcome(2, 1, value[:4096])

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import gc
 import struct
-from itertools import islice
 
 import pytest
 from hypothesis import given
@@ -77,40 +75,6 @@ def test_a_snapshot_is_the_state_of_the_moment_it_was_frozen(before, during, tar
     assert writer.machine.digest() == after
 
 
-def test_an_old_value_is_kept_only_until_the_snapshot_has_it() -> None:
-    """A snapshot of a large state takes long: the values of all keys may change meanwhile."""
-    writer = Writer()
-    for number in range(100):
-        writer.do(commands.put(b"key %d" % number, b"old" * 100))
-    frozen = writer.machine.freeze()
-    following = iter(lambda: frozen.next_chunk(300), None)
-    chunks = list(islice(following, 2 + 50))  # the head, the sessions, half of the keys
-    for number in range(100):
-        writer.do(commands.put(b"key %d" % number, b"new"))
-    assert len(writer.machine._before or ()) == 51, "the last key that was read is one of them"
-    chunks += following
-    assert len(writer.machine._before or ()) == 1
-    frozen.close()
-    restored = KeyValueMachine.restore(iter(chunks))
-    assert all(value == b"old" * 100 for value, *_ in restored._items.values())
-    assert len(restored) == 100
-
-
-@pytest.mark.parametrize(("limit", "visited"), [(10, True), (9, False)])
-def test_the_garbage_collector_does_not_visit_the_keys_of_a_large_snapshot(
-    monkeypatch: pytest.MonkeyPatch, limit: int, visited: bool
-) -> None:
-    """With a million keys, one visit would stop the node for 200 ms."""
-    monkeypatch.setattr("node.kv.machine.COLLECTED_KEYS_MAX", limit)
-    writer = Writer()
-    for number in range(10):
-        writer.do(commands.put(b"key %d" % number, b"value"))
-    frozen = writer.machine.freeze()
-    assert any(each is frozen._keys for each in gc.get_objects()) is visited
-    frozen.close()
-    gc.unfreeze()
-
-
 def test_a_restored_machine_goes_on_like_the_original() -> None:
     writer = Writer()
     for number in range(50):
@@ -130,22 +94,17 @@ def test_a_restored_machine_goes_on_like_the_original() -> None:
     assert original.digest() == restored.digest()
 
 
-def test_a_session_table_is_read_out_in_chunks_as_small_as_asked_for() -> None:
+@pytest.mark.parametrize("version", [1, 3])
+def test_a_snapshot_from_before_the_engines_is_read(version) -> None:
+    table = struct.pack("<QQI", SESSION, 1, 1) + struct.pack("<QBQI", 1, 0, 7, 0)
+    head = struct.pack("<QQQI", 7, 40, 1, len(table))
+    item = struct.pack("<IIQQQ", 1, 3, 2, 7, 4) + b"kold"
     writer = Writer()
-    writer.do(commands.put(b"k", b"x" * 1000))
-    for _ in range(300):
-        writer.seq += 1
-        conflict = commands.cas(b"k", b"not this", b"")
-        writer.apply(commands.encode(conflict, SESSION, writer.seq, 1))
-    frozen = writer.machine.freeze()
-    chunks = list(iter(lambda: frozen.next_chunk(2_000), None))
-    frozen.close()
-    assert max(map(len, chunks)) <= 2_000
-    assert sum(map(len, chunks)) > 300_000
-    assert KeyValueMachine.restore(iter(chunks)).digest() == writer.machine.digest()
-    one_piece = [b"".join(chunks[:-1]), chunks[-1]]
-    restored = KeyValueMachine.restore(iter(one_piece))
-    assert restored.digest() == writer.machine.digest(), "format 1 had the table in one chunk"
+    chunks = [head + table, item] if version == 1 else [head, table, item]
+    writer.machine = KeyValueMachine.restore(iter(chunks))
+    writer.do(commands.put(b"k", b"a retry"))
+    assert writer.machine.query([1, b"k"]) == [7, (b"k", b"old", 2, 7, 4)]
+    assert (writer.machine.state_bytes, writer.machine.leader_time_ms) == (4, 40)
 
 
 @pytest.mark.parametrize(

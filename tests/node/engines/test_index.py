@@ -7,8 +7,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
-from node.kv import index as index_module
-from node.kv.index import KeyIndex
+from node.engines import index as index_module
+from node.engines.index import KeyIndex
 
 KEYS = st.binary(min_size=1, max_size=2)
 

@@ -1,0 +1,1 @@
+"""`raftdeck bench engines`: the tables of the write-amplification paper, measured."""

@@ -1,0 +1,1 @@
+"""`raftdeck bench etcd`: the speed of the gateway, and a million keys on every engine."""

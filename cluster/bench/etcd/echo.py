@@ -1,0 +1,49 @@
+"""A gRPC server that answers etcd's puts and stores nothing: the limit for a gateway in Python.
+
+It prints its port. It answers each line with the number of puts so far.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import os
+import sys
+from typing import Any
+
+import grpc
+from aetcd.rpc import rpc_pb2, rpc_pb2_grpc
+
+from cluster.etcd.endpoints import HOST
+from cluster.etcd.gateway import COLLECT_EVERY, SERVER_OPTIONS
+from node.lanes.admission import raised_limit
+
+
+async def serve() -> None:
+    """Serve, with the settings of the gateway, until the standard input ends."""
+    puts = 0
+
+    async def put(_request: Any, _context: Any) -> Any:
+        nonlocal puts
+        puts += 1
+        return rpc_pb2.PutResponse()
+
+    async def find_nothing(_request: Any, _context: Any) -> Any:
+        return rpc_pb2.RangeResponse()
+
+    service, server = rpc_pb2_grpc.KVServicer(), grpc.aio.server(options=SERVER_OPTIONS)
+    service.Put, service.Range = put, find_nothing
+    rpc_pb2_grpc.add_KVServicer_to_server(service, server)
+    port = server.add_insecure_port(f"{HOST}:0")
+    await server.start()
+    os.write(1, b'{"port": %d}\n' % port)
+    while await asyncio.to_thread(sys.stdin.readline):
+        os.write(1, b'{"puts": %d}\n' % puts)
+    await server.stop(None)
+
+
+if __name__ == "__main__":
+    raised_limit()
+    gc.freeze()
+    gc.set_threshold(COLLECT_EVERY)
+    asyncio.run(serve())

@@ -1,0 +1,174 @@
+"""The two parts of the bench: `gateway` and `keys`."""
+
+from __future__ import annotations
+
+import contextlib
+import secrets
+import shutil
+import time
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final
+
+from cluster.bench.children import Child, ChildError, running
+from cluster.bench.engines.worker import key_of
+from cluster.bench.page import Section
+from cluster.bench.peers.speed import EtcdSide, check_perf, require_etcd
+from cluster.bench.report import BenchReport, Ratio, commit, judge, limit, median, quotient
+from cluster.client.api import Client
+from cluster.client.types import FOLLOWER
+from cluster.etcd.endpoints import HOST
+from cluster.etcd.store import Store, with_prefix
+from cluster.local import LocalCluster
+from cluster.spec import ClusterSpec, require_extra
+from cluster.supervisor.processes import module_environment
+from node.config import ENGINES
+from node.kv.model import Compact, ReadSummary, Select
+from node.raft.types import NodeId
+
+VALUE_BYTES: Final = 100
+BULK: Final = 1_000
+HISTORY_BYTES: Final = 64 << 20
+"""The default with --etcd."""
+PUTS_WHILE_COMPACTING: Final = 300
+"""Each of them removes 256 KiB of the history or more, so all of it goes."""
+PATIENCE_S: Final = 300.0
+_KEYS_COLUMNS: Final = {
+    "engine": "WHO", "puts_per_s": "FILL PUTS/s", "restart_s": "RESTART s", "rebuild_s": "REBUILD s",
+    "first_scan_per_s": "FIRST SCAN/s", "scan_per_s": "SCAN/s", "compaction_p99_ms": "PUT p99 ms",
+}  # fmt: skip
+
+
+@dataclass(frozen=True, slots=True)
+class Settings:
+    """`seconds` is one turn of the part `gateway`."""
+
+    directory: Path
+    parts: Sequence[str] = ("gateway", "keys")
+    engines: Sequence[str] = ENGINES
+    keys: int = 1_000_000
+    rounds: int = 5
+    seconds: float = 5.0
+
+
+def etcd(settings: Settings, say: Callable[[str], None]) -> BenchReport:
+    """Run the bench. Raises `CommandError`."""
+    rows: list[dict[str, Any]] = []
+    ratios: list[Ratio] = []
+    with running(settings.directory, 10_000 * settings.keys, say) as facts:
+        if "gateway" in settings.parts:
+            rates = _gateway(settings, say)
+            rows += [
+                {"section": "gateway", "who": who, "puts_per_s": x} for who, x in rates.items()
+            ]
+            ratios.append(judge("gateway_vs_echo", quotient(rates["raftdeck"], rates["echo"]), 0.4))
+            ratios.append(
+                judge("gateway_vs_etcd", quotient(rates["raftdeck"], rates["etcd"]), None)
+            )
+        for engine in settings.engines if "keys" in settings.parts else ():
+            say(f"{engine}: {settings.keys:,} keys")
+            row = _many_keys(engine, settings)
+            rows.append({"section": "keys", "engine": engine, "keys": settings.keys, **row})
+            ratios += [
+                limit(f"restart_s_{engine}", row["restart_s"], 10),
+                judge(f"scan_keys_per_s_{engine}", row["scan_per_s"], 200_000),
+                limit(f"compaction_p99_ms_{engine}", row["compaction_p99_ms"], 100),
+            ]
+    return BenchReport("etcd", rows, ratios, facts, commit())
+
+
+def sections(report: BenchReport) -> Iterator[Section]:
+    """Yield the tables of a report."""
+    if rows := report.section("gateway"):
+        cells = [(row["who"], row["puts_per_s"]) for row in rows]
+        yield Section("etcdctl check perf --load=xl", (), ("WHO", "PUTS/s"), cells)
+    if rows := report.section("keys"):
+        text = (
+            "RESTART: from killing a follower until it answers a linearizable read. REBUILD: the same"
+            " without the engine's files, as after a power cut. SCAN: keys that a client gets; the first"
+            " scan may have to sort them. PUT: single puts while 64 MiB of history are compacted."
+        )
+        title = f"3 nodes with {rows[0]['keys']:,} keys, and values of {VALUE_BYTES} bytes"
+        table = [[row[name] for name in _KEYS_COLUMNS] for row in rows]
+        yield Section(title, [text], tuple(_KEYS_COLUMNS.values()), table)
+
+
+@contextlib.contextmanager
+def _cluster(directory: Path, **settings: Any) -> Iterator[tuple[LocalCluster, Store]]:
+    spec = ClusterSpec(f"bench-{secrets.token_hex(4)}", directory / "cluster", **settings)
+    with LocalCluster.launch(spec) as cluster, Client(cluster.endpoints(), PATIENCE_S) as client:
+        cluster.wait_ready(PATIENCE_S)
+        yield cluster, Store(client)
+    shutil.rmtree(spec.data_dir)
+
+
+def _gateway(settings: Settings, say: Callable[[str], None]) -> dict[str, float | None]:
+    require_extra("etcd", "aetcd")
+    require_etcd()
+    directory, seconds = settings.directory, settings.seconds
+    rates: dict[str, list[float]] = {"raftdeck": [], "echo": [], "etcd": []}
+    with contextlib.ExitStack() as stack:
+        cluster, store = stack.enter_context(_cluster(directory, etcd=True, etcd_port=0))
+        real = stack.enter_context(EtcdSide(directory / "etcd"))
+        module = ["-m", "cluster.bench.etcd.echo"]
+        echo = Child("echo", module, directory / "errors", environment=module_environment())
+        stack.callback(echo.end)
+        ours, bare = cluster.etcd_endpoints()[1], f"{HOST}:{echo.hear()['port']}"
+        for _ in range(settings.rounds):
+            rates["raftdeck"].append(
+                check_perf(ours, lambda: store.do(ReadSummary()).revision, seconds)
+            )
+            rates["echo"].append(check_perf(bare, lambda: echo.ask("")["puts"], seconds))
+            rates["etcd"].append(real.measure(seconds).ops_per_s)
+            say("puts/s: " + ", ".join(f"{who} {each[-1]:,.0f}" for who, each in rates.items()))
+    return {who: median(each) for who, each in rates.items()}
+
+
+def _many_keys(engine: str, settings: Settings) -> dict[str, float | None]:
+    keys, value = settings.keys, bytes(VALUE_BYTES)
+    with _cluster(settings.directory, engine=engine, history_bytes=HISTORY_BYTES) as (
+        cluster,
+        store,
+    ):
+        began = time.monotonic()
+        for first in range(0, keys, BULK):
+            store.client.put_many((key_of(n), value) for n in range(first, min(keys, first + BULK)))
+        filled_s = time.monotonic() - began
+        restarts = [_restart_s(cluster, store.client) for _ in range(settings.rounds)]
+        rebuild_s = _restart_s(cluster, store.client, lost="engine")
+        scans = [keys / _scan_s(store, keys) for _ in range(settings.rounds + 1)]
+        store.do(Compact(store.do(ReadSummary()).revision))
+        waits = []
+        for number in range(PUTS_WHILE_COMPACTING):
+            began = time.monotonic()
+            store.client.put(key_of(number), value)
+            waits.append(time.monotonic() - began)
+    return {
+        "puts_per_s": keys / filled_s,
+        "restart_s": median(restarts),
+        "rebuild_s": rebuild_s,
+        "first_scan_per_s": scans[0],
+        "scan_per_s": median(scans[1:]),
+        "compaction_p99_ms": 1e3 * sorted(waits)[len(waits) * 99 // 100],
+    }
+
+
+def _restart_s(cluster: LocalCluster, client: Client, lost: str = "") -> float:
+    """Kill a follower, remove its directory `lost`, and start it."""
+    cluster.wait_for(lambda frame: len(frame.caught_up()) == len(frame.nodes), PATIENCE_S)
+    (node,) = cluster.act("kill", "follower").nodes
+    if lost:
+        shutil.rmtree(cluster.spec.node_dir(node) / lost, ignore_errors=True)
+    began = time.monotonic()
+    cluster.act("start", f"n{node}")
+    client.get(key_of(0), mode=FOLLOWER, node=NodeId(node))
+    return time.monotonic() - began
+
+
+def _scan_s(store: Store, keys: int) -> float:
+    began = time.monotonic()
+    found = store.do(Select(*with_prefix(b""))).items
+    if len(found) != keys:
+        raise ChildError(f"a scan found {len(found):,} of {keys:,} keys")
+    return time.monotonic() - began

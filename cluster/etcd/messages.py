@@ -1,0 +1,114 @@
+"""Translates between etcd's protobuf messages and `node.kv.model`. A dictionary stands for an inner message."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from grpc import StatusCode
+from msgspec.structs import asdict
+
+from node.kv.model import Compare, Delete, Event, Item, Put, Result, Select, Step, Txn, Why
+
+Fields = dict[str, Any]
+
+CODES: Final = {
+    Why.COMPACTED: StatusCode.OUT_OF_RANGE,
+    Why.FUTURE: StatusCode.OUT_OF_RANGE,
+    Why.TTL_TOO_LARGE: StatusCode.OUT_OF_RANGE,
+    Why.NO_SPACE: StatusCode.RESOURCE_EXHAUSTED,
+    Why.RESULT_TOO_LARGE: StatusCode.RESOURCE_EXHAUSTED,
+    Why.CORRUPT: StatusCode.DATA_LOSS,
+    Why.LEASE_NOT_FOUND: StatusCode.NOT_FOUND,
+    Why.LEASE_EXISTS: StatusCode.FAILED_PRECONDITION,
+}
+"""Every other refusal is INVALID_ARGUMENT (etcd's rpctypes/error.go)."""
+
+# The values of the enumerations in rpc.proto, in order.
+_SORT_TARGETS: Final = ("key", "version", "create_revision", "mod_revision", "value")
+_COMPARE_TARGETS: Final = ("version", "create_revision", "mod_revision", "value", "lease")
+_RELATIONS: Final = ("=", ">", "<", "!=")
+ALARMS: Final = ("NONE", "NOSPACE", "CORRUPT")
+_RESPONSES: Final = {
+    Select: "response_range", Put: "response_put", Delete: "response_delete_range", Txn: "response_txn",
+}  # fmt: skip
+
+
+class CallError(Exception):
+    """Ends a call with a code of gRPC and a text of etcd."""
+
+    def __init__(self, code: StatusCode, text: str) -> None:
+        super().__init__(text)
+        self.code = code
+
+
+def named(names: tuple[str, ...], number: int) -> Any:
+    """Return the name of a value of an enumeration. Raises `CallError`."""
+    if not 0 <= number < len(names):
+        raise CallError(StatusCode.INVALID_ARGUMENT, f"{number} is none of: {', '.join(names)}")
+    return names[number]
+
+
+def step_of(sent: Any) -> Step:
+    """Return a RangeRequest, PutRequest, DeleteRangeRequest, TxnRequest or RequestOp as a step."""
+    match type(sent).__name__:
+        case "PutRequest":
+            return Put(
+                sent.key, sent.value, sent.lease, sent.prev_kv, sent.ignore_value, sent.ignore_lease
+            )
+        case "RangeRequest":
+            return Select(
+                sent.key, sent.range_end, sent.revision, sent.limit,
+                sort_by=named(_SORT_TARGETS, sent.sort_target),
+                descending=sent.sort_order == sent.DESCEND,
+                keys_only=sent.keys_only, count_only=sent.count_only,
+                modified=(sent.min_mod_revision, sent.max_mod_revision),
+                created=(sent.min_create_revision, sent.max_create_revision),
+            )  # fmt: skip
+        case "DeleteRangeRequest":
+            return Delete(sent.key, sent.range_end, sent.prev_kv)
+        case "TxnRequest":
+            compares = list(map(_compare_of, sent.compare))
+            return Txn(compares, list(map(step_of, sent.success)), list(map(step_of, sent.failure)))
+    if (kind := sent.WhichOneof("request")) is None:
+        raise CallError(StatusCode.INVALID_ARGUMENT, Why.KEY_NOT_FOUND)
+    return step_of(getattr(sent, kind))
+
+
+def _compare_of(sent: Any) -> Compare:
+    field, relation = named(_COMPARE_TARGETS, sent.target), named(_RELATIONS, sent.result)
+    return Compare(sent.key, field, relation, getattr(sent, field), sent.range_end)
+
+
+def response_of(step: Step, result: Result) -> Fields:
+    """Return the response to a step, without its header."""
+    items = list(map(_key_value, result.items))
+    match step:
+        case Put():
+            return {"prev_kv": items[0]} if items else {}
+        case Select():
+            return {"kvs": items, "more": result.more, "count": result.count}
+        case Delete():
+            return {"deleted": result.count, "prev_kvs": items}
+        case Txn(_, then, otherwise):
+            inner = map(_inner, then if result.succeeded else otherwise, result.results)
+            return {"succeeded": result.succeeded, "responses": list(inner)}
+
+
+def _inner(step: Step, result: Result) -> Fields:
+    header = {} if isinstance(step, Txn) else {"revision": result.revision}
+    return {_RESPONSES[type(step)]: {"header": header, **response_of(step, result)}}
+
+
+def event_of(event: Event, *, with_previous: bool) -> Fields:
+    """Return an event of a watch."""
+    previous = _key_value(event.previous) if with_previous and event.previous else None
+    return {"type": event_type(event), "kv": _key_value(event.item), "prev_kv": previous}
+
+
+def event_type(event: Event) -> int:
+    """Return 0 for a put and 1 for a delete. The filters of a watch have the same numbers."""
+    return int(not event.item.version)
+
+
+def _key_value(item: Item) -> Fields:
+    return asdict(item)  # `Item` has the field names of etcd's KeyValue

@@ -1,0 +1,81 @@
+"""Puts long answers together from short queries, so that no range and no watch can stop a node.
+
+There is no I/O here. Each function is a generator that yields queries and is sent their results.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Generator
+from typing import Final
+
+from msgspec.structs import replace
+
+from node.kv.model import (
+    Item,
+    Read,
+    ReadEvents,
+    ReadPage,
+    ReadSummary,
+    RefusedError,
+    Result,
+    Select,
+    Why,
+    arranged,
+    check_step,
+)
+
+Dialogue = Generator[Read, Result, Result]
+ALL: Final = 1 << 62
+SELECTED_BYTES_MAX: Final = 1 << 30
+"""The items of one answer are all in memory, and a message of protobuf has at most 2 GiB."""
+POLL_S: Final = 0.02
+"""Pause of a watch that has seen all events. One question costs a node about 0.1 ms."""
+
+
+def dialogue(request: Select | Read) -> Dialogue:
+    """Return the complete answer to a request. Raises `RefusedError`."""
+    if isinstance(request, Select):
+        return (yield from _select(request))
+    if isinstance(request, ReadEvents):
+        return (yield from _whole_revisions(request))
+    return (yield request)
+
+
+def _select(request: Select) -> Dialogue:
+    """Read all pages of a range at the revision of the first one."""
+    check_step(request)
+    wanted = request.limit + 1 if request.is_plain and request.limit > 0 else ALL
+    keys_only = request.keys_only and request.sort_by != "value"
+    query = ReadPage(
+        request.key, request.end, request.revision, 0 if request.count_only else wanted, keys_only
+    )
+    first = page = yield query
+    revision = request.revision if request.revision > 0 else first.revision
+    items: list[Item] = list(page.items)
+    count, size = page.count, 0
+    while page.next_key:
+        page = yield replace(
+            query, key=page.next_key, revision=revision, wanted=query.wanted - len(items)
+        )
+        items += page.items
+        count += page.count
+        size += sum(len(item.key) + len(item.value) for item in page.items)
+        if size > SELECTED_BYTES_MAX:
+            raise RefusedError(Why.RESULT_TOO_LARGE)
+    items, more = arranged(request, items)
+    return Result(first.revision, items, count, more)
+
+
+def _whole_revisions(query: ReadEvents) -> Dialogue:
+    """Read events, but never a part of a revision. Revision 0 stands for the next one."""
+    if query.revision <= 0:
+        now = (yield ReadSummary()).revision
+        return Result(now, next_event=(now + 1, 0))
+    page = yield query
+    events = list(page.events)
+    while page.next_event[0] == query.revision <= page.revision:
+        page = yield replace(query, skip=page.next_event[1])
+        events += page.events
+    following = page.next_event[0]
+    whole = [event for event in events if event.item.mod_revision < following]
+    return Result(page.revision, events=whole, next_event=(following, 0))

@@ -1,0 +1,136 @@
+"""The engine `lmdb`: a copy-on-write B+tree. etcd's own bbolt is a port of this design.
+
+A key of LMDB has at most 511 bytes. A long key is stored as its first bytes and its SHA-256, and the whole
+key comes before the value. A scan sorts the long keys that begin alike.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Generator, Iterable, Iterator
+from hashlib import sha256
+from pathlib import Path
+from typing import Final
+
+import lmdb
+
+from node.engines.protocol import Change, Engine, EngineError, EngineStats, Row
+
+MAP_BYTES: Final = 1 << 39
+"""The largest state: 512 GiB. This takes addresses, and neither memory nor space on the disk."""
+_SHORT_MAX: Final = 511 - 32
+_LENGTH_BYTES: Final = 2
+
+
+class LmdbEngine(Engine[bytes]):
+    """See `Engine`. Keys have less than 64 KiB."""
+
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
+        self._user_bytes = self._written_bytes = 0
+        try:
+            self._env = lmdb.open(str(directory), map_size=MAP_BYTES, sync=False, mode=0o700)
+            self._reader = self._env.begin()
+        except lmdb.Error as error:
+            raise self._failure(error) from None
+
+    def get(self, key: bytes) -> bytes | None:
+        """See `Engine.get`."""
+        try:
+            if len(key) <= _SHORT_MAX:
+                return self._reader.get(key)
+            stored = self._reader.get(_shortened(key))
+        except lmdb.Error as error:
+            raise self._failure(error) from None
+        return None if stored is None else _split(stored)[1]
+
+    def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
+        """See `Engine.scan`."""
+        for item in self._items(self._reader, start[:_SHORT_MAX]):
+            if item[0] >= end:
+                return
+            if item[0] >= start:
+                yield item
+
+    def batch(self, changes: Iterable[Change[bytes]], time_ms: int = 0) -> None:
+        """See `Engine.batch`."""
+        before, size = _written_by_this_thread(), 0
+        try:
+            self._reader.abort()  # LMDB cannot use a page again while a reader may see it
+            with self._env.begin(write=True) as writer:
+                for key, value in changes:
+                    size += len(key) + len(value or b"")
+                    if value is None:
+                        writer.delete(key if len(key) <= _SHORT_MAX else _shortened(key))
+                    elif len(key) <= _SHORT_MAX:
+                        writer.put(key, value)
+                    else:
+                        writer.put(_shortened(key), len(key).to_bytes(_LENGTH_BYTES) + key + value)
+            self._reader = self._env.begin()
+        except lmdb.Error as error:
+            raise self._failure(error) from None
+        self._user_bytes += size
+        self._written_bytes += _written_by_this_thread() - before
+
+    def snapshot(self) -> Generator[Row[bytes], None, None]:
+        """Read in one transaction. Until it ends, every write makes the file grow."""
+        for key, value in self._items(self._env.begin(), b""):
+            yield key, value, 0
+
+    def flush(self) -> None:
+        """See `Engine.flush`."""
+        try:
+            self._env.sync(True)
+        except lmdb.Error as error:
+            raise self._failure(error) from None
+
+    def stats(self) -> EngineStats:
+        """See `Engine.stats`."""
+        return EngineStats(self._user_bytes, self._written_bytes)
+
+    def close(self) -> None:
+        """See `Engine.close`."""
+        self._env.close()
+
+    def _items(
+        self, reader: lmdb.Transaction[bytes], start: bytes
+    ) -> Iterator[tuple[bytes, bytes]]:
+        alike: list[tuple[bytes, bytes]] = []
+        try:
+            cursor = reader.cursor()
+            for item in cursor if cursor.set_range(start) else ():
+                if alike and item[0][:_SHORT_MAX] != alike[0][0][:_SHORT_MAX]:
+                    yield from sorted(alike)
+                    alike.clear()
+                if len(item[0]) <= _SHORT_MAX:
+                    yield item
+                else:
+                    alike.append(_split(item[1]))
+        except lmdb.Error as error:
+            raise self._failure(error) from None
+        yield from sorted(alike)
+
+    def _failure(self, error: Exception) -> EngineError:
+        return EngineError(f"{self._directory}: {error}")
+
+
+def _shortened(key: bytes) -> bytes:
+    return key[:_SHORT_MAX] + sha256(key).digest()
+
+
+def _split(stored: bytes) -> tuple[bytes, bytes]:
+    """Return a long key and its value."""
+    end = _LENGTH_BYTES + int.from_bytes(stored[:_LENGTH_BYTES])
+    return stored[_LENGTH_BYTES:end], stored[end:]
+
+
+def _written_by_this_thread() -> int:
+    """Return `wchar` (proc(5)), or 0 if the kernel does not tell. LMDB does not count what it writes."""
+    try:
+        descriptor = os.open("/proc/thread-self/io", os.O_RDONLY)
+    except OSError:
+        return 0
+    try:
+        return int(os.read(descriptor, 256).split()[3])
+    finally:
+        os.close(descriptor)

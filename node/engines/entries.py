@@ -1,0 +1,94 @@
+"""The entries of the ledger, with the fields that the write-amplification paper lists.
+
+off size field
+0   4   2 × the size of the rest; + 1 in the last entry of a batch
+4   4   the same with every bit inverted, so that a changed size does not look like a torn tail
+8   8   id           from 0                                   ┐
+16   8   timestamp    replicated time in ms                    │
+24   4   length of the key                                     │ the leaf
+28   1   1: a tombstone                                        │
+29  32   link         the hash of the entry before, or zeros   │
+61   …   key, data                                             ┘
+-32 32   hash         the leaf hash of RFC 6962, so one hash serves the chain and the tree
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+from struct import Struct
+from typing import Final
+
+import msgspec
+
+from node.engines.merkle import leaf_hash
+from node.engines.protocol import EngineError
+
+PREFIX: Final = Struct("<II")
+FIELDS: Final = Struct("<QQI?32s")
+HASH_BYTES: Final = 32
+NO_LINK: Final = bytes(HASH_BYTES)
+_ALL_BITS: Final = 0xFFFF_FFFF
+_BUFFER_BYTES: Final = 1 << 18
+
+
+class Entry(msgspec.Struct, frozen=True, gc=False):
+    """One change. `data` is None in a tombstone."""
+
+    id: int
+    key: bytes
+    data: bytes | None
+    timestamp: int
+    hash: bytes
+    link: bytes
+
+
+def pack_leaf(number: int, key: bytes, data: bytes | None, timestamp: int, link: bytes) -> bytes:
+    """Return the bytes that the hash of an entry covers."""
+    return FIELDS.pack(number, timestamp, len(key), data is None, link) + key + (data or b"")
+
+
+def pack_prefix(size: int, *, is_last: bool = False) -> bytes:
+    """Return the 8 bytes before a leaf and its hash, which together have `size` bytes."""
+    word = size << 1 | is_last
+    return PREFIX.pack(word, word ^ _ALL_BITS)
+
+
+def unpack_entry(stored: bytes) -> Entry | None:
+    """Decode a leaf and its hash; None if they do not match."""
+    leaf, hashed = stored[:-HASH_BYTES], stored[-HASH_BYTES:]
+    if leaf_hash(leaf) != hashed or len(leaf) < FIELDS.size:
+        return None
+    number, timestamp, key_bytes, is_tombstone, link = FIELDS.unpack_from(leaf)
+    data_at = FIELDS.size + key_bytes
+    data = None if is_tombstone else leaf[data_at:]
+    return Entry(number, leaf[FIELDS.size : data_at], data, timestamp, hashed, link)
+
+
+def read_entries(path: Path, offset: int = 0, first: int = 0) -> Iterator[tuple[Entry, int, int]]:
+    """Yield the entries from number `first` on, which begins at `offset`. Stop at a torn tail.
+
+    Each comes with its size (without the prefix), and 1 if it ends a batch. Raises `EngineError`, which
+    names the first damaged entry, and OSError.
+    """
+    number, link = first, None if first else NO_LINK
+
+    def damage(what: str) -> EngineError:
+        return EngineError(f"{path}: entry {number}, which begins at byte {offset}: {what}")
+
+    with path.open("rb", _BUFFER_BYTES) as file:
+        file.seek(offset)
+        while len(prefix := file.read(PREFIX.size)) == PREFIX.size:
+            word, inverted = PREFIX.unpack(prefix)
+            if word ^ inverted != _ALL_BITS:
+                raise damage("its size was changed")
+            size = word >> 1
+            if len(stored := file.read(size)) < size:
+                return
+            entry = unpack_entry(stored)
+            if entry is None:
+                raise damage("its content does not match its hash")
+            if entry.id != number or (entry.link != link and link is not None):
+                raise damage("it does not continue the entry before it")
+            yield entry, size, word & 1
+            number, link, offset = number + 1, entry.hash, offset + PREFIX.size + size

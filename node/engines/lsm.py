@@ -1,0 +1,133 @@
+"""The engines `rocksdb` and `rocksdb-blob`: log-structured merge trees.
+
+`rocksdb-blob` keeps larger values in files of their own, so that a compaction moves only the keys. That is
+the idea of WiscKey (FAST 2016) and of Badger. Nothing is compressed, because no other engine compresses.
+
+rocksdict raises a plain `Exception` for every error of RocksDB.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Generator, Iterable, Iterator
+from pathlib import Path
+from typing import Final
+
+import rocksdict
+
+from node.engines.protocol import Change, Engine, EngineError, EngineStats, Row
+from node.limits import MIB
+
+MEMTABLE_BYTES: Final = 16 * MIB
+"""A quarter of RocksDB's default, because up to 15 nodes share the machine."""
+CACHE_BYTES: Final = 32 * MIB
+FILES_MAX: Final = 128
+"""Open files. Most of a node's descriptors are for its connections (`node.lanes.admission`)."""
+BLOB_BYTES_MIN: Final = 256
+_WRITTEN: Final = re.compile(r"rocksdb\.(?:wal|flush\.write|compact\.write)\.bytes COUNT : (\d+)")
+
+
+class RocksEngine(Engine[bytes]):
+    """See `Engine`."""
+
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
+        self._user_bytes = 0
+        self._options = self._make_options()
+        try:
+            self._db = rocksdict.Rdict(str(directory), self._options)
+        except Exception as error:
+            raise self._failure(error) from None
+
+    def _make_options(self) -> rocksdict.Options:
+        table = rocksdict.BlockBasedOptions()
+        table.set_bloom_filter(10, False)
+        table.set_block_cache(rocksdict.Cache(CACHE_BYTES))
+        options = rocksdict.Options(raw_mode=True)
+        options.set_block_based_table_factory(table)
+        options.set_compression_type(rocksdict.DBCompressionType.none())
+        options.set_write_buffer_size(MEMTABLE_BYTES)
+        options.set_max_bytes_for_level_base(4 * MEMTABLE_BYTES)
+        options.set_bytes_per_sync(MIB)  # so that the node's log never waits behind a whole file
+        options.set_max_open_files(FILES_MAX)
+        options.set_keep_log_file_num(2)
+        options.enable_statistics()
+        return options
+
+    def get(self, key: bytes) -> bytes | None:
+        """See `Engine.get`."""
+        try:
+            value: bytes | None = self._db.get(key)
+        except Exception as error:
+            raise self._failure(error) from None
+        return value
+
+    def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
+        """See `Engine.scan`."""
+        bounded = rocksdict.ReadOptions()
+        bounded.set_iterate_upper_bound(end)  # or RocksDB would visit every tombstone behind it
+        return self._items(start, bounded)
+
+    def batch(self, changes: Iterable[Change[bytes]], time_ms: int = 0) -> None:
+        """See `Engine.batch`."""
+        batch, size = rocksdict.WriteBatch(raw_mode=True), 0
+        for key, value in changes:
+            size += len(key) + len(value or b"")
+            if value is None:
+                batch.delete(key)
+            else:
+                batch.put(key, value)
+        try:
+            self._db.write(batch)
+        except Exception as error:
+            raise self._failure(error) from None
+        self._user_bytes += size
+
+    def snapshot(self) -> Generator[Row[bytes], None, None]:
+        """Read with one iterator, which does not see later writes."""
+        for key, value in self._items(b"", rocksdict.ReadOptions()):
+            yield key, value, 0
+
+    def flush(self) -> None:
+        """See `Engine.flush`."""
+        try:
+            self._db.flush_wal(sync=True)
+        except Exception as error:
+            raise self._failure(error) from None
+
+    def stats(self) -> EngineStats:
+        """Add up what RocksDB has counted for its log, its flushes and its compactions."""
+        counts = _WRITTEN.findall(self._options.get_statistics() or "")
+        return EngineStats(self._user_bytes, sum(map(int, counts)))
+
+    def close(self) -> None:
+        """See `Engine.close`."""
+        try:
+            self._db.close()
+        except Exception as error:
+            raise self._failure(error) from None
+
+    def _items(self, start: bytes, options: rocksdict.ReadOptions) -> Iterator[tuple[bytes, bytes]]:
+        try:
+            cursor = self._db.iter(options)
+            cursor.seek(start)
+            while (key := cursor.key()) is not None:
+                yield key, cursor.value()
+                cursor.next()
+            cursor.status()  # without this, a damaged block would look like the end
+        except Exception as error:
+            raise self._failure(error) from None
+
+    def _failure(self, error: Exception) -> EngineError:
+        return EngineError(f"{self._directory}: {error}")
+
+
+class BlobEngine(RocksEngine):
+    """RocksDB with separated values."""
+
+    def _make_options(self) -> rocksdict.Options:
+        options = super()._make_options()
+        options.set_enable_blob_files(True)
+        options.set_min_blob_size(BLOB_BYTES_MIN)
+        options.set_enable_blob_gc(True)
+        return options

@@ -1,0 +1,65 @@
+"""The engine `memory`: a dictionary. It holds values of any type, so nothing is encoded."""
+
+from __future__ import annotations
+
+import gc
+from collections import defaultdict
+from collections.abc import Generator, Iterable, Iterator
+from typing import Final
+
+from node.engines.index import KeyIndex
+from node.engines.protocol import Change, Engine, EngineStats, Row, V
+
+COLLECTED_KEYS_MAX: Final = 50_000
+"""Python's garbage collector would visit each key of a new copy in its next pass, which stops the node for
+200 ms per million keys. So it is told to ignore larger copies (`gc.freeze`)."""
+
+
+class MemoryEngine(Engine[V]):
+    """See `Engine`. Nothing outlives the process."""
+
+    def __init__(self) -> None:
+        self._values: dict[bytes, V] = {}
+        self._indexes: defaultdict[int, KeyIndex] = defaultdict(KeyIndex)
+        """One for each first byte, so that a scan of a small table does not sort a large one."""
+
+    def get(self, key: bytes) -> V | None:
+        """See `Engine.get`."""
+        return self._values.get(key)
+
+    def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, V]]:
+        """See `Engine.scan`."""
+        values = self._values
+        for first, index in sorted(self._indexes.items()):
+            if start[:1] <= bytes([first]) < end:
+                for key in index.between(start, end):
+                    yield key, values[key]
+
+    def batch(self, changes: Iterable[Change[V]], time_ms: int = 0) -> None:
+        """See `Engine.batch`."""
+        values = self._values
+        for key, value in changes:
+            if value is not None:
+                if key not in values:
+                    self._indexes[key[0]].add(key)
+                values[key] = value
+            elif values.pop(key, None) is not None:
+                self._indexes[key[0]].discard(key)
+
+    def snapshot(self) -> Generator[Row[V], None, None]:
+        """Copy the references. An old value stays in memory only until it was read."""
+        keys, values = list(self._values), list(self._values.values())
+        if len(keys) > COLLECTED_KEYS_MAX:
+            gc.freeze()
+        while keys:
+            yield keys.pop(), values.pop(), 0
+
+    def flush(self) -> None:
+        """Do nothing: there is no file."""
+
+    def stats(self) -> EngineStats:
+        """Return zeros: there is no file."""
+        return EngineStats()
+
+    def close(self) -> None:
+        """Do nothing: there is no file."""

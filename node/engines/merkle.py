@@ -1,0 +1,145 @@
+"""The Merkle tree of RFC 6962 §2.1, with the checks of its proofs from RFC 9162 §2.1.3 and §2.1.4."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from hashlib import sha256
+from typing import Final
+
+BLOCK_LEAVES: Final = 256
+"""The tree keeps only the roots of blocks of this size, and what is above: half a byte for each leaf."""
+EMPTY_ROOT: Final = sha256().digest()
+
+
+def leaf_hash(entry: bytes) -> bytes:
+    """Return the hash of a leaf. The first byte keeps leaves and inner nodes apart."""
+    return sha256(b"\0" + entry).digest()
+
+
+def _node_hash(left: bytes, right: bytes) -> bytes:
+    return sha256(b"\1" + left + right).digest()
+
+
+def _root_of(level: Sequence[bytes]) -> bytes:
+    while len(level) > 1:
+        odd = level[len(level) & ~1 :]
+        level = [*map(_node_hash, level[::2], level[1::2]), *odd]
+    return level[0]
+
+
+def _middle(start: int, end: int) -> int:
+    """Return where a subtree divides: its left part is the largest power of two below its size."""
+    return start + (1 << (end - start - 1).bit_length() - 1)
+
+
+class MerkleTree:
+    """A tree that only grows. Leaves count from 0."""
+
+    def __init__(self, read_block: Callable[[int], list[bytes]], block: int = BLOCK_LEAVES) -> None:
+        """`read_block(n)` returns the leaf hashes of a complete block. `block` is a power of two."""
+        self.size = 0
+        self._read_block = read_block
+        self._block = block
+        self._newest: list[bytes] = []
+        """The leaves behind the last complete block."""
+        self._complete: dict[int, list[bytes]] = {}
+        """The roots of the complete subtrees of each width, from left to right."""
+
+    def extend(self, leaves: Sequence[bytes]) -> None:
+        """Append leaf hashes."""
+        self.size += len(leaves)
+        self._newest += leaves
+        whole = len(self._newest) - len(self._newest) % self._block
+        for start in range(0, whole, self._block):
+            self._add_subtree(self._block, _root_of(self._newest[start : start + self._block]))
+        del self._newest[:whole]
+
+    def root(self, size: int) -> bytes:
+        """Return the root that the tree had with `size` leaves."""
+        assert 0 <= size <= self.size
+        return self._subtree(0, size) if size else EMPTY_ROOT
+
+    def prove_inclusion(self, leaf: int, size: int) -> list[bytes]:
+        """Return the audit path of a leaf in the tree of `size` leaves (RFC 6962 §2.1.1)."""
+        assert 0 <= leaf < size <= self.size
+        path, start, end = [], 0, size
+        while end - start > 1:
+            sibling, start, end = self._descend(leaf, start, end)
+            path.append(sibling)
+        return path[::-1]
+
+    def prove_consistency(self, earlier: int, size: int) -> list[bytes]:
+        """Return the proof that the tree of `size` leaves continues an earlier one (§2.1.2)."""
+        assert 0 <= earlier <= size <= self.size
+        path, start, end = [], 0, size
+        while 0 < earlier < end:
+            sibling, start, end = self._descend(earlier - 1, start, end)
+            path.append(sibling)
+        if start:  # otherwise this subtree is the earlier tree, whose root the reader has
+            path.append(self._subtree(start, end))
+        return path[::-1]
+
+    def _add_subtree(self, width: int, root: bytes) -> None:
+        level = self._complete.setdefault(width, [])
+        level.append(root)
+        if len(level) % 2 == 0:
+            self._add_subtree(2 * width, _node_hash(*level[-2:]))
+
+    def _descend(self, leaf: int, start: int, end: int) -> tuple[bytes, int, int]:
+        """Return the root of the part of a subtree without `leaf`, and the bounds of the other part."""
+        middle = _middle(start, end)
+        if leaf < middle:
+            return self._subtree(middle, end), start, middle
+        return self._subtree(start, middle), middle, end
+
+    def _subtree(self, start: int, end: int) -> bytes:
+        width = end - start
+        if width in self._complete:
+            return self._complete[width][start // width]
+        if width > self._block:
+            middle = _middle(start, end)
+            return _node_hash(self._subtree(start, middle), self._subtree(middle, end))
+        block, first = divmod(start, self._block)
+        leaves = self._newest if block == self.size // self._block else self._read_block(block)
+        return _root_of(leaves[first : first + width])
+
+
+def is_included(hashed: bytes, leaf: int, path: Sequence[bytes], tree: tuple[int, bytes]) -> bool:
+    """Tell whether `path` proves that `hashed` is leaf number `leaf` of a tree (size, root)."""
+    size, root = tree
+    roots = _climb(hashed, leaf, size - 1, path) if 0 <= leaf < size else None
+    return roots is not None and roots[1] == root
+
+
+def is_consistent(
+    earlier: tuple[int, bytes], later: tuple[int, bytes], path: Sequence[bytes]
+) -> bool:
+    """Tell whether `path` proves that one tree (size, root) begins with all leaves of an earlier one."""
+    size, root = earlier
+    if not path or not 0 < size < later[0]:
+        return not path and earlier in (later, (0, EMPTY_ROOT))
+    first, *rest = [root, *path] if size.bit_count() == 1 else path
+    node, last = size - 1, later[0] - 1
+    while node & 1:
+        node, last = node >> 1, last >> 1
+    return _climb(first, node, last, rest) == (root, later[1])
+
+
+def _climb(start: bytes, node: int, last: int, path: Sequence[bytes]) -> tuple[bytes, bytes] | None:
+    """Hash from a node upwards. `node` is its number in its level, and `last` the highest number there.
+
+    Returns the root of the tree that ends with this node, and that of the whole tree. Returns None if the
+    path has a wrong length.
+    """
+    prefix = whole = start
+    for sibling in path:
+        if not last:
+            return None
+        if node & 1 or node == last:
+            prefix, whole = _node_hash(sibling, prefix), _node_hash(sibling, whole)
+            while not node & 1:
+                node, last = node >> 1, last >> 1
+        else:
+            whole = _node_hash(whole, sibling)
+        node, last = node >> 1, last >> 1
+    return None if last else (prefix, whole)

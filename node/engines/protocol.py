@@ -1,0 +1,78 @@
+"""What every engine can do."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Generator, Iterable, Iterator
+from typing import Generic, TypeVar
+
+import msgspec
+
+from node.exits import NodeExit, StartError
+
+V = TypeVar("V")
+
+Change = tuple[bytes, V | None]
+"""A key and its new value. None deletes the key."""
+Row = tuple[bytes, V | None, int]
+"""A change in a snapshot, with the `time_ms` of its batch."""
+
+
+class EngineError(StartError):
+    """An engine cannot read or write its files. The node ends."""
+
+    def __init__(self, text: str) -> None:
+        super().__init__(NodeExit.POISONED_LOG, text)
+
+
+class EngineStats(msgspec.Struct, frozen=True):
+    """Bytes since the engine was opened: of the keys and values that it got, and that it gave to the kernel."""
+
+    user_bytes: int = 0
+    written_bytes: int = 0
+
+
+class Engine(ABC, Generic[V]):
+    """An ordered map. Keys are not empty. For one thread. Every method may raise `EngineError`."""
+
+    def put(self, key: bytes, value: V) -> None:
+        """Set one key."""
+        self.batch([(key, value)])
+
+    def delete(self, key: bytes) -> None:
+        """Remove one key, if it exists."""
+        self.batch([(key, None)])
+
+    @abstractmethod
+    def get(self, key: bytes) -> V | None:
+        """Return the value of a key; None if there is none."""
+
+    @abstractmethod
+    def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, V]]:
+        """Yield the items with start ≤ key < end, in order. Nothing may be written meanwhile."""
+
+    @abstractmethod
+    def batch(self, changes: Iterable[Change[V]], time_ms: int = 0) -> None:
+        """Make changes in order. If the process is killed, all are made or none.
+
+        Only the ledger keeps `time_ms`.
+        """
+
+    @abstractmethod
+    def snapshot(self) -> Generator[Row[V], None, None]:
+        """Yield the changes that turn an empty engine into this one, as it is at the first `next`.
+
+        Writes may continue meanwhile.
+        """
+
+    @abstractmethod
+    def flush(self) -> None:
+        """Sync all changes to the disk."""
+
+    @abstractmethod
+    def stats(self) -> EngineStats:
+        """Return what was written so far."""
+
+    @abstractmethod
+    def close(self) -> None:
+        """Release the files, without a sync."""

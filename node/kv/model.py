@@ -1,0 +1,389 @@
+"""The data model of etcd: requests and their results, for clients and nodes (docs/etcd.md).
+
+Fields mean what they mean in etcd's rpc.proto. So `key` and `end` name the keys with key ≤ k < end. An empty
+`end` names only `key`, and `TO_THE_END` has no upper bound.
+
+The tags and the order of the fields are in logs and snapshots: never change them, only add.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from enum import StrEnum
+from itertools import islice
+from operator import attrgetter
+from typing import Annotated, Final, Literal
+
+import msgspec
+from msgspec.structs import replace
+
+from node.engines.proofs import Proof
+from node.limits import KEY_BYTES_MAX
+
+TO_THE_END: Final = b"\0"
+OPERATIONS_MAX: Final = 128
+"""Compares, or operations, in one list of a transaction: etcd's `--max-txn-ops`."""
+DEPTH_MAX: Final = 16
+"""Transactions inside of transactions."""
+TTL_S_MIN: Final = 2
+TTL_S_MAX: Final = 9_000_000_000
+"""Both as in etcd. A shorter time is raised to the minimum."""
+_AFTER_ALL_KEYS: Final = b"\xff" * (KEY_BYTES_MAX + 1)
+
+Field = Literal["key", "value", "create_revision", "mod_revision", "version", "lease"]
+_Int64 = Annotated[int, msgspec.Meta(ge=-(1 << 63), le=(1 << 63) - 1)]
+_Natural = Annotated[int, msgspec.Meta(ge=0)]
+
+
+class Why(StrEnum):
+    """Why a request is refused. These are etcd's words, because its clients compare them."""
+
+    NO_KEY = "key is not provided"
+    KEY_NOT_FOUND = "key not found"
+    VALUE_PROVIDED = "value is provided"
+    LEASE_PROVIDED = "lease is provided"
+    TOO_MANY = "too many operations in txn request"
+    DUPLICATE_KEY = "duplicate key given in txn request"
+    COMPACTED = "mvcc: required revision has been compacted"
+    FUTURE = "mvcc: required revision is a future revision"
+    NO_SPACE = "mvcc: database space exceeded"
+    CORRUPT = "corrupt cluster"
+    LEASE_NOT_FOUND = "requested lease not found"
+    LEASE_EXISTS = "lease already exists"
+    TTL_TOO_LARGE = "too large lease TTL"
+    TOO_LARGE = "request is too large"
+    RESULT_TOO_LARGE = "response is too large"
+    NO_LEDGER = "the engine of this cluster is not the ledger"
+
+
+class RefusedError(ValueError):
+    """The request has changed nothing. With COMPACTED, `oldest` is the oldest revision that is left."""
+
+    def __init__(self, why: Why, oldest: int = 0) -> None:
+        super().__init__(f"{why}; the oldest one is {oldest}" if oldest else str(why))
+        self.why = why
+        self.oldest = oldest
+
+
+class Value(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """Encoded as a msgpack array: its tag, then its fields."""
+
+
+class Item(Value, frozen=True, tag=1):
+    """One version of a key. Version 0 says that the key was deleted at `mod_revision`."""
+
+    key: bytes
+    value: bytes
+    create_revision: int
+    mod_revision: int
+    version: int
+    lease: int = 0
+
+
+class Event(Value, frozen=True):
+    """A change of one key."""
+
+    item: Item
+    previous: Item | None
+
+
+# --- requests that go through the log ---------------------------------------------------
+
+
+class Select(Value, frozen=True, tag=1):
+    """etcd's Range. `revision` and `limit` 0: the newest state, and all keys."""
+
+    key: bytes
+    end: bytes = b""
+    revision: int = 0
+    limit: int = 0
+    sort_by: Field = "key"
+    descending: bool = False
+    keys_only: bool = False
+    count_only: bool = False
+    modified: tuple[int, int] = (0, 0)
+    """Lowest and highest `mod_revision`; 0: no bound."""
+    created: tuple[int, int] = (0, 0)
+
+    @property
+    def is_plain(self) -> bool:
+        """Whether the answer is simply the first keys."""
+        return self.sort_by == "key" and not any((self.descending, *self.modified, *self.created))
+
+
+class Put(Value, frozen=True, tag=2):
+    """Set a key. `previous` asks for the old item."""
+
+    key: bytes
+    value: bytes = b""
+    lease: _Int64 = 0
+    previous: bool = False
+    keep_value: bool = False
+    keep_lease: bool = False
+
+
+class Delete(Value, frozen=True, tag=3):
+    """Remove keys, all at one revision. `previous` asks for the old items."""
+
+    key: bytes
+    end: bytes = b""
+    previous: bool = False
+
+
+class Compare(Value, frozen=True):
+    """A condition for a key, or for all keys up to `end`.
+
+    The numbers of a missing key are 0, and every comparison with its value fails.
+    """
+
+    key: bytes
+    field: Field
+    relation: Literal["=", "!=", "<", ">"]
+    operand: int | bytes
+    end: bytes = b""
+
+
+class Txn(Value, frozen=True, tag=4):
+    """Do `then` if all compares hold, else `otherwise`. All changes get one revision."""
+
+    compares: Sequence[Compare] = ()
+    then: Sequence[Step] = ()
+    otherwise: Sequence[Step] = ()
+
+
+class Compact(Value, frozen=True, tag=5):
+    """Forget the history before a revision."""
+
+    revision: int
+
+
+class Grant(Value, frozen=True, tag=6):
+    """Create a lease. With `lease` 0, the cluster chooses its id."""
+
+    ttl_s: int
+    lease: _Int64 = 0
+
+
+class Revoke(Value, frozen=True, tag=7):
+    """End a lease, and delete its keys."""
+
+    lease: _Int64
+
+
+class KeepAlive(Value, frozen=True, tag=8):
+    """Give a lease its whole time again."""
+
+    lease: _Int64
+
+
+class TimeToLive(Value, frozen=True, tag=9):
+    """Ask for the time and the keys of a lease. It goes through the log, where time is told."""
+
+    lease: _Int64
+    keys: bool = False
+
+
+class Alarm(Value, frozen=True, tag=10):
+    """Raise or end an alarm. While one is raised, `Put` and `Grant` are refused."""
+
+    member: _Natural
+    kind: Literal["NOSPACE", "CORRUPT"]
+    raised: bool = True
+
+
+Step = Select | Put | Delete | Txn
+Write = Step | Compact | Grant | Revoke | KeepAlive | TimeToLive | Alarm
+
+# --- queries: each takes a node a few ms at most, and `cluster.etcd.paging` puts them together ---
+
+
+class ReadPage(Value, frozen=True, tag=1):
+    """Count the first keys of a range, and return at most `wanted` of them."""
+
+    key: bytes
+    end: bytes
+    revision: int
+    wanted: int
+    keys_only: bool = False
+
+
+class ReadEvents(Value, frozen=True, tag=2):
+    """Read the history from `revision` on, without its first `skip` events.
+
+    `reader` is a random number. It tells the node that this client serves so many `watchers`.
+    """
+
+    key: bytes
+    end: bytes
+    revision: int
+    skip: _Natural = 0
+    reader: int = 0
+    watchers: Annotated[int, msgspec.Meta(ge=0, le=1 << 30)] = 0
+
+
+class ReadSummary(Value, frozen=True, tag=3):
+    """Ask for revisions and alarms, and perhaps for the ids of all leases."""
+
+    leases: bool = False
+
+
+class ReadProof(Value, frozen=True, tag=4):
+    """Ask the ledger for a proof (`LedgerEngine.prove`)."""
+
+    key: bytes = b""
+    earlier: _Natural = 0
+
+
+Read = ReadPage | ReadEvents | ReadSummary | ReadProof
+
+
+class Result(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
+    """The answer to any request. Only the fields that belong to the request are set."""
+
+    revision: int
+    """The revision of the map after the request."""
+    items: Sequence[Item] = ()
+    """The keys that were read, or the previous items."""
+    count: int = 0
+    """How many keys the range has, or how many were deleted."""
+    more: bool = False
+    succeeded: bool = False
+    results: Sequence[Result] = ()
+    """One for each step of a transaction."""
+    lease: int = 0
+    ttl_s: int = 0
+    left_s: int = 0
+    events: Sequence[Event] = ()
+    next_key: bytes = b""
+    """Where the next `ReadPage` begins; empty after the last one."""
+    next_event: tuple[int, int] = (0, 0)
+    """`revision` and `skip` of the next `ReadEvents`."""
+    oldest: int = 0
+    """The oldest revision that can be read or watched; 0 before the first compaction."""
+    leases: Sequence[int] = ()
+    alarms: Sequence[Alarm] = ()
+    proof: Proof | None = None
+    refused: Why | None = None
+
+    def accepted(self) -> Result:
+        """Return this result. Raises `RefusedError` if it is a refusal."""
+        if self.refused is not None:
+            raise RefusedError(self.refused, self.oldest)
+        return self
+
+
+pack: Final = msgspec.msgpack.encode
+_WRITES: Final[msgspec.msgpack.Decoder[Write]] = msgspec.msgpack.Decoder(Write)
+_READS: Final[msgspec.msgpack.Decoder[Read]] = msgspec.msgpack.Decoder(Read)
+unpack_result: Final = msgspec.msgpack.Decoder(Result).decode
+
+
+def unpack_write(packed: bytes) -> Write:
+    """Decode and check a request. Raises `RefusedError`, or another ValueError if it is malformed."""
+    try:
+        request = _WRITES.decode(packed)
+    except (msgspec.DecodeError, RecursionError) as error:
+        raise ValueError(f"a malformed request: {error}") from None
+    if isinstance(request, Step):
+        check_step(request)
+    if isinstance(request, Txn):
+        _written([request])
+    return request
+
+
+def unpack_read(packed: bytes) -> Read:
+    """Decode a query. Raises ValueError."""
+    try:
+        return _READS.decode(packed)
+    except (msgspec.DecodeError, RecursionError) as error:
+        raise ValueError(f"a malformed query: {error}") from None
+
+
+def upper_bound(key: bytes, end: bytes) -> bytes:
+    """Return the `bound` with which `key` and `end` name the keys with key ≤ k < bound."""
+    return _AFTER_ALL_KEYS if end == TO_THE_END else end or key + b"\0"
+
+
+def arranged(request: Select, items: Iterable[Item]) -> tuple[list[Item], bool]:
+    """Filter, sort and limit the items of a range. Also tell whether the limit has left some out."""
+    if request.count_only:
+        return [], False
+    if not request.is_plain:
+        wanted = (
+            item
+            for item in items
+            if _is_within(item.mod_revision, *request.modified)
+            and _is_within(item.create_revision, *request.created)
+        )
+        items = sorted(wanted, key=attrgetter(request.sort_by), reverse=request.descending)
+    rest = iter(items)
+    first = islice(rest, min(request.limit, 1 << 62)) if request.limit > 0 else rest
+    found = list(map(without_value, first) if request.keys_only else first)
+    return found, next(rest, None) is not None
+
+
+def without_value(item: Item) -> Item:
+    """Return an item as `keys_only` shows it."""
+    return replace(item, value=b"")
+
+
+def needs_space(request: Write) -> bool:
+    """Tell whether a request may add a key or a lease."""
+    if isinstance(request, Txn):
+        return any(map(needs_space, (*request.then, *request.otherwise)))
+    return isinstance(request, Put | Grant)
+
+
+def check_step(step: Step | Compare, depth: int = 0) -> None:
+    """Raise `RefusedError` or ValueError for what is wrong in any state."""
+    if isinstance(step, Txn):
+        for part in (step.compares, step.then, step.otherwise):
+            if len(part) > OPERATIONS_MAX or depth == DEPTH_MAX:
+                raise RefusedError(Why.TOO_MANY)
+            for inner in part:
+                check_step(inner, depth + 1)
+    elif not step.key:
+        raise RefusedError(Why.NO_KEY)
+    elif isinstance(step, Put):
+        if len(step.key) > KEY_BYTES_MAX:
+            raise RefusedError(Why.TOO_LARGE)
+        if step.keep_value and step.value:
+            raise RefusedError(Why.VALUE_PROVIDED)
+        if step.keep_lease and step.lease:
+            raise RefusedError(Why.LEASE_PROVIDED)
+    elif max(len(step.key), len(step.end)) > KEY_BYTES_MAX + 1:
+        raise RefusedError(Why.TOO_LARGE)
+    elif isinstance(step, Compare):
+        needed = bytes if step.field in ("key", "value") else int
+        if not isinstance(step.operand, needed):
+            raise ValueError(f"a {step.field} can only be compared with {needed.__name__}")
+
+
+def _written(steps: Sequence[Step]) -> tuple[set[bytes], list[tuple[bytes, bytes]]]:
+    """Return the keys that steps may put, and the ranges that they may delete.
+
+    A key that one step puts must not be put or deleted by another one.
+    """
+    all_puts: set[bytes] = set()
+    all_ranges: list[tuple[bytes, bytes]] = []
+    for step in steps:
+        puts = {step.key} if isinstance(step, Put) else set()
+        ranges = [(step.key, upper_bound(step.key, step.end))] if isinstance(step, Delete) else []
+        if isinstance(step, Txn):
+            then, otherwise = _written(step.then), _written(step.otherwise)
+            puts, ranges = then[0] | otherwise[0], then[1] + otherwise[1]
+        if puts & all_puts or _overlap(puts, all_ranges) or _overlap(all_puts, ranges):
+            raise RefusedError(Why.DUPLICATE_KEY)
+        all_puts |= puts
+        all_ranges += ranges
+        if len(all_puts) + len(all_ranges) > 8 * OPERATIONS_MAX:  # `_overlap` is quadratic
+            raise RefusedError(Why.TOO_MANY)
+    return all_puts, all_ranges
+
+
+def _overlap(keys: set[bytes], ranges: list[tuple[bytes, bytes]]) -> bool:
+    return any(start <= key < bound for start, bound in ranges for key in keys)
+
+
+def _is_within(number: int, low: int, high: int) -> bool:
+    return low <= number <= (high or number)

@@ -1,0 +1,109 @@
+"""Answers the queries of etcd's model. No query changes the state."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from node.engines.ledger import LedgerEngine
+from node.kv.history import event_bytes
+from node.kv.model import (
+    Event,
+    Item,
+    Read,
+    ReadEvents,
+    ReadPage,
+    ReadProof,
+    ReadSummary,
+    RefusedError,
+    Result,
+    Why,
+    upper_bound,
+    without_value,
+)
+from node.kv.records import ITEMS, Encoded
+from node.kv.state import State
+from node.limits import RANGE_REPLY_BYTES_MAX
+
+LOOKED_AT_MAX: Final = 4_096
+"""Keys or events that one query looks at. At 1 to 4 µs each, they take less than a late turn."""
+READERS_MAX: Final = 4_096
+"""Clients whose watchers are counted: more than a node accepts."""
+_COUNTED_NS: Final = 1_000_000_000
+
+
+class Watchers:
+    """Counts watchers, for the status. A node keeps nothing else for them: they ask again and again."""
+
+    def __init__(self) -> None:
+        self._recent: dict[int, int] = {}
+        self._earlier: dict[int, int] = {}
+        self._forget_at = 0
+
+    def note(self, query: ReadEvents) -> None:
+        """Note the watchers of a client."""
+        if len(self._recent) < READERS_MAX:
+            self._recent[query.reader] = query.watchers
+
+    def count(self, now: int) -> int:
+        """Return the watchers that have asked in the last one or two seconds."""
+        if now >= self._forget_at:
+            self._earlier, self._recent, self._forget_at = self._recent, {}, now + _COUNTED_NS
+        return sum((self._earlier | self._recent).values())
+
+
+def answer_read(state: State, query: Read) -> Result:
+    """Answer a query, or refuse it."""
+    try:
+        match query:
+            case ReadPage():
+                return _page(state, query)
+            case ReadEvents():
+                return _events(state, query)
+            case ReadProof():
+                return _proof(state, query)
+            case ReadSummary():
+                leases = sorted(state.leases) if query.leases else []
+                oldest = state.history.oldest
+                return Result(state.revision, oldest=oldest, leases=leases, alarms=state.alarms)
+    except RefusedError as error:
+        return Result(state.revision, refused=error.why, oldest=error.oldest)
+
+
+def _page(state: State, query: ReadPage) -> Result:
+    items: list[Item] = []
+    count = size = 0
+    for _, item in state.scan(query.key, query.end, query.revision):
+        if count == LOOKED_AT_MAX or size > RANGE_REPLY_BYTES_MAX:
+            return Result(state.revision, items, count, next_key=item.key)
+        if count < query.wanted:
+            items.append(without_value(item) if query.keys_only else item)
+        count += 1
+        size += len(item.key) + len(item.value)
+    return Result(state.revision, items, count)
+
+
+def _events(state: State, query: ReadEvents) -> Result:
+    if query.revision < state.history.oldest:
+        raise RefusedError(Why.COMPACTED, state.history.oldest)
+    revision, skip, size = query.revision, query.skip, 0
+    if revision > state.revision:
+        return Result(state.revision, next_event=(revision, skip))
+    events: list[Event] = []
+    bound = upper_bound(query.key, query.end)
+    for count, event in enumerate(state.history.since(revision, skip)):
+        if event.item.mod_revision != revision:
+            revision, skip = event.item.mod_revision, 0
+        if count == LOOKED_AT_MAX or size > RANGE_REPLY_BYTES_MAX:
+            return Result(state.revision, events=events, next_event=(revision, skip))
+        skip += 1
+        if query.key <= event.item.key < bound:
+            events.append(event)
+            size += event_bytes(event)
+    return Result(state.revision, events=events, next_event=(state.revision + 1, 0))
+
+
+def _proof(state: State, query: ReadProof) -> Result:
+    ledger = state.engine.inner if isinstance(state.engine, Encoded) else None
+    if not isinstance(ledger, LedgerEngine):
+        raise RefusedError(Why.NO_LEDGER)
+    return Result(state.revision, proof=ledger.prove(ITEMS + query.key, query.earlier))

@@ -1,0 +1,150 @@
+"""What the map keeps in its engine. The first byte of an engine's key names a table.
+
+    k KEY           Item            the newest version of a key
+    h REVISION      Page            the events of one batch; REVISION is its last one
+    l LEASE         Lease
+    a LEASE KEY     Attached        this key ends with this lease
+    s SESSION       SavedSession
+    z               Head            the applied index, and all that exists only once
+
+Numbers in keys have 8 bytes, big-endian. An engine on disk holds the records as msgpack.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
+from heapq import merge
+from operator import itemgetter
+from typing import Any, Final
+
+import msgspec
+
+from node.engines.protocol import Change, Engine, EngineError, EngineStats, Row, V
+from node.kv.model import Alarm, Event, Item, Value, pack
+
+ITEMS: Final = b"k"
+PAGES: Final = b"h"
+LEASES: Final = b"l"
+ATTACHED: Final = b"a"
+SESSIONS: Final = b"s"
+HEAD: Final = b"z"
+
+
+class Page(Value, frozen=True, tag=2):
+    """The events of one batch, in order, and the bytes that they count for."""
+
+    events: list[Event]
+    size: int
+
+    @property
+    def revision(self) -> int:
+        """The revision of the last event."""
+        return self.events[-1].item.mod_revision
+
+
+class Lease(Value, frozen=True, tag=3):
+    """It ends when replicated time reaches `deadline_ms`."""
+
+    id: int
+    ttl_s: int
+    deadline_ms: int
+
+
+class Attached(Value, frozen=True, tag=4):
+    """Its key says everything."""
+
+
+class SavedSession(Value, frozen=True, tag=5):
+    """The fields of a `Session`."""
+
+    id: int
+    used: int
+    floor: int
+    newest: int
+    runs: list[tuple[int, int, int]]
+    singles: list[tuple[int, int, int, bytes]]
+
+
+class Head(Value, frozen=True, tag=6):
+    """The last applied entry, and the totals of the state after it."""
+
+    index: int = 0
+    term: int = 0
+    time_ms: int = 0
+    revision: int = 0
+    keys: int = 0
+    item_bytes: int = 0
+    oldest: int = 0
+    history_bytes_max: int = 0
+    alarms: Sequence[Alarm] = ()
+
+
+Record = Item | Page | Lease | Attached | SavedSession | Head
+_RECORDS: Final[msgspec.msgpack.Decoder[Record]] = msgspec.msgpack.Decoder(Record)
+
+
+def numbered(table: bytes, number: int) -> bytes:
+    """Return the key of a page, lease or session."""
+    return table + number.to_bytes(8, signed=True)
+
+
+def whole_table(engine: Engine[Any], table: bytes) -> list[Any]:
+    """Return all records of a table, in order."""
+    return [record for _, record in engine.scan(table, bytes([table[0] + 1]))]
+
+
+def overlaid(
+    rows: Iterator[tuple[bytes, V]], changes: Mapping[bytes, V | None], start: bytes, end: bytes
+) -> Iterator[tuple[bytes, V]]:
+    """Return the ordered `rows` from `start` to `end`, as they are after some changes."""
+    inside = {key: value for key, value in changes.items() if start <= key < end}
+    if not inside:
+        return rows
+    changed = sorted((key, value) for key, value in inside.items() if value is not None)
+    return merge((row for row in rows if row[0] not in inside), changed, key=itemgetter(0))
+
+
+def unpack_record(packed: bytes) -> Record:
+    """Decode a value of an engine on disk. Raises `EngineError`."""
+    try:
+        return _RECORDS.decode(packed)
+    except (msgspec.DecodeError, UnicodeError) as error:
+        raise EngineError(f"the engine has a damaged record: {error}") from None
+
+
+class Encoded(Engine[Any]):
+    """Lets an engine for bytes hold records."""
+
+    def __init__(self, engine: Engine[bytes]) -> None:
+        self.inner = engine
+
+    def get(self, key: bytes) -> Record | None:
+        """See `Engine.get`."""
+        packed = self.inner.get(key)
+        return None if packed is None else unpack_record(packed)
+
+    def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, Record]]:
+        """See `Engine.scan`."""
+        return ((key, unpack_record(packed)) for key, packed in self.inner.scan(start, end))
+
+    def batch(self, changes: Iterable[Change[Record]], time_ms: int = 0) -> None:
+        """See `Engine.batch`."""
+        packed = [(key, None if record is None else pack(record)) for key, record in changes]
+        self.inner.batch(packed, time_ms)
+
+    def snapshot(self) -> Generator[Row[Record], None, None]:
+        """See `Engine.snapshot`. Each record is decoded: a damaged one must not replace the log."""
+        for key, packed, time_ms in self.inner.snapshot():
+            yield key, None if packed is None else unpack_record(packed), time_ms
+
+    def flush(self) -> None:
+        """See `Engine.flush`."""
+        self.inner.flush()
+
+    def stats(self) -> EngineStats:
+        """See `Engine.stats`."""
+        return self.inner.stats()
+
+    def close(self) -> None:
+        """See `Engine.close`."""
+        self.inner.close()

@@ -1,0 +1,188 @@
+"""The same requests go to a real etcd and to raftdeck. Every field of every answer is compared."""
+
+from __future__ import annotations
+
+import json
+import re
+import shlex
+import subprocess
+from contextlib import ExitStack
+from pathlib import Path
+from random import Random
+
+import grpc
+import pytest
+from aetcd.rpc import rpc_pb2 as pb
+from aetcd.rpc import rpc_pb2_grpc as stubs
+
+from cluster import ClusterSpec, LocalCluster
+from cluster.bench.failover_peers import find_etcd
+from cluster.bench.peers.speed import EtcdSide, require_etcd
+from node.config import ENGINES
+
+pytestmark = [
+    pytest.mark.long("etcd"),
+    pytest.mark.skipif(find_etcd() is None, reason="etcd is not installed"),
+]
+SCRIPT = [
+    x for x in Path(__file__).with_name("etcdctl.txt").read_text().splitlines() if x[0] != "#"
+]
+DIFFERENCES = {
+    r"\.(cluster_id|member_id|leader)$|members\.\d\.(ID|name)$": "each cluster has its own ids; ours are node numbers",
+    r"\.(raft_term|raftTerm|raftIndex|raftAppliedIndex)$": "elections and sessions make other logs",
+    r"\.[Ee]ndpoint$|URLs\.0$": "the addresses differ",
+    r"^endpoint health.*\.took$|^lease timetolive LEASE --keys.*\.ttl$": "a measured time",
+    r"\.dbSize(InUse)?$": "ours is the size of the keys and values, not of a file",
+    r"\.HashKV\.hash$": "ours covers the keys at one revision, not the history",
+    r"^alarm list: .out.header": "etcd 3.4 sends no header here",
+    r"\.Status\.version$": "ours always says 3.5.1",
+}
+"""Fields that may differ, as "COMMAND: .PATH", with the reason. docs/etcd.md has the same list."""
+
+
+class Side:
+    def __init__(self, endpoints: list[str]) -> None:
+        self.endpoints = endpoints
+        self.lease = 0
+
+    def run(self, line: str, turn: int) -> dict[str, object]:
+        words, _, given = line.replace("LEASE", f"{self.lease:x}").partition(" <<< ")
+        tool = [str(require_etcd().with_name("etcdctl")), f"--endpoints={self.endpoints[turn % 3]}", "-w", "json", "--command-timeout=30s"]  # fmt: skip
+        subprocess.run(
+            [*tool, "get", "so that this member is up to date"], capture_output=True, check=True
+        )
+        with subprocess.Popen(
+            [*tool, *shlex.split(words)], stdin=-1, stdout=-1, stderr=-1, text=True
+        ) as ctl:
+            assert ctl.stdout is not None
+            first = ctl.stdout.readline() if words.startswith("watch") else ""
+            if '"Canceled":false' in first:
+                ctl.kill()
+            out, errors = ctl.communicate(given.replace("|", "\n"))
+        out = re.sub(r"127.0.0.1:\d+]", "", first + out)
+        answer = json.loads(out) if out.startswith(("{", "[")) else out
+        if words.startswith("lease grant") and isinstance(answer, dict):
+            self.lease = answer["ID"]
+        said = [x for x in errors.splitlines() if not x.startswith("{")]
+        return dict(
+            self.fields({"exit": ctl.returncode, "errors": said, "out": answer}, f"{line}: ")
+        )
+
+    def fields(self, value, path):
+        """The id of a lease is chosen by the cluster, and etcd lists its keys in any order."""
+        if isinstance(value, list):
+            value = dict(enumerate(sorted(value) if path.endswith(".keys") else value))
+        if isinstance(value, dict) and (value or path.endswith(".out")):
+            for name, inner in value.items():
+                yield from self.fields(inner, f"{path}.{name}")
+        else:
+            yield (
+                path,
+                "LEASE"
+                if value == self.lease and path.endswith((".lease", ".ID", ".id"))
+                else value,
+            )
+
+
+@pytest.fixture(params=ENGINES)
+def both(request, home):
+    spec = ClusterSpec("same", home / "data", etcd=True, etcd_port=0, engine=request.param)
+    with LocalCluster.launch(spec) as cluster, EtcdSide(home / "etcd") as real:
+        cluster.wait_ready(60)
+        yield (
+            [f"127.0.0.1:{port}" for port in real.members.ports],
+            [*cluster.etcd_endpoints().values()],
+        )
+
+
+def test_etcdctl_gets_the_same_answers(both):
+    sides, compared, unexplained = [*map(Side, both)], 0, []
+    for turn, line in enumerate(SCRIPT):
+        theirs, ours = (side.run(line, turn) for side in sides)
+        for path in theirs | ours:
+            compared += 1
+            is_listed = path in ours and any(re.search(pattern, path) for pattern in DIFFERENCES)
+            if theirs.get(path) != ours.get(path) and not is_listed:
+                unexplained.append(f"{path}: etcd {theirs.get(path)!r}, ours {ours.get(path)!r}")
+    print(f"{len(SCRIPT)} commands, {compared} fields", *unexplained, sep="\n")
+    assert not unexplained
+
+
+def test_a_refused_transaction_is_applied_by_no_member(both):
+    """In etcd 3.4.23 and 3.5.1 the other members apply it. So this line cannot be in the script."""
+    found = []
+    for side in map(Side, both):
+        assert "future revision" in str(side.run("txn <<< |put u 1|get u --rev=1000|||", 0))
+        found.append(["get u: .out.count" in side.run("get u", turn) for turn in range(3)])
+    print(f"members that have the key: etcd {found[0]}, ours {found[1]}")
+    assert not any(found[1])
+
+
+def drawn_op(rng: Random, revision: int, depth: int = 0):
+    def rarely(value):
+        return value if rng.random() < 0.15 else None
+
+    def keys():
+        return {"key": b"%d" % rng.randrange(9), "range_end": rng.choice([b"", b"", b"\0", b"6"])}
+
+    def compare():
+        target = rng.randrange(5)
+        name = ("version", "create_revision", "mod_revision", "value", "lease")[target]
+        operand = b"\x80" if name == "value" else rng.choice([0, 1, revision - 2])
+        return {**keys(), "target": target, "result": rng.randrange(4), name: operand}
+
+    past, kind = (
+        rng.randint(max(1, revision - 20), revision),
+        rng.choice("ppprrdttt"[: 9 - depth * 2]),
+    )
+    if kind == "p":
+        return pb.RequestOp(request_put={"key": keys()["key"], "value": rng.randbytes(4), "lease": rarely(1), "prev_kv": rarely(True)})  # fmt: skip
+    if kind == "d":
+        return pb.RequestOp(
+            request_delete_range={**keys(), "prev_kv": True} | ({"range_end": b""} if depth else {})
+        )
+    if kind == "r":
+        bounds = {
+            f"{a}_{b}_revision": rarely(past) for a in ("min", "max") for b in ("mod", "create")
+        }
+        order = (
+            {"sort_order": rng.randint(1, 2), "sort_target": rng.choice([0, 4])}
+            if rng.random() < 0.5
+            else {}
+        )
+        flags = {"keys_only": rarely(True), "count_only": rarely(True), "revision": rarely(past)}
+        return pb.RequestOp(
+            request_range={**keys(), **bounds, **order, **flags, "limit": rng.randrange(4)}
+        )
+    branches = {name: [drawn_op(rng, revision, depth + 1) for _ in range(rng.randrange(4))] for name in ("success", "failure")}  # fmt: skip
+    return pb.RequestOp(
+        request_txn={"compare": [compare() for _ in range(rng.randrange(3))], **branches}
+    )
+
+
+def answer_to(channel, op):
+    kind = op.WhichOneof("request")
+    call = getattr(stubs.KVStub(channel), kind.removeprefix("request").title().replace("_", ""))
+    try:
+        return re.sub(
+            r" *(cluster_id|member_id|raft_term): \d+\n", "", str(call(getattr(op, kind)))
+        )
+    except grpc.RpcError as error:
+        return f"{error.code()} {error.details()}"
+
+
+def test_random_requests_get_the_same_answers(both):
+    """This reaches what etcdctl cannot send: nested transactions, compares of ranges, filters."""
+    rng, revision = Random(1), 1
+    with ExitStack() as stack:
+        theirs, ours = channels = [
+            stack.enter_context(grpc.insecure_channel(side[1])) for side in both
+        ]
+        for channel in channels:
+            stubs.LeaseStub(channel).LeaseGrant(pb.LeaseGrantRequest(TTL=600, ID=1))
+        for _ in range(1_500):
+            op = drawn_op(rng, revision)
+            answer = answer_to(ours, op)
+            assert answer == answer_to(theirs, op), op
+            revision = max([revision, *map(int, re.findall(r" revision: (\d+)", answer))])
+    assert revision > 500
