@@ -74,6 +74,7 @@ def engines_command(
     type=click.Choice(ENGINES),
     help="In `keys`: only this one.",
 )
+@click.option("--in-order", is_flag=True, help="In `keys`: write them in order, not at random.")
 @rounds_option
 @data_option
 @json_option

@@ -1,90 +1,74 @@
-"""The ordered set of all keys. It is sorted only when a range is read.
+"""An ordered set of keys, in buckets that are sorted only when somebody needs their order.
 
-Theory of operation. Writes should not pay for an order that nobody reads. A new key is appended to
-`_fresh`, and a removed key is added to `_dead`; both take O(1). A range first sorts the fresh keys
-into `_recent`. (list.sort finds the sorted parts and merges them.) Then it merges `_recent` with
-`_sorted` while it reads, and skips dead keys.
-
-When `_recent` is larger than a sixteenth of `_sorted`, it is merged into it. So there is one pass
-over all n keys per n / 16 new ones. With a merge for every range, each range after a put would take
-O(n). Dead keys are deleted when there are more than a quarter of the live keys. So a removal takes
-O(1) on average, and the set never holds more than 5/4 of the live keys + 1,024. The alternative, a
-sorted list in buckets, costs 1 to 2 µs for every new key, and most clusters never read a range.
-
-Measured (2-core EPYC, 16-byte keys): 0.15 µs per new key. The first range takes 70 ms after 100,000
-new keys, and 1.7 s after 1,000,000.
+A new key is only appended to its bucket. A scan, a removal or a split sorts that one bucket, which takes about
+1 ms. With one list for all keys, the first scan of a million new keys stopped the node for 4 s.
 """
 
 from __future__ import annotations
 
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right, insort
 from collections.abc import Iterator
-from heapq import merge
 from typing import Final
 
-_DEAD_FLOOR: Final = 1_024
-_RECENT_FLOOR: Final = 1_024
-_RECENT_SHARE: Final = 16
+BUCKET_KEYS: Final = 2_048
+"""A bucket is sorted when it has got so many new keys. Then it is split, if it is larger."""
+RUN_KEYS: Final = 128
+"""A scan gives keys in lists of this size. In one loop of C, the processor fetches their values at once."""
+_INSERTED_MAX: Final = 32
+"""So many binary searches are cheaper than a sort, which looks at every key."""
 
 
 class KeyIndex:
-    """A set of keys with ordered iteration. The caller adds only keys that are not in it."""
+    """The caller adds only keys that are not in the set, and removes only keys that are."""
 
-    __slots__ = ("_dead", "_fresh", "_recent", "_sorted")
+    __slots__ = ("_bounds", "_fresh", "_sorted")
 
     def __init__(self) -> None:
-        self._sorted: list[bytes] = []
-        self._recent: list[bytes] = []
-        self._fresh: list[bytes] = []
-        self._dead: set[bytes] = set()
-
-    def __len__(self) -> int:
-        return len(self._sorted) + len(self._recent) + len(self._fresh) - len(self._dead)
+        self._bounds: list[bytes] = []
+        """Bucket n has the keys from bound n - 1 up to bound n."""
+        self._sorted: list[list[bytes]] = [[]]
+        self._fresh: list[list[bytes]] = [[]]
 
     def add(self, key: bytes) -> None:
-        """Add a key that is not in the set."""
-        if self._dead and key in self._dead:
-            self._dead.remove(key)
-        else:
-            self._fresh.append(key)
+        """Add a key."""
+        fresh = self._fresh[bisect_right(self._bounds, key)]
+        fresh.append(key)
+        if len(fresh) >= BUCKET_KEYS:
+            self._sorted_bucket(key)
 
     def discard(self, key: bytes) -> None:
-        """Remove a key that is in the set."""
-        self._dead.add(key)
-        if len(self._dead) > _DEAD_FLOOR + len(self) // 4:
-            self._sorted = [k for k in self._sorted if k not in self._dead]
-            self._recent = [k for k in self._recent if k not in self._dead]
-            self._fresh = [k for k in self._fresh if k not in self._dead]
-            self._dead = set()
+        """Remove a key."""
+        number = self._sorted_bucket(key)
+        keys = self._sorted[number]
+        del keys[bisect_left(keys, key)]
+        if not keys and self._bounds:
+            del self._sorted[number], self._fresh[number], self._bounds[max(0, number - 1)]
 
-    def between(self, start: bytes, end: bytes) -> Iterator[bytes]:
-        """Yield the keys with start ≤ key < end, in order. An empty end means no upper bound.
+    def between(self, start: bytes, end: bytes) -> Iterator[list[bytes]]:
+        """Yield the keys with start ≤ key < end, in order. The set must not change meanwhile."""
+        while start < end:
+            number = self._sorted_bucket(start)
+            keys = self._sorted[number]
+            inside = range(bisect_left(keys, start), bisect_left(keys, end), RUN_KEYS)
+            start = self._bounds[number] if number < len(self._bounds) else end
+            for first in inside:
+                yield keys[first : min(first + RUN_KEYS, inside.stop)]
 
-        The set must not change while the iterator is in use.
-        """
-        self._sort()
-        dead = self._dead
-        keys = _slice(self._sorted, start, end)
-        if self._recent:
-            keys = merge(keys, _slice(self._recent, start, end))
-        for key in keys:
-            if key not in dead:
-                yield key
-
-    def _sort(self) -> None:
-        """Sort the fresh keys into `_recent`, and merge that into `_sorted` if it is large."""
-        if not self._fresh:
-            return
-        self._recent += self._fresh
-        self._recent.sort()
-        self._fresh = []
-        if len(self._recent) > _RECENT_FLOOR + len(self._sorted) // _RECENT_SHARE:
-            self._sorted += self._recent
-            self._sorted.sort()
-            self._recent = []
-
-
-def _slice(keys: list[bytes], start: bytes, end: bytes) -> Iterator[bytes]:
-    """Yield the keys of an ordered list with start ≤ key < end, without copying the list."""
-    stop = bisect_left(keys, end) if end else len(keys)
-    return (keys[position] for position in range(bisect_left(keys, start), stop))
+    def _sorted_bucket(self, key: bytes) -> int:
+        """Sort the bucket of a key, and return its number."""
+        number = bisect_right(self._bounds, key)
+        keys, fresh = self._sorted[number], self._fresh[number]
+        if len(fresh) > _INSERTED_MAX:
+            keys += fresh
+            keys.sort()
+        else:
+            for new in fresh:
+                insort(keys, new)
+        fresh.clear()
+        if len(keys) <= BUCKET_KEYS:
+            return number
+        half = len(keys) // 2
+        self._sorted[number : number + 1] = keys[:half], keys[half:]
+        self._fresh.insert(number, [])
+        self._bounds.insert(number, keys[half])
+        return number + (key >= keys[half])

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import gc
-from collections import defaultdict
 from collections.abc import Generator, Iterable, Iterator
+from itertools import chain
 from typing import Final
 
 from node.engines.index import KeyIndex
@@ -20,8 +20,7 @@ class MemoryEngine(Engine[V]):
 
     def __init__(self) -> None:
         self._values: dict[bytes, V] = {}
-        self._indexes: defaultdict[int, KeyIndex] = defaultdict(KeyIndex)
-        """One for each first byte, so that a scan of a small table does not sort a large one."""
+        self._index = KeyIndex()
 
     def get(self, key: bytes) -> V | None:
         """See `Engine.get`."""
@@ -29,11 +28,8 @@ class MemoryEngine(Engine[V]):
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, V]]:
         """See `Engine.scan`."""
-        values = self._values
-        for first, index in sorted(self._indexes.items()):
-            if start[:1] <= bytes([first]) < end:
-                for key in index.between(start, end):
-                    yield key, values[key]
+        runs, value = self._index.between(start, end), self._values.__getitem__
+        return chain.from_iterable(zip(keys, list(map(value, keys)), strict=True) for keys in runs)
 
     def batch(self, changes: Iterable[Change[V]], time_ms: int = 0) -> None:
         """See `Engine.batch`."""
@@ -41,10 +37,10 @@ class MemoryEngine(Engine[V]):
         for key, value in changes:
             if value is not None:
                 if key not in values:
-                    self._indexes[key[0]].add(key)
+                    self._index.add(key)
                 values[key] = value
             elif values.pop(key, None) is not None:
-                self._indexes[key[0]].discard(key)
+                self._index.discard(key)
 
     def snapshot(self) -> Generator[Row[V], None, None]:
         """Copy the references. An old value stays in memory only until it was read."""

@@ -50,6 +50,8 @@ class Settings:
     keys: int = 1_000_000
     rounds: int = 5
     seconds: float = 5.0
+    in_order: bool = False
+    """Whether the keys are written in their order. Then neighbours also lie together in memory."""
 
 
 def etcd(settings: Settings, say: Callable[[str], None]) -> BenchReport:
@@ -127,13 +129,16 @@ def _gateway(settings: Settings, say: Callable[[str], None]) -> dict[str, float 
 
 def _many_keys(engine: str, settings: Settings) -> dict[str, float | None]:
     keys, value = settings.keys, bytes(VALUE_BYTES)
+    names = (
+        sorted(map(key_of, range(keys))) if settings.in_order else list(map(key_of, range(keys)))
+    )
     with _cluster(settings.directory, engine=engine, history_bytes=HISTORY_BYTES) as (
         cluster,
         store,
     ):
         began = time.monotonic()
         for first in range(0, keys, BULK):
-            store.client.put_many((key_of(n), value) for n in range(first, min(keys, first + BULK)))
+            store.client.put_many((key, value) for key in names[first : first + BULK])
         filled_s = time.monotonic() - began
         restarts = [_restart_s(cluster, store.client) for _ in range(settings.rounds)]
         rebuild_s = _restart_s(cluster, store.client, lost="engine")
