@@ -131,7 +131,7 @@ class ClusterSpec(NodeSettings):
 def require_extra(extra: str, module: str) -> None:
     """Raise `CommandError` (unfit) unless a module of one of raftdeck's extras is installed."""
     if find_spec(module) is None:
-        text = f"{module} is missing; in raftdeck's directory, run: pip install '.[{extra}]'"
+        text = f"{module} is missing; in raftdeck's directory, run: pip install '.[{extra}]' (or pipx install --force)"
         raise CommandError(Exit.UNFIT, text)
 
 

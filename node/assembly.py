@@ -124,13 +124,16 @@ def _runtime(core: Core, ports: Ports) -> GroupRuntime:
     """Give a group the state in its engine, or else that of its snapshot. Raises SnapshotError."""
     group = core.config.group
     disk = ports.engines[group] if ports.engines else None
-    snapshot = ports.snapshots.newest(group, core.log.start.index) if ports.snapshots else None
     machine = KeyValueMachine(disk=disk)
+    if disk is not None:
+        disk.trust()  # if the snapshot is damaged, the engine is the only good copy here
+    snapshot = ports.snapshots.newest(group, core.log.start.index) if ports.snapshots else None
     kept = Index(machine.state.index)
     is_behind = snapshot is not None and kept < snapshot.place.index
     if disk and kept and (is_behind or not core.log.matches(kept, Term(machine.state.term))):
         disk.clear(f"the log does not continue from its index {kept}")
         machine, kept = KeyValueMachine(disk=disk), Index(0)
+        disk.trust()
     if snapshot is not None:
         try:
             # A damaged snapshot is refused in both cases, because the next power cut would need it.
@@ -143,7 +146,5 @@ def _runtime(core: Core, ports: Ports) -> GroupRuntime:
         runtime.restored(snapshot)
     if kept:
         runtime.resumed(kept)
-    if disk is not None:
-        runtime.machine_on_disk = True
-        disk.trust()
+    runtime.machine_on_disk = disk is not None
     return runtime

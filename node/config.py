@@ -119,7 +119,7 @@ class NodeSettings:
         "memory", "Where a node keeps the keys (docs/engines.md).", choices=ENGINES
     )
     history_bytes: int = _setting(
-        0, "Keep so much history for watches and past revisions. 0: 1/16 segment; with --etcd 1 segment.", "BYTES",
+        0, "Keep so much history for watches and past revisions. 0: 4 MiB, or 64 MiB with --etcd (at the default segment size).", "BYTES",
     )  # fmt: skip
     etcd: bool = False
     """Whether the cluster serves etcd's API (`cluster.etcd`)."""

@@ -315,7 +315,8 @@ class MultiRaft:
                     )
                 )
             group.take_reads(ready.reads)
-            if ready.offer is not None and self.snapshot_transfer is not None:
+            # The offered snapshot may have been installed in this very turn.
+            if ready.offer and ready.offer.index > group.core.commit and self.snapshot_transfer:
                 self.snapshot_transfer.take_offer(ready.offer, now)
         if self.snapshot_transfer is not None:
             leaving += self.snapshot_transfer.step(now)

@@ -183,7 +183,7 @@ class NodeProcess:
                 engine.close()
         except EngineError as error:
             for engine in self._engines:
-                engine.distrust()
+                engine.fail()
             raise EngineError(
                 f"{error}; check the disk. The next start rebuilds the engine"
             ) from None

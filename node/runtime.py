@@ -365,10 +365,13 @@ class GroupRuntime:
     def _tell_time(self, now: int) -> None:
         """As a leader without other writes, write the time when the machine needs it."""
         core, due_ms = self.core, self.machine.due_ms
+        if self._store.disk_full:  # renewals may be refused now, so time stands still
+            self._time_base_ms, self._led_since_ns = self.machine.leader_time_ms, now
+            return
         if core.role is not Role.LEADER or core.hands_over or self.applied < core.log.last_index:
             return
         self._note_leadership(now)
-        if due_ms is not None and self._leader_time_ms(now) >= due_ms and not self._store.disk_full:
+        if due_ms is not None and self._leader_time_ms(now) >= due_ms:
             self._append([(1, len(self.noop).to_bytes(4, "little") + self.noop)], now)
 
     def _note_leadership(self, now: int) -> None:

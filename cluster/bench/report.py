@@ -41,7 +41,7 @@ class Ratio:
     @property
     def goal_text(self) -> str:
         """The goal for people; empty without one."""
-        return "" if self.goal is None else f"{'≤ ' if self.at_most else ''}{self.goal:.2f}"
+        return "" if self.goal is None else f"{'≤ ' if self.at_most else ''}{self.goal:,.2f}"
 
     @property
     def verdict(self) -> str:

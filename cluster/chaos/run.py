@@ -31,6 +31,7 @@ from cluster.check.verdict import Finding, Verdict, worst
 from cluster.client.api import Client
 from cluster.client.types import FOLLOWER, ClientError, Range, prefix_end
 from cluster.closing import Closing
+from cluster.etcd.store import Store
 from cluster.exits import CommandError, Exit
 from cluster.load.workload import WorkloadError
 from cluster.local import LocalCluster, node_error
@@ -38,6 +39,8 @@ from cluster.spec import ClusterSpec
 from cluster.supervisor.processes import NodeProgram
 from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.tables import headline, obstacles
+from node.engines.proofs import SignedHead
+from node.kv.model import ReadProof
 from node.raft.types import NodeId
 from wal import SyncPolicy
 
@@ -148,6 +151,8 @@ class Run(Closing):
             found.append(self._clients.finish())
         if recovery.verdict is Verdict.PASS and len(self._cluster.frame().nodes) > 1:
             found.append(self._compare_replicas())
+            if (self._cluster.spec.engine, self._cluster.spec.groups) == ("ledger", 1):
+                found.append(self._compare_ledgers())
         try:
             logs = check_directory(self._cluster.spec.data_dir)
         except OSError as error:  # a node may still write a lot
@@ -249,6 +254,25 @@ class Run(Closing):
         except ClientError as error:
             problem = str(error)
         return Finding("replica equality", Verdict.UNKNOWN, problem)
+
+    def _compare_ledgers(self) -> Finding:
+        """Let each node prove that its ledger continues that of the node before."""
+        head: SignedHead | None = None
+        with Client(self._cluster.endpoints(), RECOVERY_S) as client:
+            for node in self._cluster.endpoints().nodes:
+                try:
+                    proof = (
+                        Store(client, None, FOLLOWER, node)
+                        .do(ReadProof(b"", head.size if head else 0))
+                        .proof
+                    )
+                except ClientError as error:
+                    return Finding("ledger equality", Verdict.UNKNOWN, str(error))
+                assert proof is not None
+                if flaw := proof.flaw(head):
+                    return Finding("ledger equality", Verdict.FAIL, f"n{node}: {flaw}")
+                head = proof.head
+        return Finding("ledger equality", Verdict.PASS, "all nodes have proven the same entries")
 
     def _compare(self, client: Client, prefix: bytes, revision: int) -> Finding:
         replicas = []

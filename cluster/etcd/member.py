@@ -15,7 +15,7 @@ from cluster.etcd.messages import Fields
 from cluster.etcd.paging import dialogue
 from cluster.view.frames import ClusterFrame, ProcessState
 from node.kv import commands
-from node.kv.model import Read, Result, Select, Write, pack, unpack_result
+from node.kv.model import Read, Result, Select, Write, pack, result_of, unpack_result
 from node.raft.types import NodeId
 
 LEADERLESS_MS: Final = 3_000
@@ -54,6 +54,11 @@ class Member:
         """Whether the node has known no leader for a while."""
         return self.frame.unix_ms - self._had_leader_ms > LEADERLESS_MS
 
+    @property
+    def freshest(self) -> ReadMode:
+        """The best mode of a read that must also work without a leader."""
+        return FOLLOWER if self._has_leader.is_set() else LOCAL
+
     def header(self, revision: int = 0) -> Fields:
         """Return the header of a response. The id of a member is the number of its node."""
         self.revision = max(self.revision, revision)
@@ -63,15 +68,16 @@ class Member:
     async def write(self, request: Write) -> Result:
         """Apply a request, at most once."""
         operation = commands.request(request)
-        if not self._has_leader.is_set():
-            await asyncio.wait_for(self._has_leader.wait(), TIMEOUT_S)
+        await self._leader()
         outcome = await self._client.submit(operation)
         self.wrote.set()
         self.revision = max(self.revision, outcome.revision)
-        return unpack_result(outcome.detail).accepted()
+        return result_of(outcome)
 
     async def read(self, request: Select | Read, mode: ReadMode = FOLLOWER) -> Result:
         """Read from the node: linearizably, or with `LOCAL` from what it has applied."""
+        if mode is FOLLOWER:
+            await self._leader()
         queries = dialogue(request)
         try:
             query = next(queries)
@@ -80,6 +86,10 @@ class Member:
         except StopIteration as end:
             result: Result = end.value
             return result
+
+    async def _leader(self) -> None:
+        if not self._has_leader.is_set():
+            await asyncio.wait_for(self._has_leader.wait(), TIMEOUT_S)
 
     async def _ask(self, query: Read, mode: ReadMode) -> Result:
         told = self.revision

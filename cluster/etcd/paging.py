@@ -15,7 +15,6 @@ from node.kv.model import (
     Read,
     ReadEvents,
     ReadPage,
-    ReadSummary,
     RefusedError,
     Result,
     Select,
@@ -55,7 +54,11 @@ def _select(request: Select) -> Dialogue:
     count, size = page.count, 0
     while page.next_key:
         page = yield replace(
-            query, key=page.next_key, revision=revision, wanted=query.wanted - len(items)
+            query,
+            key=page.next_key,
+            revision=revision,
+            is_first=False,
+            wanted=query.wanted - len(items),
         )
         items += page.items
         count += page.count
@@ -67,10 +70,7 @@ def _select(request: Select) -> Dialogue:
 
 
 def _whole_revisions(query: ReadEvents) -> Dialogue:
-    """Read events, but never a part of a revision. Revision 0 stands for the next one."""
-    if query.revision <= 0:
-        now = (yield ReadSummary()).revision
-        return Result(now, next_event=(now + 1, 0))
+    """Read events, but never a part of a revision."""
     page = yield query
     events = list(page.events)
     while page.next_event[0] == query.revision <= page.revision:

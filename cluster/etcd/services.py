@@ -80,6 +80,8 @@ class Services:
 
     def __getattr__(self, name: str) -> Callable[[Any, Any], Awaitable[None]]:
         """Return the handler of a method that raftdeck does not have."""
+        if not name[0].isupper():
+            raise AttributeError(name)
 
         async def refuse(_request: Any, context: Any) -> None:
             await context.abort(StatusCode.UNIMPLEMENTED, f"raftdeck has no {name}: docs/etcd.md")
@@ -224,6 +226,8 @@ class Services:
     @_call
     async def MemberAdd(self, request: Any, context: Any) -> Any:
         """Start a new node, and wait until it votes. The URLs of the request are not used."""
+        if request.isLearner:
+            raise CallError(StatusCode.UNIMPLEMENTED, "raftdeck has no members that only learn")
         (added,) = await self._with_cluster(LocalCluster.add_nodes)
         members = {node: self._described(node) for node in (*self._member.frame.voters(), added)}
         header = self._member.header()

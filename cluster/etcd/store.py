@@ -29,6 +29,7 @@ from node.kv.model import (
     Put,
     Read,
     ReadEvents,
+    ReadSummary,
     RefusedError,
     Result,
     Revoke,
@@ -37,6 +38,7 @@ from node.kv.model import (
     Why,
     Write,
     pack,
+    result_of,
     unpack_result,
 )
 from node.raft.types import NodeId
@@ -78,7 +80,7 @@ class Store:
         submit = self.client.submit
         if not isinstance(request, Select | Read):
             outcome = submit(commands.request(request), self.timeout).result()
-            return unpack_result(outcome.detail).accepted()
+            return result_of(outcome)
         queries = dialogue(request)
         try:
             query = next(queries)
@@ -95,7 +97,9 @@ class Store:
         A result has only whole revisions. One without events tells the progress, 50 times a second. After
         an error, a new watch continues at `next_event[0]` of the last result.
         """
-        first = revision if revision > 0 else self.do(ReadEvents(key, end, 0)).next_event[0]
+        now = self.do(ReadSummary())
+        if 0 < revision < now.oldest:
+            raise RefusedError(Why.COMPACTED, now.oldest)
 
         def follow(revision: int, reader: int) -> Iterator[Result]:
             while True:
@@ -105,7 +109,7 @@ class Store:
                 if revision > result.revision:
                     time.sleep(POLL_S)
 
-        return follow(first, secrets.randbits(62))
+        return follow(revision if revision > 0 else now.revision + 1, secrets.randbits(62))
 
     @contextlib.contextmanager
     def lease(self, ttl_s: int, lost: Callable[[], object] = lambda: None) -> Iterator[int]:

@@ -73,10 +73,11 @@ class Stream:
     async def take(self, request: Any) -> None:
         """Handle a WatchRequest."""
         await self.has_room.wait()
-        now = (await self._member.read(ReadSummary(), LOCAL)).revision
+        summary = await self._member.read(ReadSummary(), self._member.freshest)
+        now = summary.revision
         match request.WhichOneof("request_union"):
             case "create_request":
-                self._create(request.create_request, now)
+                self._create(request.create_request, now, summary.oldest)
             case "cancel_request" if request.cancel_request.watch_id in self.watches:
                 self.cancel(self.watches[request.cancel_request.watch_id], now)
             case "progress_request":
@@ -122,7 +123,7 @@ class Stream:
             self._progress_from = 0
             self._send(revision, _WHOLE_STREAM)
 
-    def _create(self, request: Any, now: int) -> None:
+    def _create(self, request: Any, now: int, oldest: int) -> None:
         key, reason = request.key or b"\0", ""
         bound = upper_bound(key, request.range_end)
         if key >= bound:
@@ -140,6 +141,8 @@ class Stream:
         first = request.start_revision or now + 1
         self.watches[number] = _Watch(self, number, request, key, bound, first, time.monotonic())
         self._send(now, number, created=True)
+        if first < oldest:
+            self.cancel(self.watches[number], 0, oldest)
 
     def _send(self, revision: int, watch_id: int, **fields: object) -> None:
         header = self._member.header(revision)

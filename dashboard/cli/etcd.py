@@ -8,6 +8,7 @@ import math
 import os
 import re
 import shlex
+import signal
 import subprocess
 import threading
 import time
@@ -50,7 +51,7 @@ _FIELDS: Final[dict[str, model.Field]] = {
     "lease": "lease",
 }  # fmt: skip
 _COMPARE: Final = re.compile(rf"\s*({'|'.join(_FIELDS)})\((.+?)\)\s*(!=|==?|<|>)(.*)")
-_REVISION: Final = click.IntRange(1, 1 << 62)
+_REVISION: Final = click.IntRange(1)
 _lease_argument: Final = click.argument("number", metavar="LEASE", callback=lease_id)
 
 
@@ -104,16 +105,19 @@ def txn(
 
     \b
     COMPARE  value|version|create|mod|lease(KEY) =|!=|<|> OPERAND
-    STEP     put KEY VALUE | get KEY [END] | del KEY [END]
+    STEP     put KEY VALUE | get KEY [END] | del KEY [END]; END may be --prefix
 
     Each option may be given several times. Quote words with spaces as in a shell.
     """  # noqa: D301 - click needs the character
     if not (compares or then or otherwise):
         raise click.UsageError("give at least one --if, --then or --else")
-    result = _do(
-        Txn([*map(_compare, compares)], [*map(_step, then)], [*map(_step, otherwise)]), options
+    request = Txn([*map(_compare, compares)], [*map(_step, then)], [*map(_step, otherwise)])
+    result = _do(request, options)
+    done = zip(request.then if result.succeeded else request.otherwise, result.results, strict=True)
+    deleted = "".join(f"; {one.count:,} deleted" for step, one in done if isinstance(step, Delete))
+    note(
+        f"{'succeeded' if result.succeeded else 'a condition failed'}; revision {result.revision}{deleted}"
     )
-    note(f"{'succeeded' if result.succeeded else 'a condition failed'}; revision {result.revision}")
     lines = [f"{legible(x.key)}\t{legible(x.value)}" for one in result.results for x in one.items]
     steps = [{"count": one.count, "items": [*map(item_json, one.items)]} for one in result.results]
     _show(
@@ -143,19 +147,29 @@ def _compare(text: str) -> Compare:
 def _step(text: str) -> Step:
     with contextlib.suppress(ValueError):
         match shlex.split(text):
+            case ["get" | "del" as word, "--prefix", key] | [
+                "get" | "del" as word,
+                key,
+                "--prefix",
+            ]:
+                return (Select if word == "get" else Delete)(*with_prefix(os.fsencode(key)))
+            case [_, *words] if any(word.startswith("--") for word in words):
+                pass  # taken as a key, an option could delete the wrong range
             case ["put", key, value]:
                 return Put(key_of(key), os.fsencode(value))
             case ["get" | "del" as word, key, *end] if len(end) <= 1:
                 return (Select if word == "get" else Delete)(key_of(key), os.fsencode("".join(end)))
-    raise click.UsageError(f"{text!r}: a step is put KEY VALUE, get KEY [END], or del KEY [END]")
+    raise click.UsageError(
+        f"{text!r}: a step is put KEY VALUE, get KEY [END], or del KEY [END]; END may be --prefix"
+    )
 
 
-@verb("compact", example="raftdeck kv compact 1000")
+@verb("compact", example="raftdeck kv compact 2")
 @click.argument("revision", type=_REVISION)
 @_common
 def compact(revision: int, **options: Any) -> None:
     """Forget the history before REVISION. The keys stay."""
-    result = _do(model.Compact(revision), options)
+    result = _do(model.Compact(min(revision, 1 << 62)), options)
     _show(options, f"the history begins at {revision}", oldest=revision, revision=result.revision)
 
 
@@ -304,7 +318,7 @@ def lock(name: str, command: Sequence[str], ttl: int, wait: float | None, **opti
     can lose the lock without knowing. So send the token with each write, and let the receiver refuse a
     token that is lower than one it has seen.
 
-    Exits as COMMAND does, or with 1 if the lease has ended.
+    Exits as COMMAND does, or with 1 if the lease has ended. Then COMMAND gets SIGTERM.
     """
     lost = threading.Event()
     with (
@@ -330,10 +344,12 @@ def _run_until(lost: threading.Event, command: Sequence[str], token: int) -> int
         process = subprocess.Popen(command, env=os.environ | {"RAFTDECK_LOCK_TOKEN": str(token)})
     except OSError as error:
         raise CommandError(Exit.USAGE, f"{command[0]}: {error.strerror}") from None
+    before = signal.signal(signal.SIGHUP, lambda number, _: process.send_signal(number))
     try:
         while process.poll() is None and not lost.wait(0.02):
             continue
     finally:
+        signal.signal(signal.SIGHUP, before)
         process.terminate()
         with contextlib.suppress(subprocess.TimeoutExpired):
             process.wait(END_S)

@@ -62,7 +62,7 @@ _file: Final = click.option(
 
 _revision: Final = click.option(
     "--revision",
-    type=click.IntRange(1, 1 << 62),
+    type=click.IntRange(1),
     metavar="N",
     help="Read the state of a past revision.",
 )

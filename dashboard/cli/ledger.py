@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from base64 import b64encode
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final
@@ -23,8 +24,9 @@ from dashboard.cli.support import (
     print_json,
     verb,
 )
-from node.engines.directory import ENGINE_DIRECTORY
+from node.engines.directory import DAMAGED, ENGINE_DIRECTORY
 from node.engines.ledger import CheckedLedger, read_head
+from node.engines.merkle import MerkleTree
 from node.engines.proofs import Proof, SignedHead
 from node.engines.protocol import EngineError
 from node.kv.model import Item, ReadProof
@@ -80,10 +82,10 @@ def prove(key: str, **options: Any) -> None:
         "key": legible(item.key),
         "data": f"{legible(item.value, 100)} (revision {item.mod_revision})",
         "timestamp": f"{entry.timestamp} ms of replicated time",
-        "hash": entry.hash.hex(),
-        "link": entry.link.hex(),
-        "root": proof.head.root.hex(),
-        "signed by": proof.head.public_key.hex(),
+        "hash": _text(entry.hash),
+        "link": _text(entry.link),
+        "root": _text(proof.head.root),
+        "signed by": _text(proof.head.public_key),
         "proven": proven,
     }
     click.echo("\n".join(f"{name:<10} {text}" for name, text in lines.items()))
@@ -99,16 +101,24 @@ def prove(key: str, **options: Any) -> None:
 def verify(since: Path | None, cluster: str | None, as_json: bool) -> int:
     """Check every byte of every ledger, and name a damaged entry.
 
-    With --cluster, the cluster may be stopped. Exits with 1 if a ledger is damaged.
+    With --cluster, the cluster may be stopped. Exits with 1 if a ledger is damaged. A node that is behind has fewer
+    entries, and so another root. The entries that two nodes both have must be equal.
     """
     earlier, found = _earlier(since), []
+    trees: dict[Path, MerkleTree] = {}
     for directory in _directories(cluster):
         try:
+            if directory.suffix == DAMAGED:
+                raise EngineError(
+                    f"the node has rebuilt a damaged ledger, and kept it as {directory}"
+                )
             checked = CheckedLedger(directory)
             if since and earlier:
                 checked.require(earlier, since)
             size = checked.tree.size
-            intact, text = True, f"{size:,} entries, root {checked.tree.root(size).hex()}"
+            _require_same(directory, checked.tree, trees)
+            trees[directory] = checked.tree
+            intact, text = True, f"{size:,} entries, root {_text(checked.tree.root(size))}"
         except (EngineError, OSError) as error:
             intact, text = False, str(error)
         found.append({"node": directory.parts[-3], "intact": intact, "text": text})
@@ -118,13 +128,24 @@ def verify(since: Path | None, cluster: str | None, as_json: bool) -> int:
         print_json({"schema": _SCHEMA, "ledgers": found})
     if not all(one["intact"] for one in found):
         raise CommandError(
-            Exit.FAILED, "keep a copy of a damaged ledger: its node rebuilds it when it starts"
+            Exit.FAILED,
+            "a ledger was changed. Stop its node, move the directory away, and start the node again",
         )
     return int(Exit.HELD)
 
 
 for _command in (head, prove, verify):
     ledger.add_command(_command)
+
+
+def _require_same(directory: Path, tree: MerkleTree, others: dict[Path, MerkleTree]) -> None:
+    """Raise `EngineError` if two ledgers of a group differ in the entries that both have."""
+    for place, other in others.items():
+        size = min(tree.size, other.size)
+        if place.name == directory.name and tree.root(size) != other.root(size):
+            raise EngineError(
+                f"its first {size:,} entries differ from those of {place.parts[-3]}: one of the two was written anew"
+            )
 
 
 def _directories(cluster: str | None) -> Iterator[Path]:
@@ -140,6 +161,7 @@ def _directories(cluster: str | None) -> Iterator[Path]:
     if spec.engine != "ledger":
         raise CommandError(Exit.USAGE, f"the engine of {spec.name} is {spec.engine}, not ledger")
     for node in spec.node_ids:
+        yield from sorted(spec.node_dir(node).glob(f"{ENGINE_DIRECTORY}/*{DAMAGED}"))
         yield from (spec.node_dir(node) / ENGINE_DIRECTORY / str(n) for n in range(spec.groups))
 
 
@@ -159,3 +181,8 @@ def _proven(key: bytes, options: dict[str, Any]) -> Proof:
     if flaw := proof.flaw(earlier):
         raise CommandError(Exit.FAILED, f"{flaw}; see: raftdeck ledger verify")
     return proof
+
+
+def _text(hashed: bytes) -> str:
+    """Return a hash as JSON has it."""
+    return b64encode(hashed).decode()

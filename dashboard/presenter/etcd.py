@@ -4,15 +4,17 @@ from __future__ import annotations
 
 from cluster.view.frames import ClusterFrame, NodeFrame
 from cluster.view.signs import UNKNOWN
-from dashboard.presenter.text import Row, Span, box, count, decimal, fit, scaled, scaled_bytes
+from dashboard.presenter.text import Row, Span, box, decimal, fit, scaled, scaled_bytes
 from dashboard.presenter.view import Picture, Size, View, nodes_shown
 from node.status.metrics import MapSnapshot
 
-_ROW = " {:<4} {:>10} {:>6} {:>8} {:>7}  {:>10} {:>7} {:>13}"
-_TITLES = ("node", "keys", "size", "watchers", "leases", "engine got", "wrote", "amplification")
+_ROW = " {:<4} {:>9} {:>6} {:>10} {:>7} {:>8} {:>6} {:>6} {:>6} {:>6}"
+_TITLES = ("node", "keys", "size", "revision", "history", "watchers", "leases", "in", "out", "WA")
+_HISTORY = "history  revisions that can be read or watched"
 _LEGEND = (
-    "engine got  bytes of keys, history and sessions since the node started",
-    "wrote       bytes that the engine gave to the kernel for them",
+    "in       bytes that the engine got since its start: keys, history, sessions",
+    "out      bytes that it gave to the kernel for them",
+    "WA       write amplification: out / in. Small batches make it large",
 )
 
 
@@ -24,7 +26,7 @@ def map_summary(frame: ClusterFrame) -> str:
     leader = frame.leader()
     own = (leader and _map_of(frame.node(leader))) or maps[0]
     watchers = sum(one.watchers for one in maps)
-    text = f"keys {scaled(own.keys, 7)} · watchers {watchers:,} · leases {own.leases:,}"
+    text = f"[d] keys {scaled(own.keys, 7)} · watchers {watchers:,} · leases {own.leases:,}"
     return f"{text} · {own.engine} writes {_amplification(own)}" if own.user_bytes else text
 
 
@@ -37,14 +39,16 @@ def map_page(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
         cells = [UNKNOWN] * (len(_TITLES) - 1)
         if own := _map_of(part):
             engine = own.engine
-            cells[:4] = (
+            cells[:6] = (
                 scaled(own.keys, 10),
                 scaled_bytes(own.item_bytes),
-                count(own.watchers),
-                count(own.leases),
+                scaled(own.revision, 10),
+                scaled(own.revision - max(0, own.oldest - 1), 7),
+                scaled(own.watchers, 8),
+                scaled(own.leases, 6),
             )
             if own.user_bytes:
-                cells[4:] = (
+                cells[6:] = (
                     scaled_bytes(own.user_bytes),
                     scaled_bytes(own.written_bytes),
                     _amplification(own),
@@ -55,7 +59,7 @@ def map_page(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
         if engine == "memory"
         else _LEGEND
     )
-    lines += [(f" {text}", "dim") for text in ("", *legend)]
+    lines += [(f" {text}", "dim") for text in ("", _HISTORY, *legend)]
     rows = [fit([line], size.width - 2) for line in lines]
     return box([("KEYS", "title"), (f"  engine {engine}", "dim")], rows, *size)
 

@@ -16,6 +16,7 @@ from __future__ import annotations
 import contextlib
 import os
 import shutil
+import tempfile
 from collections.abc import Callable
 from importlib import import_module
 from pathlib import Path
@@ -27,7 +28,10 @@ from node.identity import write_atomically
 
 ENGINE_DIRECTORY: Final = "engine"
 """In the data directory of a node. It has a directory for each group."""
+DAMAGED: Final = ".damaged"
+"""The suffix of a damaged ledger. It is evidence, so it stays beside the rebuilt one."""
 BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
+_OWNER_FILE: Final = "OWNER"
 _CLOSED: Final = "closed\n"
 
 
@@ -49,15 +53,29 @@ class EngineDirectory:
         self._state = self._path.with_suffix(".state")
         self._in_use = "not synced\n" if config.power_loss else BOOT_ID.read_text()
         self._tell = tell
+        self._owner = f"{config.cluster_id} {group}\n"
         self._path.parent.mkdir(exist_ok=True)
-        state = self._state.read_text(errors="replace") if self._state.exists() else ""
+        state = _text_of(self._state)
         self.distrust()  # damaged files may end this process; then the next one removes them
+        if not self._path.exists() or state not in (_CLOSED, BOOT_ID.read_text()):
+            self._begin_anew("a power cut or an error has ended it" if self._path.exists() else "")
+            return
+        tell(
+            f"opening {self._path}; if damaged files end this process, the next start rebuilds them"
+        )
         try:
-            if self._path.exists() and state not in (_CLOSED, BOOT_ID.read_text()):
-                raise EngineError("a power cut or an error has ended it")
+            if _text_of(self._path / _OWNER_FILE) != self._owner:
+                raise EngineError(f"{self._path}: it does not belong to this cluster and group")
             self.engine = open_engine(self._name, self._path)
         except EngineError as error:
+            if self._name == "ledger":
+                self._path.rename(tempfile.mkdtemp(DAMAGED, f"{group}-", self._path.parent))
             self._begin_anew(str(error))
+
+    def fail(self) -> None:
+        """Note an error of the engine. A ledger checks itself at the next start; another one is removed."""
+        if self._name != "ledger":
+            self.distrust()
 
     def trust(self) -> None:
         """Note that the engine holds a complete state."""
@@ -85,5 +103,11 @@ class EngineDirectory:
     def _begin_anew(self, reason: str) -> None:
         if reason:
             self._tell(f"engine {self._name} is rebuilt from snapshot and log: {reason}")
-        shutil.rmtree(self._path)
+        if self._path.exists():
+            shutil.rmtree(self._path)
         self.engine = open_engine(self._name, self._path)
+        write_atomically(self._path / _OWNER_FILE, self._owner)
+
+
+def _text_of(path: Path) -> str:
+    return path.read_text(errors="replace") if path.exists() else ""

@@ -64,6 +64,9 @@ class CheckedLedger:
                 batch = []
         if self.signed is not None:
             self.require(self.signed, head)
+            secret = directory.with_suffix(".key").read_bytes().ljust(_SECRET_BYTES)[:_SECRET_BYTES]
+            if self.signed != SignedHead.sign(*self.signed.tree, secret):
+                raise EngineError(f"{head}: another key than that of this node has signed it")
 
     def require(self, head: SignedHead, source: Path) -> None:
         """Raise `EngineError` unless the ledger begins with the entries of a head."""
@@ -104,8 +107,8 @@ class LedgerEngine(CheckedLedger, Engine[bytes]):
 
     def __init__(self, directory: Path) -> None:
         (directory / ENTRIES_FILE).touch(0o600)
-        super().__init__(directory)
         self._secret = _secret_in(directory.with_suffix(".key"))
+        super().__init__(directory)
         self._descriptor = os.open(self._path, os.O_RDWR | os.O_APPEND)
         os.ftruncate(self._descriptor, self.end)  # a kill may have left a part of a batch
         self._user_bytes, self._opened_end = 0, self.end
@@ -173,7 +176,10 @@ class LedgerEngine(CheckedLedger, Engine[bytes]):
         write_atomically(self._path.with_name(HEAD_FILE), head)
 
     def _entry_at(self, place: int) -> Entry:
-        entry = unpack_entry(os.pread(self._descriptor, place & 0xFFFF_FFFF, place >> 32))
+        try:
+            entry = unpack_entry(os.pread(self._descriptor, place & 0xFFFF_FFFF, place >> 32))
+        except OSError as error:
+            raise EngineError(f"{self._path}: {error.strerror}") from None
         if entry is None:
             offset = (place >> 32) - PREFIX.size
             raise EngineError(f"{self._path}: the entry at byte {offset} does not match its hash")

@@ -119,7 +119,8 @@ def _old_rows(first: bytes, chunks: Iterator[bytes]) -> Iterator[list[Row[Record
         yield [(ITEMS + item.key, item, 0) for item in items]
     if (count, len(table)) != (keys, table_bytes):
         raise ValueError(f"{count} keys, but the snapshot should have {keys}")
-    yield [(HEAD, Head(0, 0, time_ms, revision, keys, size, revision and revision + 1), 0)]
+    oldest = revision and revision + 1
+    yield [(HEAD, Head(0, 0, time_ms, revision, keys, size, oldest, oldest), 0)]
 
 
 def _old_sessions(table: bytes) -> Iterator[SavedSession]:

@@ -13,12 +13,15 @@ from operator import attrgetter
 from typing import Final
 
 from node.kv.model import Event
-from node.kv.records import Page
+from node.kv.records import Head, Page
 
 EVENT_BYTES: Final = 256
 """Approximate memory of an event, without its keys and values."""
 DROPPED_BYTES_MAX: Final = 256 << 10
 """How much of a compacted history one batch removes: at most 1,024 pages, which takes a few ms."""
+GRACE_MS: Final = 5_000
+"""Compacted events stay so long, for watches and ranges that have begun. Without this, a compaction of the
+newest revision would end watches that are only 20 ms behind."""
 _revision_of_page: Final = attrgetter("revision")
 _revision_of_event: Final = attrgetter("item.mod_revision")
 
@@ -32,33 +35,38 @@ def event_bytes(event: Event) -> int:
 
 
 class History:
-    """All events from revision `oldest` on."""
+    """All events from revision `kept_from` on. A new watch or range may begin only at `oldest`."""
 
-    def __init__(self, pages: Iterable[Page], oldest: int, bytes_max: int) -> None:
-        self.oldest = oldest
-        """To compact, raise this. The next batches remove the pages."""
-        self.bytes_max = bytes_max
+    def __init__(self, pages: Iterable[Page], head: Head) -> None:
+        self.kept_from, self.oldest, self.compacted_ms = (
+            head.kept_from,
+            head.oldest,
+            head.compacted_ms,
+        )
+        self.bytes_max = head.history_bytes_max
         self._pages = deque(pages)
         self.size = sum(page.size for page in self._pages)
 
-    def add(self, page: Page) -> bool:
-        """Append a page. Return False if it is larger than the whole history, which then begins behind it."""
-        if page.size > self.bytes_max:
-            self.oldest = page.revision + 1
-            return False
+    def add(self, page: Page) -> None:
+        """Append a page."""
         self._pages.append(page)
         self.size += page.size
-        return True
 
-    def trim(self) -> Iterator[int]:
+    def lose(self, revision: int) -> None:
+        """Note that events up to a revision are gone."""
+        self.kept_from = max(self.kept_from, revision + 1)
+        self.oldest = max(self.oldest, self.kept_from)
+
+    def trim(self, now_ms: int) -> Iterator[int]:
         """Remove the pages over the limit, and some compacted ones. Yield their revisions."""
         pages, least = self._pages, self.size - DROPPED_BYTES_MAX
+        needed = self.oldest if now_ms >= self.compacted_ms + GRACE_MS else self.kept_from
         while self.size > self.bytes_max or (
-            pages and self.size > least and pages[0].revision < self.oldest
+            pages and self.size > least and pages[0].revision < needed
         ):
             page = pages.popleft()
             self.size -= page.size
-            self.oldest = max(self.oldest, page.revision + 1)
+            self.lose(page.revision)
             yield page.revision
 
     def since(self, revision: int, skip: int = 0) -> Iterator[Event]:

@@ -39,7 +39,7 @@ from node.kv.commands import (
     unpack_prefix,
     unpack_stamp,
 )
-from node.kv.model import TO_THE_END, ReadEvents, pack, unpack_read, unpack_write
+from node.kv.model import TO_THE_END, ReadEvents, ReadPage, Result, pack, unpack_read, unpack_write
 from node.kv.outcomes import Outcome, Outcomes
 from node.kv.reads import Watchers, answer_read
 from node.kv.records import HEAD, ITEMS, LEASES, SESSIONS, Encoded, numbered, whole_table
@@ -289,6 +289,11 @@ class KeyValueMachine:
             outcome = self._apply_batch(command[7])
         elif opcode == _OP_REQUEST:
             outcome = self._apply_request(index, bytes(value))
+            is_plain = outcome == Outcome(_OK, self.revision)
+            if is_plain and seq > session.newest and self._sessions.room(session) > 0:
+                # In a run it takes no space, and an engine on disk writes the session with each batch.
+                self._sessions.record_run(session, seq, 1, self.revision)
+                return outcome
         else:
             code, detail = self._apply_conditional(command)
             outcome = Outcome(code, self.revision, detail)
@@ -304,7 +309,7 @@ class KeyValueMachine:
         room = max(RESULT_BYTES_MIN, min(RESULT_BYTES_MAX, self._result_room))
         result = apply_write(self.state, request, index, room)
         self._result_room -= len(result)
-        return Outcome(_OK, self.revision, result)
+        return Outcome(_OK, self.revision, b"" if result == pack(Result(self.revision)) else result)
 
     def _apply_conditional(self, command: Command) -> tuple[int, bytes]:
         """Apply a delete or a CAS. Return the outcome code and its detail."""
@@ -417,21 +422,25 @@ class KeyValueMachine:
                 row = key, item.value, item.create_revision, item.mod_revision, item.version
                 return [state.revision, row], ITEM_BYTES + len(key) + len(item.value)
             case [3, bytes(packed)]:
-                read = unpack_read(packed)
-                if isinstance(read, ReadEvents):
-                    self.watchers.note(read)
-                result = answer_read(self.state, read)
-                packed = pack(result)
-                # A query that has looked at all that it may has also used the time of this reply.
-                is_long = result.next_key or 0 < result.next_event[0] <= result.revision
-                return [packed], len(packed) + (
-                    READ_REPLY_BYTES_TARGET if is_long else ITEM_BYTES * result.count
-                )
+                return self._answer_model(packed)
             case [2, bytes(start), bytes(end), int(limit)] if (
                 len(start) <= KEY_BYTES_MAX and len(end) <= KEY_BYTES_MAX and limit >= 0
             ):
                 return self._range(start, end, limit)
         raise ValueError("a query is [1, key] or [2, start, end, limit], keys up to 4,096 bytes")
+
+    def _answer_model(self, packed: bytes) -> tuple[list[object], int]:
+        """A full page, a proof, or a read of the past takes so long that it ends the reply."""
+        read = unpack_read(packed)
+        if isinstance(read, ReadEvents):
+            self.watchers.note(read)
+        result = answer_read(self.state, read)
+        is_full = result.next_key or 0 < result.next_event[0] <= result.revision
+        is_long = is_full or result.proof or (isinstance(read, ReadPage) and read.revision)
+        answer = pack(result)
+        return [answer], len(answer) + (
+            READ_REPLY_BYTES_TARGET if is_long else ITEM_BYTES * result.count
+        )
 
     def _range(self, start: bytes, end: bytes, limit: int) -> tuple[list[object], int]:
         bound = min(limit or RANGE_ITEMS_MAX, RANGE_ITEMS_MAX)
@@ -458,7 +467,7 @@ class KeyValueMachine:
         for part in chain(
             self._sessions.answers(),
             state.scan(b"", TO_THE_END),
-            state.history.since(oldest),
+            state.history.since(state.history.kept_from),
             whole_table(state.engine, LEASES),
         ):
             digest.update(pack(part))

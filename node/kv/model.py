@@ -18,6 +18,7 @@ import msgspec
 from msgspec.structs import replace
 
 from node.engines.proofs import Proof
+from node.kv.outcomes import Outcome
 from node.limits import KEY_BYTES_MAX
 
 TO_THE_END: Final = b"\0"
@@ -36,7 +37,7 @@ _Natural = Annotated[int, msgspec.Meta(ge=0)]
 
 
 class Why(StrEnum):
-    """Why a request is refused. These are etcd's words, because its clients compare them."""
+    """Why a request is refused. All but the last three are etcd's words, because its clients compare them."""
 
     NO_KEY = "key is not provided"
     KEY_NOT_FOUND = "key not found"
@@ -53,6 +54,7 @@ class Why(StrEnum):
     TTL_TOO_LARGE = "too large lease TTL"
     TOO_LARGE = "request is too large"
     RESULT_TOO_LARGE = "response is too large"
+    TOO_MUCH_WORK = "the transaction reads too much; read the range outside of it"
     NO_LEDGER = "the engine of this cluster is not the ledger"
 
 
@@ -65,7 +67,7 @@ class RefusedError(ValueError):
         self.oldest = oldest
 
 
-class Value(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class Value(msgspec.Struct, frozen=True, array_like=True, gc=False, forbid_unknown_fields=True):
     """Encoded as a msgpack array: its tag, then its fields."""
 
 
@@ -205,11 +207,14 @@ class ReadPage(Value, frozen=True, tag=1):
     revision: int
     wanted: int
     keys_only: bool = False
+    is_first: bool = True
+    """A later page may still read a revision that was just compacted."""
 
 
 class ReadEvents(Value, frozen=True, tag=2):
     """Read the history from `revision` on, without its first `skip` events.
 
+    It also gets events that were just compacted, so a new watch must look at `oldest` itself.
     `reader` is a random number. It tells the node that this client serves so many `watchers`.
     """
 
@@ -297,6 +302,11 @@ def unpack_read(packed: bytes) -> Read:
         return _READS.decode(packed)
     except (msgspec.DecodeError, RecursionError) as error:
         raise ValueError(f"a malformed query: {error}") from None
+
+
+def result_of(outcome: Outcome) -> Result:
+    """Return the result of a write. Without a detail, it has only a revision. Raises `RefusedError`."""
+    return unpack_result(outcome.detail).accepted() if outcome.detail else Result(outcome.revision)
 
 
 def upper_bound(key: bytes, end: bytes) -> bytes:

@@ -70,6 +70,7 @@ def answer_read(state: State, query: Read) -> Result:
 
 
 def _page(state: State, query: ReadPage) -> Result:
+    state.require(query.revision, state.history.oldest if query.is_first else 0)
     items: list[Item] = []
     count = size = 0
     for _, item in state.scan(query.key, query.end, query.revision):
@@ -83,7 +84,7 @@ def _page(state: State, query: ReadPage) -> Result:
 
 
 def _events(state: State, query: ReadEvents) -> Result:
-    if query.revision < state.history.oldest:
+    if query.revision < state.history.kept_from:
         raise RefusedError(Why.COMPACTED, state.history.oldest)
     revision, skip, size = query.revision, query.skip, 0
     if revision > state.revision:

@@ -74,7 +74,9 @@ class Head(Value, frozen=True, tag=6):
     revision: int = 0
     keys: int = 0
     item_bytes: int = 0
+    kept_from: int = 0
     oldest: int = 0
+    compacted_ms: int = 0
     history_bytes_max: int = 0
     alarms: Sequence[Alarm] = ()
 

@@ -44,11 +44,12 @@ class State:
         self.index, self.term, self.time_ms = head.index, head.term, head.time_ms
         self.revision, self.keys, self.item_bytes = head.revision, head.keys, head.item_bytes
         self.alarms = list(head.alarms)
-        self.history = History(whole_table(engine, PAGES), head.oldest, head.history_bytes_max)
+        self.history = History(whole_table(engine, PAGES), head)
         self.leases: dict[int, Lease] = {lease.id: lease for lease in whole_table(engine, LEASES)}
         self.pending: dict[bytes, Any] = {}
         self._events: list[Event] = []
         self._event_bytes = 0
+        """If this is above the limit of the history, the events are not kept: they might fill the memory."""
         self._deadlines: list[tuple[int, int]] = []
         """A heap of deadline and lease. It also has deadlines that were renewed or revoked."""
         self._sort_deadlines()
@@ -56,16 +57,21 @@ class State:
     def head(self) -> Head:
         """Return the record with which a later `State` continues."""
         totals = self.index, self.term, self.time_ms, self.revision, self.keys, self.item_bytes
-        return Head(*totals, self.history.oldest, self.history.bytes_max, list(self.alarms))
+        history = self.history
+        kept = history.kept_from, history.oldest, history.compacted_ms, history.bytes_max
+        return Head(*totals, *kept, list(self.alarms))
 
     def end_batch(self) -> None:
         """Move the events of this batch into the history."""
-        if self._events:
-            page = Page(self._events, self._event_bytes + EVENT_BYTES * len(self._events))
-            self._events, self._event_bytes = [], 0
-            if self.history.add(page):
-                self.pending[numbered(PAGES, self.revision)] = page
-        for revision in self.history.trim():
+        if self._event_bytes > self.history.bytes_max:
+            self.history.lose(self.revision)
+        elif self._events:
+            page = self.pending[numbered(PAGES, self.revision)] = Page(
+                self._events, self._event_bytes
+            )
+            self.history.add(page)
+        self._events, self._event_bytes = [], 0
+        for revision in self.history.trim(self.time_ms):
             self.pending[numbered(PAGES, revision)] = None
 
     def commit(self) -> None:
@@ -91,18 +97,21 @@ class State:
             rows = iter([(ITEMS + key, item)] if item else [])
         if revision <= 0 or revision == self.revision:
             return rows
-        self.require(revision)
+        self.require(revision, self.history.kept_from)
         past: dict[bytes, Item | None] = {}
         for event in chain(self.history.since(revision + 1), self._events):
             if key <= event.item.key < bound and event.item.mod_revision > revision:
                 past.setdefault(ITEMS + event.item.key, event.previous)
+                if not end:
+                    break
         return overlaid(rows, past, ITEMS + key, ITEMS + bound)
 
-    def require(self, revision: int) -> None:
-        """Raise `RefusedError` unless the history has this revision."""
+    def require(self, revision: int, oldest: int) -> None:
+        """Raise `RefusedError` unless a revision can be read, and is not before `oldest`."""
         if revision > self.revision:
             raise RefusedError(Why.FUTURE)
-        if revision < self.history.oldest:
+        is_lost = revision < oldest or self._event_bytes > self.history.bytes_max
+        if is_lost and 0 < revision < self.revision:
             raise RefusedError(Why.COMPACTED, self.history.oldest)
 
     def put(self, key: bytes, value: Any, revision: int, lease: int = 0) -> None:
@@ -113,6 +122,7 @@ class State:
         """Set keys at consecutive revisions. Every put of every replica passes this loop."""
         pending, stored, note = self.pending, self.engine.get, self._events.append
         key_bytes = new_bytes = old_bytes = 0
+        room = self.history.bytes_max - self._event_bytes
         for revision, (key, value) in enumerate(pairs, first):
             name = ITEMS + key
             old = pending[name] if name in pending else stored(name)
@@ -128,12 +138,13 @@ class State:
             if lease:
                 pending[numbered(ATTACHED, lease) + key] = _ATTACHED
             pending[name] = item
-            note(Event(item, old))
+            if old_bytes < room:
+                note(Event(item, old))
             key_bytes += len(key)
             new_bytes += len(value)
         self.revision = first + len(pairs) - 1
         self.item_bytes += new_bytes - old_bytes
-        self._event_bytes += 2 * key_bytes + new_bytes + old_bytes
+        self._event_bytes += EVENT_BYTES * len(pairs) + 2 * key_bytes + new_bytes + old_bytes
 
     def remove(self, key: bytes, revision: int) -> None:
         """Delete a key, if it exists."""
@@ -146,8 +157,9 @@ class State:
         self.revision = revision
         self.keys -= 1
         self.item_bytes -= len(key) + len(old.value)
-        self._events.append(Event(Item(key, b"", 0, revision, 0), old))
-        self._event_bytes += 2 * len(key) + len(old.value)
+        self._event_bytes += EVENT_BYTES + 2 * len(key) + len(old.value)
+        if self._event_bytes <= self.history.bytes_max:
+            self._events.append(Event(Item(key, b"", 0, revision, 0), old))
 
     def _rows(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, Any]]:
         return overlaid(self.engine.scan(start, end), self.pending, start, end)

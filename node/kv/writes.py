@@ -36,17 +36,22 @@ from node.kv.model import (
 )
 from node.kv.records import ITEMS, overlaid
 from node.kv.state import State
-from node.limits import ITEM_BYTES, LEASES_MAX
+from node.limits import KIB, LEASES_MAX
 
 ALARMS_MAX: Final = 64
 """Two kinds for each of 15 members, twice."""
+WORK_MAX: Final = 50_000
+"""What one transaction may read: each key counts 1, and 1 more per KiB of its value. All replicas wait for
+it, up to 0.2 s, and keep up to 50 MB."""
+_STEP_WORK: Final = 10
+_EVENTS_PER_WORK: Final = 16
 _RELATIONS: Final = {"=": operator.eq, "!=": operator.ne, "<": operator.lt, ">": operator.gt}
 _MISSING: Final = Item(b"", b"", 0, 0, 0)
 
 
 def apply_write(state: State, request: Write, index: int, bytes_max: int) -> bytes:
     """Apply the entry at `index`. Return its encoded `Result`, which may have `bytes_max` bytes."""
-    transaction = _Transaction(state, bytes_max)
+    transaction = _Transaction(state)
     try:
         if state.alarms and needs_space(request):
             raise RefusedError(Why.NO_SPACE if state.alarms[0].kind == "NOSPACE" else Why.CORRUPT)
@@ -76,10 +81,12 @@ def _administer(
         case Revoke(lease):
             state.revoke(state.lease(lease).id)
         case Compact(revision):
-            state.require(revision)
-            if 0 < revision == state.history.oldest:
-                raise RefusedError(Why.COMPACTED, revision)
-            state.history.oldest = revision
+            history = state.history
+            if revision > state.revision:
+                raise RefusedError(Why.FUTURE)
+            if revision < history.oldest or 0 < revision == history.oldest:
+                raise RefusedError(Why.COMPACTED, history.oldest)
+            history.oldest, history.compacted_ms = revision, state.time_ms
         case Alarm():
             alarm = replace(request, raised=True)
             others = [one for one in state.alarms if one != alarm]
@@ -117,13 +124,14 @@ class _Transaction:
     As in etcd, a step sees the changes of the steps before it, but a compare does not.
     """
 
-    def __init__(self, state: State, bytes_max: int) -> None:
+    def __init__(self, state: State) -> None:
         self._state = state
-        self._room = bytes_max
+        self._work = 0
         self._changes: dict[bytes, Item | None] = {}
 
     def run(self, step: Step) -> Result:
         """Run one step. Raises `RefusedError`."""
+        self._charge(_STEP_WORK)
         match step:
             case Put():
                 return self._put(step)
@@ -156,6 +164,8 @@ class _Transaction:
         if step.lease:
             self._state.lease(step.lease)
         base = old or _MISSING
+        if step.previous or step.keep_value:
+            self._charge(len(base.value) // KIB)
         self._changes[ITEMS + step.key] = Item(
             step.key,
             base.value if step.keep_value else step.value,
@@ -164,38 +174,48 @@ class _Transaction:
             base.version + 1,
             base.lease if step.keep_lease else step.lease,
         )
-        return Result(revision, self._returned([old]) if old and step.previous else ())
+        return Result(revision, [old] if old and step.previous else ())
 
     def _delete(self, step: Delete) -> Result:
-        items = list(self._items(step.key, step.end, 0))
-        self._changes |= dict.fromkeys(ITEMS + item.key for item in items)
-        return Result(self._revision, self._returned(items) if step.previous else (), len(items))
+        """A delete may remove any number of keys. Without `previous`, it keeps none of their values."""
+        items = list(self._read(self._rows(step.key, step.end))) if step.previous else ()
+        names = [name for name, _ in self._rows(step.key, step.end)]
+        self._changes |= dict.fromkeys(names)
+        return Result(self._revision, items, len(names))
 
     def _select(self, step: Select) -> Result:
-        found = self._items(step.key, step.end, step.revision)
+        found = list(self._read(self._rows(step.key, step.end, step.revision)))
         if step.sort_by == "value":  # views have no order
-            found = (replace(item, value=bytes(item.value)) for item in found)
+            found = [replace(item, value=bytes(item.value)) for item in found]
         items, more = arranged(step, found)
-        count = sum(1 for _ in self._items(step.key, step.end, step.revision))
-        return Result(self._revision, self._returned(items), count, more)
+        return Result(self._revision, items, len(found), more)
 
-    def _items(self, key: bytes, end: bytes, revision: int) -> Iterator[Item]:
-        rows = self._state.scan(key, end, revision)
-        if revision <= 0:
-            rows = overlaid(rows, self._changes, ITEMS + key, ITEMS + upper_bound(key, end))
-        return (item for _, item in rows)
+    def _rows(self, key: bytes, end: bytes, revision: int = 0) -> Iterator[tuple[bytes, Item]]:
+        state = self._state
+        if revision > 0:
+            state.require(revision, state.history.oldest)
+            self._charge(sum(1 for _ in state.history.since(revision + 1)) // _EVENTS_PER_WORK)
+            return state.scan(key, end, revision)
+        self._charge(len(self._changes) // _EVENTS_PER_WORK)
+        return overlaid(
+            state.scan(key, end), self._changes, ITEMS + key, ITEMS + upper_bound(key, end)
+        )
 
-    def _returned(self, items: list[Item]) -> list[Item]:
-        """Count items for the result, so that a huge one is refused before it is encoded."""
-        self._room -= sum(ITEM_BYTES + len(item.key) + len(item.value) for item in items)
-        if self._room < 0:
-            raise RefusedError(Why.RESULT_TOO_LARGE)
-        return items
+    def _read(self, rows: Iterator[tuple[bytes, Item]]) -> Iterator[Item]:
+        for _, item in rows:
+            self._charge(1 + (len(item.key) + len(item.value)) // KIB)
+            yield item
+
+    def _charge(self, work: int) -> None:
+        self._work += work
+        if self._work > WORK_MAX:
+            raise RefusedError(Why.TOO_MUCH_WORK)
 
     def _holds(self, compare: Compare) -> bool:
         relation, kind = _RELATIONS[compare.relation], type(compare.operand)
         holds = kind is int and relation(0, compare.operand)
-        for _, item in self._state.scan(compare.key, compare.end):
+        self._charge(_STEP_WORK)
+        for item in self._read(self._state.scan(compare.key, compare.end)):
             holds = relation(kind(getattr(item, compare.field)), compare.operand)
             if not holds:
                 break

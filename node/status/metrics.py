@@ -116,6 +116,8 @@ CATALOGUE: Final[tuple[MetricSpec, ...]] = (
     MetricSpec("compression_shrink_ns_total", "counter", "Time spent on compressing, in vain included.", "compression", "compress_ns"),
     MetricSpec("compression_restore_ns_total", "counter", "Time spent on decompressing what is applied.", "compression", "decompress_ns"),
     MetricSpec("map_keys_count", "gauge", "Keys, of all groups.", "map", "keys", etcd_name="etcd_debugging_mvcc_keys_total"),
+    MetricSpec("map_revision_index", "gauge", "Revision of group 0.", "map", "revision", etcd_name="etcd_debugging_mvcc_current_revision"),
+    MetricSpec("map_oldest_index", "gauge", "Its oldest revision that can be read or watched.", "map", "oldest", etcd_name="etcd_debugging_mvcc_compact_revision"),
     MetricSpec("map_size_bytes", "gauge", "Size of their keys and values.", "map", "item_bytes"),
     MetricSpec("map_leases_count", "gauge", "Leases that have not ended.", "map", "leases"),
     MetricSpec("map_watchers_count", "gauge", "Watchers that this node serves.", "map", "watchers", etcd_name="etcd_debugging_mvcc_watcher_total"),
@@ -312,6 +314,8 @@ class MapSnapshot:
     watchers: int = 0
     user_bytes: int = 0
     written_bytes: int = 0
+    revision: int = 0
+    oldest: int = 0
 
 
 @dataclass(frozen=True, slots=True)

@@ -185,6 +185,8 @@ def _map(node: MultiRaft, source: StatusSource) -> MapSnapshot:
         engine=source.config.engine,
         keys=sum(machine.state.keys for machine in machines),
         item_bytes=sum(machine.state.item_bytes for machine in machines),
+        revision=machines[0].revision,
+        oldest=machines[0].state.history.oldest,
         leases=len(machines[0].state.leases),
         watchers=machines[0].watchers.count(source.uptime_ns),
         user_bytes=sum(engine.user_bytes for engine in engines),

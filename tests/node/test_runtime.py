@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+from unittest.mock import patch
+
 import pytest
 
 import node.runtime
+from node.kv import commands
+from node.kv.model import Grant
 from node.kv.outcomes import Outcome
 from node.lanes.client_wire import ReadReply, Refusal, Status, WriteReply
 from node.limits import BATCH_BYTES_TARGET, BATCH_ENTRIES_MAX, JOIN_BYTES_MAX
@@ -486,3 +490,27 @@ def test_a_batch_with_lengths_that_do_not_add_up_cannot_break_apply(three):
     sound = batch_of(1, 99, b"one", b"two")
     for body in (b"", b"\xff" * 8, bytes(sound.body)[:-1], bytes(sound.body) + b"x"):
         assert [o.code for o in machine.apply(sound.meta, 0, body)] == [5, 5]
+
+
+def test_a_machine_on_disk_gets_only_what_our_own_log_has_synced(three):
+    leader = three[1]
+    leader.runtime.machine_on_disk = True
+    leader.runtime.write(write_of(SESSION))
+    with patch.object(leader.store, "completions", list):
+        three.settle()
+        assert leader.runtime.applied < leader.core.commit
+    three.settle()
+    assert leader.runtime.applied == leader.core.commit
+
+
+@pytest.mark.parametrize("is_full", [False, True])
+def test_an_idle_leader_ends_a_lease_but_not_while_its_disk_is_full(alone, is_full):
+    grant = commands.encode(commands.request(Grant(2)), session_of(alone), 1, 1)
+    alone.runtime.write(write_of(grant))
+    alone.run_until_idle()
+    with patch.object(type(alone.store), "disk_full", is_full):
+        for _ in range(25):
+            alone.clock.now += 100 * MS
+            alone.run_until_idle()
+    alone.run_until_idle()
+    assert bool(alone.runtime.machine.state.leases) is is_full

@@ -149,7 +149,7 @@ def test_lost_repeated_and_late_pieces_are_asked_for_again(story: Story) -> None
     story.late.turn = lossy  # type: ignore[method-assign]
     story.beat(60)
     assert len(seen) > 5
-    assert story.transfer.fetched >= 1
+    assert story.transfer.fetched == 1
     story.late.turn = deliver  # type: ignore[method-assign]
     story.check()
 

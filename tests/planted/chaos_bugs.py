@@ -122,7 +122,9 @@ def history_is_not_saved() -> AbstractContextManager[object]:
     """A node loses its history at a restart, and does not know it (like etcd #17780)."""
     original = History.__init__
     return patch.object(
-        History, "__init__", lambda self, _pages, _oldest, most: original(self, (), 0, most)
+        History,
+        "__init__",
+        lambda self, _pages, head: original(self, (), replace(head, kept_from=0)),
     )
 
 

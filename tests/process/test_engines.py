@@ -4,17 +4,20 @@ from __future__ import annotations
 
 import json
 import os
+from contextlib import closing
 from dataclasses import replace
 
 import psutil
 import pytest
 
 from cluster import ClusterSpec, LocalCluster
-from cluster.backup.save import save
+from cluster.backup.save import newest_file, save
 from cluster.chaos.scenario import names
 from cluster.client.types import Range
+from cluster.exits import CommandError
 from dashboard.cli.main import main
 from node.config import DISK_ENGINES
+from node.engines.ledger import LedgerEngine
 
 WAIT_S = 60
 long = pytest.mark.long("engines")
@@ -26,7 +29,8 @@ def rebuilds(spec):
 
 def garble(spec):
     for path in (spec.node_dir(1) / "engine" / "0").iterdir():
-        path.write_bytes(os.urandom(path.stat().st_size))
+        if path.name != "OWNER":
+            path.write_bytes(os.urandom(path.stat().st_size))
 
 
 @pytest.mark.parametrize(
@@ -66,6 +70,7 @@ def test_an_engine_that_was_damaged_while_it_was_closed_is_rebuilt(engine, home)
         cluster.act("start", "n1")
         assert client.get(b"key", WAIT_S).item is not None
         assert rebuilds(spec) == 1
+        assert main(["ledger", "verify"]) != 0, "the damaged ledger is kept, and named"
 
 
 @long
@@ -93,7 +98,7 @@ def test_every_scenario_passes_on_every_engine(name, engine, tmp_path):
 
 
 @long
-def test_the_bench_of_the_engines_reproduces_a_known_3_and_prints_twelve_tables(home, capsys):
+def test_the_bench_of_the_engines_reproduces_a_known_3_and_fills_two_tables_per_round(home, capsys):
     main(["bench", "engines", "--scale=16384", "--rounds=1", "--json", f"--html={home}/page"])
     test, *rows = json.loads(capsys.readouterr().out)["rows"]
     assert test["kernel"] == 3
@@ -101,7 +106,7 @@ def test_the_bench_of_the_engines_reproduces_a_known_3_and_prints_twelve_tables(
         round((1024 + 93) / 1024, 3)
     }
     page = (home / "page").read_text()
-    assert page.count("as claimed; HERE") == 12
+    assert page.count("as claimed; HERE") == 2
     assert "Tables 5 and 6, and 11 and 12 are identical" in page
 
 
@@ -109,3 +114,31 @@ def test_the_bench_of_the_engines_reproduces_a_known_3_and_prints_twelve_tables(
 def test_the_bench_of_many_keys_has_every_figure(capsys):
     main(["bench", "etcd", "--quick", "--only=keys", "--engine=lmdb", "--json"])
     assert all(json.loads(capsys.readouterr().out)["rows"][0].values())
+
+
+@long
+def test_a_start_that_fails_at_the_snapshot_leaves_the_engine_alone(home):
+    spec = ClusterSpec("one", home / "data", 1, engine="lmdb")
+    with LocalCluster.launch(spec) as cluster, cluster.client() as client:
+        client.put(b"key", b"value", WAIT_S)
+        save(cluster, home / "backup", WAIT_S)
+        cluster.act("stop", "n1")
+        for size in (100, 10, 10):
+            os.truncate(newest_file(spec.node_dir(1), 0), size)
+            with pytest.raises(CommandError, match="65"):
+                cluster.act("start", "n1")
+    assert rebuilds(spec) == 0
+
+
+@long
+def test_a_ledger_that_was_written_anew_differs_from_the_others(home, capsys):
+    spec = ClusterSpec("two", home / "data", 2, engine="ledger")
+    with LocalCluster.launch(spec) as cluster, cluster.client() as client:
+        client.put(b"owner", b"Ada", WAIT_S)
+        cluster.act("kill", "follower")
+        directory = spec.node_dir(cluster.act("kill", "all").nodes[0] % 2 + 1) / "engine" / "0"
+        (directory / "entries").unlink()
+        with closing(LedgerEngine(directory)) as forged:
+            forged.put(b"kowner", b"Mallory")
+        assert main(["ledger", "verify"]) == 1
+    assert "differ from those of n1" in capsys.readouterr().out

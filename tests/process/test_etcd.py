@@ -122,6 +122,8 @@ def test_the_verbs_of_kv(said, cluster):
     said(f"kv lease revoke {lease}")
     assert "lease not found" in said(f"kv lease renew {lease}", 1)
     assert said("kv lock door -- printenv RAFTDECK_LOCK_TOKEN") == str(first + 2)
+    assert "a step is" in said("kv txn --then 'del --from-key x'", 2)
+    assert said("kv txn --then 'del --prefix x' --then 'get col --prefix'") == "colour\tdark red"
     assert "write it like" in said("kv txn --if colour", 2)
 
 

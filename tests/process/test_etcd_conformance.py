@@ -95,9 +95,21 @@ def both(request, home):
         )
 
 
-def test_etcdctl_gets_the_same_answers(both):
+def kill_leader(cluster: LocalCluster) -> list[str]:
+    """Return the addresses of the others, twice."""
+    cluster.act("heal", "all")
+    cluster.wait_for("healthy=all", 60)
+    (dead,) = cluster.act("kill", "leader", for_ms=2_000).nodes
+    return 2 * [address for node, address in cluster.etcd_endpoints().items() if node != dead]
+
+
+@pytest.mark.parametrize("kill_every", [1_000, 15], ids=["calm", "dying leaders"])
+def test_etcdctl_gets_the_same_answers(both, kill_every):
     sides, compared, unexplained = [*map(Side, both)], 0, []
     for turn, line in enumerate(SCRIPT):
+        if turn % kill_every == kill_every - 1:
+            with LocalCluster.attach("same") as cluster:
+                sides[1].endpoints = kill_leader(cluster)
         theirs, ours = (side.run(line, turn) for side in sides)
         for path in theirs | ours:
             compared += 1

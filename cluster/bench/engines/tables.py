@@ -18,7 +18,7 @@ CLAIMED: Final[list[list[list[float]]]] = tomllib.loads(
 SAMPLES: Final = 6
 CLEARLY: Final = 1.1
 """A smaller factor between two engines decides nothing."""
-_PAPER: Final = {"read_ms": "read ms", "write_ms": "write ms", "kernel": "write amplification", "memory_mb": "memory MB"}  # fmt: skip
+_PAPER: Final = {"read_ms": "read ms", "write_ms": "write ms", "kernel": "write amplification (kernel)", "memory_mb": "memory MB"}  # fmt: skip
 _COLUMNS: Final = {
     "read_ms": "READ ms", "write_ms": "WRITE ms", "kernel": "WA KERNEL", "device": "WA DEVICE",
     "space": "SPACE", "memory_mb": "MEMORY MB", "puts_per_s": "PUTS/s", "verify_s": "VERIFY s",
@@ -35,9 +35,11 @@ class Tables:
         self._badger = "badger" if "badger" in self._names else "rocksdb-blob"
 
     def sections(self) -> list[Section]:
-        """Return all of them."""
-        tables = [self._table(number) for number in range(len(CLAIMED))]
-        verdicts = Section("The paper's sentences", list(self._verdicts()))
+        """Return all of them. Each round fills two of the twelve tables."""
+        rounds = max(row["sample"] for row in self._rows)
+        tables = [self._table(n) for n in range(len(CLAIMED)) if n % SAMPLES < rounds]
+        rule = f"A verdict needs a factor of {CLEARLY} at five of the six sizes. Our ledger is Python; the other engines are not."
+        verdicts = Section("The paper's sentences", [rule, *self._verdicts()])
         return [self._overview(), verdicts, self._graphs(), *tables]
 
     def _value(
@@ -61,7 +63,7 @@ class Tables:
                 " 100; each fifth replaces a value. The table has the medians at the largest size."
             ),
             (
-                "WA: bytes given to the kernel, and written by the device, for each byte of the user. A store"
+                "WA: bytes given to the kernel, and written by the device, for each byte of the user. Self-test: a store"
                 f" that writes everything three times measures {figure(test['kernel'])} and"
                 f" {figure(test['device'])}. SPACE: bytes on disk for each live byte. WRITE: one synced put."
                 " MEMORY: of the whole process, without mapped files."
@@ -75,13 +77,23 @@ class Tables:
         rows: list[list[str | float | None]] = [
             [name, *(self._value(name, field) for field in _COLUMNS)] for name in self._names
         ]
-        on_disk = [name for name in self._names if name != "memory"]
+        on_disk = [
+            name
+            for name in dict.fromkeys(["ledger", self._badger, *self._names])
+            if name != "memory"
+        ]
         titles = _PAPER | {"space": "space amplification", "puts_per_s": "puts/s"}
         charts = [
             Chart(title, {name: self._curve(name, field) for name in on_disk}, "paper GB")
             for field, title in titles.items()
         ]
-        return Section("Storage engines", texts, ("WHO", *_COLUMNS.values()), rows, charts)
+        return Section(
+            "The write-amplification paper (docs/sources.md), measured",
+            texts,
+            ("WHO", *_COLUMNS.values()),
+            rows,
+            charts,
+        )
 
     def _graphs(self) -> Section:
         charts = []
@@ -96,13 +108,11 @@ class Tables:
                     ("BadgerDB", CLAIMED[SAMPLES:]),
                 )
             }
-            curves |= {
+            measured = {
                 f"{name}, measured": self._curve(name, field) for name in ("ledger", self._badger)
             }
-            charts.append(Chart(title, curves, "paper GB"))
-        text = (
-            "Its 36 graphs show four quantities, once for each sample. --html draws their medians."
-        )
+            charts.append(Chart(title, measured | curves, "paper GB"))
+        text = "Its 36 graphs show four quantities, once for each sample. The charts have their medians, on log scales."
         return Section("The paper's graphs", [text], charts=charts)
 
     def _table(self, number: int) -> Section:
@@ -133,7 +143,7 @@ class Tables:
         )
         yield (
             '"The values are getting increased while the size of the ETCD data store is growing up":'
-            f" {'holds' if last > CLEARLY * first else 'wrong'} for the amplification of a ledger. It goes"
+            f" {'HOLDS' if last > CLEARLY * first else 'WRONG'} for the amplification of a ledger. It goes"
             f" from {figure(first)} to {figure(last)}; table 1 claims 7 to 9.5."
         )
         same = [
@@ -142,17 +152,20 @@ class Tables:
             if one == two
         ]
         yield (
-            f'"Six samples which we have collected": wrong. Tables {", and ".join(same)} are identical in'
+            f'"Six samples which we have collected": WRONG. Tables {", and ".join(same)} are identical in'
             " every cell. The paper's programs print a fixed sentence in the place of the amplification."
         )
 
     def _compared(self, sentence: str, field: str, *, factor: int) -> str:
         """Judge a sentence that says Badger's value is lower (`factor` 1) or higher (-1)."""
-        ledger, badger = self._value("ledger", field), self._value(self._badger, field)
-        assert ledger
-        assert badger
-        gain = (ledger / badger) ** factor
+        ours, theirs = self._curve("ledger", field), self._curve(self._badger, field)
+        gains = sorted((ours[size] / theirs[size]) ** factor for size in SIZES_GB)
         verdict = (
-            "holds" if gain > CLEARLY else "wrong" if gain < 1 / CLEARLY else "no clear difference"
+            "HOLDS"
+            if gains[1] > CLEARLY
+            else "WRONG"
+            if gains[-2] < 1 / CLEARLY
+            else "NO CLEAR DIFFERENCE"
         )
+        ledger, badger = ours[SIZES_GB[-1]], theirs[SIZES_GB[-1]]
         return f'"{sentence}": {verdict}. {_PAPER[field]}: ledger {figure(ledger)}, {self._badger} {figure(badger)}.'

@@ -24,7 +24,8 @@ from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec, require_extra
 from cluster.supervisor.processes import module_environment
 from node.config import ENGINES
-from node.kv.model import Compact, ReadSummary, Select
+from node.kv.history import GRACE_MS
+from node.kv.model import Compact, Put, ReadSummary, Select
 from node.raft.types import NodeId
 
 VALUE_BYTES: Final = 100
@@ -37,6 +38,7 @@ PATIENCE_S: Final = 300.0
 _KEYS_COLUMNS: Final = {
     "engine": "WHO", "puts_per_s": "FILL PUTS/s", "restart_s": "RESTART s", "rebuild_s": "REBUILD s",
     "first_scan_per_s": "FIRST SCAN/s", "scan_per_s": "SCAN/s", "compaction_p99_ms": "PUT p99 ms",
+    "compaction_max_ms": "MAX",
 }  # fmt: skip
 
 
@@ -143,12 +145,7 @@ def _many_keys(engine: str, settings: Settings) -> dict[str, float | None]:
         restarts = [_restart_s(cluster, store.client) for _ in range(settings.rounds)]
         rebuild_s = _restart_s(cluster, store.client, lost="engine")
         scans = [keys / _scan_s(store, keys) for _ in range(settings.rounds + 1)]
-        store.do(Compact(store.do(ReadSummary()).revision))
-        waits = []
-        for number in range(PUTS_WHILE_COMPACTING):
-            began = time.monotonic()
-            store.client.put(key_of(number), value)
-            waits.append(time.monotonic() - began)
+        waits = _waits_of_a_compaction(store)
     return {
         "puts_per_s": keys / filled_s,
         "restart_s": median(restarts),
@@ -156,7 +153,21 @@ def _many_keys(engine: str, settings: Settings) -> dict[str, float | None]:
         "first_scan_per_s": scans[0],
         "scan_per_s": median(scans[1:]),
         "compaction_p99_ms": 1e3 * sorted(waits)[len(waits) * 99 // 100],
+        "compaction_max_ms": 1e3 * max(waits),
     }
+
+
+def _waits_of_a_compaction(store: Store) -> list[float]:
+    """Return the time of the compaction itself, and of each put while the nodes remove the history."""
+
+    def timed(request: Compact | Put) -> float:
+        began = time.monotonic()
+        store.do(request)
+        return time.monotonic() - began
+
+    first = timed(Compact(store.do(ReadSummary()).revision))
+    time.sleep(GRACE_MS / 1000)
+    return [first, *(timed(Put(key_of(number))) for number in range(PUTS_WHILE_COMPACTING))]
 
 
 def _restart_s(cluster: LocalCluster, client: Client, lost: str = "") -> float:

@@ -152,6 +152,9 @@ def test_the_signed_head_shows_a_cut_and_a_ledger_that_was_written_anew(tmp_path
     written(tmp_path / "1", b"forged").replace(file)
     with pytest.raises(EngineError, match="not the entries that"):
         CheckedLedger(file.parent)
+    (tmp_path / "1" / "head.json").replace(file.with_name("head.json"))
+    with pytest.raises(EngineError, match="another key"):
+        CheckedLedger(file.parent)
 
 
 def test_a_reader_checks_a_proof_without_the_ledger(tmp_path):

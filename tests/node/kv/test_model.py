@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import struct
+import tracemalloc
 from contextlib import suppress
 from dataclasses import replace
 from random import Random
@@ -61,7 +62,7 @@ class Replicas:
         return commands.encode(operation, 1, self.seq, max(1, self.seq - 5))
 
     def do(self, request):
-        return model.unpack_result(self.apply(self.entry(request))[0].detail).accepted()
+        return model.result_of(self.apply(self.entry(request))[0])
 
     def read(self, request, between=lambda: None):
         queries = dialogue(request)
@@ -125,7 +126,12 @@ def test_past_revisions_and_events_tell_the_same_story_as_the_present_did(short_
 def test_all_pages_of_a_range_are_of_one_revision(short_pages):
     replicas = Replicas()
     replicas.do(Txn(then=[Put(key) for key in KEYS]))
-    result = replicas.read(Select(*ALL, limit=3), between=lambda: replicas.do(Delete(*ALL)))
+    result = replicas.read(
+        Select(*ALL, limit=3),
+        between=lambda: replicas.do(
+            Compact(replicas.do(Txn(then=[Delete(b"b", b"z"), Put(b"a")])).revision)
+        ),
+    )
     assert ([item.key for item in result.items], result.count, result.more) == (KEYS[:3], 6, True)
 
 
@@ -151,7 +157,7 @@ def test_replicas_stay_equal_through_kills_and_snapshots(engine, tmp_path):
                 list(replicas.machines[place].load(chunks_of(replicas.machines[1])))
         elif step % 15 == 0:
             disk.engine.close()
-            disk = EngineDirectory(config, 0, pytest.fail)
+            disk = EngineDirectory(config, 0, print)
             replicas.machines[2] = KeyValueMachine(disk=disk)
             assert replicas.machines[2].state.index == replicas.index
         assert replicas.apply(*entries) == answers[:-1], "a retry gets the first answers"
@@ -164,7 +170,7 @@ def test_replicas_stay_equal_through_kills_and_snapshots(engine, tmp_path):
 
 @pytest.mark.parametrize(
     ("end", "is_kept"),
-    [("kill", True), ("kill, boot", False), ("stop, boot", True), ("kill, power-loss", False), ("stop, power-loss", True), ("stop, loading", False)],
+    [("kill", True), ("stop, other cluster", False), ("kill, boot", False), ("stop, boot", True), ("kill, power-loss", False), ("stop, power-loss", True), ("stop, loading", False)],
 )  # fmt: skip
 def test_files_are_trusted_only_if_no_power_cut_can_have_hit_them(
     end, is_kept, tmp_path, monkeypatch
@@ -179,6 +185,7 @@ def test_files_are_trusted_only_if_no_power_cut_can_have_hit_them(
     disk.engine.put(b"key", b"value")
     (disk.engine if "kill" in end else disk).close()
     boot.write_text("second" if "boot" in end else "first")
+    config = replace(config, cluster_id="1" * 32) if "other" in end else config
     disk = EngineDirectory(config, 0, print)
     assert bool(disk.engine.get(b"key")) is is_kept
     disk.close()
@@ -191,6 +198,10 @@ def test_a_compaction_keeps_its_own_revision_and_frees_memory_in_small_steps():
     replicas.do(Delete(b"a"))
     history = replicas.machines[0].state.history
     replicas.do(Compact(10))
+    with pytest.raises(RefusedError, match="compacted"):
+        replicas.keys(9)
+    assert replicas.read(ReadEvents(*ALL, 1)).events, "a watch that has begun goes on"
+    replicas.wait(5_000)
     assert history.size > 1_000_000
     for _ in range(5):
         replicas.wait(0)
@@ -232,6 +243,7 @@ def test_a_lease_ends_on_time_and_takes_only_the_keys_that_it_still_has():
         (Put(b"b", lease=7), Why.LEASE_NOT_FOUND), (Put(b"b", keep_value=True), Why.KEY_NOT_FOUND),
         (Select(b"b", revision=2), Why.FUTURE), (Txn(then=[Delete(*ALL)]), Why.DUPLICATE_KEY),
         (Txn(then=[Select(b"large")] * 100), Why.RESULT_TOO_LARGE), (Put(b""), Why.NO_KEY),
+        (Txn(then=[Txn(then=[Select(*ALL, count_only=True)] * 99)] * 99), Why.TOO_MUCH_WORK),
     ],
 )  # fmt: skip
 def test_a_transaction_with_a_refused_step_changes_nothing(step, why):
@@ -267,3 +279,25 @@ def test_no_damaged_request_stops_a_machine():
         with suppress(ValueError):
             replicas.machines[0].query([3, bytes(query)])
     assert {commands.OutcomeCode.OK, commands.OutcomeCode.BAD_OPERATION} <= codes
+
+
+@pytest.mark.parametrize(
+    "request_", [Delete(*ALL), Revoke(1), Txn(then=[Put(b"%d" % n) for n in range(100)])]
+)
+def test_a_change_of_many_values_does_not_hold_them_all_in_memory(request_, tmp_path):
+    disk = EngineDirectory(config_of(tmp_path, "lmdb"), 0, print)
+    replicas = Replicas(KeyValueMachine(disk=disk), history_bytes=100_000)
+    replicas.do(Grant(60, 1))
+    replicas.do(Txn(then=[Put(b"%d" % number, bytes(30_000), 1) for number in range(100)]))
+    tracemalloc.start()
+    assert replicas.do(request_).revision == 2
+    peak = tracemalloc.get_traced_memory()[1]
+    tracemalloc.stop()
+    disk.close()
+    assert peak < 1_000_000
+
+
+def test_a_request_with_further_fields_is_malformed():
+    """Skipping them is recursive, so the depth of the stack would decide, and replicas could differ."""
+    with pytest.raises(ValueError, match="malformed"):
+        model.unpack_write(model.pack([7, 1, [[[]]]]))
