@@ -19,6 +19,7 @@ from typing import Any, Final
 import grpc
 
 from cluster.client.api import AsyncClient
+from cluster.client.types import ClientConfig
 from cluster.etcd.endpoints import HOST, Published
 from cluster.etcd.member import Member
 from cluster.etcd.services import Services
@@ -91,7 +92,9 @@ class _Port:
 async def serve(cluster: LocalCluster) -> None:
     """Follow the frames of the cluster, for ever."""
     run_dir, first = cluster.run_dir, cluster.spec.etcd_port
-    client, frames, frame = AsyncClient(cluster.endpoints()), cluster.stream(), cluster.frame()
+    # gRPC hands calls over one by one. With one request in flight, they form larger batches.
+    client = AsyncClient(cluster.endpoints(), config=ClientConfig(requests_in_flight=1))
+    frames, frame = cluster.stream(), cluster.frame()
     published = Published.read(run_dir)  # a gateway before us may have chosen ports
     ports: dict[int, _Port] = {}
     while True:

@@ -43,7 +43,7 @@ def engines_command(
 ) -> int:
     """Measure every storage engine, beside the tables of the write-amplification paper.
 
-    It takes about 5 minutes. No other program should write to the disk meanwhile.
+    It takes about 10 minutes. No other program should write to the disk meanwhile.
     """
     from cluster.bench.engines.run import PEERS, Settings, engines
     from cluster.bench.engines.tables import Tables

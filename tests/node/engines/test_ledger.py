@@ -167,3 +167,11 @@ def test_a_reader_checks_a_proof_without_the_ledger(tmp_path):
     assert "signature" in replace(proof, head=replace(proof.head, size=7)).flaw()
     assert "entry 304" in replace(proof, entry=replace(proof.entry, data=b"other")).flaw()
     assert "does not begin" in proof.flaw(replace(earlier, root=bytes(32)))
+
+
+def test_a_read_finds_a_change_that_was_made_while_the_ledger_was_open(tmp_path):
+    file = written(tmp_path / "0")
+    with closing(LedgerEngine(file.parent)) as ledger:
+        file.write_bytes(file.read_bytes().replace(b"two", b"six"))
+        with pytest.raises(EngineError, match="does not match its hash"):
+            ledger.get(b"b")
