@@ -19,7 +19,6 @@ from typing import Final
 import msgspec
 
 from node.engines.entries import (
-    FIELDS,
     HASH_BYTES,
     NO_LINK,
     PREFIX,
@@ -117,12 +116,12 @@ class LedgerEngine(CheckedLedger, Engine[bytes]):
     def get(self, key: bytes) -> bytes | None:
         """See `Engine.get`."""
         place = self._places.get(key)
-        return None if place is None else self._read(place)[FIELDS.size + len(key) : -HASH_BYTES]
+        return None if place is None else self._entry_at(place).data
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """See `Engine.scan`."""
         for key, place in self._places.scan(start, end):
-            yield key, self._read(place)[FIELDS.size + len(key) : -HASH_BYTES]
+            yield key, self._entry_at(place).data or b""
 
     def batch(self, changes: Iterable[Change[bytes]], time_ms: int = 0) -> None:
         """See `Engine.batch`."""
@@ -154,7 +153,7 @@ class LedgerEngine(CheckedLedger, Engine[bytes]):
     def prove(self, key: bytes = b"", earlier: int = 0) -> Proof:
         """Prove the value of a key, if it has one, and that the first `earlier` entries are unchanged."""
         tree, place = self.tree, self._places.get(key)
-        entry = None if place is None else unpack_entry(self._read(place))
+        entry = None if place is None else self._entry_at(place)
         return Proof(
             SignedHead.sign(tree.size, tree.root(tree.size), self._secret),
             entry,
@@ -176,16 +175,15 @@ class LedgerEngine(CheckedLedger, Engine[bytes]):
         head = msgspec.json.encode(self.prove().head).decode()
         write_atomically(self._path.with_name(HEAD_FILE), head)
 
-    def _read(self, place: int) -> bytes:
-        """Return a leaf and its hash, which match."""
+    def _entry_at(self, place: int) -> Entry:
         try:
-            stored = os.pread(self._descriptor, place & 0xFFFF_FFFF, place >> 32)
+            entry = unpack_entry(os.pread(self._descriptor, place & 0xFFFF_FFFF, place >> 32))
         except OSError as error:
             raise EngineError(f"{self._path}: {error.strerror}") from None
-        if not stored.endswith(leaf_hash(stored[:-HASH_BYTES])):
+        if entry is None:
             offset = (place >> 32) - PREFIX.size
             raise EngineError(f"{self._path}: the entry at byte {offset} does not match its hash")
-        return stored
+        return entry
 
 
 def read_head(path: Path) -> SignedHead:
