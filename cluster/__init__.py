@@ -1,6 +1,7 @@
 """Everything about many nodes: launching, faults, simulation, checking and measuring.
 
     from cluster import AsyncClient, Client, ClusterSpec, LocalCluster, Store
+    from cluster import Admin, Consumer, Producer, Record, Replication
 
 Each is imported when it is first asked for: `raftdeck --help` needs none of them.
 """
@@ -10,11 +11,31 @@ from typing import TYPE_CHECKING, Any, Final
 
 if TYPE_CHECKING:
     from cluster.client.api import AsyncClient, Client
+    from cluster.dlog.admin import Admin
+    from cluster.dlog.aio import AsyncAdmin, AsyncConsumer, AsyncProducer
+    from cluster.dlog.consumer import Consumer
+    from cluster.dlog.producer import Producer
     from cluster.etcd.store import Store
     from cluster.local import LocalCluster
     from cluster.spec import ClusterSpec
+    from node.dlog.quorums import Replication
+    from node.dlog.records import Record
 
-__all__ = ["AsyncClient", "Client", "ClusterSpec", "LocalCluster", "Store"]
+__all__ = [
+    "Admin",
+    "AsyncAdmin",
+    "AsyncClient",
+    "AsyncConsumer",
+    "AsyncProducer",
+    "Client",
+    "ClusterSpec",
+    "Consumer",
+    "LocalCluster",
+    "Producer",
+    "Record",
+    "Replication",
+    "Store",
+]
 
 _HOMES: Final = {
     "AsyncClient": "cluster.client.api",
@@ -22,6 +43,14 @@ _HOMES: Final = {
     "ClusterSpec": "cluster.spec",
     "LocalCluster": "cluster.local",
     "Store": "cluster.etcd.store",
+    "Admin": "cluster.dlog.admin",
+    "Producer": "cluster.dlog.producer",
+    "Consumer": "cluster.dlog.consumer",
+    "AsyncAdmin": "cluster.dlog.aio",
+    "AsyncProducer": "cluster.dlog.aio",
+    "AsyncConsumer": "cluster.dlog.aio",
+    "Record": "node.dlog.records",
+    "Replication": "node.dlog.quorums",
 }
 
 

@@ -57,7 +57,7 @@ from node.exits import NodeExit
 
 if TYPE_CHECKING:
     from cluster.client.api import Client
-    from cluster.client.engine import Endpoints
+    from cluster.client.connections import Endpoints
 
 LAUNCH_TIMEOUT_S: Final = 20.0
 READY_TIMEOUT_S: Final = 20.0
@@ -353,7 +353,7 @@ class LocalCluster:
 
     def endpoints(self) -> Endpoints:
         """Return what a client needs to find the nodes. It can be passed to another process."""
-        from cluster.client.engine import Endpoints
+        from cluster.client.connections import Endpoints
         from node.raft.types import NodeId
 
         members = nodes_of(self.run_dir) or self.spec.node_ids

@@ -35,7 +35,7 @@ RECORDING_BYTES_MAX: Final = 16 << 30
 
 _IGNORED: Final = frozenset({"entry_module", "entry_paths", "entry_options"})
 """Earlier versions stored a module here, which was run as a node. It is never run now."""
-_FIXED: Final = ("cluster_id", "name", "nodes", "groups", "engine")
+_FIXED: Final = ("cluster_id", "name", "nodes", "groups", "dlog_groups", "engine")
 _OWN_FILES: Final = frozenset({"LOCK", "supervisor.log", "supervisor.log.1"})
 _LEFTOVER = re.compile(r"\.CLUSTER\.json\.[0-9]+\.tmp")
 """A launcher that was killed while it wrote the first `CLUSTER.json` leaves this file."""
@@ -195,6 +195,8 @@ def _typed(document: dict[str, Any]) -> dict[str, Any]:
     for name in ("members", "leaving"):
         if name in typed:
             typed[name] = _node_numbers(name, typed[name])
+    if typed.get("members"):  # in an earlier version, the groups for logs have missed that change
+        typed.setdefault("dlog_groups", 0)
     if "wal" in document:
         typed["wal"] = policy_from(document["wal"])
     return typed

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 
 import msgspec
 
+from node.dlog.service import Dlog, DlogPorts
 from node.engines.directory import EngineDirectory
 from node.kv.commands import encode_noop
 from node.kv.machine import KeyValueMachine
@@ -54,6 +56,8 @@ class Member:
     piece_bytes: int = PIECE_BYTES
     noop: bytes = encode_noop()
     """What the node writes when it begins to lead."""
+    dlog_groups: int = 0
+    """So many further groups are for the partitions of logs."""
 
     def core_config(self, group: GroupId) -> CoreConfig:
         """Return the configuration of one group's core.
@@ -64,7 +68,7 @@ class Member:
         voters = sorted(self.voters)
         place = voters.index(self.node) if self.node in voters else self.node
         is_chosen = self.preferred_leader in voters
-        ranks = len(voters) if self.groups > 1 or is_chosen else 1
+        ranks = len(voters) if self.groups > 1 or group > 0 or is_chosen else 1
         first = voters.index(self.preferred_leader) if is_chosen else group % ranks
         return CoreConfig(
             group=group,
@@ -92,38 +96,51 @@ class Ports(msgspec.Struct, frozen=True):
     """None: the logs are never released."""
     engines: Sequence[EngineDirectory] = ()
     """One for each group. Empty: the state is in memory."""
+    dlog: DlogPorts | None = None
 
 
 def assemble(member: Member, stored: Mapping[GroupId, StoredGroup], ports: Ports) -> MultiRaft:
     """Create every group from the recovered log. Nothing is applied or sent yet."""
-    now = ports.clock.now_ns()
     contacts: dict[NodeId, int] = {}
-    groups: dict[GroupId, GroupRuntime] = {}
     compression = BatchCompression(member.compression, ports.clock.now_ns)
-    for number in range(member.groups):
-        group = GroupId(number)
-        found = stored.get(group, StoredGroup(group, HardState(), LogStart(), ()))
+
+    def create(group: GroupId, noop: bytes, found: StoredGroup | None) -> GroupRuntime:
+        now = ports.clock.now_ns()
+        found = found or StoredGroup(group, HardState(), LogStart(), ())
         log = LogView(found.start, found.batches)
         config = member.core_config(group)
-        builder = batch_builder(group, member.noop)
+        builder = batch_builder(group, noop)
         core = Core(config, found.hard_state, log, builder, now, contacts=contacts)
         if found.hard_state.term:
             core.promise(now)
-        groups[group] = _runtime(core, ports)
-        groups[group].compression, groups[group].noop = compression, member.noop
+        runtime = _runtime(core, ports)
+        runtime.compression, runtime.noop = compression, noop
+        return runtime
+
+    numbers = map(GroupId, range(member.groups))
+    groups = {group: create(group, member.noop, stored.get(group)) for group in numbers}
     node = MultiRaft(groups, ports.store, ports.transport, ports.clock, contacts)
     node.compression = compression
     if ports.snapshots is not None:
         needs = CompactionPorts(ports.store, ports.snapshots, ports.clock)
         node.compactor = Compactor(node.groups, needs, member.compaction)
         node.snapshot_transfer = SnapshotTransfer(member.node, ports.snapshots, member.piece_bytes)
+    if ports.dlog is not None and member.dlog_groups:
+        further = range(member.groups, member.groups + member.dlog_groups)
+        for group in map(GroupId, further):
+            node.unused[group] = partial(create, group, encode_noop(), stored.get(group))
+            if group in stored:
+                node.start_group(group)
+        node.service = Dlog(
+            node, further, ports.dlog, (ports.transport, ports.replies, ports.store)
+        )
     return node
 
 
 def _runtime(core: Core, ports: Ports) -> GroupRuntime:
     """Give a group the state in its engine, or else that of its snapshot. Raises SnapshotError."""
     group = core.config.group
-    disk = ports.engines[group] if ports.engines else None
+    disk = ports.engines[group] if group < len(ports.engines) else None
     machine = KeyValueMachine(disk=disk)
     if disk is not None:
         disk.trust()  # if the snapshot is damaged, the engine is the only good copy here

@@ -95,6 +95,9 @@ class NodeSettings:
     """
 
     groups: int = _setting(1, "Number of Raft groups that share the keys.", "N")
+    dlog_groups: int = _setting(
+        16, "Further groups, for the partitions of logs. They begin when needed.", "N"
+    )
     heartbeat_ms: int = _setting(50, "Heartbeat interval.", "MS")
     election_ms_min: int = _setting(150, "Shortest election timeout.", "MS")
     election_ms_max: int = _setting(300, "Longest election timeout.", "MS")
@@ -141,6 +144,7 @@ class NodeSettings:
         _check_timers(self.heartbeat_ms, self.election_ms_min, self.election_ms_max)
         _check_log_policy(self.wal, self.election_ms_min)
         _require_int("groups", self.groups, 1, GROUPS_MAX)
+        _require_int("dlog_groups", self.dlog_groups, 0, GROUPS_MAX)
         _require_int("seed", self.seed, 0, (1 << 64) - 1)
         _require_int("retain_bytes", self.retain_bytes, 0, RETAIN_BYTES_MAX)
         _require_int("preferred_leader", self.preferred_leader, 0, 0xFFFF_FFFF)

@@ -8,6 +8,7 @@ Theory of operation
 messages that waited for them. 3. Check the timers, after the messages. 4. Build batches from the
 clients' writes. 5. Take the `Ready` of each core, send what may leave now, and append to the log
 **once** for all groups. 6. Apply committed batches. 7. Continue a snapshot, if one is due.
+8. Give the distributed log its turn.
 
 Only active groups take part (`_awake`). A quiescent group (`node.raft.quiescence`) costs nothing
 per turn. `pulse` sends the heartbeats of the node for them.
@@ -20,12 +21,14 @@ earlier message brought.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from operator import attrgetter
+from typing import Protocol
 
 import msgspec
 from msgspec.structs import replace
 
+from node.lanes.client_wire import DlogRequest, Request, WriteRequest
 from node.limits import LATE_MESSAGES_MAX, LATE_TURN_NS
 from node.ports import Clock, GroupWrite, LogStore, Transport
 from node.pulse import Pulse, leads_quiescent
@@ -33,12 +36,13 @@ from node.raft.messages import (
     Append,
     Message,
     NodeBeat,
+    Parcel,
     SnapshotFetch,
     SnapshotPart,
 )
 from node.raft.quorum import is_quorum
 from node.raft.ready import PersistToken
-from node.raft.types import Batch, BatchMeta, GroupId, Membership, NodeId
+from node.raft.types import Batch, BatchMeta, Buffer, GroupId, Membership, NodeId
 from node.runtime import GroupRuntime
 from node.storage.compaction import Compactor
 from node.storage.compression import BatchCompression
@@ -67,6 +71,26 @@ class _Stored(msgspec.Struct, frozen=True):
     """Limited to the newest, because a disk may stall for hours while every heartbeat needs an answer."""
 
 
+class Service(Protocol):
+    """A system on top of the groups, with messages of its own: `node.dlog.service`."""
+
+    @property
+    def next_deadline(self) -> int:
+        """When it needs a turn (ns)."""
+
+    def receive(self, parcel: Parcel) -> None:
+        """Take messages from a peer."""
+
+    def request(self, client: bytes, parts: Sequence[Buffer]) -> None:
+        """Take a request from a client. Raises ValueError if it is malformed."""
+
+    def peer_lost(self, peer: NodeId) -> None:
+        """Note that a peer's process has died."""
+
+    def turn(self, now: int) -> None:
+        """Do the work, after the groups have done theirs."""
+
+
 class MultiRaft:
     """The groups of a node, with one log and one transport."""
 
@@ -80,6 +104,11 @@ class MultiRaft:
     ) -> None:
         """Start with all groups awake. The cores share `contacts`."""
         self.groups = dict(sorted(groups.items()))
+        self.key_groups = len(groups)
+        """The groups below this number hold the keys of clients."""
+        self.unused: dict[GroupId, Callable[[], GroupRuntime]] = {}
+        """Groups for partitions that nobody has needed yet, and how to create them."""
+        self.service: Service | None = None
         self._awake = dict(self.groups)
         for group in self.groups.values():
             group.attention = self._awake
@@ -102,6 +131,26 @@ class MultiRaft:
         self.dropped = 0
         """Dropped messages: Appends that a slow disk could not take, and replies that waited for it."""
 
+    def start_group(self, number: GroupId) -> GroupRuntime | None:
+        """Return a group. If it is `unused`, it begins now."""
+        if number in self.unused:
+            group = self.groups[number] = self._awake[number] = self.unused.pop(number)()
+            group.attention, group.core.disk_full = self._awake, self._disk_full
+        return self.groups.get(number)
+
+    def take_request(self, request: Request) -> None:
+        """Pass a client's request on. Raises ValueError if it has no receiver."""
+        if isinstance(request, DlogRequest):
+            if self.service is None:
+                raise ValueError("this cluster has no groups for logs (dlog_groups is 0)")
+            self.service.request(request.client, request.parts)
+        elif request.group >= self.key_groups:
+            raise ValueError(f"no group {request.group}; there are {self.key_groups}")
+        elif isinstance(request, WriteRequest):
+            self.groups[request.group].write(request)
+        else:
+            self.groups[request.group].read(request)
+
     def change_voters(self, voters: tuple[NodeId, ...], now: int) -> None:
         """Let every group that we lead change its voters (see `Core.change_voters`). Repeat it until done.
 
@@ -109,6 +158,9 @@ class MultiRaft:
         change, and could not go back.
         """
         wanted = Membership(voters)
+        if self.unused and voters != self.groups[GroupId(0)].core.config.voters:
+            for number in list(self.unused):  # later, their first voters may be gone
+                self.start_group(number)
         for number, group in self.groups.items():
             core = group.core
             silent = set(core.membership.members) - self.pulse.alive(now) - {core.config.node}
@@ -136,7 +188,7 @@ class MultiRaft:
         due = self.pulse.next_deadline
         for group in self._awake.values():
             due = min(due, group.core.next_deadline)
-        return due
+        return due if self.service is None else min(due, self.service.next_deadline)
 
     @property
     def has_backlog(self) -> bool:
@@ -148,6 +200,8 @@ class MultiRaft:
     def peer_lost(self, peer: NodeId, now: int, spread_ns: int) -> None:
         """Handle the death of a peer's process: groups that follow it forget their leader."""
         self.pulse.lost(peer, now)
+        if self.service is not None:
+            self.service.peer_lost(peer)
         for number, group in self.groups.items():
             if group.core.leader == peer:
                 group.core.forget_leader(now, spread_ns)
@@ -177,6 +231,8 @@ class MultiRaft:
             self.compactor.step(now, apply_ns)
         for number in self.pulse.note_quiescent(self._awake, now):
             del self._awake[number]
+        if self.service is not None:
+            self.service.turn(now)
         self._end_turn(lateness, now)
 
     def _note_disk(self, now: int) -> None:
@@ -206,7 +262,11 @@ class MultiRaft:
             if isinstance(message, (SnapshotFetch, SnapshotPart)):
                 self._copy_snapshot(message, now)
                 continue
-            group = self.groups.get(message.group)
+            if type(message) is Parcel:
+                if self.service is not None:
+                    self.service.receive(message)
+                continue
+            group = self.groups.get(message.group) or self.start_group(message.group)
             if group is None:
                 self.dropped += 1
                 continue

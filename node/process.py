@@ -19,6 +19,8 @@ import zmq
 from node.assembly import Member, Ports, assemble
 from node.config import DISK_ENGINES, LANES, ConfigError, Lane, NodeConfig, check_members, lane_path
 from node.console import say
+from node.dlog.directory import DlogDirectory
+from node.dlog.service import DlogPorts
 from node.drain import Drain
 from node.engines.directory import EngineDirectory
 from node.engines.protocol import EngineError
@@ -39,7 +41,7 @@ from node.limits import (
     PEER_FRAME_BYTES_MAX,
 )
 from node.raft.cause import Reason
-from node.raft.types import NodeId, Role
+from node.raft.types import GroupId, NodeId, Role
 from node.runtime import GroupRuntime
 from node.sockets import Socket
 from node.status.metrics import GroupSnapshot
@@ -152,23 +154,29 @@ class NodeProcess:
             self._snapshots = self._open_snapshots(opening)
             on_disk = range(config.groups if config.engine in DISK_ENGINES else 0)
             self._engines = [EngineDirectory(config, group, say) for group in on_disk]
-            self._node = assemble(
-                _member(config),
-                stored_groups(recovered),
-                Ports(
-                    self._clock,
-                    self._transport,
-                    self._store,
-                    self._clients,
-                    self._snapshots,
-                    self._engines,
-                ),
-            )
-            self._groups_in_turn = cycle(self._node.groups.items())
+            self._dlog = DlogDirectory(config, start.disk.filesystem, self._store, wake)
+            opening.callback(self._dlog.abort)
+            self._node = assemble(_member(config), stored_groups(recovered), self._ports())
+            self._groups_in_turn = cycle(map(GroupId, range(config.groups + config.dlog_groups)))
             self._waiter = self._make_waiter()
             opening.callback(self._waiter.close)
             self._transport.faulty.replace(read_rules(config.run_dir))
             self._open = opening.pop_all()
+
+    def _ports(self) -> Ports:
+        def wall_ms() -> int:
+            return (time.time_ns() + self._clock.offset_ns) // _NS_PER_MS
+
+        dlog = DlogPorts(self._dlog.storage, wall_ms, self._start.incarnation)
+        return Ports(
+            self._clock,
+            self._transport,
+            self._store,
+            self._clients,
+            self._snapshots,
+            self._engines,
+            dlog,
+        )
 
     def request_stop(self) -> None:
         """Request a clean stop. A signal handler may call this."""
@@ -179,6 +187,7 @@ class NodeProcess:
         """Run turns until a stop is requested or the log fails. Return the exit code."""
         try:
             self._run_turns()
+            self._dlog.close()
             for engine in self._engines:
                 engine.close()
         except EngineError as error:
@@ -196,6 +205,7 @@ class NodeProcess:
             if self._may_end(self._clock.now_ns()):
                 return
             if self._start.guard.look(self._store.log, now):  # before anything is acknowledged
+                self._dlog.look(now)
                 self._look_at_snapshot()
                 self._tell_stalls(now)
                 self._tell_failed_snapshots()
@@ -300,7 +310,8 @@ class NodeProcess:
                 self._start.disk.filesystem.mkdirs(str(directory))
             except OSError:
                 return  # the disk is full; the next call tries again
-        number, group = next(self._groups_in_turn)
+        number = next(each for each in self._groups_in_turn if each in self._node.groups)
+        group = self._node.groups[number]
         if not group.snapshot_index or self._snapshots.holds(number, group.snapshot_index):
             return
         assert self._node.compactor is not None, "a node with a snapshot has a compactor"
@@ -458,12 +469,12 @@ class NodeProcess:
         return True
 
     def _transfer(self, args: Mapping[str, Any], _: int) -> str:
-        """Begin to hand every group that we lead over to the node `to`."""
+        """Begin to hand every group with keys that we lead over to the node `to`."""
         target = args.get("to")
         if type(target) is not int:
             raise AdminError("transfer: `to` must be the number of a node")
         for number, group in self._node.groups.items():
-            if group.core.role is Role.LEADER:
+            if group.core.role is Role.LEADER and number < self._node.key_groups:
                 refusal = group.transfer(NodeId(target), Reason.REQUEST, self._clock.now_ns())
                 if refusal is not None:
                     raise AdminError(f"transfer of group {number} to n{target}: {refusal.value}")
@@ -516,4 +527,5 @@ def _member(config: NodeConfig) -> Member:
         ),
         compression=CODECS[config.compression],
         noop=encode_noop(config.history_bytes_max, int(config.etcd)),
+        dlog_groups=config.dlog_groups,
     )

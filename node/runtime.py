@@ -12,7 +12,14 @@ from collections.abc import Iterator, Sequence
 
 import msgspec
 
-from node.kv.commands import encode_noop, frees_space
+from node.kv.commands import (
+    Operation,
+    encode,
+    encode_close_session,
+    encode_noop,
+    encode_open_session,
+    frees_space,
+)
 from node.kv.outcomes import Outcomes
 from node.lanes.client_wire import (
     Consistency,
@@ -136,6 +143,28 @@ class GroupRuntime:
         """Begin to hand the leadership over (`Core.transfer`)."""
         self.attention[self._group] = self
         return self.core.transfer(target, reason, now)
+
+    def campaign_again(self, now: int) -> None:
+        """See `Core.campaign_again`."""
+        self.attention[self._group] = self
+        self.core.campaign_again(now)
+
+    def write_own(self, operations: Sequence[Operation], now: int) -> bool:
+        """As the leader, propose operations in this term. Returns False during a transfer.
+
+        The batch opens and closes a session for them. Nobody is answered.
+        """
+        core = self.core
+        if core.hands_over:
+            return False
+        self.attention[self._group] = self
+        core.wake(now)
+        self._note_leadership(now)
+        session = core.log.last_index + 1
+        entries = [encode(each, session, seq, seq) for seq, each in enumerate(operations, 1)]
+        entries = [encode_open_session(), *entries, encode_close_session(session, len(entries) + 1)]
+        self._append([(1, len(entry).to_bytes(4, "little") + entry) for entry in entries], now)
+        return True
 
     # ---- clients -------------------------------------------------------------------------
 

@@ -19,7 +19,7 @@ from typing import Any, Final
 
 from cluster.bench.bare_pipe import KEY_BYTES, Plan, make_values, tell
 from cluster.client.api import Client
-from cluster.client.engine import Endpoints
+from cluster.client.connections import Endpoints
 from cluster.client.types import ClientConfig
 from cluster.load.run import OUTSTANDING_MAX, Load, LoadPlan
 from cluster.load.workload import Item, Workload

@@ -55,6 +55,7 @@ class Clients(Closing):
             )
             self.prefix = f"test-{secrets.token_hex(4)}/".encode()
             self._workload = WORKLOADS[traffic.kind](traffic, recorder, self.prefix)
+            self._workload.connect(store, opening)
             threads = traffic.concurrency + evidence.scenario.cluster.nodes
             self._pool = opening.enter_context(ThreadPoolExecutor(threads, "workload"))
             self._open = opening.pop_all()

@@ -41,7 +41,7 @@ FILE_BYTES_MAX: Final = 1 << 20
 EXPECTATIONS: Final = ("writes", "no writes", "strike")
 """What a step can expect, besides the conditions of `status --wait`."""
 WorkloadKind = Literal[
-    "register", "cas", "set", "counter", "bank", "list-append", "files", "watch", "lock"
+    "register", "cas", "set", "counter", "bank", "list-append", "files", "watch", "lock", "log"
 ]
 
 

@@ -12,7 +12,7 @@ import hashlib
 import threading
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Hashable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import accumulate, count
 from pathlib import Path
@@ -31,6 +31,10 @@ from cluster.client.types import (
     RangeResult,
     prefix_end,
 )
+from cluster.dlog.admin import Admin
+from cluster.dlog.consumer import Consumer
+from cluster.dlog.producer import Producer
+from cluster.dlog.reader import Entry
 from cluster.etcd.store import Store as EtcdStore
 from cluster.etcd.store import with_prefix
 from cluster.load.workload import read_input, standard_library
@@ -116,6 +120,9 @@ class Workload(ABC):
     @abstractmethod
     def _look(self, reader: Reader, which: int) -> Seen:
         """Read one object."""
+
+    def connect(self, store: Store, closing: contextlib.ExitStack) -> None:  # noqa: B027 - most need none
+        """Open further clients, before the first operation."""
 
     def pick(self, rng: Random) -> int:
         """Choose an object to read."""
@@ -393,6 +400,56 @@ class Locked(Register):
                 etcd.do(model.Revoke(lease))
 
 
+class Records(Workload):
+    """A distributed log with six partitions. Object 0 is the whole log, and 1 a consumer that follows it."""
+
+    model = "log"
+
+    def connect(self, store: Store, closing: contextlib.ExitStack) -> None:
+        """Create the log."""
+        assert isinstance(store, Client), "only raftdeck has logs"
+        self._log = store.endpoints, self._prefix.decode().strip("/")
+        with Admin(store.endpoints, 60) as admin:
+            admin.create(self._log[1], 6)
+        self._producer = Producer(*self._log, timeout=2)
+        closing.callback(self._producer.abandon)
+        self._consumer = closing.enter_context(Consumer(*self._log))
+        self._reading = threading.Lock()
+
+    def change(self, store: Store, rng: Random) -> bool:
+        """Append one record."""
+        key, number = rng.randrange(GENERATION), next(self._numbers)
+        process = self._recorder.invoke("append", key, number)
+        try:
+            self._recorder.ok(
+                process, tuple(self._producer.send(self._value(number), b"%d" % key).result())
+            )
+        except ClientError as error:
+            self._recorder.answered(process, error)
+            return False
+        return True
+
+    def pick(self, rng: Random) -> int:
+        """Choose the consumer."""
+        return 1
+
+    def read(self, reader: Reader, which: int) -> bool:
+        """Read, one thread at a time."""
+        with self._reading:
+            return super().read(reader, which)
+
+    def _look(self, reader: Reader, which: int) -> Seen:
+        if which:
+            return self._rows(self._consumer.poll(0)), None
+        with Consumer(*self._log, follow=False) as consumer:
+            return self._rows(consumer), None
+
+    def _rows(self, entries: Iterable[Entry]) -> Hashable:
+        return tuple(
+            (x.partition, x.offset, x.epoch, int(x.key or 0), int(x.value or 0)) for x in entries
+        )
+
+
 def _etcd(reader: Reader) -> EtcdStore:
     if isinstance(reader, OneNode):
         return EtcdStore(reader.client, mode=LOCAL, node=reader.node)
@@ -422,4 +479,5 @@ WORKLOADS: Final[Mapping[WorkloadKind, type[Workload]]] = {
     "files": Files,
     "watch": Watched,
     "lock": Locked,
+    "log": Records,
 }

@@ -81,7 +81,7 @@ def node_directories(directory: Path) -> list[Path]:
     if not directory.is_dir():
         return []
     found = {path for path in directory.iterdir() if (path / "wal").is_dir()}
-    found |= {directory / path.name for path in (directory / LOG_ENDS).glob("n*")}
+    found |= {directory / path.stem for path in (directory / LOG_ENDS).glob("n*")}
     spec = load_spec(directory)
     if spec is not None:  # the directories of removed nodes may still be there
         names = {spec.node_dir(node).name for node in spec.node_ids}

@@ -20,6 +20,7 @@ from cluster.check.formats.keyed_values import split_keys
 from cluster.check.history import History
 from cluster.check.linearizable.methods import Counterexample, Method, check_linearizable
 from cluster.check.linearizable.models import CounterModel, KvAppendModel, Model, RegisterModel
+from cluster.check.log import check_recorded_log
 from cluster.check.verdict import Finding, Verdict, worst
 
 
@@ -108,6 +109,7 @@ JUDGES: Final[Mapping[str, Callable[[History, Rules], Judgement]]] = {
     "bank": lambda history, rules: _each(history, lambda one: check_bank(one, rules.total)),
     "watch": lambda history, _: Judgement([check_watches(history)]),
     "lock": lambda history, _: Judgement([check_locks(history)]),
+    "log": lambda history, _: Judgement([check_recorded_log(history)]),
 }
 
 

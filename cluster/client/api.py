@@ -28,7 +28,8 @@ from types import TracebackType
 from typing import Any, Final, Generic, Self, TypeVar, cast
 
 from cluster.client.bulk import BulkResult, KeyList, OperationList, PutList
-from cluster.client.engine import Call, Endpoints, Engine, Subject, on_client_thread
+from cluster.client.connections import Endpoints
+from cluster.client.engine import Call, Engine, Subject, on_client_thread
 from cluster.client.types import (
     ClientConfig,
     ClientError,
@@ -189,6 +190,7 @@ class Client(Closing):
         config: ClientConfig | None = None,
     ) -> None:
         self._timeout = timeout
+        self.endpoints = endpoints
         self._engine = Engine(endpoints, _deliver_to_futures, config)
 
     def close(self) -> None:

@@ -21,14 +21,11 @@ import threading
 import time
 import weakref
 from collections import deque
-from collections.abc import Callable, Mapping
-from dataclasses import dataclass
-from pathlib import Path
+from collections.abc import Callable
 from typing import Final
 
-import zmq
-
 from cluster.client.bulk import Listed
+from cluster.client.connections import Connections, Endpoints
 from cluster.client.core import ClientCore
 from cluster.client.types import (
     PIPELINED_MIN,
@@ -37,42 +34,20 @@ from cluster.client.types import (
     Completion,
     DefiniteError,
     IndefiniteError,
-    Outgoing,
     Query,
     ReadMode,
     Ticket,
 )
-from cluster.paths import nodes_of
-from node.config import lane_endpoint
 from node.kv.commands import Operation
-from node.limits import WRITE_DETAILS_BYTES_MAX
 from node.raft.types import NodeId
-from node.sockets import Socket, receive_parts, send_parts
-from node.waiter import Waiter
+from node.sockets import receive_parts
 
-_RECONNECT_MS: Final = 10
 _HIGH_WATER_MARK: Final = 64
 """Messages per node and direction. A core has at most 4 requests in flight per group."""
 _REPLIES_PER_TURN: Final = 64
 """Replies read from one socket before the core runs again."""
-_MEMBERS_NS: Final = 250_000_000
-"""How often a client that has work looks for new members. The nodes that it knows may all be silent."""
-_WAKE: Final = 0
-_WAIT_S_MAX: Final = 3_600.0
-"""epoll refuses to wait for a month, and a deadline may be a year away."""
 _GOODBYE_NS: Final = 100_000_000
 """How long a closing client waits until the nodes have closed its sessions: many commits."""
-
-
-@dataclass(frozen=True, slots=True)
-class Endpoints:
-    """The addresses of a cluster: its id, the client address of each node, and its number of groups."""
-
-    cluster_id: bytes
-    nodes: Mapping[NodeId, str]
-    groups: int = 1
-    run_dir: Path | None = None
-    """Tells which nodes the cluster has later, and their addresses. None: clients use only `nodes`."""
 
 
 Subject = Operation | Query | Listed
@@ -132,28 +107,11 @@ class Engine:
         self._calls: dict[Ticket, Call] = {}
         self._delivering: list[tuple[Call, Completion]] = []
         """Completions that were passed to `deliver`, until it returns."""
-        self._awake = False
         self._stopping = False
         self._ending = "the client was closed"
         """Why the engine accepts no more calls, once `_stopping` is set."""
         self._finished = False
-        self._run_dir = endpoints.run_dir
-        self._members_at = 0
-        self._context = zmq.Context()
-        self._waiter = Waiter[int]()
-        """Names the socket of a node by its number, and the monitor of that by the negative number."""
-        self._sockets: dict[NodeId, Socket] = {}
-        self._monitors: dict[NodeId, Socket] = {}
-        self._wake_out, self._wake_in = os.pipe()
-        os.set_blocking(self._wake_out, False)
-        os.set_blocking(self._wake_in, False)
-        self._wake_lock = threading.Lock()
-        try:
-            for node, address in endpoints.nodes.items():
-                self._connect(node, address)
-        except zmq.ZMQError as error:
-            self._close()
-            raise DefiniteError(f"cannot connect to the cluster: {error}") from error
+        self._connections = Connections(endpoints, _HIGH_WATER_MARK)
         self._thread = _ClientThread(target=self._run, name="raftdeck-client", daemon=True)
         self._thread.start()
         _engines.add(self)
@@ -167,15 +125,15 @@ class Engine:
         if len(self._inbox) >= self._config.pending_operations_max:
             raise DefiniteError(f"{len(self._inbox)} operations wait for the client's thread")
         self._inbox.append(call)
-        if not self._awake:
-            self._wake()
+        if not self._connections.awake:
+            self._connections.wake()
         if self._finished:  # the thread ended in the meantime and will not read the inbox
             self._refuse_inbox()
 
     def stop(self) -> None:
         """Tell the thread to fail all pending operations and to end. Returns at once."""
         self._stopping = True
-        self._wake()
+        self._connections.wake()
 
     def join(self) -> None:
         """Wait for the thread to end. That takes `_GOODBYE_NS` at most, and usually one commit.
@@ -184,15 +142,6 @@ class Engine:
         """
         if not on_client_thread():
             self._thread.join()
-
-    def _wake(self) -> None:
-        self._awake = True
-        with self._wake_lock:
-            if not self._finished:
-                try:
-                    os.write(self._wake_in, b"\0")
-                except BlockingIOError:
-                    return  # the pipe is full, so the thread will wake up anyway
 
     def _refuse_inbox(self) -> None:
         refused: list[tuple[Call, Completion]] = []
@@ -209,7 +158,7 @@ class Engine:
         """Fail every call of this copy in a forked child, where the client's thread does not exist."""
         self._ending = "this process was forked and has no client thread; create a new Client in it"
         self._stopping = self._finished = True
-        self._wake_lock = threading.Lock()  # another thread may have held the old one
+        self._connections.disown()
         error = IndefiniteError(
             f"{self._ending}; the client in the parent process continues the operation"
         )
@@ -220,7 +169,6 @@ class Engine:
 
     def _run(self) -> None:
         try:
-            self._waiter.add_file(_WAKE, self._wake_out)
             while not self._stopping:
                 self._turn()
             self._say_goodbye()
@@ -240,22 +188,12 @@ class Engine:
 
     def _wait(self, deadline: int | None) -> int:
         """Wait until something arrives or the deadline passes. Receive it, and return the time."""
-        wait_s = (
-            None
-            if deadline is None
-            else min(_WAIT_S_MAX, max(0, deadline - time.monotonic_ns()) / 1e9)
-        )
-        ready = self._waiter.wait(wait_s)
-        if _WAKE in ready:
-            os.read(self._wake_out, 1 << 16)
-            self._awake = False  # before the inbox is read, so a later call writes a new byte
+        ready, lost = self._connections.wait(deadline)
         now = time.monotonic_ns()
-        for node, socket in self._sockets.items():
-            if node in ready:
-                self._receive(node, socket, now)
-        for node, monitor in self._monitors.items():
-            while -node in ready and receive_parts(monitor):  # it reports only EVENT_DISCONNECTED
-                self._core.peer_lost(node, now)
+        for node in ready:
+            self._receive(node, now)
+        for node in lost:
+            self._core.peer_lost(node, now)
         return now
 
     def _say_goodbye(self) -> None:
@@ -279,7 +217,7 @@ class Engine:
         refused: list[tuple[Call, Completion]] = []
         for _ in range(len(self._inbox)):
             call = self._inbox[0]  # removed below, after the core knows it: `_finish` must find it
-            if call.node is not None and call.node not in self._sockets:
+            if call.node is not None and call.node not in self._connections.sockets:
                 self._follow_members(now)
             try:
                 if isinstance(call.subject, Operation):
@@ -298,50 +236,31 @@ class Engine:
         if refused:
             self._complete(refused)
 
-    def _receive(self, node: NodeId, socket: Socket, now: int) -> None:
+    def _receive(self, node: NodeId, now: int) -> None:
         """Receive replies. Stop early after many operations, so that the nodes get new work sooner."""
         enough = self._core.pending - PIPELINED_MIN
         for _ in range(_REPLIES_PER_TURN):
-            parts = receive_parts(socket)
+            parts = receive_parts(self._connections.sockets[node])
             if not parts:
                 return
             self._core.receive(node, parts, now)
             if self._core.pending <= enough:
                 break
-        self._waiter.touched((node,))
+        self._connections.may_have_more(node)
 
     def _send(self, now: int) -> None:
-        if now >= self._members_at:
+        if now >= self._connections.members_at:
             self._follow_members(now)
         for outgoing in self._core.poll(now):
-            if not self._try_to_send(outgoing):
+            if not self._connections.send(outgoing.node, outgoing.parts):
                 self._core.not_sent(outgoing, now)
-                self._members_at = now
-
-    def _try_to_send(self, outgoing: Outgoing) -> bool:
-        if outgoing.node not in self._sockets:
-            return False
-        self._waiter.touched((outgoing.node,))
-        try:
-            send_parts(self._sockets[outgoing.node], outgoing.parts)
-        except zmq.Again:
-            return False
-        return True
 
     def _follow_members(self, now: int) -> None:
-        """Connect to the nodes that joined the cluster, and forget those that left it."""
-        self._members_at = now + _MEMBERS_NS
-        if self._run_dir is None:
-            return
-        members = [NodeId(node) for node in nodes_of(self._run_dir)]
-        if not members:  # the cluster is down, and may come back
-            return
-        self._core.set_nodes(members)
-        for node in self._sockets.keys() - members:
-            self._disconnect(node)
-            self._core.peer_lost(node, now)
-        for node in members - self._sockets.keys():
-            self._connect(node, lane_endpoint(self._run_dir, node, "client"))
+        gone = self._connections.follow_members(now)
+        if gone is not None:
+            self._core.set_nodes(list(self._connections.sockets))
+            for node in gone:
+                self._core.peer_lost(node, now)
 
     def _complete(self, completed: list[tuple[Call, Completion]]) -> None:
         calls = self._calls
@@ -370,39 +289,9 @@ class Engine:
                 self._close()
                 self._refuse_inbox()
 
-    # --- sockets ----------------------------------------------------------------------
-
-    def _connect(self, node: NodeId, address: str) -> None:
-        socket = self._context.socket(zmq.DEALER)
-        self._sockets[node] = socket
-        socket.setsockopt(zmq.IMMEDIATE, 1)
-        socket.setsockopt(zmq.LINGER, 0)
-        socket.setsockopt(zmq.RECONNECT_IVL, _RECONNECT_MS)
-        socket.setsockopt(zmq.SNDHWM, _HIGH_WATER_MARK)
-        socket.setsockopt(zmq.RCVHWM, _HIGH_WATER_MARK)
-        socket.setsockopt(zmq.MAXMSGSIZE, WRITE_DETAILS_BYTES_MAX)
-        self._monitors[node] = socket.get_monitor_socket(zmq.EVENT_DISCONNECTED)
-        self._waiter.add_socket(node, socket)
-        self._waiter.add_socket(-node, self._monitors[node])
-        socket.connect(address)
-
-    def _disconnect(self, node: NodeId) -> None:
-        self._sockets[node].disable_monitor()
-        for name in filter(self._waiter.watches, (node, -node)):
-            self._waiter.forget(name)
-        for socket in (self._sockets.pop(node), self._monitors.pop(node, None)):
-            if socket is not None:  # `_connect` may have failed before it had a monitor
-                socket.close(linger=0)
-
     def _close(self) -> None:
-        with self._wake_lock:
-            self._finished = True
-            os.close(self._wake_out)
-            os.close(self._wake_in)
-        for node in list(self._sockets):
-            self._disconnect(node)
-        self._waiter.close()
-        self._context.term()
+        self._finished = True
+        self._connections.close()
 
 
 _engines: Final[weakref.WeakSet[Engine]] = weakref.WeakSet()

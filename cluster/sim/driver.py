@@ -35,6 +35,19 @@ class StorageObserver(Protocol):
 
 
 @dataclass(slots=True)
+class Unwatched:
+    """A `StorageObserver` for a log that is not Raft's."""
+
+    wrote: Callable[[], None]
+
+    def submitted(self, handle: AppendHandle) -> None:
+        """Do nothing."""
+
+    def synced(self, count: int) -> None:
+        """Do nothing."""
+
+
+@dataclass(slots=True)
 class DiskTimes:
     """Latencies in ns: of waking the thread, an operation, a sync (minimum, spread). `slow` is added."""
 

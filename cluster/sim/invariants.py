@@ -49,6 +49,7 @@ from node.raft.messages import (
     Heartbeat,
     HeartbeatReply,
     Message,
+    Parcel,
     ReadIndexReply,
     SnapshotOffer,
     TimeoutNow,
@@ -574,7 +575,13 @@ class GroupInvariants:
         check_durable_term(self._group, message)
         if isinstance(
             message,
-            Heartbeat | HeartbeatReply | Append | TimeoutNow | SnapshotOffer | ReadIndexReply,
+            Heartbeat
+            | HeartbeatReply
+            | Append
+            | TimeoutNow
+            | SnapshotOffer
+            | ReadIndexReply
+            | Parcel,
         ):
             return
         if isinstance(message, AppendReply):

@@ -23,6 +23,7 @@ from cluster.check.fsck import LogPlace, check_logs
 from cluster.check.history import Status
 from cluster.check.judge import Rules, judge
 from cluster.check.linearizable.methods import Method
+from cluster.check.log import check_log
 from cluster.check.replicas import check_replicas
 from cluster.check.verdict import Finding, Verdict
 from cluster.sim.coverage import Mark
@@ -69,6 +70,9 @@ class JudgeError(AssertionError):
 
 def judge_run(world: World) -> WorldResult:
     """Judge a world that has run. Every violation is raised as an AssertionError."""
+    if world.log is not None:
+        _demand(check_log(world.log.history))
+        return _result(world, [write.status for write in world.log.history.writes], [])
     history = [op for client in world.clients for op in client.history]
     replays = []
     digests = []
@@ -86,10 +90,15 @@ def judge_run(world: World) -> WorldResult:
         world.sometimes(Mark.SHORT_MENDED)
     check_history(history, replays)
     judge_world(world)
+    statuses = {"ok": Status.OK, "unknown": Status.INFO}
+    return _result(world, [statuses.get(op.status, Status.FAIL) for op in history], digests)
+
+
+def _result(world: World, statuses: list[Status], digests: list[str]) -> WorldResult:
     return WorldResult(
-        operations=len(history),
-        acked=sum(op.status == "ok" for op in history),
-        unknown=sum(op.status == "unknown" for op in history),
+        operations=len(statuses),
+        acked=statuses.count(Status.OK),
+        unknown=statuses.count(Status.INFO),
         faults=world.faults,
         turns=sum(node.turns for node in world.nodes.values()),
         events=world.heap.steps,

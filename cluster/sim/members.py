@@ -76,7 +76,8 @@ class Operator:
 
     def replace_lost(self) -> None:
         """In some seeds, replace the nodes that can't start because they have lost their data."""
-        if Stream(self._world.plan.seed, "replaced").chance(_REPLACED_PERMILLE):
+        plan = self._world.plan  # a log may need all its nodes
+        if plan.dlog_groups or Stream(plan.seed, "replaced").chance(_REPLACED_PERMILLE):
             self._replace_all(self._lost(self.wish))
 
     def _lost(self, nodes: Iterable[NodeId]) -> list[NodeId]:

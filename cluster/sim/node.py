@@ -10,26 +10,32 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
-from typing import Protocol
+from typing import Protocol, cast
 
 from cluster.sim.disk import SimDisk
-from cluster.sim.driver import HeapDriver, HeapOperations
+from cluster.sim.driver import HeapDriver, HeapOperations, StorageObserver, Unwatched
 from cluster.sim.heap import EventHeap
 from cluster.sim.network import Network
 from cluster.sim.plan import MS, Plan
 from node import identity
 from node.assembly import Member, Ports, assemble
+from node.dlog.directory import DLOG_DIRECTORY
+from node.dlog.service import DlogPorts
+from node.dlog.storage import Storage
 from node.exits import StartError
 from node.identity import IDENTITY_FILE, Identity, encode_identity
+from node.kv.machine import KeyValueMachine
 from node.kv.outcomes import Outcome, Outcomes
-from node.lanes.client_wire import WriteRequest, decode_request
+from node.kv.state import State
+from node.lanes.client_wire import decode_request
 from node.lanes.codec import Sender, WireError, decode_peer_frame, encode_alone
 from node.limits import DISK_FULL_RETRY_NS, FORGET_SPREAD_NS
 from node.multiraft import MultiRaft
 from node.ports import FrozenState, StateMachine, StoredGroup
 from node.raft.cause import Reason
-from node.raft.messages import Append, Message, SnapshotPart
+from node.raft.messages import Bulk, Message
 from node.raft.types import BatchMeta, Buffer, GroupId, NodeId
 from node.storage.snapshots import SNAPSHOT_DIRECTORY, SnapshotStore
 from node.storage.store import WalStore, stored_groups
@@ -149,6 +155,10 @@ class _Observed:
     def query_all(self, queries: Sequence[object]) -> list[object]:
         return self.machine.query_all(queries)
 
+    @property
+    def state(self) -> State:
+        return cast("KeyValueMachine", self.machine).state
+
     def freeze(self) -> FrozenState:
         return self.machine.freeze()
 
@@ -206,7 +216,9 @@ class SimNode:
         self._retry_at = 0
         self._multi: MultiRaft | None = None
         self._store: WalStore | None = None
-        self._driver: HeapDriver | None = None
+        self._drivers: list[HeapDriver] = []
+        self.records: Storage | None = None
+        """Of the distributed log, in the last life of the node."""
         self._operations: HeapOperations | None = None
         self._sender = Sender(CLUSTER_ID, self.node, 1)
 
@@ -248,7 +260,9 @@ class SimNode:
         kept = self.disk.kept
         # Any log is accepted: nothing here restores an older copy.
         known_end = int(_COUNTED in kept)
-        options = OpenOptions(plan.policy, self._make_driver, self._draw_uid, known_end=known_end)
+        options = OpenOptions(
+            plan.policy, partial(self._make_driver, self), self._draw_uid, known_end=known_end
+        )
         try:
             text = kept.get(IDENTITY_FILE)
             identity.recognise(
@@ -294,9 +308,21 @@ class SimNode:
             compression=plan.compression,
             hold_bytes_max=plan.hold_bytes_max,
             piece_bytes=plan.piece_bytes,
+            dlog_groups=plan.dlog_groups,
         )
-        ports = Ports(self.clock, self, self.store, self, self._open_snapshots())
-        return self._build(member, stored_groups(found), ports)
+        dlog = self._open_records() if plan.dlog_groups else None
+        ports = Ports(self.clock, self, self.store, self, self._open_snapshots(), dlog=dlog)
+        multi = self._build(member, stored_groups(found), ports)
+        for number in list(multi.unused):  # the invariants watch all groups from their beginning
+            multi.start_group(number)
+        return multi
+
+    def _open_records(self) -> DlogPorts:
+        make_driver = partial(self._make_driver, Unwatched(self.wrote))
+        options = OpenOptions(self._world.plan.policy, make_driver, self._draw_uid)
+        opened = Log.open(self.disk, DLOG_DIRECTORY, LogIdentity(CLUSTER_ID, self.node), options)
+        self.records = Storage(opened, self.store, self._wake)
+        return DlogPorts(lambda: self.records, lambda: self.clock.now_ns() // MS, self.incarnation)
 
     def _open_snapshots(self) -> SnapshotStore:
         """Open the snapshots on the same disk. Their thread is events on the heap as well."""
@@ -315,9 +341,9 @@ class SimNode:
 
     def kill(self) -> None:
         """End the process at once; the disk's cache survives."""
-        if self._driver is not None:
+        for driver in self._drivers:
             with contextlib.suppress(OSError):
-                self._driver.die()
+                driver.die()
         self._forget()
         self.disk.kill()
 
@@ -331,16 +357,16 @@ class SimNode:
     def pause(self) -> None:
         """Freeze the process (SIGSTOP)."""
         self.paused = True
-        if self._driver is not None:
-            self._driver.pause()
+        for driver in self._drivers:
+            driver.pause()
         if self._operations is not None:
             self._operations.pause()
 
     def resume(self) -> None:
         """Continue the process."""
         self.paused = False
-        if self._driver is not None:
-            self._driver.resume()
+        for driver in self._drivers:
+            driver.resume()
         if self._operations is not None:
             self._operations.resume()
         if self._turn_waits:
@@ -390,7 +416,7 @@ class SimNode:
         for message in messages:
             world.sending(message)
             frame: object = message
-            bulk = isinstance(message, Append | SnapshotPart)
+            bulk = isinstance(message, Bulk)
             if codec:
                 frame = self._encoded(message)
             network.send(self.node, message.to, frame, bulk)
@@ -438,7 +464,7 @@ class SimNode:
         frames, self._messages = self._messages, []
         requests, self._requests = self._requests, []
         for client, parts in requests:
-            self._take_request(client, parts)
+            multi.take_request(decode_request(parts, client))
         messages: list[Message] = []
         for frame in frames:
             if isinstance(frame, list):
@@ -467,14 +493,6 @@ class SimNode:
             self._wake()
         self._arm_timer()
 
-    def _take_request(self, client: bytes, parts: Sequence[Buffer]) -> None:
-        request = decode_request(parts, client)
-        group = self.multi.groups[request.group]
-        if isinstance(request, WriteRequest):
-            group.write(request)
-        else:
-            group.read(request)
-
     def _arm_timer(self) -> None:
         """Keep one timer event, at or before the deadline. Deadlines mostly move later."""
         due = max(self._heap.now, self.clock.due_at(self.multi.next_deadline))
@@ -499,16 +517,14 @@ class SimNode:
 
     # ---- small parts ---------------------------------------------------------------------
 
-    def _make_driver(self, runner: JobRunner, on_complete: OnComplete) -> HeapDriver:
-        self._driver = HeapDriver(
-            runner,
-            on_complete,
-            heap=self._heap,
-            times=self.times,
-            stream=self._stream,
-            observer=self,
+    def _make_driver(
+        self, observer: StorageObserver, runner: JobRunner, done: OnComplete
+    ) -> HeapDriver:
+        driver = HeapDriver(
+            runner, done, heap=self._heap, times=self.times, stream=self._stream, observer=observer
         )
-        return self._driver
+        self._drivers.append(driver)
+        return driver
 
     def _draw_uid(self) -> int:
         return self._stream.bits()
@@ -522,9 +538,10 @@ class SimNode:
         self._world.stopped(self)
         self.up = False
         self.paused = False
-        if self._driver is not None:
-            self._driver.close()
-        self._multi = self._store = self._driver = None
+        for driver in self._drivers:
+            driver.close()
+        self._multi = self._store = None
+        self._drivers = []
         if self._operations is not None:
             self._operations.close()
             self._operations = None

@@ -9,6 +9,8 @@ from typing import Literal, get_args
 from cluster.sim.driver import DiskTimes
 from cluster.sim.network import LinkProfile
 from cluster.sim.schedule import ALL_KINDS, CLOCKS, Fault, FaultKind, draw_faults
+from node.dlog.copysets import RULES
+from node.dlog.quorums import Replication
 from node.raft.types import HOLD_BYTES_MAX
 from node.storage.compaction import CompactionPolicy
 from node.storage.transfer import PIECE_BYTES
@@ -17,11 +19,12 @@ from wal.compression import Codec
 from wal.faults.draws import Stream
 from wal.policy import Prepare
 
-Profile = Literal["lite", "swarm", "soak"]
+Profile = Literal["lite", "swarm", "soak", "dlog"]
 DEFAULT_PROFILE: Profile = "lite"
 PROFILES: tuple[Profile, ...] = get_args(Profile)
 """lite: five nodes and eight virtual seconds, every kind of fault. swarm: sizes, latencies and the
-kinds of faults themselves are drawn. soak: a minute of many faults."""
+kinds of faults themselves are drawn. soak: a minute of many faults. dlog: producers and consumers of a
+distributed log, instead of clients of the map."""
 
 MS = 1_000_000
 SECOND = 1_000 * MS
@@ -92,6 +95,8 @@ class Plan:
     """The modes from which clients choose for each read (`cluster.client.types.read_mode`)."""
     virtual_ns_min: int = 0
     """How long the world runs at least, also if all nodes agree earlier."""
+    dlog_groups: int = 0
+    """Further groups, for partitions. With them, the clients use a log (`cluster.sim.dlog`)."""
 
     @property
     def keeps_time(self) -> bool:
@@ -213,10 +218,51 @@ def _draw_soak(seed: int) -> Plan:
     )
 
 
+def draw_replication(seed: int, nodes: int) -> Replication:
+    """Draw how the log of a seed copies its records."""
+    stream = Stream(seed, "replication")
+    n, w = stream.pick(((3, 2), (3, 2), (3, 2), (2, 2), (3, 3), (3, 1), (2, 1), (4, 3)))
+    r = stream.pick((1, 1, 2))
+    return Replication(min(n, nodes), min(w, nodes), min(r, nodes), stream.pick(RULES), block=8)
+
+
+def _draw_dlog(seed: int) -> Plan:
+    """Draw a swarm for a log. If W is above 1, one node may lose its disk or be replaced."""
+    stream, safety_ns = Stream(seed, "dlog"), 4 * SECOND
+    nodes = stream.pick((3, 3, 4, 5, 5))
+    kinds = set(_draw_kinds(seed)) - {
+        FaultKind.ROT,
+        FaultKind.WIPE,
+        FaultKind.SWAP,
+        FaultKind.MEMBERS,
+    }
+    faults = list(draw_faults(seed, safety_ns, kinds))
+    if draw_replication(seed, nodes).w > 1 and stream.chance(300):
+        kind = stream.pick((FaultKind.WIPE, FaultKind.MEMBERS))
+        faults.append(Fault(len(faults), stream.between(SECOND, safety_ns), kind, "leader", MS, 1))
+    return replace(
+        _draw_swarm(seed),
+        nodes=nodes,
+        groups=1,
+        dlog_groups=stream.pick((1, 1, 2)),
+        clients=2,
+        operations=25,
+        pace_ns=300 * MS,
+        safety_ns=safety_ns,
+        liveness_ns=60 * SECOND,
+        heartbeat_ms=80,
+        election_ms_min=240,
+        election_ms_max=480,
+        faults=tuple(faults),
+        profile="dlog",
+    )
+
+
 _DRAWN: dict[Profile, Callable[[int], Plan]] = {
     "lite": _draw_lite,
     "swarm": _draw_swarm,
     "soak": _draw_soak,
+    "dlog": _draw_dlog,
 }
 
 

@@ -12,6 +12,7 @@ from collections.abc import Sequence
 
 from cluster.sim.client import SimClient
 from cluster.sim.coverage import Coverage, CoverageWatch, Mark
+from cluster.sim.dlog import LogUsers
 from cluster.sim.faults import FaultPlay
 from cluster.sim.heap import EventHeap
 from cluster.sim.invariants import GroupInvariants
@@ -22,10 +23,11 @@ from cluster.sim.onlooker import Change
 from cluster.sim.oracle import Applied, Op, OracleError
 from cluster.sim.plan import MS, Plan
 from cluster.sim.schedule import Fault
+from cluster.sim.seals import SealWatch
 from cluster.sim.trace import Trace
 from node.assembly import assemble
 from node.kv.outcomes import Outcome
-from node.raft.messages import Message
+from node.raft.messages import Message, Parcel
 from node.raft.types import (
     BatchMeta,
     Buffer,
@@ -80,13 +82,15 @@ class World:
         self._floors = [[(0, 0)] for _ in range(plan.groups)]
         """Per group, each rise of the highest acknowledged revision: when, and to what."""
         self.trace = Trace() if tracing else None
-        self.groups = [GroupId(number) for number in range(plan.groups)]
+        self.groups = [GroupId(number) for number in range(plan.groups + plan.dlog_groups)]
         voters = [NodeId(node) for node in plan.node_ids]
         self.watches = [GroupInvariants(voters) for _ in self.groups]
         self._build = build
         self.nodes = {node: SimNode(self, node, build) for node in voters}
         """Every node that there ever was, by number."""
-        self.clients = [SimClient(self, number) for number in range(1, plan.clients + 1)]
+        self._seals = SealWatch(plan)
+        self.log = LogUsers(self) if plan.dlog_groups else None
+        self.clients = [SimClient(self, n) for n in range(1, plan.clients + 1) if not self.log]
         self.play = FaultPlay(self)
         self.operator = Operator(self, self.play.atlas)
         self.faults = len(plan.faults)
@@ -112,6 +116,8 @@ class World:
         self.operator.replace_lost()
         for client in self.clients:
             client.finish(self.operator.wish)
+        if self.log is not None:
+            self.log.finish()
         end = heap.now + plan.liveness_ns
         while heap.now < plan.virtual_ns_min or not self._agreed():
             if heap.now >= end:
@@ -137,6 +143,8 @@ class World:
 
     def _agreed(self) -> bool:
         if not self.operator.settled or not all(client.done for client in self.clients):
+            return False
+        if self.log is not None and self.log.missing():
             return False
         members = self.members()
         if not all(node.up for node in members):
@@ -170,6 +178,7 @@ class World:
             if node.up
             for number, group in node.multi.groups.items()
         ]
+        states += self.log.missing() if self.log else []
         down = [node.node for node in self.present() if not node.up]
         return (
             f"{self.plan.liveness_ns / 1e9:.0f} s after healing: clients {waiting} wait,"
@@ -192,8 +201,10 @@ class World:
 
     # ---- for the faults ------------------------------------------------------------------
 
-    def leader(self, group: GroupId = FIRST_GROUP) -> NodeId | None:
-        """Return the living leader of the highest term, if there is one."""
+    def leader(self, group: GroupId | None = None) -> NodeId | None:
+        """Return the living leader of the highest term. By default, of group 0 or of a partition."""
+        if group is None:
+            group = GroupId(self.plan.groups) if self.log else FIRST_GROUP
         best: tuple[Term, NodeId] | None = None
         for node in self.nodes.values():
             if node.up and not node.paused:
@@ -212,6 +223,8 @@ class World:
                 self.heap.after(delay, peer.peer_lost, node, peer.incarnation)
         for client in self.clients:
             self.heap.after(delay, client.node_lost, node)
+        if self.log is not None:
+            self.heap.after(delay, self.log.node_lost, node)
 
     def change_members(self, fault: Fault, victims: Sequence[NodeId]) -> bool:
         """See `FaultyWorld`."""
@@ -304,6 +317,8 @@ class World:
         """See `NodeWorld`."""
         self.note(f"node {node.node} starts, incarnation {node.incarnation}")
         self._check_disk(node)
+        if node.records is not None:
+            self._seals.started(node)
         if self.cover is not None:
             self.cover.started(node)
         for number, group in node.multi.groups.items():
@@ -323,6 +338,8 @@ class World:
         """See `NodeWorld`."""
         if self.cover is not None:
             self.cover.turned(node, messages, requests)
+        if self.log is not None:
+            self.log.watch(node)
         for number, group in node.multi.groups.items():
             self.watches[number].observe(group.core, group.applied)
             if self.trace is not None:
@@ -332,7 +349,10 @@ class World:
         """See `NodeWorld`."""
         if self.cover is not None:
             self.cover.sending(message)
-        self.watches[message.group].sent(message)
+        if type(message) is Parcel:
+            self._seals.sending(message)
+        else:
+            self.watches[message.group].sent(message)
 
     def applied(
         self,
@@ -379,7 +399,9 @@ class World:
     # ---- small parts ---------------------------------------------------------------------
 
     def _deliver(self, source: int, target: int, frame: object) -> None:
-        if target < 0:
+        if target < 0 and self.log is not None:
+            self.log.receive(source, frame)
+        elif target < 0:
             self.clients[-target - 1].receive(source, frame)
         else:
             self.nodes[NodeId(target)].receive(source, frame)

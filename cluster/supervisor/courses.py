@@ -192,7 +192,7 @@ def _churn(faults: Faults, fault: Running) -> Operation:
 def _burst(faults: Faults, fault: Running) -> Operation:
     """Send compare-and-sets that never match. They fill the log and change no key."""
     from cluster.client.api import Client
-    from cluster.client.engine import Endpoints
+    from cluster.client.connections import Endpoints
     from node.kv.commands import cas
 
     spec, run_dir = faults.operations.spec, faults.run_dir

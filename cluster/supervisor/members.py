@@ -29,6 +29,7 @@ from cluster.view.voters import groups_with
 from node.config import NODES_MAX
 from node.identity import write_atomically
 from node.raft.quorum import quorum_size
+from node.status.metrics import NodeSnapshot
 
 LOOK_S: Final = 0.1
 WAIT_S: Final = 100.0
@@ -143,8 +144,18 @@ class Members:
         self._look_at = time.monotonic() + LOOK_S
         observer = self._operations.observer
         rows = {node: observer.groups_of(node) for node in self.spec.node_ids}
-        if len(groups_with(self.wanted, rows)) == self.spec.groups:
-            self._finish()
+        # With the first voters, the groups of partitions need not begin.
+        further = (
+            0 if self.wanted == tuple(range(1, self.spec.nodes + 1)) else self.spec.dlog_groups
+        )
+        groups = {
+            *range(self.spec.groups + further),
+            *(x.group for own in rows.values() for x in own),
+        }
+        if groups_with(self.wanted, rows) == groups:
+            answering = [x for x in observer.snapshots() if x.node in self.wanted and rows[x.node]]
+            if not self.spec.leaving or _records_have_moved(answering, self.wanted):
+                self._finish()
         else:
             for node in self.spec.node_ids:
                 if rows[node]:
@@ -181,6 +192,15 @@ class Members:
         except OSError as error:
             raise CommandError(Exit.UNFIT, f"{spec.data_dir}: {error.strerror}") from None
         self.spec = spec
+
+
+def _records_have_moved(staying: Sequence[NodeSnapshot], wanted: tuple[int, ...]) -> bool:
+    """Tell whether the nodes have copied the records of those that leave, as far as they can."""
+    logs = [each.dlog for each in staying if each.dlog is not None]
+    blocked = {partition for log in logs for partition in log.blocked}
+    return len(logs) in (0, len(staying)) and all(
+        set(log.members) == set(wanted) and blocked.issuperset(log.moving) for log in logs
+    )
 
 
 def _check_quorum(

@@ -90,7 +90,7 @@ class Observer:
     def add(self, node: int) -> None:
         """Observe a further node, whose process exists in `processes`."""
         self._history[node] = deque(maxlen=HISTORY_MAX)
-        self._views[node] = StatusView()
+        self._views[node] = StatusView(self._spec.groups)
         self._states[node] = self._processes[node].state
 
     def remove(self, node: int) -> None:
@@ -104,7 +104,7 @@ class Observer:
         history = self._history[node]
         running = self._processes[node].state is ProcessState.RUNNING
         late = not history or time.monotonic() - history[-1].at_s > STALE_S
-        return () if late or not running else history[-1].snapshot.groups
+        return () if late or not running else self._views[node].groups
 
     def snapshots(self) -> list[NodeSnapshot]:
         """Return the newest status of each node that has one."""

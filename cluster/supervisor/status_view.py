@@ -7,6 +7,7 @@ from typing import Annotated, Any
 
 import msgspec
 
+from node.config import GROUPS_MAX
 from node.status.metrics import GroupSnapshot, NodeSnapshot
 from node.status.wire import PEER_FIELDS
 
@@ -27,7 +28,9 @@ class _Answer:
 class StatusView:
     """The newest complete snapshot of one node, built from its answers."""
 
-    def __init__(self) -> None:
+    def __init__(self, shown: int = GROUPS_MAX) -> None:
+        """A snapshot has the groups below `shown`. The others belong to partitions."""
+        self._shown = shown
         self.token = 0
         """The token to send as `since`; 0 asks for all rows."""
         self.at_ns = 0
@@ -55,7 +58,12 @@ class StatusView:
             return None  # a late answer: a newer one has arrived
         self._groups = self._groups | changed if answer.since else changed
         self.token, self.at_ns, self._life = answer.token, answer.at_ns, life
-        return replace(own, groups=tuple(self._groups.values()))
+        return replace(own, groups=tuple(row for row in self.groups if row.group < self._shown))
+
+    @property
+    def groups(self) -> tuple[GroupSnapshot, ...]:
+        """All groups of the node."""
+        return tuple(self._groups.values())
 
 
 def _group(names: tuple[str, ...], row: tuple[Any, ...]) -> GroupSnapshot:

@@ -40,6 +40,10 @@ BENCHES: Final[Mapping[str, LazyVerb]] = {
     "etcd": LazyVerb(
         "dashboard.cli.bench_etcd", "etcd_command", "Measure etcd's API, and a million keys."
     ),
+    "dlog": LazyVerb("dashboard.cli.bench_dlog", "dlog_command", "Measure the distributed log."),
+    "ids": LazyVerb(
+        "dashboard.cli.bench_dlog", "ids_command", "Measure the sparse counter and Snowflake ids."
+    ),
     "scale": LazyVerb(
         "dashboard.cli.bench", "scale_command", "Predict the speed on real hosts, up to 101 nodes."
     ),

@@ -29,6 +29,7 @@ MODELS = (
     "bank",
     "watch",
     "lock",
+    "log",
 )
 FORMATS = ("json", "edn", "log")
 EXPORTS = ("jsonl", "edn", "elle", "porcupine")

@@ -33,6 +33,7 @@ VERBS: Final[dict[str, LazyVerb]] = {
         "dashboard.cli.leader", "leader", "Show the leader, and why it was elected."
     ),
     "kv": LazyVerb("dashboard.cli.kv", "kv", "Read and write keys."),
+    "dlog": LazyVerb("dashboard.cli.dlog", "dlog", "Write and read distributed logs."),
     "endpoints": LazyVerb("dashboard.cli.etcd", "endpoints", "Print the addresses for etcdctl."),
     "ledger": LazyVerb(
         "dashboard.cli.ledger", "ledger", "Prove what the ledger holds, or check it."

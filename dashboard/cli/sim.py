@@ -30,7 +30,7 @@ _MARKS_SEEDS: Final = 500
 
 _PROFILE: Final = click.option(
     "--profile", type=click.Choice(PROFILES), default=DEFAULT_PROFILE, show_default=True,
-    help="How a cluster is drawn: lite (short, alike), swarm (all sizes) or soak (long).",
+    help="How a cluster is drawn: lite (short, alike), swarm (all sizes), soak (long) or dlog (with a log).",
 )  # fmt: skip
 _JOBS: Final = click.option(
     "--jobs", type=click.IntRange(1, 256), metavar="N", help="Processes. [the machine's cores]"
@@ -205,6 +205,8 @@ def real_command(story: str, directory: Path, profile: Profile, *, as_json: bool
     from cluster.sim.real import scenario_of
 
     plan = _plan(story, profile)
+    if plan.dlog_groups:
+        raise CommandError(Exit.USAGE, "a world with a log cannot run on real processes")
     _require_new(directory)
     directory.mkdir(parents=True, exist_ok=True)
     found = run_scenario(scenario_of(plan), plan.seed, directory, note)

@@ -64,8 +64,12 @@ def save(file: Path, timeout: float, cluster: str | None, as_json: bool) -> None
     """
     from cluster.backup.archive import Backup
     from cluster.backup.save import save as save_cluster
+    from cluster.view.dlog import reports
 
-    totals = save_cluster(attach(cluster), file.absolute(), timeout)
+    running = attach(cluster)
+    if any(each.total for each in reports(running.last_frame()).values()):
+        note("warning: a backup has no records of distributed logs; see: raftdeck dlog consume")
+    totals = save_cluster(running, file.absolute(), timeout)
     _print_backup(Backup(file), totals, as_json=as_json)
 
 

@@ -82,11 +82,12 @@ def status(
     if options["as_json"]:
         print_json(frame.encode() | {"leader": frame.leader(group)})
     else:
+        from cluster.view.dlog import troubles
         from cluster.view.tables import headline, status_table
 
         width = shutil.get_terminal_size().columns if sys.stdout.isatty() else None
         click.echo(status_table(frame, group, width))
-        note(headline(frame, group))
+        note("\n".join([headline(frame, group), *troubles(frame)]))
         for fault in frame.faults:
             if fault.left_ms is not None:
                 note(f"fault: {fault.text} ({fault.left_ms / 1000:.1f} s left)")

@@ -19,6 +19,7 @@ from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
 from dashboard.presenter.charts import chart_rows
+from dashboard.presenter.dlog import dlog_page
 from dashboard.presenter.etcd import map_page
 from dashboard.presenter.events import event_rows
 from dashboard.presenter.footer import caption_row, footer_row, timeline_row
@@ -199,6 +200,8 @@ def _page_rows(picture: Picture, view: View, size: Size, beside: Beside) -> tupl
         return group_page(picture, view, size)
     if view.page == "keys":
         return map_page(picture, view, size)
+    if view.page == "dlog":
+        return dlog_page(picture, view, size)
     return help_rows(beside.help_keys, beside.choices, size, view.scroll)
 
 

@@ -11,8 +11,8 @@ from dashboard.presenter.history import History
 from dashboard.presenter.text import first_shown
 
 Mode = Literal["live", "held", "replay"]
-Page = Literal["main", "node", "link", "wal", "groups", "keys", "help"]
-PAGES: Final[tuple[Page, ...]] = ("main", "node", "link", "wal", "groups", "keys", "help")
+Page = Literal["main", "node", "link", "wal", "groups", "keys", "dlog", "help"]
+PAGES: Final[tuple[Page, ...]] = ("main", "node", "link", "wal", "groups", "keys", "dlog", "help")
 TABS: Final = ("logs", "links", "charts", "events")
 """The panes in the lower part of a small screen, one at a time."""
 

@@ -295,6 +295,9 @@ class Controller(TimeTravel):
     def _do_keys(self) -> None:
         self._page("main" if self.view.page == "keys" else "keys")
 
+    def _do_dlog(self) -> None:
+        self._page("main" if self.view.page == "dlog" else "dlog")
+
     def _do_previous_peer(self) -> None:
         self._turn_peer(-1)
 

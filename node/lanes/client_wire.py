@@ -4,6 +4,7 @@ Request: part 0 = msgpack `[2, kind, request_id, cluster_id, group, extra]`.
 
     WRITE  extra = count        part 1: count × u32 lengths, then the entries end to end
     READ   extra = consistency + 256 × max_age_ms   part 1: msgpack list of queries
+    DLOG   extra = 0            parts 1 and 2: see `node.dlog.messages`, also for the reply
 
 Reply: part 0 = msgpack `[2, request_id, status, group, leader, term, text]`, and for OK
 
@@ -54,6 +55,8 @@ WIRE_VERSION: Final = 2
 """Version 1 had lengths and entries of a WRITE in two parts, and no runs."""
 _KIND_WRITE: Final = 1
 _KIND_READ: Final = 2
+_KIND_DLOG: Final = 4
+_DLOG_MESSAGE_BYTES_MAX: Final = 8_192
 
 _REPLY_HEADER_BYTES_MAX: Final = REPLY_TEXT_BYTES_MAX + 64
 _RESULTS_ITEMS_MAX: Final = max(QUERIES_PER_REQUEST_MAX, RANGE_ITEMS_MAX)
@@ -177,7 +180,17 @@ class ReadRequest(msgspec.Struct, frozen=True):
         return self.consistency.needs_leader
 
 
-Request = WriteRequest | ReadRequest
+class DlogRequest(msgspec.Struct, frozen=True):
+    """The two parts of a request to the distributed log. `client`: see above."""
+
+    request_id: int
+    cluster_id: bytes
+    parts: Sequence[Buffer]
+    client: bytes = b""
+    group: GroupId = GroupId(0)
+
+
+Request = WriteRequest | ReadRequest | DlogRequest
 
 
 class ReplyOrigin(msgspec.Struct, frozen=True):
@@ -248,6 +261,12 @@ def encode_read_request(request: ReadRequest) -> list[Buffer]:
     return [header, queries]
 
 
+def encode_dlog_request(request: DlogRequest) -> list[Buffer]:
+    """Encode a request to the distributed log in three parts."""
+    header = _pack((WIRE_VERSION, _KIND_DLOG, request.request_id, request.cluster_id, 0, 0))
+    return [header, *request.parts]
+
+
 def decode_request(parts: Sequence[Buffer], client: bytes = b"") -> Request:
     """Decode the parts after the ROUTER's identity, which is `client`. Raises WireError."""
     if not 2 <= len(parts) <= 3 or len(parts[0]) > REQUEST_HEADER_BYTES_MAX:
@@ -257,6 +276,8 @@ def decode_request(parts: Sequence[Buffer], client: bytes = b"") -> Request:
     except msgspec.DecodeError:
         raise WireError("a malformed request header") from None
     try:
+        if kind == _KIND_DLOG and len(parts) == 3 and len(parts[1]) <= _DLOG_MESSAGE_BYTES_MAX:
+            return DlogRequest(request_id, cluster_id, parts[1:], client)
         if len(parts) != 2:
             raise WireError(f"a request has 2 parts, not {len(parts)}")
         if kind == _KIND_WRITE:

@@ -10,7 +10,6 @@ from node.lanes.client_wire import (
     ReplyOrigin,
     Status,
     WireError,
-    WriteRequest,
     decode_request,
     encode_refusal,
 )
@@ -90,15 +89,11 @@ class ClientLane:
             text = f"this node belongs to cluster {self._cluster_id.hex()}"
             self._refuse(client, place, Status.FOREIGN_CLUSTER, text)
             return
-        group = node.groups.get(request.group)
-        if group is None:
+        try:
+            node.take_request(request)
+        except ValueError as error:
             self.refused += 1
-            text = f"no group {request.group}; there are {len(node.groups)}"
-            self._refuse(client, place, Status.BAD_REQUEST, text)
-        elif isinstance(request, WriteRequest):
-            group.write(request)
-        else:
-            group.read(request)
+            self._refuse(client, place, Status.BAD_REQUEST, str(error))
 
     def _refuse(self, client: bytes, place: tuple[int, GroupId], status: Status, text: str) -> None:
         self.reply(client, encode_refusal(ReplyOrigin(*place), status, text))

@@ -42,7 +42,7 @@ from node.limits import (
     MESSAGES_PER_FRAME_MAX,
     PEER_ENVELOPE_BYTES_MAX,
 )
-from node.raft.messages import MESSAGE_TYPES, Append, Message, SnapshotPart
+from node.raft.messages import MESSAGE_TYPES, Append, Bulk, Message, Parcel, SnapshotPart
 from node.raft.types import (
     NO_NODE,
     Batch,
@@ -232,8 +232,12 @@ def encode_control(sender: Sender, messages: Sequence[Message], number: int = 0)
     return seal(_pack(sender, bodies), to, number)
 
 
-def encode_bulk(sender: Sender, message: Append | SnapshotPart, number: int = 0) -> list[Buffer]:
-    """Encode one Append, or a part of a snapshot, into a frame. Batches and parts are not copied."""
+def encode_bulk(sender: Sender, message: Bulk, number: int = 0) -> list[Buffer]:
+    """Encode one large message into a frame. Batches and parts are not copied."""
+    if isinstance(message, Parcel):
+        firsts = message.parts[::2]
+        body = [_NUMBERS[Parcel], message.group, message.term, crc32c(b"".join(firsts))]
+        return [seal(_pack(sender, [body]), message.to, number, firsts), *message.parts]
     if isinstance(message, SnapshotPart):
         content = message.content
         place = message.index, message.offset, message.size
@@ -259,7 +263,7 @@ def encode_bulk(sender: Sender, message: Append | SnapshotPart, number: int = 0)
 
 def encode_alone(sender: Sender, message: Message) -> list[Buffer]:
     """Encode any message into a frame of its own, without a number."""
-    if isinstance(message, Append | SnapshotPart):
+    if isinstance(message, Bulk):
         return encode_bulk(sender, message)
     return [encode_control(sender, [message])]
 
@@ -392,6 +396,10 @@ def _decode_message(sender: NodeId, to: NodeId, body: object, parts: Sequence[Bu
         if len(parts) != 1 or crc != crc32c(parts[0]):
             raise WireError("SnapshotPart: its content is damaged or missing")
         return SnapshotPart(*head, Index(index), offset, size, parts[0])
+    if kind is Parcel:
+        if len(parts) % 2 or values[0] != crc32c(b"".join(parts[::2])):
+            raise WireError("Parcel: its messages are damaged")
+        return Parcel(*head, tuple(parts))
     if parts:
         raise WireError(f"{kind.__name__}: carries no further parts")
     message: Message = kind(*head, *values)

@@ -1,7 +1,7 @@
 """ZeroMQ between nodes: one ROUTER per lane to receive, one DEALER per peer and lane to send.
 
     control lane    votes, heartbeats, acks: small frames, several messages each
-    data lane       Appends: one per frame, batches as uncopied parts
+    data lane       Appends and Parcels: one per frame, batches as uncopied parts
     snapshot lane   parts of snapshots: one per frame
 
 The lanes are separate connections. So entries never delay a vote, and snapshots delay neither. Sends
@@ -41,7 +41,7 @@ from node.limits import (
     MESSAGES_PER_FRAME_MAX,
     PEER_HIGH_WATER_MARK,
 )
-from node.raft.messages import Append, Message, SnapshotPart
+from node.raft.messages import Append, Bulk, Message, Parcel, SnapshotPart
 from node.raft.types import NO_NODE, Buffer, NodeId
 from node.sockets import Socket, receive_parts, send_parts
 
@@ -107,7 +107,7 @@ class _Lane:
 
 def _lane_of(message: Message) -> PeerLane:
     """Return the lane on which a message travels."""
-    if type(message) is Append:
+    if type(message) in (Append, Parcel):
         return "data"
     return "snapshot" if type(message) is SnapshotPart else "control"
 
@@ -184,7 +184,7 @@ class PeerTransport:
             if message.to in disturbed:
                 # The frame has no number, so that duplicates and late frames reach Raft itself.
                 self.faulty.take(message, encode_alone(self._me, message))
-            elif isinstance(message, (Append, SnapshotPart)):
+            elif isinstance(message, Bulk):
                 parts = encode_bulk(self._me, message, next(self._numbers))
                 self._send(self._lanes[_lane_of(message)], message.to, parts)
             else:

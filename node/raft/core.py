@@ -225,6 +225,15 @@ class Core(Follower):
         self.leadership.transfer = begin_transfer(self.leadership.transfer, wanted)
         return None
 
+    def campaign_again(self, now: int) -> None:
+        """End our term as the leader, and campaign for the next one: a transfer to ourselves."""
+        assert self.leadership is not None
+        self.wake(now)
+        self._step_down(Reason.REQUEST, now, 0)
+        if self.membership.may_vote(self.config.node):
+            self.elections_started += 1
+            self._become_candidate(now, transfer=True)
+
     def read(self, context: ReadContext, max_age_ns: int = 0) -> None:
         """Request a read of a state that is at most `max_age_ns` old; 0: a linearizable read.
 

@@ -221,6 +221,19 @@ class NodeBeat(msgspec.Struct, frozen=True):
     ack: bool
 
 
+class Parcel(msgspec.Struct, frozen=True):
+    """Messages of the distributed log, with two parts each. Raft does not read them. `group` and `term` are 0."""
+
+    group: GroupId
+    sender: NodeId
+    to: NodeId
+    term: Term
+    parts: tuple[Buffer, ...]
+
+
+Bulk = Append | SnapshotPart | Parcel
+"""Each of these has a frame of its own."""
+
 Message = (
     PreVote
     | PreVoteReply
@@ -237,6 +250,7 @@ Message = (
     | SnapshotPart
     | ReadIndex
     | ReadIndexReply
+    | Parcel
 )
 
 MESSAGE_TYPES: dict[int, type[Message]] = {
@@ -255,5 +269,6 @@ MESSAGE_TYPES: dict[int, type[Message]] = {
     13: SnapshotPart,
     16: ReadIndex,
     17: ReadIndexReply,
+    18: Parcel,
 }
 """Number in frames → type."""

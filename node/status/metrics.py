@@ -15,6 +15,8 @@ from dataclasses import dataclass, fields
 from operator import attrgetter
 from typing import Any, Final, Literal
 
+from node.dlog.status import DlogSnapshot
+
 MetricKind = Literal["counter", "gauge"]
 Section = Literal["node", "group", "peer", "link", "wal", "lane", "traffic", "compression", "map"]
 
@@ -346,6 +348,7 @@ class NodeSnapshot:
     clock_offset_ns: int = 0
     """How far faults have put the node's clock ahead; negative: behind."""
     map: MapSnapshot = MapSnapshot()
+    dlog: DlogSnapshot | None = None
 
     def group(self, group: int) -> GroupSnapshot | None:
         """Return the status of one group; None if the node does not run it."""
@@ -361,6 +364,10 @@ class NodeSnapshot:
         document["links"] = [plain(link) for link in self.links]
         document["compression"] = plain(self.compression)
         document["map"] = plain(self.map)
+        if self.dlog is not None:
+            document["dlog"] = plain(self.dlog) | {
+                "partitions": [*map(plain, self.dlog.partitions)]
+            }
         return document
 
 

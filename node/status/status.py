@@ -8,6 +8,7 @@ from typing import Final, cast
 import msgspec
 
 from node.config import NodeConfig
+from node.dlog.service import Dlog
 from node.faults import DiskState
 from node.kv.machine import KeyValueMachine
 from node.lanes.admin import AdminLane
@@ -81,6 +82,7 @@ def snapshot(
         links=links(pulse, now),
         compression=_compression(node.compression),
         map=_map(node, source),
+        dlog=node.service.snapshot() if isinstance(node.service, Dlog) else None,
     )
 
 
@@ -180,6 +182,7 @@ def wal_snapshot(store: WalStore, source: StatusSource | None = None) -> WalSnap
 
 def _map(node: MultiRaft, source: StatusSource) -> MapSnapshot:
     machines = [cast("KeyValueMachine", group.machine) for group in node.groups.values()]
+    del machines[node.key_groups :]
     engines = [machine.disk.engine.stats() for machine in machines if machine.disk]
     return MapSnapshot(
         engine=source.config.engine,

@@ -42,7 +42,7 @@ fails before it writes anything: otherwise it would take the last space from the
 from __future__ import annotations
 
 import errno
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import Final
@@ -194,6 +194,8 @@ class Compactor:
         self._retries: dict[GroupId, tuple[int, int]] = {}
         """Per group whose last snapshot failed: the length of its pause, and when it ends (ns)."""
         self._groups = groups
+        self._sharing = len(groups)
+        """The groups of partitions come later. They write little, so they get no share of the disk."""
         self._store = ports.store
         self._snapshots = ports.snapshots
         self._clock = ports.clock
@@ -207,7 +209,7 @@ class Compactor:
         self._look_at = self._head_looked_at = 0
         self._releasing = False
         """Whether the next turn releases more."""
-        self._ages = {number: _Ages() for number in groups}
+        self._ages: defaultdict[GroupId, _Ages] = defaultdict(_Ages)
 
     @property
     def busy(self) -> bool:
@@ -293,7 +295,7 @@ class Compactor:
     def _look(self) -> None:
         """Release what no node needs, start a due snapshot, and find tails that keep old segments."""
         self._releasing = False
-        self._share_bytes = self._store.share_bytes // len(self._groups)
+        self._share_bytes = self._store.share_bytes // self._sharing
         self._limits = self._policy.within(self._share_bytes)
         if self._policy.retain_ns:
             now = self._clock.now_ns()

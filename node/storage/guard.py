@@ -101,7 +101,7 @@ class LogGuard:
         """What to do about a directory that lost files. Only the first sentence is always safe."""
         return (
             "put back the newest state of this directory, never an older copy; or replace the node"
-            f" while the others run (raftdeck node replace {self._path.name})."
+            f" while the others run (raftdeck node replace {self._path.stem})."
             f" Only if neither is possible: remove {self._path} to accept the loss"
         )
 

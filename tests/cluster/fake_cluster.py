@@ -10,8 +10,8 @@ from pathlib import Path
 
 import zmq
 
+from cluster.client.connections import Endpoints
 from cluster.client.core import group_of
-from cluster.client.engine import Endpoints
 from node.kv import commands
 from node.kv.machine import KeyValueMachine
 from node.lanes.client_wire import (
@@ -92,7 +92,9 @@ class FakeCluster:
                 self._release(node)
             if router.poll(5):
                 client, *parts = router.recv_multipart()
-                self._handle(node, router, client, decode_request(parts, client))
+                request = decode_request(parts, client)
+                assert isinstance(request, WriteRequest | ReadRequest)
+                self._handle(node, router, client, request)
         router.close(linger=0)
 
     def _release(self, node: int) -> None:

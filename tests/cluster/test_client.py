@@ -15,8 +15,8 @@ import pytest
 
 from cluster.client.api import AsyncClient, Client, ClientFuture
 from cluster.client.bulk import BulkResult
+from cluster.client.connections import Endpoints
 from cluster.client.core import group_of
-from cluster.client.engine import Endpoints
 from cluster.client.types import (
     ClientConfig,
     DefiniteError,

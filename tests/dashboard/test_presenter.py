@@ -113,6 +113,7 @@ TITLES = {
     "wal": "WAL MICROSCOPE n",
     "groups": "GROUPS ",
     "keys": "KEYS ",
+    "dlog": "DLOG",
     "help": "HELP",
 }
 

@@ -30,7 +30,7 @@ from node.limits import (
     MESSAGES_PER_FRAME_MAX,
     PEER_ENVELOPE_BYTES_MAX,
 )
-from node.raft.messages import MESSAGE_TYPES, Append, Heartbeat, SnapshotPart, VoteReply
+from node.raft.messages import MESSAGE_TYPES, Append, Heartbeat, Parcel, SnapshotPart, VoteReply
 from node.raft.types import Batch, GroupId, Index, NodeId, Term
 from tests.node.mutants import SEAL_BYTES, document_of, mutants, peer_mutants, sealed
 from tests.node.rig import CLUSTER, batch_of, lengths_of, read_of, write_of
@@ -60,6 +60,8 @@ def messages_with(number: int) -> list:
             values["batches"] = ()
         if kind is SnapshotPart:
             values["content"] = b"part"
+        if kind is Parcel:
+            values["parts"] = (b"message", b"")
         made.append(kind(**values))
     return made
 

@@ -20,7 +20,7 @@ from node.raft.leader import Leadership
 from node.raft.membership import Memberships
 from node.raft.ready import ReadGrant
 from node.raft.types import ReadContext
-from tests.planted import damage_bugs, raft_bugs
+from tests.planted import damage_bugs, dlog_bugs, raft_bugs
 from wal.checksum import crc32c
 from wal.recovery import _Recovery, refuse_torn
 
@@ -144,6 +144,7 @@ def tokens_are_not_checked() -> AbstractContextManager[object]:
 
 BUGS: dict[str, raft_bugs.Planted] = {
     "crash-mid-compaction": history_is_not_saved,
+    "sequencer-gauntlet": lambda: dlog_bugs.planted("appends before recovery"),
     "lock-fencing": tokens_are_not_checked,
     "watch-gauntlet": late_watchers_skip_events,
     "amnesia-rejoin": damage_bugs.wiped_node_begins_anew,

@@ -19,7 +19,7 @@ from typing import Any
 import zmq
 
 from cluster.client.api import Client
-from cluster.client.engine import Endpoints
+from cluster.client.connections import Endpoints
 from cluster.supervisor.processes import module_environment
 from cluster.supervisor.status_view import StatusView
 from node.config import EntryOption, NodeConfig

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from cluster.client.api import Client
-from cluster.client.engine import Endpoints
+from cluster.client.connections import Endpoints
 from cluster.client.types import ClientError, NoQuorumError
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec

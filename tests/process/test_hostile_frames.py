@@ -20,7 +20,7 @@ import pytest
 import zmq
 
 from cluster.client.api import Client
-from cluster.client.engine import Endpoints
+from cluster.client.connections import Endpoints
 from cluster.control import Control
 from cluster.demo.verify import verify
 from cluster.demo.writer import Acknowledged

@@ -39,6 +39,7 @@ from node.raft.messages import (
     HeartbeatReply,
     Message,
     NodeBeat,
+    Parcel,
     PreVote,
     PreVoteReply,
     ReadIndex,
@@ -68,6 +69,7 @@ def message_text(message: Message) -> str:
 
 
 def _rest(message: Message) -> str:
+    assert not isinstance(message, Parcel)
     match message:
         case PreVote() | Vote():
             return f" last {message.last_index}@{message.last_term}"

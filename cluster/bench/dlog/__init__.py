@@ -1,0 +1,1 @@
+"""Benches of the distributed log, beside the claims of the DLog document."""

@@ -1,0 +1,171 @@
+"""The data-loss lab: real nodes lose their files, and consumers count what is gone."""
+
+from __future__ import annotations
+
+import random
+import shutil
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from functools import partial
+from math import comb
+from pathlib import Path
+from statistics import fmean
+from typing import Any, Final
+
+from cluster.bench.children import running
+from cluster.bench.contestants import Say
+from cluster.bench.dlog.stage import PATIENCE_S, staged
+from cluster.bench.page import Section
+from cluster.bench.report import BenchReport, commit, limit
+from cluster.dlog.admin import Admin
+from cluster.dlog.consumer import Consumer
+from cluster.dlog.errors import DataLossError
+from cluster.dlog.producer import Producer
+from cluster.dlog.reader import Reader
+from cluster.exits import CommandError, Exit
+from cluster.view import dlog
+from node.dlog.copysets import RULES, Rule, p_loss, p_loss_exact
+from node.dlog.host import names
+from node.dlog.quorums import Replication
+from node.dlog.records import Nodes
+from node.limits import MIB
+
+PARTITIONS: Final = 8
+BATCHES: Final = 48
+"""In each partition, with one record each."""
+BLOCK: Final = 12
+
+
+@dataclass(frozen=True, slots=True)
+class Settings:
+    """`kill` of the `nodes` are destroyed in each round."""
+
+    directory: Path
+    rules: Sequence[Rule] = RULES
+    nodes: int = 9
+    kill: int = 3
+    copies: int = 3
+    rounds: int = 3
+    seed: int | None = None
+
+
+def lab(settings: Settings, say: Say) -> BenchReport:
+    """Run the lab. Raises `CommandError`."""
+    if 2 * settings.kill >= settings.nodes:
+        text = f"--kill: at most {(settings.nodes - 1) // 2} of {settings.nodes} nodes"
+        raise CommandError(Exit.USAGE, f"{text}, because Raft needs a majority to keep the epochs")
+    rows, chance = [], random.Random(settings.seed)
+    with running(settings.directory, settings.nodes * 32 * MIB, say) as facts:
+        for number in range(1, settings.rounds + 1):
+            victims = sorted(chance.sample(range(1, settings.nodes + 1), settings.kill))
+            say(f"round {number} of {settings.rounds}: {names(victims)} will lose their files")
+            found = _round(settings, victims)
+            say("  lost records: " + ", ".join(f"{row['section']} {row['lost']}" for row in found))
+            rows += found
+    wrong = sum(
+        abs(x["lost"] - x["doomed"]) + abs(x["records"] - x["read"] - x["lost"]) for x in rows
+    )
+    return BenchReport(
+        "data-loss lab", rows, [limit("unexplained_records", wrong, 0)], facts, commit()
+    )
+
+
+def _round(settings: Settings, victims: list[int]) -> list[dict[str, Any]]:
+    nodes, copies, kill = settings.nodes, settings.copies, settings.kill
+    with staged(settings.directory, nodes, dlog_groups=nodes) as (cluster, admin):
+        used: dict[str, Counter[Nodes]] = {}
+        for rule in dict.fromkeys(settings.rules):
+            how = Replication(copies, copies // 2 + 1, 1, rule, BLOCK, max(1, copies - 1))
+            _fill(admin, rule, how)
+            used[rule] = _copysets(admin, rule)
+        cluster.wait_for(dlog.is_repaired, PATIENCE_S, "not all records have all their copies")
+        selector = ",".join(f"n{node}" for node in victims)
+        cluster.act("kill", selector)
+        for node in victims:
+            shutil.rmtree(cluster.spec.node_dir(node))
+        cluster.act("remove", selector)
+        return [
+            {
+                "section": name,
+                "nodes": nodes,
+                "victims": victims,
+                "copysets": len(own),
+                "p_formula": p_loss(nodes, copies, len(own), kill),
+                "p_exact": p_loss_exact(range(1, nodes + 1), own, kill),
+                "records": own.total(),
+                "expected": own.total() * comb(kill, copies) / comb(nodes, copies),
+                "doomed": sum(count for each, count in own.items() if set(each) <= set(victims)),
+                **_count(admin, name),
+            }
+            for name, own in used.items()
+        ]
+
+
+def _fill(admin: Admin, name: str, how: Replication) -> None:
+    admin.create(name, PARTITIONS, replication=how)
+    with Producer(admin.endpoints, name, timeout=PATIENCE_S) as producer:
+        for _ in range(BATCHES):
+            for partition in range(PARTITIONS):
+                producer.send(b"precious", partition=partition)
+            producer.flush()
+    admin.seal(name)  # now Raft knows how many records there must be
+
+
+def _copysets(admin: Admin, name: str) -> Counter[Nodes]:
+    """Read the copyset of each record from its head."""
+    log, found = admin.log(name), Counter[Nodes]()
+    for number in range(PARTITIONS):
+        reader = Reader(admin.session.router, log, number, 0)
+        while reader.offset < BATCHES:
+            batches = admin.session.submit(partial(reader.read, admin.deadline())).result()
+            found.update(batch.head.copyset for batch in batches)
+    return found
+
+
+def _count(admin: Admin, name: str) -> dict[str, int]:
+    read = lost = 0
+    admin.seal(name, accept_loss=True)
+    with Consumer(admin.endpoints, name, follow=False, timeout=PATIENCE_S) as consumer:
+        while not consumer.has_ended:
+            try:
+                read += len(consumer.poll())
+            except DataLossError as gap:
+                lost += gap.end - gap.start
+    return {"read": read, "lost": lost}
+
+
+def sections(report: BenchReport) -> Iterator[Section]:
+    """Yield the table of a report."""
+    first, table = report.rows[0], []
+    for rule in RULES:
+        if rows := report.section(rule):
+            mean = {
+                x: fmean(row[x] for row in rows)
+                for x in ("copysets", "p_formula", "expected", "lost")
+            }
+            hits = f"{sum(row['lost'] > 0 for row in rows)} of {len(rows)}"
+            table.append(
+                (
+                    rule,
+                    round(mean["copysets"]),
+                    100 * mean["p_formula"],
+                    hits,
+                    mean["expected"],
+                    mean["lost"],
+                )
+            )
+    texts = (
+        (
+            "A record is lost if its whole copyset dies. P(LOSS) is the formula's chance that a round loses any"
+            " record; WITH LOSS counts the rounds that did. EXPECTED and LOST are records per round."
+        ),
+        (
+            "In the long run, all strategies lose the same number of records. With many copysets, nearly every"
+            " failure loses a few. With few copysets, a rare failure loses many."
+        ),
+    )
+    title = f"{len(first['victims'])} of {first['nodes']} nodes destroyed; {first['records']} records in each log"
+    yield Section(
+        title, texts, ("CASE", "COPYSETS", "P(LOSS) %", "WITH LOSS", "EXPECTED", "LOST"), table
+    )

@@ -1,0 +1,186 @@
+"""Judges a distributed log by what its producers and consumers saw. Every record must have its own value."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+from itertools import chain, islice
+from typing import Final
+
+import msgspec
+
+from cluster.check.history import History, HistoryError, Status
+from cluster.check.verdict import Finding, Verdict
+from cluster.client.types import ClientError, DefiniteError
+from cluster.dlog.reader import Entry
+from cluster.dlog.writer import Position
+from node.dlog.records import Record
+
+_LINES_MAX: Final = 5
+
+
+@dataclass(slots=True)
+class Write:
+    """One record of a producer. Without an outcome, the producer never got an answer."""
+
+    producer: object
+    record: Record
+    outcome: Position | ClientError | None = None
+
+    @property
+    def status(self) -> Status:
+        """Whether it is in the log, is not, or may be."""
+        if isinstance(self.outcome, Position):
+            return Status.OK
+        return Status.FAIL if isinstance(self.outcome, DefiniteError) else Status.INFO
+
+
+@dataclass(slots=True)
+class LogHistory:
+    """Everything that was seen of one log."""
+
+    writes: list[Write] = field(default_factory=list)
+    """In the order in which they were sent."""
+    reads: list[list[Entry]] = field(default_factory=list)
+    """What each consumer got, in its order."""
+    final: list[Entry] = field(default_factory=list)
+    """The whole log, read after the last write."""
+    trimmed: dict[int, int] = field(default_factory=dict)
+    """For each partition, the highest offset up to which a trim was requested."""
+    closed: set[tuple[int, int, int, int]] = field(default_factory=set)
+    """Partition, number, start and end of each closed epoch that any node has shown."""
+    compacted: bool = False
+
+
+def check_log(history: LogHistory) -> Finding:
+    """Return the first promise that is broken. The history must not have lost W copies of a record."""
+    for name, violations in (
+        ("one record per offset", _two_records(history)),
+        ("nothing acknowledged is lost", _lost(history)),
+        ("each record at most once", _too_many(history)),
+        ("one order for all readers", _disorder(history)),
+        ("a closed epoch never changes", _changed(history)),
+    ):
+        if lines := list(islice(violations, _LINES_MAX)):
+            return Finding(name, Verdict.FAIL, "the log breaks this promise", lines)
+    acked = sum(write.status is Status.OK for write in history.writes)
+    verdict = Verdict.PASS if acked else Verdict.UNKNOWN
+    return Finding(
+        "log", verdict, f"{acked:,} acknowledged records are in the log, once and in order"
+    )
+
+
+def check_recorded_log(history: History) -> Finding:
+    """Judge the history of the workload `log`. Raises HistoryError.
+
+    append KEY NUMBER   → [partition, offset]
+    read 1              → the next records of one consumer: [[partition, offset, epoch, key, number], …]
+    read 0              → the whole log, in the same form
+    """
+    seen, is_read = LogHistory(reads=[[]]), False
+    for op in history.operations:
+        try:
+            if op.f == "append":
+                write = Write(op.process, Record(str(op.argument).encode(), str(op.key).encode()))
+                if op.status is not Status.INFO:
+                    is_ok = op.status is Status.OK
+                    write.outcome = (
+                        msgspec.convert(op.result, Position) if is_ok else DefiniteError()
+                    )
+                seen.writes.append(write)
+                is_read = False
+            elif op.status is Status.OK:
+                rows = msgspec.convert(op.result, list[tuple[int, int, int, int, int]])
+                entries = [Entry(*x[:3], b"%d" % x[4], b"%d" % x[3], 0, (), 0) for x in rows]
+                if op.key:
+                    seen.reads[0] += entries
+                else:
+                    seen.final, is_read = entries, True
+        except msgspec.ValidationError as error:
+            raise HistoryError(op.line, f"{op}: this is no operation of a log ({error})") from None
+    if not is_read:
+        return Finding("log", Verdict.UNKNOWN, "the log was not read after the last append")
+    return check_log(seen)
+
+
+def _place(entry: Entry) -> Position:
+    return Position(entry.partition, entry.offset)
+
+
+def _short(record: Record | Entry) -> str:
+    return repr((record.value or b"")[:20].strip())
+
+
+def _promised(history: LogHistory) -> Iterator[tuple[Position, Record | Entry]]:
+    """Yield the records that were acknowledged or read."""
+    yield from ((x.outcome, x.record) for x in history.writes if isinstance(x.outcome, Position))
+    yield from ((_place(entry), entry) for entry in chain(history.final, *history.reads))
+
+
+def _two_records(history: LogHistory) -> Iterator[str]:
+    first: dict[Position, Record | Entry] = {}
+    for place, record in _promised(history):
+        other = first.setdefault(place, record)
+        if (other.key, other.value) != (record.key, record.value):
+            yield f"{place} has {_short(other)} and {_short(record)}"
+
+
+def _lost(history: LogHistory) -> Iterator[str]:
+    present = set(map(_place, history.final))
+    newest: dict[object, int] = {
+        (x.partition, x.key): x.offset for x in history.final if x.key is not None
+    }
+    for place, record in _promised(history):
+        is_replaced = (
+            history.compacted and newest.get((place.partition, record.key), 0) > place.offset
+        )
+        if not (
+            place in present
+            or is_replaced
+            or place.offset < history.trimmed.get(place.partition, 0)
+        ):
+            yield f"{_short(record)} was at {place}, and is gone"
+
+
+def _too_many(history: LogHistory) -> Iterator[str]:
+    possible = {write.record.value for write in history.writes if write.status is not Status.FAIL}
+    first: dict[bytes | None, Position] = {}
+    for place, record in _promised(history):
+        if record.value not in possible:
+            yield f"{_short(record)} is at {place}, but it was refused or never sent"
+        elif first.setdefault(record.value, place) != place:
+            yield f"{_short(record)} is at {first[record.value]} and at {place}"
+
+
+def _disorder(history: LogHistory) -> Iterator[str]:
+    for entries in (history.final, *history.reads):
+        yield from _jumps(history, entries)
+    places = {record.value: place for place, record in _promised(history)}
+    last: dict[object, Position] = {}
+    for write in history.writes:  # a partition has a higher number than its parents
+        place, key = places.get(write.record.value), write.record.key
+        if place is not None and key is not None and write.status is Status.OK:
+            if place < last.get((write.producer, key), place):
+                yield f"{_short(write.record)} at {place} has overtaken a record with its key"
+            last[write.producer, key] = place
+
+
+def _jumps(history: LogHistory, entries: Sequence[Entry]) -> Iterator[str]:
+    following: dict[int, int] = {}
+    for entry in entries:
+        expected = following.get(entry.partition, 0)
+        may_skip = history.compacted or entry.offset <= history.trimmed.get(entry.partition, 0)
+        if entry.offset < expected or (entry.offset > expected and not may_skip):
+            yield f"a consumer got {_place(entry)} instead of offset {expected}"
+        following[entry.partition] = entry.offset + 1
+
+
+def _changed(history: LogHistory) -> Iterator[str]:
+    spans: dict[tuple[int, int], tuple[int, int]] = {}
+    for partition, epoch, start, end in sorted(history.closed):
+        if spans.setdefault((partition, epoch), (start, end)) != (start, end):
+            yield f"epoch {epoch} of partition {partition} was {spans[partition, epoch]} and {start, end}"
+    for entry in chain(history.final, *history.reads):
+        span = spans.get((entry.partition, entry.epoch))
+        if span is not None and not span[0] <= entry.offset < span[1]:
+            yield f"{_place(entry)} is from epoch {entry.epoch}, which has the offsets {span}"

@@ -1,0 +1,162 @@
+"""The sockets of a client: one for each node. The clients of the map and of the logs both use them."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import threading
+import time
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+import zmq
+
+from cluster.client.types import (
+    DefiniteError,
+)
+from cluster.paths import nodes_of
+from node.config import lane_endpoint
+from node.limits import WRITE_DETAILS_BYTES_MAX
+from node.raft.types import Buffer, NodeId
+from node.sockets import Socket, receive_parts, send_parts
+from node.waiter import Waiter
+
+_RECONNECT_MS: Final = 10
+_MEMBERS_NS: Final = 250_000_000
+"""How often a client that has work looks for new members. The nodes that it knows may all be silent."""
+_WAKE: Final = 0
+_WAIT_S_MAX: Final = 3_600.0
+"""epoll refuses to wait for a month, and a deadline may be a year away."""
+
+
+@dataclass(frozen=True, slots=True)
+class Endpoints:
+    """The addresses of a cluster: its id, the client address of each node, and its number of groups."""
+
+    cluster_id: bytes
+    nodes: Mapping[NodeId, str]
+    groups: int = 1
+    run_dir: Path | None = None
+    """Tells which nodes the cluster has later, and their addresses. None: clients use only `nodes`."""
+
+
+class Connections:
+    """For the client's own thread. Other threads may only call `wake`."""
+
+    def __init__(self, endpoints: Endpoints, messages_max: int) -> None:
+        """So many messages may wait for each node and direction. Raises DefiniteError."""
+        self.sockets: dict[NodeId, Socket] = {}
+        self.awake = False
+        """Whether the next `wait` ends at once."""
+        self.members_at = 0
+        """When `follow_members` is due."""
+        self._run_dir, self._messages_max = endpoints.run_dir, messages_max
+        self._context = zmq.Context()
+        self._waiter = Waiter[int]()
+        """Names the socket of a node by its number, and the monitor of that by the negative number."""
+        self._monitors: dict[NodeId, Socket] = {}
+        self._wake_out, self._wake_in = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
+        self._wake_lock = threading.Lock()
+        self._closed = False
+        self._waiter.add_file(_WAKE, self._wake_out)
+        try:
+            for node, address in endpoints.nodes.items():
+                self._connect(node, address)
+        except zmq.ZMQError as error:
+            self.close()
+            raise DefiniteError(f"cannot connect to the cluster: {error}") from error
+
+    def wake(self) -> None:
+        """End the present or the next `wait`."""
+        self.awake = True
+        with self._wake_lock, contextlib.suppress(BlockingIOError):  # a full pipe wakes it, too
+            if not self._closed:
+                os.write(self._wake_in, b"\0")
+
+    def wait(self, deadline: int | None) -> tuple[list[NodeId], list[NodeId]]:
+        """Wait, at most until a time (ns). Return the nodes with replies, and those that were lost."""
+        left_s = _WAIT_S_MAX if deadline is None else (deadline - time.monotonic_ns()) / 1e9
+        ready = self._waiter.wait(min(_WAIT_S_MAX, max(0, left_s)))
+        if _WAKE in ready:
+            os.read(self._wake_out, 1 << 16)
+            self.awake = (
+                False  # before the caller looks for work, so a later call writes a new byte
+            )
+        lost = []
+        for node, monitor in self._monitors.items():
+            while -node in ready and receive_parts(monitor):  # it reports only EVENT_DISCONNECTED
+                lost.append(node)
+        return [node for node in self.sockets if node in ready], lost
+
+    def wait_until_connected(self, deadline: int) -> None:
+        """Give new sockets the time to connect, at most until a time (ns)."""
+        for node, socket in self.sockets.items():
+            socket.poll(max(0, deadline - time.monotonic_ns()) // 1_000_000, zmq.POLLOUT)
+            self.may_have_more(node)
+
+    def may_have_more(self, node: NodeId) -> None:
+        """Note that a socket was not read to its end."""
+        self._waiter.touched((node,))
+
+    def send(self, node: NodeId, parts: Sequence[Buffer]) -> bool:
+        """Send a request. False: it has certainly not left."""
+        try:
+            socket = self.sockets[node]
+            self._waiter.touched((node,))
+            send_parts(socket, parts)
+        except (KeyError, zmq.Again):
+            self.members_at = 0
+            return False
+        return True
+
+    def follow_members(self, now: int) -> set[NodeId] | None:
+        """Connect to the nodes that have joined. Return those that have left; None if that is unknown."""
+        self.members_at = now + _MEMBERS_NS
+        if self._run_dir is None or not (members := [*map(NodeId, nodes_of(self._run_dir))]):
+            return None  # the cluster may be down, and come back
+        gone = self.sockets.keys() - members
+        for node in gone:
+            self._disconnect(node)
+        for node in members - self.sockets.keys():
+            self._connect(node, lane_endpoint(self._run_dir, node, "client"))
+        return gone
+
+    def _connect(self, node: NodeId, address: str) -> None:
+        socket = self._context.socket(zmq.DEALER)
+        self.sockets[node] = socket
+        socket.setsockopt(zmq.IMMEDIATE, 1)
+        socket.setsockopt(zmq.LINGER, 0)
+        socket.setsockopt(zmq.RECONNECT_IVL, _RECONNECT_MS)
+        socket.setsockopt(zmq.SNDHWM, self._messages_max)
+        socket.setsockopt(zmq.RCVHWM, self._messages_max)
+        socket.setsockopt(zmq.MAXMSGSIZE, WRITE_DETAILS_BYTES_MAX)
+        self._monitors[node] = socket.get_monitor_socket(zmq.EVENT_DISCONNECTED)
+        self._waiter.add_socket(node, socket)
+        self._waiter.add_socket(-node, self._monitors[node])
+        socket.connect(address)
+
+    def _disconnect(self, node: NodeId) -> None:
+        self.sockets[node].disable_monitor()
+        for name in filter(self._waiter.watches, (node, -node)):
+            self._waiter.forget(name)
+        for socket in (self.sockets.pop(node), self._monitors.pop(node, None)):
+            if socket is not None:  # `_connect` may have failed before it had a monitor
+                socket.close(linger=0)
+
+    def disown(self) -> None:
+        """In a forked child, leave the sockets to the parent."""
+        self._closed = True
+        self._wake_lock = threading.Lock()  # another thread may have held the old one
+
+    def close(self) -> None:
+        """Close everything. What was not sent is dropped."""
+        with self._wake_lock:
+            self._closed = True
+            os.close(self._wake_out)
+            os.close(self._wake_in)
+        for node in list(self.sockets):
+            self._disconnect(node)
+        self._waiter.close()
+        self._context.term()

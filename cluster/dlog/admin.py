@@ -1,0 +1,236 @@
+"""`Admin` creates, changes and describes logs."""
+
+from __future__ import annotations
+
+import secrets
+import time
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import replace as with_fields
+from functools import partial
+from typing import Any, Final, TypeVar
+
+from msgspec.structs import replace
+
+from cluster.client.api import TIMEOUT_S_MAX, Client
+from cluster.client.connections import Endpoints
+from cluster.closing import Closing
+from cluster.dlog import changes
+from cluster.dlog.errors import LogError, error_of
+from cluster.dlog.session import Session
+from cluster.paths import nodes_of
+from node.dlog.catalog import CATALOG_KEY, Catalog, LogSpec
+from node.dlog.loop import MS, SECOND
+from node.dlog.messages import (
+    Done,
+    EndEpoch,
+    Failed,
+    FindTime,
+    Inspect,
+    Locate,
+    Place,
+    Reply,
+    Report,
+    Request,
+    Trim,
+)
+from node.dlog.quorums import Replication
+from node.dlog.refusals import Problem
+from node.kv.commands import OutcomeCode
+
+R = TypeVar("R", bound=Reply)
+TIMEOUT_S: Final = 10.0
+
+
+class Admin(Closing):
+    """Any thread may use it. Partitions are given by their numbers; None means all.
+
+    The methods raise `LogError` for a wrong request, and another `ClientError` after `timeout` seconds.
+    """
+
+    def __init__(self, endpoints: Endpoints, timeout: float = TIMEOUT_S) -> None:
+        if not 0 < timeout <= TIMEOUT_S_MAX:
+            raise ValueError(f"timeout: more than 0 and at most {TIMEOUT_S_MAX} seconds are needed")
+        self.timeout = timeout
+        self.map = Client(with_fields(endpoints, groups=1), timeout=timeout)
+        """A client of group 0."""
+        self.session = Session(endpoints)
+        self.endpoints = endpoints
+
+    def close(self) -> None:
+        """Close the connections."""
+        self.session.close()
+        self.map.close()
+
+    def deadline(self) -> int:
+        """Return when work that begins now must end (monotonic ns)."""
+        return time.monotonic_ns() + int(self.timeout * SECOND)
+
+    def members(self) -> list[int]:
+        """Return the nodes of the cluster."""
+        run_dir = self.endpoints.run_dir
+        return sorted((run_dir and nodes_of(run_dir)) or self.endpoints.nodes)
+
+    # ---- the catalog ----------------------------------------------------------------------
+
+    def logs(self) -> tuple[LogSpec, ...]:
+        """Return all logs."""
+        return self._catalog()[1].logs
+
+    def log(self, name: str) -> LogSpec:
+        """Return one log."""
+        return changes.find(self._catalog()[1], name)
+
+    def create(self, /, name: str, partitions: int = 1, **settings: Any) -> LogSpec:
+        """Create a log, and wait for its sequencers. The settings are fields of `LogSpec`."""
+        copies = min(3, len(self.members()))
+        settings.setdefault("replication", Replication(copies, copies // 2 + 1))
+        log = changes.divided(LogSpec(name, **settings), partitions, secrets.randbits(52))
+        changes.check(log, self.members())
+
+        def add(catalog: Catalog) -> Catalog:
+            if any(each.name == name for each in catalog.logs):
+                raise changes.LogExistsError(f"the log {name} exists already")
+            return changes.with_log(catalog, log)
+
+        self._change(add)
+        self._places(log)
+        return log
+
+    def alter(
+        self,
+        name: str,
+        *,
+        nodes: Sequence[int] | None = None,
+        retain_s: int | None = None,
+        retain_bytes: int | None = None,
+    ) -> LogSpec:
+        """Change settings. Other `nodes` begin a new epoch; old records stay where they are."""
+        given = {
+            "nodes": nodes and tuple(nodes),
+            "retain_s": retain_s,
+            "retain_bytes": retain_bytes,
+        }
+
+        def altered(log: LogSpec) -> LogSpec:
+            log = replace(log, **{key: value for key, value in given.items() if value is not None})
+            changes.check(log, None if nodes is None else self.members())
+            return log
+
+        return self._change_log(name, altered)
+
+    def split(self, name: str, partition: int) -> LogSpec:
+        """End a partition, and give its keys to two new ones."""
+        log = self._change_log(name, lambda log: changes.split(log, partition))
+        self._places(log, range(len(log.partitions))[-2:])
+        return log
+
+    def merge(self, name: str, first: int, second: int) -> LogSpec:
+        """End two partitions with neighbouring keys, and give their keys to a new one."""
+        log = self._change_log(name, lambda log: changes.merge(log, first, second))
+        self._places(log, [len(log.partitions) - 1])
+        return log
+
+    def remove(self, name: str) -> None:
+        """Remove a log with all its records."""
+        self._change(lambda catalog: changes.without_log(catalog, name))
+
+    def _catalog(self) -> tuple[bytes | None, Catalog]:
+        item = self.map.get(CATALOG_KEY).item
+        value = item.value if item else None
+        try:
+            return value, Catalog() if value is None else Catalog.decode(value)
+        except ValueError as error:
+            key = CATALOG_KEY.decode()
+            raise LogError(
+                f"somebody has overwritten the key {key} ({error}); put it back"
+            ) from None
+
+    def _change(self, change: Callable[[Catalog], Catalog]) -> Catalog:
+        while True:
+            value, catalog = self._catalog()
+            catalog = change(catalog)
+            if self.map.cas(CATALOG_KEY, value, catalog.encode()).code == OutcomeCode.OK:
+                return catalog
+
+    def _change_log(self, name: str, change: Callable[[LogSpec], LogSpec]) -> LogSpec:
+        changed = self._change(lambda old: changes.with_log(old, change(changes.find(old, name))))
+        return changes.find(changed, name)
+
+    # ---- the sequencers -------------------------------------------------------------------
+
+    def describe(self, name: str, partitions: Iterable[int] | None = None) -> dict[int, Report]:
+        """Return the state and the epochs of partitions."""
+        return self._ask(self.log(name), partitions, Inspect, Report)
+
+    def offsets(self, name: str, partitions: Iterable[int] | None = None) -> dict[int, range]:
+        """Return the offsets that can be read."""
+        places = self._places(self.log(name), partitions)
+        return {number: range(place.start, place.released) for number, place in places.items()}
+
+    def offsets_at(
+        self, name: str, time_ms: int, partitions: Iterable[int] | None = None
+    ) -> dict[int, int]:
+        """Return offsets before which all records are older than a Unix time. Batches count as a whole."""
+        found = self._ask(self.log(name), partitions, lambda x: FindTime(x, time_ms), Done)
+        return {number: done.offset for number, done in found.items()}
+
+    def trim(self, name: str, partition: int, offset: int) -> int:
+        """Give up the records below an offset. Return the first offset that is left."""
+        return self._ask(self.log(name), [partition], lambda x: Trim(x, offset), Done)[
+            partition
+        ].offset
+
+    def seal(
+        self, name: str, partitions: Iterable[int] | None = None, *, accept_loss: bool = False
+    ) -> dict[int, Report]:
+        """Seal the open epochs, and wait for the next ones.
+
+        With `accept_loss`, recovery does not wait for removed nodes. Then acknowledged records after the
+        last checkpoint may vanish, and their offsets may be used again.
+        """
+        router, deadline = self.session.router, self.deadline()
+
+        async def renew(before: Report) -> Report:
+            old = before.now
+            open_epoch = old.term if old.phase == "active" else 0
+            while True:
+                await router.ask(EndEpoch(old.id, open_epoch, accept_loss), deadline)
+                await router.loop.sleep(20 * MS)
+                reply = await router.ask(Inspect(old.id), deadline)
+                if isinstance(reply, Report):
+                    if reply.now.phase in ("active", "ended") and reply.now.term > open_epoch:
+                        return reply
+                    reply = Failed(Problem.NOT_READY, reply.now.problem)
+                assert isinstance(reply, Failed)
+                if router.loop.now >= deadline:
+                    raise error_of(reply, old.number, in_doubt=True)
+
+        reports = self.describe(name, partitions)
+        futures = {n: self.session.submit(partial(renew, report)) for n, report in reports.items()}
+        return {number: future.result() for number, future in futures.items()}
+
+    def _places(self, log: LogSpec, numbers: Iterable[int] | None = None) -> dict[int, Place]:
+        return self._ask(log, numbers, lambda partition: Locate(partition, None, 100), Place)
+
+    def _ask(
+        self,
+        log: LogSpec,
+        numbers: Iterable[int] | None,
+        request_for: Callable[[int], Request],
+        kind: type[R],
+    ) -> dict[int, R]:
+        """Ask the sequencers of several partitions at the same time."""
+        deadline = self.deadline()
+
+        async def ask(number: int) -> R:
+            request = request_for(changes.partition_of(log, number).id)
+            reply = await self.session.router.ask(request, deadline, 2 * SECOND)
+            if isinstance(reply, Failed):
+                in_doubt = isinstance(request, Trim) and reply.problem is not Problem.BAD_REQUEST
+                raise error_of(reply, number, in_doubt=in_doubt)
+            assert isinstance(reply, kind)
+            return reply
+
+        chosen = range(len(log.partitions)) if numbers is None else numbers
+        futures = {number: self.session.submit(partial(ask, number)) for number in chosen}
+        return {number: future.result() for number, future in futures.items()}

@@ -1,0 +1,118 @@
+"""Changes of the catalog, as pure functions. They raise `LogError` for what cannot work."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import pairwise
+
+import msgspec
+from msgspec.structs import replace
+
+from cluster.dlog.errors import LogError
+from node.dlog.catalog import HASHES, PARTITIONS_MAX, Catalog, LogSpec, Partition
+from node.dlog.host import names
+
+
+class NoSuchLogError(LogError):
+    """The catalog has no log of this name."""
+
+
+class LogExistsError(LogError):
+    """The catalog has a log of this name already."""
+
+
+def find(catalog: Catalog, name: str) -> LogSpec:
+    """Return a log."""
+    for log in catalog.logs:
+        if log.name == name:
+            return log
+    raise NoSuchLogError(f"there is no log {name!r}; see: raftdeck dlog ls")
+
+
+def partition_of(log: LogSpec, number: int) -> Partition:
+    """Return a partition by its number."""
+    if not 0 <= number < len(log.partitions):
+        raise LogError(f"{log.name} has no partition {number}, only 0 to {len(log.partitions) - 1}")
+    return log.partitions[number]
+
+
+def check(log: LogSpec, members: Sequence[int] | None) -> None:
+    """Refuse settings that contradict each other, or the `members`, if they are given."""
+    try:
+        msgspec.json.decode(msgspec.json.encode(log), type=LogSpec)
+    except (msgspec.ValidationError, UnicodeError) as error:
+        is_name = isinstance(error, UnicodeError) or "$.name" in str(error)
+        why = "a name has 1 to 249 letters, digits, '.', '_' or '-'" if is_name else error
+        raise LogError(f"log {log.name!r}: {why}") from None
+    if members is None:
+        return
+    how, nodes = log.replication, set(log.nodes or members)
+    if max(how.w, how.r) > how.n:
+        raise LogError(
+            f"W = {how.w} and R = {how.r} must not exceed N = {how.n}, the number of copies"
+        )
+    if not nodes <= set(members) or len(nodes) < len(log.nodes):
+        raise LogError(f"the storage nodes must be different ones of {names(members)}")
+    needed = how.n + (not log.sequencer_stores)
+    if len(nodes) < needed:
+        who = f"{how.n} copies" + (
+            "" if log.sequencer_stores else " and a sequencer that stores nothing"
+        )
+        raise LogError(
+            f"{who} need {needed} nodes, not {len(nodes)}; choose fewer copies or more nodes"
+        )
+
+
+def with_log(catalog: Catalog, log: LogSpec) -> Catalog:
+    """Add a log, or replace the one with its name."""
+    logs = {each.name: each for each in (*catalog.logs, log)}
+    if sum(len(each.partitions) for each in logs.values()) > PARTITIONS_MAX:
+        raise LogError(f"a cluster has at most {PARTITIONS_MAX} partitions; remove a log")
+    return replace(catalog, logs=tuple(logs.values()))
+
+
+def without_log(catalog: Catalog, name: str) -> Catalog:
+    """Remove a log."""
+    log = find(catalog, name)
+    removed = (*catalog.removed, *(partition.id for partition in log.partitions))
+    return Catalog(tuple(each for each in catalog.logs if each is not log), removed)
+
+
+def divided(log: LogSpec, count: int, first_id: int) -> LogSpec:
+    """Give a new log its partitions. Their ids are consecutive, so they are in different groups."""
+    if not 1 <= count <= PARTITIONS_MAX:
+        raise LogError(f"a log has 1 to {PARTITIONS_MAX} partitions, not {count}")
+    bounds = pairwise(HASHES * each // count for each in range(count + 1))
+    return replace(
+        log, partitions=tuple(Partition(n, *its) for n, its in enumerate(bounds, first_id))
+    )
+
+
+def split(log: LogSpec, number: int) -> LogSpec:
+    """Close a partition. Two new ones take half of its keys each."""
+    old = partition_of(log, number)
+    if old.high - old.low < 2:
+        raise LogError(f"partition {number} has only one hash of keys left")
+    return _succeeded(log, [old], [old.low, (old.low + old.high) // 2, old.high])
+
+
+def merge(log: LogSpec, first: int, second: int) -> LogSpec:
+    """Close two partitions. A new one takes their keys."""
+    left, right = sorted((partition_of(log, n) for n in (first, second)), key=lambda x: x.low)
+    if left.high != right.low:
+        raise LogError(
+            f"the keys of partitions {first} and {second} are not neighbours; see: raftdeck dlog describe {log.name}"
+        )
+    return _succeeded(log, [left, right], [left.low, right.high])
+
+
+def _succeeded(log: LogSpec, parents: list[Partition], bounds: list[int]) -> LogSpec:
+    for parent in parents:
+        if parent.closed:
+            raise LogError(f"partition {log.partitions.index(parent)} was split or merged before")
+    ids = tuple(parent.id for parent in parents)
+    old = (replace(each, closed=True) if each.id in ids else each for each in log.partitions)
+    new = (
+        Partition(n, *its, ids) for n, its in enumerate(pairwise(bounds), log.partitions[-1].id + 1)
+    )
+    return replace(log, partitions=(*old, *new))

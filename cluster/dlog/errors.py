@@ -1,0 +1,60 @@
+"""The errors of the distributed log, in addition to those of `cluster.client.types`."""
+
+from __future__ import annotations
+
+from cluster.client.types import (
+    ClientError,
+    DefiniteError,
+    IndefiniteError,
+    NoQuorumDefiniteError,
+    NoQuorumIndefiniteError,
+)
+from node.dlog.messages import Failed
+from node.dlog.refusals import Problem
+
+FINAL = (Problem.REMOVED, Problem.BAD_REQUEST, Problem.FENCED, Problem.DISK_FULL)
+"""After these, a client does not try again."""
+
+
+class LogError(DefiniteError):
+    """The request is wrong for this log, or there is no such log."""
+
+
+class RefusedError(DefiniteError):
+    """A sequencer has refused the request."""
+
+    def __init__(self, text: str, problem: Problem) -> None:
+        super().__init__(text)
+        self.problem = problem
+
+
+class GapError(DefiniteError):
+    """The records with start ≤ offset < end cannot be read. A consumer continues behind them."""
+
+    reason = ""
+
+    def __init__(self, partition: int, start: int, end: int) -> None:
+        super().__init__(f"partition {partition}: offsets {start} to {end - 1} {self.reason}")
+        self.partition, self.start, self.end = partition, start, end
+
+
+class TrimmedError(GapError):
+    """The records were given up on purpose."""
+
+    reason = "were trimmed"
+
+
+class DataLossError(GapError):
+    """All members have answered, and none has the records."""
+
+    reason = "are lost: no node has a copy"
+
+
+def error_of(failure: Failed, partition: int, *, in_doubt: bool = False) -> ClientError:
+    """Return the error for the last failure of a request to a partition, given by its number."""
+    text = f"partition {partition}: {failure}"
+    if failure.problem in (*FINAL, Problem.OUT_OF_ORDER, Problem.UNKNOWN_PRODUCER):
+        return IndefiniteError(text) if in_doubt else RefusedError(text, failure.problem)
+    if failure.problem in (Problem.NOT_SEQUENCER, Problem.UNREACHABLE, Problem.SILENT):
+        text = f"partition {partition}: no sequencer answers; see: raftdeck status"
+    return NoQuorumIndefiniteError(text) if in_doubt else NoQuorumDefiniteError(text)

@@ -1,0 +1,118 @@
+"""A thread with sockets that runs the coroutines of a client of the distributed log."""
+
+from __future__ import annotations
+
+import os
+import threading
+import time
+from collections import deque
+from collections.abc import Callable, Coroutine
+from concurrent.futures import Future
+from typing import Any, Final, TypeVar
+
+from cluster.client.connections import Connections, Endpoints
+from cluster.client.types import DefiniteError, IndefiniteError
+from cluster.dlog.router import Router
+from node.dlog import messages
+from node.dlog.loop import MS, Loop
+from node.dlog.messages import Failed, Reply, Request
+from node.dlog.refusals import Problem
+from node.lanes.client_wire import DlogRequest, Refusal, decode_reply, encode_dlog_request
+from node.raft.types import NodeId
+from node.sockets import receive_parts
+
+T = TypeVar("T")
+_MESSAGES_MAX: Final = 8_192
+"""For each node: five batches for each of 1,024 partitions, with room. Producers limit the bytes."""
+_CONNECT_NS: Final = 20 * MS
+
+
+class Session:
+    """Any thread may call `submit` and `close`. `router` belongs to the session's thread."""
+
+    def __init__(self, endpoints: Endpoints) -> None:
+        self._cluster_id = endpoints.cluster_id
+        self._connections = Connections(endpoints, _MESSAGES_MAX)
+        self._loop = Loop(self._send)
+        self.router = Router(self._loop, self._connections.sockets.keys)
+        self._inbox: deque[Coroutine[Any, Any, None]] = deque()
+        self._futures: set[Future[Any]] = set()
+        self._lock = threading.Lock()
+        self._closed = False
+        self._pid = os.getpid()
+        self._thread = threading.Thread(target=self._run, name="raftdeck-dlog", daemon=True)
+        self._thread.start()
+
+    def submit(self, work: Callable[[], Coroutine[Any, Any, T]]) -> Future[T]:
+        """Run a coroutine of `node.dlog.loop`. It cannot be cancelled. Raises DefiniteError after `close`."""
+        future: Future[T] = Future()
+        future.set_running_or_notify_cancel()
+
+        async def run() -> None:
+            try:
+                future.set_result(await work())
+            except Exception as error:  # it belongs to the caller
+                future.set_exception(error)
+            self._futures.discard(future)
+
+        if os.getpid() != self._pid:
+            raise DefiniteError("this process was forked; create a new client in it")
+        with self._lock:
+            if self._closed:
+                raise DefiniteError("the client was closed")
+            self._futures.add(future)
+            self._inbox.append(run())
+        if not self._connections.awake:
+            self._connections.wake()
+        return future
+
+    def close(self) -> None:
+        """End the thread. Unfinished work fails with IndefiniteError."""
+        self._closed = True
+        if os.getpid() == self._pid:
+            self._connections.wake()
+            self._thread.join()
+
+    def _run(self) -> None:
+        try:
+            self._connections.wait_until_connected(time.monotonic_ns() + _CONNECT_NS)
+            while not self._closed:
+                self._turn()
+        finally:
+            with self._lock:
+                self._closed = True
+            for task in self._inbox:
+                task.close()
+            self._loop.cancel()
+            self._connections.close()
+            for future in self._futures:
+                future.set_exception(IndefiniteError("the client was closed"))
+
+    def _turn(self) -> None:
+        connections, loop = self._connections, self._loop
+        ready, lost = connections.wait(loop.next_deadline)
+        for node in ready:
+            while parts := receive_parts(connections.sockets[node]):
+                self._receive(node, parts)
+        now = time.monotonic_ns()
+        if now >= connections.members_at:
+            lost += connections.follow_members(now) or ()
+        for node in lost:
+            loop.lost(node)
+        while self._inbox:
+            loop.spawn(self._inbox.popleft())
+        loop.run(now)
+
+    def _receive(self, node: int, parts: list[memoryview]) -> None:
+        if len(parts) == 2:
+            number, reply = messages.decode(*parts)
+            assert isinstance(reply, Reply)
+            self._loop.receive(node, number, reply)
+        elif isinstance(refusal := decode_reply(parts), Refusal):
+            failure = Failed(Problem.BAD_REQUEST, refusal.text)
+            self._loop.receive(node, refusal.origin.request_id, failure)
+
+    def _send(self, node: int, number: int, request: Request) -> None:
+        wrapped = DlogRequest(number, self._cluster_id, messages.encode(number, request))
+        if not self._connections.send(NodeId(node), encode_dlog_request(wrapped)):
+            self._loop.receive(node, number, Failed(Problem.UNREACHABLE))

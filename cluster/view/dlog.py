@@ -1,0 +1,51 @@
+"""The distributed log in a `ClusterFrame`, put together from what the nodes say."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from cluster.view.frames import ClusterFrame
+from node.dlog.records import Nodes
+from node.dlog.status import DlogSnapshot, PartitionSnapshot
+
+
+def reports(frame: ClusterFrame) -> dict[int, DlogSnapshot]:
+    """Return the status of the nodes that answer."""
+    return {
+        x.node: x.snapshot.dlog for x in frame.nodes if x.fresh and x.snapshot and x.snapshot.dlog
+    }
+
+
+def partitions(frame: ClusterFrame) -> list[PartitionSnapshot]:
+    """Return the newest row of each partition, by log and number."""
+    rows = (row for report in reports(frame).values() for row in report.partitions)
+    newest = {row.id: row for row in sorted(rows, key=lambda row: (row.term, row.sequencer))}
+    return sorted(newest.values(), key=lambda row: (row.log, row.number))
+
+
+def copysets(frame: ClusterFrame) -> Counter[Nodes]:
+    """Return how many records each copyset has."""
+    found: Counter[Nodes] = Counter()
+    for report in reports(frame).values():
+        found |= Counter(dict(report.copysets))
+    return found
+
+
+def is_repaired(frame: ClusterFrame) -> bool:
+    """Tell whether all nodes answer, and each has as many records of a copyset as the other members."""
+    found = {node: dict(report.copysets) for node, report in reports(frame).items()}
+    return len(found) == len(frame.nodes) and all(
+        found[node].get(copyset) == records
+        for copyset, records in copysets(frame).items()
+        for node in found.keys() & copyset
+    )
+
+
+def troubles(frame: ClusterFrame) -> list[str]:
+    """Say what is wrong with the logs, in at most two lines."""
+    stuck = [row for row in partitions(frame) if row.problem]
+    more = f" (and {len(stuck) - 1} more partitions)" if len(stuck) > 1 else ""
+    lines = [f"log {row.log}, partition {row.number}{more}: {row.problem}" for row in stuck[:1]]
+    if missing := max((report.missing for report in reports(frame).values()), default=0):
+        lines.append(f"{missing:,} records of logs have no copy on the nodes that answer")
+    return lines

@@ -1,0 +1,104 @@
+"""`raftdeck bench dlog`, `raftdeck bench ids` and `raftdeck dlog lab`."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import click
+
+from dashboard.cli.bench import (
+    conclude_page,
+    data_option,
+    html_option,
+    only_given,
+    rounds_option,
+    scratch,
+)
+from dashboard.cli.support import json_option, note, verb
+from node.config import NODES_MAX
+from node.dlog.copysets import RULES
+
+
+@verb("dlog", example="raftdeck bench dlog --quick\nraftdeck bench dlog --only failover")
+@click.option("--quick", is_flag=True, help="Two short rounds: one minute.")
+@click.option(
+    "--only",
+    "parts",
+    multiple=True,
+    type=click.Choice(("speed", "failover", "leader", "quorums")),
+    help="Run only this part.",
+)
+@rounds_option
+@html_option
+@data_option
+@json_option
+def dlog_command(
+    *, quick: bool, html: Path | None, data: Path | None, as_json: bool, **options: Any
+) -> int:
+    """Measure the distributed log. It takes about three minutes.
+
+    \b
+    speed     records of 1 KiB, beside the bare pipe
+    failover  kill -9 of a sequencer, beside NATS JetStream if it is installed
+    leader    its bytes on disk and network, if it stores records and if it does not
+    quorums   what works with each (N, W, R) after a node has died
+    """  # noqa: D301 - click needs the character
+    from cluster.bench.dlog.run import Settings, dlog, sections
+
+    with scratch(data) as directory:
+        settings = Settings(directory, rounds=2, seconds=0.5) if quick else Settings(directory)
+        report = dlog(replace(settings, **only_given(options)), note)
+    return conclude_page(report, list(sections(report)), html, as_json=as_json)
+
+
+@verb("ids", example="raftdeck bench ids")
+@click.option("--quick", is_flag=True, help="Count to ten million instead of a billion.")
+@html_option
+@data_option
+@json_option
+def ids_command(*, quick: bool, html: Path | None, data: Path | None, as_json: bool) -> int:
+    """Measure the sparse counter and Snowflake ids. It writes 2 GB."""
+    from cluster.bench.dlog.ids import ids, sections
+
+    with scratch(data) as directory:
+        report = ids(directory, 10**7 if quick else 10**9, note)
+    return conclude_page(report, list(sections(report)), html, as_json=as_json)
+
+
+@verb("lab", example="raftdeck dlog lab\nraftdeck dlog lab --copysets record --kill 4 --rounds 1")
+@click.option(
+    "--copysets", "rules", multiple=True, type=click.Choice(RULES), help="Only this strategy."
+)
+@click.option(
+    "-n",
+    "--nodes",
+    type=click.IntRange(3, NODES_MAX),
+    metavar="N",
+    help="Nodes of the cluster. [9]",
+)
+@click.option(
+    "--kill", type=click.IntRange(1), metavar="F", help="So many nodes lose their files. [3]"
+)
+@click.option(
+    "-N", "--copies", type=click.IntRange(1, 3), metavar="N", help="Copies of a record. [3]"
+)
+@click.option(
+    "--rounds", type=click.IntRange(1, 1000), metavar="N", help="How often to repeat. [3]"
+)
+@click.option("--seed", type=int, metavar="N", help="It decides which nodes die. [random]")
+@html_option
+@data_option
+@json_option
+def lab_command(*, html: Path | None, data: Path | None, as_json: bool, **options: Any) -> int:
+    """Destroy nodes, and count the lost records.
+
+    It starts a cluster of its own, and writes one log for each copyset strategy. Then it kills F nodes,
+    deletes their files, and reads the logs. A round takes about ten seconds.
+    """
+    from cluster.bench.dlog.lab import Settings, lab, sections
+
+    with scratch(data) as directory:
+        report = lab(Settings(directory, **only_given(options)), note)
+    return conclude_page(report, list(sections(report)), html, as_json=as_json)

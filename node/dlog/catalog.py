@@ -1,0 +1,85 @@
+"""The logs of a cluster and their partitions: one JSON value in group 0. Clients change it by compare-and-set."""
+
+from __future__ import annotations
+
+from collections.abc import Set
+from typing import Annotated, Final
+
+import msgspec
+
+from node.dlog.copysets import rendezvous, with_substitutes
+from node.dlog.quorums import Placement, Replication
+from node.dlog.records import Natural, Nodes
+
+CATALOG_KEY: Final = b"/dlog/catalog"
+HASHES: Final = 1 << 32
+"""The hash of a key is its CRC-32C."""
+PARTITIONS_MAX: Final = 1_024
+"""In all logs together. Then the catalog has 70 KB, and a node decodes it in 1 ms."""
+
+
+class Partition(msgspec.Struct, frozen=True, omit_defaults=True):
+    """It takes the keys with low ≤ hash < high. People name it by its place in `LogSpec.partitions`."""
+
+    id: Natural
+    """Never used again, in any log."""
+    low: int
+    high: int
+    parents: tuple[int, ...] = ()
+    """The ids of the partitions that had its keys before. It opens when they have ended."""
+    closed: bool = False
+    """Whether it shall end, because it was split or merged."""
+
+
+class LogSpec(msgspec.Struct, frozen=True):
+    """The settings of one log."""
+
+    name: Annotated[str, msgspec.Meta(pattern=r"^[A-Za-z0-9._-]{1,249}\Z")]
+    partitions: tuple[Partition, ...] = ()
+    replication: Replication = Replication()
+    nodes: Nodes = ()
+    """The nodes that may store records. Empty: all."""
+    sequencer_stores: bool = True
+    """False: the sequencer only coordinates, and is not in the node set."""
+    retain_s: Natural = 0
+    retain_bytes: Natural = 0
+    """For each partition. 0 means no limit, also for `retain_s`."""
+    compact: bool = False
+    """Whether a record may be removed when a later one has the same key."""
+
+    def candidates(self, members: Nodes, sequencer: int) -> Nodes:
+        """Return the nodes from which a sequencer chooses the node set."""
+        allowed = with_substitutes(self.nodes, members) if self.nodes else members
+        return tuple(node for node in allowed if self.sequencer_stores or node != sequencer)
+
+    def placement(self, partition: int, members: Nodes, sequencer: int, up: Set[int]) -> Placement:
+        """Choose the node set of a new epoch. It avoids nodes that are not `up` only if it must."""
+        how, nodes = self.replication, self.candidates(members, sequencer)
+        if how.copysets == "partition":
+            order = sorted(rendezvous(partition, nodes), key=lambda node: node != sequencer)
+            if len(up & set(order[: how.n])) < how.w:
+                order.sort(key=lambda node: node not in up)
+            nodes = tuple(sorted(order[: how.n]))
+        elif nodes and not Placement(how, nodes).can_write(up) and len(up & set(nodes)) >= how.w:
+            nodes = tuple(sorted(sorted(nodes, key=lambda node: node not in up)[: how.n]))
+        return Placement(how, nodes)
+
+
+class Catalog(msgspec.Struct, frozen=True):
+    """All logs."""
+
+    logs: tuple[LogSpec, ...] = ()
+    removed: tuple[Natural, ...] = ()
+    """The ids of the partitions of removed logs. So a catalog that is deleted by mistake deletes no record."""
+
+    def encode(self) -> bytes:
+        """Return the value for `CATALOG_KEY`."""
+        return msgspec.json.encode(self)
+
+    @classmethod
+    def decode(cls, value: bytes) -> Catalog:
+        """Decode and check a value. Raises ValueError."""
+        try:
+            return msgspec.json.decode(value, type=cls)
+        except (msgspec.DecodeError, RecursionError) as error:
+            raise ValueError(str(error)) from None

@@ -1,0 +1,68 @@
+"""Chooses the nodes that store a batch, and computes how likely a failure loses data.
+
+partition   one copyset for a whole epoch, as in Kafka
+record      any N nodes of the node set, anew for each batch (the DLog document, §5.4)
+sticky      the same, but anew for each block of offsets, as in LogDevice
+cidon       one of a few copysets that all partitions share (Cidon et al., USENIX ATC 2013)
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Sequence
+from functools import lru_cache
+from hashlib import blake2b
+from itertools import combinations
+from math import ceil, comb
+from typing import Final, Literal, get_args
+
+from node.dlog.records import Nodes
+
+Rule = Literal["partition", "record", "sticky", "cidon"]
+RULES: Final[tuple[Rule, ...]] = get_args(Rule)
+
+
+def stable_hash(*parts: object) -> int:
+    """Return 64 bits that depend only on the `repr` of the parts."""
+    return int.from_bytes(blake2b(repr(parts).encode(), digest_size=8).digest())
+
+
+def rendezvous(key: object, candidates: Iterable[int]) -> list[int]:
+    """Order candidates for a key. If one leaves, the others keep their order (Thaler, Ravishankar 1998)."""
+    return sorted(candidates, key=lambda candidate: stable_hash(key, candidate))
+
+
+@lru_cache(256)
+def possible(rule: Rule, nodes: Nodes, copies: int, scatter: int) -> tuple[Nodes, ...]:
+    """Return every copyset that a rule may choose. Sealing relies on it: never change the result.
+
+    With "cidon", a node shares data with about `scatter` others.
+    """
+    if rule != "cidon":
+        return tuple(combinations(nodes, copies))
+    found = set()
+    for permutation in range(ceil(scatter / max(1, copies - 1))):
+        ring = 2 * rendezvous(permutation, nodes)
+        found |= {tuple(sorted(ring[at : at + copies])) for at in range(0, len(nodes), copies)}
+    return tuple(sorted(found))
+
+
+@lru_cache(4096)
+def with_substitutes(nodes: Nodes, members: Nodes) -> Nodes:
+    """Replace those of `nodes` that have left the cluster by other members, as far as there are any."""
+    order = sorted(rendezvous(nodes, members), key=lambda member: member not in nodes)
+    return tuple(sorted(order[: len(nodes)]))
+
+
+def p_loss(nodes: int, copies: int, copysets: int, failed: int) -> float:
+    """Return the chance that `failed` random nodes include one of so many distinct copysets.
+
+    This is Cidon's formula, but it draws without replacement. On a desk, most copysets may be in use.
+    """
+    total = comb(nodes, copies)
+    return 1 - comb(total - comb(failed, copies), copysets) / comb(total, copysets)
+
+
+def p_loss_exact(nodes: Sequence[int], copysets: Collection[Nodes], failed: int) -> float:
+    """Return the same chance for given copysets, by trying every choice of failed nodes."""
+    choices = list(map(set, combinations(nodes, failed)))
+    return sum(any(map(dead.issuperset, copysets)) for dead in choices) / len(choices)

@@ -1,0 +1,77 @@
+"""The files of the distributed log in a node process: `nI/dlog/`, and the note of its end."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from typing import Final
+
+from node.config import NodeConfig
+from node.dlog.storage import Storage
+from node.exits import NodeExit, StartError
+from node.ports import LogStore
+from node.storage.guard import LogGuard, end_path
+from wal import Filesystem, Log, LogIdentity, LostLogError, OpenOptions
+from wal.errors import is_no_space
+
+DLOG_DIRECTORY: Final = "dlog"
+
+
+class DlogDirectory:
+    """Refuses an emptied or older log, because the node would then deny records in a recovery."""
+
+    def __init__(
+        self, config: NodeConfig, filesystem: Filesystem, disk: LogStore, wake: Callable[[], None]
+    ) -> None:
+        """Open the log if there was one. Raises StartError, and what `Log.open` raises."""
+        self._config, self._filesystem, self._disk, self._wake = config, filesystem, disk, wake
+        self._path = config.data_dir / DLOG_DIRECTORY
+        self._guarded = config.data_dir.with_suffix(f".{DLOG_DIRECTORY}")
+        self._guard: LogGuard | None = None
+        self._storage: Storage | None = None
+        if self._path.exists() or end_path(self._guarded).exists():
+            self.storage()
+
+    def storage(self) -> Storage | None:
+        """See `DlogPorts.storage`."""
+        try:
+            self._storage = self._storage or self._open()
+        except OSError as error:
+            if not is_no_space(error):
+                raise
+        except LostLogError as error:
+            raise self._lost(error) from None
+        return self._storage
+
+    def _open(self) -> Storage:
+        config = self._config
+        guard = self._guard = self._guard or LogGuard(self._guarded)
+        options = OpenOptions(
+            config.wal, clock=time.monotonic_ns, recovery=config.recovery, known_end=guard.known_end
+        )
+        identity = LogIdentity(config.cluster_id_bytes, config.node)
+        log, recovered = Log.open(self._filesystem, str(self._path), identity, options)
+        return Storage((log, recovered), self._disk, self._wake, guard.reached)
+
+    def look(self, now: int) -> None:
+        """Raise StartError if the log was deleted while the node runs."""
+        if self._guard is not None and self._storage is not None:
+            try:
+                self._guard.look(self._storage.log, now)
+            except LostLogError as error:
+                raise self._lost(error) from None
+
+    def _lost(self, error: LostLogError) -> StartError:
+        assert self._guard is not None
+        return StartError(NodeExit.CORRUPT_LOG, f"{error}; {self._guard.remedy}")
+
+    def close(self) -> None:
+        """Make everything durable, and close the log."""
+        if self._guard is not None and self._storage is not None:
+            self._storage.log.seal_and_close()
+            self._guard.close(self._storage.log.durable)
+
+    def abort(self) -> None:
+        """Close the log after an error. After `close` it does nothing."""
+        if self._storage is not None:
+            self._storage.log.abort()

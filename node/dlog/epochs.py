@@ -1,0 +1,64 @@
+"""What the Raft group of a partition stores about it. Only its sequencer writes it, as the group's leader."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from node.dlog.producers import ProducerState
+from node.dlog.quorums import Placement
+from node.dlog.records import Totals, Value
+
+
+class Epoch(Value, frozen=True):
+    """The offsets that one sequencer has given, from `start` on. `number` is its Raft term."""
+
+    number: int
+    sequencer: int
+    placement: Placement
+    start: int
+    end: int | None = None
+    """The offset after its last record; None while it is open. Once it is set, it never changes."""
+
+    def limit(self, released: int) -> int:
+        """Return up to where it can be read, if the partition can be read up to `released`."""
+        return released if self.end is None else self.end
+
+
+class Checkpoint(Value, frozen=True):
+    """A summary of the records below `offset`. All of them are released, so recovery begins here."""
+
+    offset: int = 0
+    totals: Totals = Totals()
+    producers: tuple[ProducerState, ...] = ()
+
+
+class PartitionState(Value, frozen=True):
+    """The epochs of a partition. Records below `start` are trimmed."""
+
+    version: int = 0
+    epochs: tuple[Epoch, ...] = ()
+    """Those that still have records, and the newest one."""
+    start: int = 0
+    checkpoint: Checkpoint = Checkpoint()
+    ended: bool = False
+    """Whether it will never have another epoch."""
+
+    @property
+    def open_epoch(self) -> Epoch | None:
+        """The epoch that has no closing record."""
+        return self.epochs[-1] if self.epochs and self.epochs[-1].end is None else None
+
+    def epoch_at(self, offset: int) -> Epoch | None:
+        """Return the first epoch that ends after an offset."""
+        return next((e for e in self.epochs if e.end is None or offset < e.end), None)
+
+    def excluded_from(self, epoch: int) -> int | None:
+        """Return from which offset on the batches of an epoch are not in the log; None if that is open."""
+        if not self.epochs or epoch > self.epochs[-1].number:
+            return None
+        return next((each.end for each in reversed(self.epochs) if each.number == epoch), 0)
+
+    def next_version(self) -> PartitionState:
+        """Count the version up, and forget the epochs without records."""
+        kept = (e for e in self.epochs[:-1] if e.limit(0) > max(e.start, self.start))
+        return replace(self, version=self.version + 1, epochs=(*kept, *self.epochs[-1:]))

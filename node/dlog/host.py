@@ -1,0 +1,57 @@
+"""What sequencers, recovery and repair need from their node. `node.dlog.service` provides it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Protocol
+
+import msgspec
+
+from node.dlog.catalog import LogSpec, Partition
+from node.dlog.epochs import PartitionState
+from node.dlog.loop import Loop, Signal
+from node.dlog.records import Nodes
+
+
+class Known(msgspec.Struct):
+    """A partition, as far as this node has applied group 0 and the partition's own group."""
+
+    log: LogSpec
+    number: int
+    state: PartitionState = PartitionState()
+    changed: Signal = msgspec.field(default_factory=Signal)
+    """Fires for all news: about these fields, the members, the parents, and the sequencer on this node."""
+
+    @property
+    def partition(self) -> Partition:
+        """Its entry in the catalog."""
+        return self.log.partitions[self.number]
+
+
+class Host(Protocol):
+    """One node."""
+
+    node: int
+    loop: Loop
+    members: Nodes
+    partitions: dict[int, Known]
+
+    def up(self) -> set[int]:
+        """Return this node, and those that it has heard lately. Only a leader hears all."""
+
+    def wall_ms(self) -> int:
+        """Return the Unix time."""
+
+    def has_space(self, size: int) -> bool:
+        """Tell whether the disk takes a new batch. On a desk, all nodes share it."""
+
+    def propose(self, partition: int, term: int, state: PartitionState) -> bool:
+        """Propose a state to the partition's group. False if we cannot do that now, in this term."""
+
+    def end_term(self, partition: int, term: int) -> None:
+        """Campaign for the next term of the partition's group, if we still lead in this one."""
+
+
+def names(nodes: Iterable[int]) -> str:
+    """Return "n1, n3"."""
+    return ", ".join(f"n{node}" for node in sorted(nodes))

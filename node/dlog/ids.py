@@ -1,0 +1,203 @@
+"""Unique numbers without a consensus: the sparse counter and Snowflake ids (the DLog document, §4).
+
+`raftdeck bench ids` measures what the document claims for them. No class here is thread-safe.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import fcntl
+import os
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final, Literal, NamedTuple, Protocol, get_args
+
+Variant = Literal["append", "hole", "ticket"]
+VARIANTS: Final[tuple[Variant, ...]] = get_args(Variant)
+SIZE_MAX: Final = (1 << 44) - 4096
+"""The largest file of ext4. At the document's 4 million ids a second, it is full after 51 days."""
+EPOCH_MS: Final = 1_767_225_600_000
+"""Snowflake time begins on 1 January 2026."""
+_PUNCH_HOLE: Final = 3
+"""FALLOC_FL_PUNCH_HOLE and FALLOC_FL_KEEP_SIZE."""
+_PAGE: Final = 4096
+_WRITE_BYTES_MAX: Final = 1 << 24
+
+
+class IdError(Exception):
+    """No more ids can be given, because they might not be unique."""
+
+
+class SparseCounter:
+    """A counter whose value is the size of a file. A crash skips numbers, but never repeats one.
+
+    append   writes zero bytes, as the document says. They are no hole: a billion takes a gigabyte
+    hole     extends the file with ftruncate, which takes no block
+    ticket   appends, and frees the blocks behind. Several processes may use it at the same time
+    """
+
+    def __init__(
+        self,
+        path: Path,
+        variant: Variant = "hole",
+        *,
+        block: int = 4096,
+        at_least: int = 0,
+        limit: int = SIZE_MAX,
+    ) -> None:
+        """Open or create the file. One sync reserves `block` numbers. All numbers are below `limit`.
+
+        `at_least` is a value of `reserved` that was kept in another place. A smaller file is an older copy.
+        Raises `IdError` for that, or if the file is in use. Raises OSError.
+        """
+        if variant not in VARIANTS or not 1 <= block <= _WRITE_BYTES_MAX:
+            raise ValueError(
+                f"a variant of {VARIANTS} and a block of 1 to {_WRITE_BYTES_MAX} are needed"
+            )
+        self._path, self._variant, self._block, self._limit = path, variant, block, limit
+        self._failure = ""
+        self._file = path.open("ab", buffering=0)
+        try:
+            self.reserved = self._next = self._claim(at_least)
+            """The durable size. All numbers that this object has given are below it."""
+        except BaseException:
+            self._file.close()
+            raise
+
+    def _claim(self, at_least: int) -> int:
+        try:
+            mode = fcntl.LOCK_SH if self._variant == "ticket" else fcntl.LOCK_EX
+            fcntl.flock(self._file, mode | fcntl.LOCK_NB)
+        except BlockingIOError:
+            raise IdError(f"{self._path}: it is in use; only tickets can be shared") from None
+        directory = os.open(self._path.parent, os.O_RDONLY)
+        try:
+            os.fsync(directory)
+        finally:
+            os.close(directory)
+        size = os.fstat(self._file.fileno()).st_size
+        if size < at_least:
+            raise IdError(
+                f"{self._path}: it stands at {size}, but it was at {at_least}; this is an older copy."
+                " Put back the newest one"
+            )
+        return size
+
+    def close(self) -> None:
+        """Close the file. The rest of the block is skipped."""
+        self._failure = "it is closed"
+        self._file.close()
+
+    def take(self, count: int = 1) -> range:
+        """Return consecutive new numbers. Raises `IdError`."""
+        if count < 1:
+            raise ValueError("count: at least 1 is needed")
+        if self._next + count > self.reserved:
+            self._grow(max(count, min(self._block, self._limit - self.reserved)))
+        self._next += count
+        return range(self._next - count, self._next)
+
+    def raise_to(self, value: int) -> None:
+        """See `Mark`. Use the variant "hole" for it."""
+        if value > self.reserved:
+            self._grow(value - self.reserved)
+
+    def _grow(self, count: int) -> None:
+        """Reserve numbers. After an error it never tries again, because a second fsync may lie."""
+        if not self._failure and self.reserved + count <= self._limit:
+            try:
+                end = self._extend(count)
+                os.fdatasync(self._file.fileno())
+            except OSError as error:
+                self._failure = error.strerror or str(error)
+            else:
+                if end <= self._limit:
+                    self._next, self.reserved = end - count, end
+                    return
+        raise IdError(f"{self._path}: {self._failure or f'its limit of {self._limit} is reached'}")
+
+    def _extend(self, count: int) -> int:
+        if self._variant == "hole":
+            return self._file.truncate(self.reserved + count)
+        if count > _WRITE_BYTES_MAX:
+            raise ValueError(f"count: this variant takes at most {_WRITE_BYTES_MAX} at once")
+        if self._file.write(bytes(count)) != count:
+            raise OSError("the disk is full")
+        end = self._file.tell()  # with O_APPEND, this is a fetch-and-add of the kernel
+        if self._variant == "ticket" and end // _PAGE > (end - count) // _PAGE:
+            pages = ctypes.c_int64(0), ctypes.c_int64(end - end % _PAGE)
+            # If the file system cannot do this, the file only takes more space.
+            ctypes.CDLL(None).fallocate(self._file.fileno(), _PUNCH_HOLE, *pages)
+        return end
+
+
+class Mark(Protocol):
+    """A durable number that only grows."""
+
+    reserved: int
+
+    def raise_to(self, value: int) -> None:
+        """Make `reserved` at least `value`, durably. Raises `IdError`."""
+
+
+class Layout(NamedTuple):
+    """The bits of an id, below its 41 bits of milliseconds."""
+
+    worker_bits: int = 10
+    sequence_bits: int = 12
+
+    def pack(self, time_ms: int, worker: int, sequence: int) -> int:
+        """Make an id. The time counts from `EPOCH_MS`."""
+        return (time_ms << self.worker_bits | worker) << self.sequence_bits | sequence
+
+    def unpack(self, number: int) -> tuple[int, int, int]:
+        """Return the arguments of `pack`."""
+        rest, sequence = divmod(number, 1 << self.sequence_bits)
+        return *divmod(rest, 1 << self.worker_bits), sequence
+
+
+TWITTER: Final = Layout()
+DOCUMENT: Final = Layout(sequence_bits=13)
+"""It has 64 bits. So its ids become negative in Java, Arrow and Parquet after 35 years."""
+
+
+class Snowflake:
+    """Ids that always grow, also if the clock steps back across a restart.
+
+    Every id has a time below a durable mark, and a restart begins at that mark, as in TiKV's oracle.
+    """
+
+    def __init__(
+        self, worker: int, mark: Mark, wall_ms: Callable[[], int], window_ms: int = 1_000
+    ) -> None:
+        """No other generator may use `worker` now. The mark is written once in `window_ms`."""
+        if not 0 <= worker < 1 << TWITTER.worker_bits or window_ms < 1:
+            raise ValueError("a worker from 0 to 1023 and a window of at least 1 ms are needed")
+        self._worker, self._mark, self._wall_ms, self._window_ms = worker, mark, wall_ms, window_ms
+        self._time_ms, self._sequence = mark.reserved, 0
+
+    def take(self, count: int = 1) -> range:
+        """Return 1 to 4,096 consecutive ids. A full millisecond borrows the next one. Raises `IdError`."""
+        per_ms = 1 << TWITTER.sequence_bits
+        if not 1 <= count <= per_ms:
+            raise ValueError(f"count: 1 to {per_ms} are possible")
+        time_ms = max(self._wall_ms() - EPOCH_MS, self._time_ms + (self._sequence + count > per_ms))
+        if time_ms >> 41:
+            raise IdError("the clock is beyond the year 2095; set it right")
+        if time_ms >= self._mark.reserved:
+            self._mark.raise_to(time_ms + self._window_ms)
+        if time_ms > self._time_ms:
+            self._time_ms, self._sequence = time_ms, 0
+        first = TWITTER.pack(time_ms, self._worker, self._sequence)
+        self._sequence += count
+        return range(first, first + count)
+
+
+def document_id(worker: int, counter: SparseCounter, wall_ms: int) -> int:
+    """Make an id as the document does (§4.2). Use it only to show why that is wrong.
+
+    The sequence is durable, and the time is not. So ids fall when the sequence wraps, and they repeat when
+    the clock steps back.
+    """
+    sequence = counter.take().start % (1 << DOCUMENT.sequence_bits)
+    return DOCUMENT.pack(wall_ms - EPOCH_MS, worker, sequence)

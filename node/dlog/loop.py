@@ -1,0 +1,215 @@
+"""Runs coroutines that talk to nodes: replies and the time go in, requests come out.
+
+Recovery, repair and reading are dialogues of several steps. As coroutines they can be read from top to
+bottom. This is not asyncio: it has no clock, socket or thread. So the turn of a node and the simulator can
+drive it, and the same input always has the same result. Times are in ns.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Coroutine, Generator, Iterable, Iterator
+from functools import partial
+from heapq import heappop, heappush
+from itertools import count
+from typing import Any, Final, Generic, TypeVar
+
+from node.dlog.messages import Failed, Reply, Request
+from node.dlog.refusals import Problem
+from node.raft.types import FOREVER
+
+T = TypeVar("T")
+R = TypeVar("R", bound=Reply)
+Task = Coroutine[Any, Any, object]
+Replies = dict[int, Reply]
+"""By node, in the order of their arrival."""
+
+MS: Final = 1_000_000
+SECOND: Final = 1_000 * MS
+_SILENT: Final = Failed(Problem.SILENT)
+
+
+def patience(first: int = 250 * MS) -> Iterator[int]:
+    """Yield the timeout of each attempt. It grows, because a disk or a link may only be slow."""
+    while True:
+        yield first
+        first = min(2 * first, 4 * SECOND)
+
+
+def only(kind: type[R], replies: Replies) -> dict[int, R]:
+    """Return the replies of one kind."""
+    return {node: reply for node, reply in replies.items() if isinstance(reply, kind)}
+
+
+class Later(Generic[T]):
+    """A value for which a coroutine can wait."""
+
+    __slots__ = ("_callbacks", "done", "value")
+    value: T
+
+    def __init__(self) -> None:
+        self.done = False
+        self._callbacks: list[Callable[[T], object]] = []
+
+    def set(self, value: T) -> None:
+        """Give it its value. Only the first call counts."""
+        if not self.done:
+            self.done, self.value = True, value
+            for callback in self._callbacks:
+                callback(value)
+            self._callbacks.clear()
+
+    def then(self, callback: Callable[[T], object]) -> None:
+        """Call back as soon as it has its value."""
+        if self.done:
+            callback(self.value)
+        else:
+            self._callbacks.append(callback)
+
+    def __await__(self) -> Generator[Later[T], None, T]:
+        if not self.done:
+            yield self
+        return self.value
+
+
+class Signal:
+    """Tells the coroutines in `Loop.until` that their conditions may have changed."""
+
+    def __init__(self) -> None:
+        self.waiting: dict[Later[None], Callable[[], object]] = {}
+
+    def fire(self) -> None:
+        """Wake those whose condition holds."""
+        for later, condition in self.waiting.items():
+            if condition():
+                later.set(None)
+
+
+class Loop:
+    """The coroutines of one node or client. An exception in one of them leaves `run`."""
+
+    def __init__(self, send: Callable[[int, int, Request], None], first_number: int = 1) -> None:
+        """`send` gets node, number and request. An earlier process must not have used these numbers."""
+        self.now = 0
+        self._send = send
+        self._numbers = count(first_number)
+        self._tasks: dict[Task, object] = {}
+        self._ready: deque[Task] = deque()
+        self._timers: list[tuple[int, int]] = []
+        self._pending: dict[int, tuple[int | None, Later[Any]]] = {}
+        """By number: the node that was asked (None for a timer), and who waits."""
+
+    def __del__(self) -> None:
+        """Close the coroutines, because Python warns about one that never began."""
+        self.cancel()
+
+    def __len__(self) -> int:
+        return len(self._tasks)
+
+    # ---- for the driver -------------------------------------------------------------------
+
+    @property
+    def next_deadline(self) -> int:
+        """When `run` has something to do."""
+        timers = self._timers
+        while timers and timers[0][1] not in self._pending:
+            heappop(timers)
+        return self.now if self._ready else timers[0][0] if timers else FOREVER
+
+    def run(self, now: int) -> None:
+        """Run all coroutines that can continue."""
+        self.now = now
+        while self._timers and self._timers[0][0] <= now:
+            due = self._pending.pop(heappop(self._timers)[1], None)
+            if due is not None:
+                due[1].set(None if due[0] is None else _SILENT)
+        while self._ready:
+            task = self._ready.popleft()
+            if task in self._tasks:
+                try:
+                    task.send(None).then(partial(self._resume, task))
+                except StopIteration:
+                    del self._tasks[task]
+
+    def _resume(self, task: Task, _: object) -> None:
+        self._ready.append(task)
+
+    def receive(self, node: int, number: int, reply: Reply) -> None:
+        """Take a reply. A late one is dropped."""
+        if number in self._pending and self._pending[number][0] == node:
+            self._pending.pop(number)[1].set(reply)
+
+    def lost(self, node: int) -> None:
+        """Stop waiting for a node, because its connection has broken."""
+        for number in list(self._pending):
+            self.receive(node, number, _SILENT)
+
+    def spawn(self, task: Task, owner: object = None) -> None:
+        """Start a coroutine. Coroutines begin in the order of these calls."""
+        self._tasks[task] = owner
+        self._ready.append(task)
+
+    def cancel(self, owner: object = None) -> None:
+        """End the coroutines of one owner, or all."""
+        for task in [task for task, its in self._tasks.items() if owner is None or its is owner]:
+            del self._tasks[task]
+            task.close()
+
+    # ---- for coroutines -------------------------------------------------------------------
+
+    def sleep(self, time: int) -> Later[None]:
+        """Wait. With 0, the driver does its other work first."""
+        return self._expect(None, time)[1]
+
+    async def until(
+        self, condition: Callable[[], object], signal: Signal, timeout: int | None = None
+    ) -> bool:
+        """Wait until a condition holds, or for the timeout. Return whether it holds."""
+        end = FOREVER if timeout is None else self.now + timeout
+        while not condition():
+            if self.now >= end:
+                return False
+            number, woken = self._expect(None, None if timeout is None else end - self.now)
+            signal.waiting[woken] = condition
+            try:
+                await woken
+            finally:
+                del signal.waiting[woken]
+                self._pending.pop(number, None)
+        return True
+
+    def ask(self, node: int, request: Request, timeout: int) -> Later[Reply]:
+        """Send a request, once."""
+        number, later = self._expect(node, timeout)
+        self._send(node, number, request)
+        return later
+
+    def ask_all(
+        self,
+        nodes: Iterable[int],
+        request: Request,
+        timeout: int,
+        enough: Callable[[Replies], object] = lambda _: False,
+    ) -> Later[Replies]:
+        """Send a request to several nodes. Wait until the replies are `enough`, or complete."""
+        asked, replies, result = sorted(set(nodes)), Replies(), Later[Replies]()
+
+        def take(node: int, reply: Reply) -> None:
+            if not result.done:
+                replies[node] = reply
+                if len(replies) == len(asked) or enough(replies):
+                    result.set(replies)
+
+        for node in asked:
+            self.ask(node, request, timeout).then(partial(take, node))
+        if not asked:
+            result.set(replies)
+        return result
+
+    def _expect(self, node: int | None, timeout: int | None) -> tuple[int, Later[Any]]:
+        number = next(self._numbers)
+        later: Later[Any] = Later()
+        self._pending[number] = node, later
+        if timeout is not None:
+            heappush(self._timers, (self.now + timeout, number))
+        return number, later

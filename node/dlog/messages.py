@@ -1,0 +1,207 @@
+"""Requests and replies of the distributed log. Nodes and clients use the same ones.
+
+A message travels as two parts: msgpack `[request id, message]`, and its payload, which is not copied.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Any, Final, Literal
+
+import msgspec
+from msgspec.structs import replace
+
+from node.dlog.catalog import LogSpec
+from node.dlog.epochs import Epoch
+from node.dlog.records import Head, Natural, Nodes, Origin, Value
+from node.dlog.refusals import Problem
+from node.dlog.status import PartitionSnapshot
+from node.raft.types import Buffer
+
+HEADS_MAX: Final = 512
+"""In the answer to `Describe` or `Read`."""
+WAIT_MS_MAX: Final = 10_000
+Total = Literal["size", "appended_ms", "time_ms"]
+
+
+class Request(Value, frozen=True, tag=True):
+    """Every request is about one partition."""
+
+    partition: Natural
+
+
+class Reply(Value, frozen=True, tag=True):
+    """Every request gets the reply that its text names, or `Failed`."""
+
+
+# ---- from a client to a sequencer ---------------------------------------------------------
+
+
+class Append(Request, frozen=True):
+    """Add a batch. `Done` has its offset."""
+
+    origin: Origin
+    crc: int
+    payload: Any = None
+
+
+class Locate(Request, frozen=True):
+    """Ask for the `Place` of a record, and wait for it. Below the checkpoint, any node answers.
+
+    Without an offset, only the sequencer answers, and at once.
+    """
+
+    offset: Natural | None = None
+    wait_ms: Annotated[int, msgspec.Meta(ge=0, le=WAIT_MS_MAX)] = 0
+
+
+class FindTime(Request, frozen=True):
+    """`Done` has an offset before which all records are older."""
+
+    time_ms: Natural
+
+
+class Trim(Request, frozen=True):
+    """Give up the records below an offset. `Done` has the new start."""
+
+    offset: Natural
+
+
+class EndEpoch(Request, frozen=True):
+    """Begin a new epoch, unless `term` is over. `Done` only says that the work has begun."""
+
+    term: int
+    accept_loss: bool = False
+    """Do not wait for nodes that have left the cluster."""
+
+
+class Inspect(Request, frozen=True):
+    """Ask for a `Report`. The sequencer gives it in any phase."""
+
+
+# ---- to a storage node --------------------------------------------------------------------
+
+
+class Span(Request, frozen=True):
+    """Names the released offsets of one epoch with start ≤ offset < end."""
+
+    epoch: int
+    start: int
+    end: int
+
+
+class Describe(Span, frozen=True):
+    """Ask for the `Heads` of the batches that the node has."""
+
+
+class Search(Span, frozen=True):
+    """`Done` has the end of the last batch whose total is below `limit`; without one, `start`."""
+
+    total: Total
+    limit: int
+
+
+class Read(Request, frozen=True):
+    """Ask for `Batches` by their first offsets. The answer may have fewer."""
+
+    epoch: int
+    offsets: Annotated[list[int], msgspec.Meta(max_length=HEADS_MAX)]
+
+
+class Store(Request, frozen=True):
+    """Make a batch durable; then `Done`. `term` is the sender's. In a recovery it is above `head.epoch`."""
+
+    term: Natural
+    head: Head
+    payload: Any = None
+
+
+class Seal(Request, frozen=True):
+    """Refuse all senders below `term` from now on. Then tell all `Heads` of `epoch` from `start` on."""
+
+    term: Natural
+    epoch: int
+    start: int
+
+
+# ---- replies ------------------------------------------------------------------------------
+
+
+class Done(Reply, frozen=True):
+    """The request has succeeded."""
+
+    offset: int = 0
+
+
+class Failed(Reply, frozen=True):
+    """The request has failed."""
+
+    problem: Problem
+    detail: str = ""
+    leader: int = 0
+    """The node that may be the sequencer."""
+    log: LogSpec | None = None
+    """With CLOSED: the log with its new partitions."""
+
+    def __str__(self) -> str:
+        return f"{self.problem}: {self.detail}" if self.detail else str(self.problem)
+
+
+class Place(Reply, frozen=True):
+    """The partition has the offsets from `start` to `released`. The one that was asked for is in `epoch`."""
+
+    start: int
+    released: int
+    epoch: Epoch | None
+    members: Nodes
+    ended: bool
+    sequencer: int
+    """0 if another node answers. Then `start` and `released` may be too low."""
+
+
+class Heads(Reply, frozen=True):
+    """In the order of their offsets. With `more`, the node has further ones."""
+
+    heads: list[Head]
+    more: bool = False
+    trimmed_to: int = 0
+
+
+class Batches(Reply, frozen=True):
+    """The payloads follow each other without gaps."""
+
+    heads: list[Head]
+    payload: Any = None
+
+
+class Report(Reply, frozen=True):
+    """A partition, as its sequencer sees it."""
+
+    now: PartitionSnapshot
+    epochs: tuple[Epoch, ...]
+    members: Nodes
+    began_ns: dict[str, int]
+    """When each phase began, on the node's monotonic clock."""
+
+
+ClientRequest = Append | Locate | FindTime | Trim | EndEpoch | Inspect | Describe | Search | Read
+_Replies = Done | Failed | Place | Heads | Batches | Report
+_WITH_PAYLOAD: Final = (Append, Store, Batches)
+_DECODER: Final = msgspec.msgpack.Decoder(tuple[int, ClientRequest | Store | Seal | _Replies])
+
+
+def encode(number: int, message: Request | Reply) -> tuple[Buffer, Buffer]:
+    """Return the two parts of a message. A reply has the `number` of its request."""
+    if isinstance(message, _WITH_PAYLOAD):
+        return msgspec.msgpack.encode((number, replace(message, payload=None))), message.payload
+    return msgspec.msgpack.encode((number, message)), b""
+
+
+def decode(first: Buffer, payload: Buffer) -> tuple[int, Request | Reply]:
+    """Return the arguments of `encode`. Raises ValueError. The receiver checks the payload."""
+    try:
+        number, message = _DECODER.decode(first)
+    except (msgspec.DecodeError, RecursionError, OverflowError, TypeError) as error:
+        raise ValueError(f"a malformed message: {error}") from None
+    if isinstance(message, _WITH_PAYLOAD):
+        return number, replace(message, payload=payload)
+    return number, message

@@ -1,0 +1,118 @@
+"""What a choice of N, W, R and copysets promises. The protocol and the displays use the same functions."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence, Set
+from itertools import chain, combinations
+from typing import Annotated, Final
+
+import msgspec
+
+from node.dlog.copysets import Rule, possible, stable_hash
+from node.dlog.records import Nodes
+
+COPIES_MAX: Final = 5
+"""So 15 nodes have at most 3,003 copysets, and a check of all of them takes 1 ms."""
+_Copies = Annotated[int, msgspec.Meta(ge=1, le=COPIES_MAX)]
+
+
+class Replication(msgspec.Struct, frozen=True):
+    """How a log copies its records."""
+
+    n: _Copies = 3
+    """The size of a copyset."""
+    w: _Copies = 2
+    """So many copies are durable before a record is acknowledged."""
+    r: _Copies = 1
+    """So many nodes must say that they have a record before a consumer takes it."""
+    copysets: Rule = "partition"
+    block: Annotated[int, msgspec.Meta(ge=1, le=1 << 40)] = 1 << 15
+    """With "sticky": offsets in a block. With records of 1 KiB, these are LogDevice's 32 MiB."""
+    scatter: Annotated[int, msgspec.Meta(ge=1, le=14)] = 2
+    """With "cidon": the scatter width."""
+
+
+class Placement(msgspec.Struct, frozen=True):
+    """A way to copy records, on a node set. `up` always means the nodes that answer."""
+
+    replication: Replication
+    nodes: Nodes
+
+    @property
+    def copysets(self) -> tuple[Nodes, ...]:
+        """Every copyset that a batch may have. They are smaller than N if the cluster has shrunk."""
+        how = self.replication
+        return possible(how.copysets, self.nodes, min(how.n, len(self.nodes)), how.scatter)
+
+    def pick(self, partition: int, offset: int, up: Set[int]) -> Nodes | None:
+        """Choose the copyset of a batch, among those that have a write quorum. None if none has."""
+        how, copysets = self.replication, self.copysets
+        block = offset // how.block if how.copysets == "sticky" else offset
+        first = stable_hash(partition, block) % len(copysets) if len(copysets) > 1 else 0
+        in_turn = (copysets[at] for at in chain(range(first, len(copysets)), range(first)))
+        return next((each for each in in_turn if len(up & set(each)) >= how.w), None)
+
+    def can_write(self, up: Set[int]) -> bool:
+        """Tell whether any copyset has a write quorum."""
+        return self.pick(0, 0, up) is not None
+
+    def can_seal(self, up: Set[int]) -> bool:
+        """Tell whether the other nodes have no write quorum in any copyset.
+
+        Then they cannot acknowledge a record, and every acknowledged record has a copy in `up`.
+        """
+        return all(len(set(each) - up) < self.replication.w for each in self.copysets)
+
+    def can_read(self, up: Set[int]) -> bool:
+        """Tell whether every record can be read, once it has all its N copies."""
+        return all(len(up & set(each)) >= self.replication.r for each in self.copysets)
+
+
+class Promises(msgspec.Struct, frozen=True):
+    """How many nodes may fail, whichever they are."""
+
+    durable: int
+    """So many disks may be lost at once, and no acknowledged record is lost."""
+    writes: int
+    """So many nodes may be down, and a living sequencer continues in its epoch."""
+    failover: int
+    """So many nodes may be down, and a new sequencer can seal the epoch and write."""
+    reads: int
+    seal: int
+    """Any so many nodes of the node set are enough for a seal."""
+    overlap: bool
+    """Whether any R nodes of a copyset include one of any W. Only a reader without a sequencer needs it."""
+
+    def lines(self) -> list[str]:
+        """Say it in words."""
+        return [
+            f"disks that may die at once without losing an acknowledged record: {self.durable}",
+            f"nodes that may be down: {self.writes} for writes, {self.failover} for a failover, {self.reads} for reads",
+            f"a new sequencer must seal {self.seal} of the storage nodes",
+        ]
+
+
+def promises(placement: Placement, members: Sequence[int]) -> Promises:
+    """Try all sets of failed nodes. A sequencer also needs a majority of the `members`, for Raft."""
+    how, everyone = placement.replication, set(members)
+
+    def tolerated(holds: Callable[[Set[int]], bool], at_most: int) -> int:
+        for count in range(1, at_most + 1):
+            if not all(holds(everyone - set(down)) for down in combinations(members, count)):
+                return count - 1
+        return at_most
+
+    minority = (len(members) - 1) // 2
+    durable = tolerated(placement.can_seal, len(members))
+    return Promises(
+        durable=durable,
+        writes=tolerated(placement.can_write, minority),
+        failover=max(0, min(durable, minority, len(members) - how.w)),
+        reads=tolerated(placement.can_read, len(members)),
+        seal=len(placement.nodes) - durable,
+        overlap=all(
+            set(read) & set(written)
+            for read in combinations(range(how.n), how.r)
+            for written in combinations(range(how.n), how.w)
+        ),
+    )

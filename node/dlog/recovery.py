@@ -1,0 +1,104 @@
+"""Finds the end of an epoch whose sequencer is gone (after LogDevice, docs/Recovery.md).
+
+1. Seal storage nodes until the others have no write quorum. Now the old sequencer can acknowledge nothing
+   that the sealed nodes do not have.
+2. The epoch ends at the first offset that no sealed node has. Nothing behind it was acknowledged, because a
+   sequencer acknowledges in order.
+3. Give each batch before that end W durable copies, because consumers will soon see it.
+
+An interrupted recovery does no harm. It has only copied batches, and an offset has only one batch in an
+epoch. Two recoveries may find different ends, but Raft commits only one closing record.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from node.dlog import copies
+from node.dlog.copies import Found, Gap
+from node.dlog.epochs import Epoch
+from node.dlog.host import Host, names
+from node.dlog.loop import Replies, only, patience
+from node.dlog.messages import Done, Failed, Heads, Seal, Store
+from node.dlog.records import Batch
+
+
+class Recovery:
+    """The recovery of one epoch, from the checkpoint at `start` on, by the leader of `term`."""
+
+    def __init__(self, host: Host, partition: int, term: int, epoch: Epoch, start: int) -> None:
+        self.problem = ""
+        self.accepts_loss = False
+        """Whether nodes that have left the cluster count as sealed and empty."""
+        self._host = host
+        self._seal = Seal(partition, term, epoch.number, start)
+        self._placement = epoch.placement
+
+    async def seal(self) -> dict[int, Heads]:
+        """Do step 1, however long it takes. Return what each sealed node has."""
+        loop, nodes = self._host.loop, set(self._placement.nodes)
+        sealed: dict[int, Heads] = {}
+
+        def is_enough(replies: Replies) -> bool:
+            given_up = nodes - set(self._host.members) if self.accepts_loss else ()
+            return self._placement.can_seal({*sealed, *only(Heads, replies), *given_up})
+
+        timeouts = patience()
+        while True:
+            timeout = next(timeouts)
+            replies = await loop.ask_all(nodes - set(sealed), self._seal, timeout, is_enough)
+            sealed |= only(Heads, replies)
+            if is_enough({}):
+                self.problem = ""
+                return sealed
+            self.problem = f"epoch {self._seal.epoch} is not sealed on {names(nodes - set(sealed))}"
+            if not self._placement.can_seal({*sealed, *self._host.members}):
+                self.problem += (
+                    "; to continue without removed nodes: raftdeck dlog seal LOG --accept-loss"
+                )
+            await loop.sleep(timeout // 16)
+
+    def tail(self, sealed: Mapping[int, Heads]) -> list[Found]:
+        """Do step 2: return the batches that stay.
+
+        A gap that is known to be released is lost data. It does not end the epoch, and consumers report it.
+        """
+        heads = [head for answer in sealed.values() for head in answer.heads]
+        released = max((head.released for head in heads), default=0)
+        kept = []
+        for each in copies.merge(sealed, self._seal.start, max((h.end for h in heads), default=0)):
+            if not isinstance(each, Gap):
+                kept.append(each)
+            elif each.start >= released and not self.accepts_loss:
+                break
+        return kept
+
+    async def complete(self, tail: list[Found], timeout: int) -> bool:
+        """Do step 3. Return False if a node has failed meanwhile. Then recovery begins again."""
+        released = max((found.head.released for found in tail), default=0)
+        quorum = min(self._placement.replication.w, len(self._host.members))
+        weak = [found for found in tail if found.end > released and len(found.holders) < quorum]
+        while weak:
+            batches = await copies.fetch(self._host.loop, weak, timeout)
+            if not batches:
+                return False
+            for batch in batches:
+                await self._copy(batch, set(weak.pop(0).holders), quorum)
+        return True
+
+    async def _copy(self, batch: Batch, holders: set[int], quorum: int) -> None:
+        """Store a batch on its copyset. If that is not enough, use any node."""
+        host, head = self._host, batch.head
+        request = Store(head.partition, self._seal.term, head, batch.payload)
+        nodes = set(head.copyset) & host.up()
+        for timeout in patience():
+            needed = min(quorum, len(host.members)) - len(holders)
+            replies = await copies.store(host.loop, nodes - holders, request, needed, timeout)
+            holders |= set(only(Done, replies))
+            if len(only(Done, replies)) >= needed:
+                self.problem = ""
+                return
+            for node, failure in only(Failed, replies).items():
+                self.problem = f"offset {head.offset} needs {quorum} copies; n{node}: {failure}"
+            nodes = set(host.members)
+            await host.loop.sleep(timeout // 16)

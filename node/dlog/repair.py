@@ -1,0 +1,132 @@
+"""A storage node copies the batches that it has missed, and those of a node that it replaces.
+
+It walks through each partition up to the checkpoint. It asks other nodes only where it has no batch itself.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from typing import Final
+
+import msgspec
+
+from node.dlog import copies
+from node.dlog.copies import Found, Gap
+from node.dlog.copysets import with_substitutes
+from node.dlog.epochs import Epoch
+from node.dlog.host import Host, Known
+from node.dlog.loop import MS, SECOND, Signal
+from node.dlog.messages import Describe
+from node.dlog.refusals import RefusalError
+from node.dlog.storage import Storage
+
+_TIMEOUT_NS: Final = 2 * SECOND
+_AGAIN_NS: Final = 5 * SECOND
+"""After this time, the node looks again for batches that nobody had."""
+
+
+class _Walk(msgspec.Struct):
+    offset: int = 0
+    reached: int = 0
+    """The highest `offset` so far."""
+    gaps: dict[int, Gap] = {}
+    """By their start."""
+    again_at: int = 0
+
+
+class Repair:
+    """The repair of one node, for one set of members. `run` does the work."""
+
+    def __init__(self, host: Host, storage: Storage) -> None:
+        self.repaired = 0
+        self._host, self._storage = host, storage
+        self._walks: defaultdict[int, _Walk] = defaultdict(_Walk)
+
+    def behind(self, known: Known) -> int:
+        """Return how many records of a partition were never checked."""
+        reached = self._walks[known.partition.id].reached
+        return max(0, known.state.checkpoint.offset - max(reached, known.state.start))
+
+    def missing(self, known: Known) -> int:
+        """Return how many records of a partition no node had."""
+        gaps = self._walks[known.partition.id].gaps.values()
+        return sum(max(0, gap.end - max(gap.start, known.state.start)) for gap in gaps)
+
+    def needs_former_members(self, known: Known) -> bool:
+        """Tell whether a node that has left may have records that this node has not yet looked for."""
+        checked = max(self._walks[known.partition.id].reached, known.state.start)
+        return any(
+            (epoch.end is None or checked < epoch.end) and self._has_former_members(epoch)
+            for epoch in known.state.epochs
+        )
+
+    def _has_former_members(self, epoch: Epoch) -> bool:
+        return not set(epoch.placement.nodes) <= set(self._host.members)
+
+    async def run(self, news: Signal) -> None:
+        """Take one step in each partition in turn, for ever."""
+        loop, partitions = self._host.loop, self._host.partitions
+        while True:
+            for known in filter(self._has_work, list(partitions.values())):
+                await self._step(known, self._walks[known.partition.id])
+                await loop.sleep(0)
+            if not any(map(self._has_work, partitions.values())):
+                await loop.sleep(100 * MS)
+                await loop.until(
+                    lambda: any(map(self._has_work, partitions.values())), news, SECOND
+                )
+
+    def _has_work(self, known: Known) -> bool:
+        walk = self._walks[known.partition.id]
+        is_due = bool(walk.gaps) and self._host.loop.now >= walk.again_at
+        return is_due or walk.offset < known.state.checkpoint.offset
+
+    async def _step(self, known: Known, walk: _Walk) -> None:
+        state, loop = known.state, self._host.loop
+        if walk.gaps and loop.now >= walk.again_at:
+            walk.offset = min(walk.gaps)
+        start = end = max(walk.offset, state.start)
+        epoch, gaps = state.epoch_at(start), list[Gap]()
+        if epoch is not None and start < state.checkpoint.offset:
+            end = epoch.limit(state.checkpoint.offset)
+            if self._host.node in epoch.placement.nodes or self._has_former_members(epoch):
+                span = Describe(known.partition.id, epoch.number, start, end)
+                end, gaps = await self._check(epoch, span)
+        kept = (gap for gap in walk.gaps.values() if not walk.offset <= gap.start < end)
+        if gaps or walk.offset < walk.reached:
+            walk.again_at = loop.now + _AGAIN_NS
+        walk.gaps = {gap.start: gap for gap in (*kept, *gaps)}
+        walk.offset, walk.reached = end, max(walk.reached, end)
+
+    async def _check(self, epoch: Epoch, span: Describe) -> tuple[int, list[Gap]]:
+        """Repair the beginning of a span. Return up to where, and the gaps before that."""
+        host = self._host
+        own = copies.merge({host.node: self._storage.describe(span)}, span.start, span.end)
+        if not any(isinstance(each, Gap) for each in own):
+            return own[-1].end, []
+        nodes = {*host.members, *epoch.placement.nodes}
+        stretch, _ = await copies.survey(host.loop, nodes, span, _TIMEOUT_NS)
+        wanted = [
+            each
+            for each in stretch
+            if isinstance(each, Found)
+            and host.node not in each.holders
+            and host.node in with_substitutes(each.head.copyset, host.members)
+        ]
+        while wanted and (count := await self._copy(wanted)):
+            del wanted[:count]
+        end = max(span.start, wanted[0].head.offset) if wanted else stretch[-1].end
+        return end, [each for each in stretch if isinstance(each, Gap) and each.start < end]
+
+    async def _copy(self, wanted: list[Found]) -> int:
+        """Copy the first of some batches. Return how many."""
+        loop, writes = self._host.loop, []
+        try:
+            for batch in await copies.fetch(loop, wanted, _TIMEOUT_NS):
+                writes.append(self._storage.keep(batch))
+                self.repaired += batch.head.count
+        except RefusalError:
+            await loop.sleep(100 * MS)
+        for write in writes:
+            await write
+        return len(writes)

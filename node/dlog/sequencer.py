@@ -1,0 +1,327 @@
+"""The sequencer of one partition. It exists as long as its node leads the partition's group in one term.
+
+    sealing → recovering → opening → active
+                                   → ended       after a split or a merge
+
+While it is active, it numbers batches and sends them to their copysets. It *releases* a batch when that
+batch and all earlier ones have their write quorum. Only then does it answer the producer, and only then can
+consumers see the batch. Raft stores only the epochs, and a checkpoint from time to time.
+
+There is one way to get a new epoch: a new term. For another node set, the leader campaigns again.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from operator import attrgetter
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from node.dlog import copies
+from node.dlog.epochs import Checkpoint, Epoch
+from node.dlog.host import Host, Known, names
+from node.dlog.loop import MS, SECOND, Later, only, patience
+from node.dlog.messages import Append, Done, EndEpoch, Failed, Reply, Search, Store, Total
+from node.dlog.producers import Producers
+from node.dlog.records import PAYLOAD_BYTES_MAX, Head, Totals, unpack_records
+from node.dlog.recovery import Recovery
+from node.dlog.refusals import Problem, RefusalError
+from node.dlog.status import Phase
+from node.limits import MIB
+from node.raft.types import Buffer
+from wal.checksum import crc32c
+
+WINDOW_BYTES: Final = 32 * MIB
+"""Batches that are not released. This is room for six producers at full speed."""
+CHECKPOINT_NS: Final = SECOND
+CHECKPOINT_BATCHES: Final = 1_024
+TAIL_BATCHES_MAX: Final = 4 * CHECKPOINT_BATCHES
+"""Batches after the committed checkpoint. Recovery reads their heads in one message of 300 KB."""
+
+
+class _Flight(msgspec.Struct):
+    head: Head
+    answer: Later[Reply]
+    has_quorum: bool = False
+
+
+class Sequencer:
+    """Create it when the node has applied all entries of earlier terms."""
+
+    def __init__(self, host: Host, known: Known, term: int) -> None:
+        self.term = term
+        self.phase: Phase = "sealing"
+        self.began_ns: dict[str, int] = {}
+        self.released = self.next_offset = known.state.checkpoint.offset
+        self._host, self._loop, self._known, self._id = host, host.loop, known, known.partition.id
+        self._state = known.state
+        """As we have last proposed it."""
+        self._problem = ""
+        self._recovery: Recovery | None = None
+        self._totals = known.state.checkpoint.totals
+        self._producers = Producers(known.state.checkpoint.producers)
+        """Both are as of `released`."""
+        self._accepted = Producers()
+        """As of `next_offset`."""
+        self._window: deque[_Flight] = deque()
+        self._window_bytes = self._tail_batches = 0
+        self._loop.spawn(self._run(), self)
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether `released` is the end of the partition."""
+        return self.phase in ("active", "ended")
+
+    @property
+    def problem(self) -> str:
+        """What holds it up."""
+        return self._recovery.problem if self._recovery else self._problem
+
+    def depose(self) -> None:
+        """Stop, because the term is over. The next recovery decides about the batches in flight."""
+        self._loop.cancel(self)
+        for flight in self._window:
+            flight.answer.set(Failed(Problem.DEPOSED))
+
+    # ---- the life of an epoch -------------------------------------------------------------
+
+    async def _run(self) -> None:
+        self._loop.spawn(self._retain(), self)
+        if self._state.open_epoch is not None:
+            await self._close(self._state.open_epoch)
+        self._accepted, self.next_offset = Producers(self._producers.states()), self.released
+        self._enter("opening")
+        while problem := self._why_not_open():
+            self._problem = problem
+            await self._commit()
+            await self._loop.until(lambda: not self._why_not_open(), self._known.changed)
+        self._problem = ""
+        if self._known.partition.closed or self._state.ended:
+            self._state = replace(self._state, ended=True)
+            await self._commit()
+            self._enter("ended")
+        else:
+            await self._lead()
+
+    async def _close(self, epoch: Epoch) -> None:
+        """Recover an epoch. Its closing record goes to Raft with the next commit."""
+        recovery = self._recovery = Recovery(self._host, self._id, self.term, epoch, self.released)
+        tail: list[copies.Found] = []
+        for timeout in patience():
+            self._enter("sealing")
+            tail = recovery.tail(await recovery.seal())
+            self._enter("recovering")
+            if await recovery.complete(tail, timeout):
+                break
+        self._recovery = None
+        for found in tail:
+            self._count(found.head)
+        epochs = (*self._state.epochs[:-1], replace(epoch, end=self.released))
+        self._state = replace(self._state, epochs=epochs)
+
+    def _why_not_open(self) -> str:
+        host, known = self._host, self._known
+        parents = filter(None, map(host.partitions.get, known.partition.parents))
+        if waiting := [parent.number for parent in parents if not parent.state.ended]:
+            return f"partition {waiting[0]} must end first"
+        nodes, needed = known.log.candidates(host.members, host.node), known.log.replication.w
+        if len(nodes) < needed and not known.partition.closed:
+            return f"the log needs {needed} storage nodes; see: raftdeck node add"
+        return ""
+
+    async def _lead(self) -> None:
+        """Open an epoch, and keep it until the settings or the members ask for another one."""
+        host, known = self._host, self._known
+        settings = known.log.nodes, host.members, known.partition.closed
+        placement = known.log.placement(self._id, host.members, host.node, host.up())
+        opening = Epoch(self.term, host.node, placement, self.released)
+        self._state = replace(self._state, epochs=(*self._state.epochs, opening))
+        await self._commit()
+        self._enter("active")
+        self._loop.spawn(self._write_checkpoints(), self)
+        await self._loop.until(
+            lambda: settings != (known.log.nodes, host.members, known.partition.closed),
+            known.changed,
+        )
+        host.end_term(self._id, self.term)
+
+    def end_epoch(self, request: EndEpoch) -> None:
+        """See `EndEpoch`."""
+        if self._recovery is not None:
+            self._recovery.accepts_loss |= request.accept_loss
+        elif self.phase == "active":
+            self._host.end_term(self._id, request.term)
+
+    def _enter(self, phase: Phase) -> None:
+        self.phase = phase
+        self.began_ns.setdefault(phase, self._loop.now)
+        self._known.changed.fire()
+
+    async def _commit(self) -> None:
+        """Write our state with a new checkpoint, and wait until Raft has applied it."""
+        checkpoint = Checkpoint(self.released, self._totals, self._producers.states())
+        self._state = replace(self._state, checkpoint=checkpoint).next_version()
+        version = self._state.version
+        while not self._host.propose(self._id, self.term, self._state):
+            await self._loop.sleep(10 * MS)
+        await self._loop.until(lambda: self._known.state.version >= version, self._known.changed)
+
+    async def _write_checkpoints(self) -> None:
+        def released_batches() -> int:
+            return self._tail_batches - len(self._window)
+
+        changed = self._known.changed
+        while True:
+            await self._loop.until(released_batches, changed)
+            await self._loop.until(
+                lambda: released_batches() >= CHECKPOINT_BATCHES, changed, CHECKPOINT_NS
+            )
+            covered = released_batches()
+            await self._commit()
+            self._tail_batches -= covered
+
+    # ---- the path of a batch --------------------------------------------------------------
+
+    async def append(self, request: Append) -> Reply:
+        """See `Append`. Raises `RefusalError`."""
+        if not self.is_ready:
+            raise RefusalError(Problem.NOT_READY, self.problem)
+        times = _times_of(request)
+        offset = self._accepted.duplicate(request.origin, len(times))
+        if offset is not None:
+            flight = next((each for each in self._window if each.head.offset == offset), None)
+            return Done(offset) if flight is None else await flight.answer
+        if self.phase == "ended":
+            return Failed(Problem.CLOSED, log=self._known.log)
+        self._accepted.check(request.origin)
+        flight = _Flight(self._number(request, times), Later())
+        self._accepted.add(flight.head)
+        self._window.append(flight)
+        self._window_bytes += flight.head.size
+        self._tail_batches += 1
+        self.next_offset = flight.head.end
+        self._loop.spawn(self._replicate(flight, request.payload), self)
+        return await flight.answer
+
+    def _number(self, request: Append, times: list[int]) -> Head:
+        """Make the head of the next batch. Raises `RefusalError` if it could not be stored now."""
+        size, up = len(request.payload), self._host.up()
+        if not self._host.has_space(size):
+            raise RefusalError(Problem.DISK_FULL)
+        if self._window_bytes >= WINDOW_BYTES or self._tail_batches >= TAIL_BATCHES_MAX:
+            raise RefusalError(Problem.BUSY, self._problem)
+        placement = self._state.epochs[-1].placement
+        copyset = placement.pick(self._id, self.next_offset, up)
+        if copyset is None:
+            self._avoid_dead_nodes()
+            raise RefusalError(Problem.NO_QUORUM, f"{names(set(placement.nodes) - up)} down")
+        before = self._window[-1].head.totals if self._window else self._totals
+        now_ms = max(before.appended_ms, self._host.wall_ms())
+        time_ms = max(before.time_ms, *times, 0 if all(times) else now_ms)
+        return Head(
+            self._id,
+            self.term,
+            self.next_offset,
+            len(times),
+            copyset,
+            self.released,
+            Totals(before.size + size, now_ms, time_ms),
+            request.origin,
+            size,
+            request.crc,
+        )
+
+    async def _replicate(self, flight: _Flight, payload: Buffer) -> None:
+        """Send a batch until it has its write quorum. A node that misses it repairs that later."""
+        request = Store(self._id, self.term, flight.head, payload)
+        needed, lacking = self._state.epochs[-1].placement.replication.w, set(flight.head.copyset)
+        for timeout in patience():
+            nodes = lacking & self._host.up()
+            replies = await copies.store(self._loop, nodes, request, needed, timeout)
+            stored = set(only(Done, replies))
+            needed, lacking = needed - len(stored), lacking - stored
+            if needed <= 0:
+                break
+            why = "; ".join(f"n{node}: {replies.get(node, 'down')}" for node in sorted(lacking))
+            self._problem = f"offset {flight.head.offset} has no write quorum ({why})"
+            if len(nodes - stored) < needed:
+                self._avoid_dead_nodes()
+            await self._loop.sleep(timeout // 16)
+        flight.has_quorum = True
+        self._release()
+
+    def _avoid_dead_nodes(self) -> None:
+        """End the epoch if the living nodes can seal it, and can write in the next one."""
+        host, up = self._host, self._host.up()
+        better = self._known.log.placement(self._id, host.members, host.node, up)
+        is_young = self._loop.now < self.began_ns["active"] + SECOND // 2
+        if not is_young and self._state.epochs[-1].placement.can_seal(up) and better.can_write(up):
+            host.end_term(self._id, self.term)
+
+    def _release(self) -> None:
+        while self._window and self._window[0].has_quorum:
+            flight = self._window.popleft()
+            self._window_bytes -= flight.head.size
+            self._problem = ""
+            self._count(flight.head)
+            flight.answer.set(Done(flight.head.offset))
+        self._known.changed.fire()
+
+    def _count(self, head: Head) -> None:
+        self.released, self._totals = head.end, head.totals
+        self._producers.add(head)
+
+    # ---- trimming -------------------------------------------------------------------------
+
+    def trim(self, offset: int) -> None:
+        """Begin to give up the released records below an offset. This works in any phase."""
+        if self._state.start < offset <= self.released:
+            self._state = replace(self._state, start=offset)
+            self._loop.spawn(self._commit(), self)
+
+    async def search(self, total: Total, limit: int) -> int:
+        """Return an offset before which a total is below a limit. If nodes are down, it may be too low."""
+        offset, released = self._state.start, self.released
+        if getattr(self._totals, total) < limit:
+            return released
+        for epoch in self._state.epochs:
+            request = Search(self._id, epoch.number, offset, epoch.limit(released), total, limit)
+            replies = await self._loop.ask_all(self._host.up(), request, SECOND)
+            offset = max([offset, *(done.offset for done in only(Done, replies).values())])
+            if offset < request.end:
+                break
+        return offset
+
+    async def _retain(self) -> None:
+        """Trim whole batches by time and by size."""
+        known, searched = self._known, 0
+
+        def may_expire() -> bool:
+            return known.log.retain_s > 0 and self._state.start < self.released
+
+        def excess() -> int:
+            return self._totals.size - known.log.retain_bytes if known.log.retain_bytes else 0
+
+        def has_work() -> bool:
+            return may_expire() or excess() > searched
+
+        while await self._loop.until(has_work, known.changed):
+            if excess() > searched:
+                searched = excess()
+                self.trim(await self.search("size", searched + 1))
+            if may_expire():
+                oldest_ms = self._host.wall_ms() - 1000 * known.log.retain_s
+                self.trim(await self.search("appended_ms", max(0, oldest_ms)))
+            await self._loop.sleep(SECOND // 2 if known.log.retain_bytes else 2 * SECOND)
+
+
+def _times_of(request: Append) -> list[int]:
+    """Check a payload, so that no consumer fails on it. Return the times of its records."""
+    if len(request.payload) > PAYLOAD_BYTES_MAX or crc32c(request.payload) != request.crc:
+        raise RefusalError(Problem.BAD_REQUEST, "the payload is too large, or damaged")
+    try:
+        return list(map(attrgetter("time_ms"), unpack_records(request.payload)))
+    except (ValueError, AttributeError) as error:
+        raise RefusalError(Problem.BAD_REQUEST, str(error)) from None

@@ -1,0 +1,467 @@
+"""The distributed log of one node: follows Raft, starts sequencers, and passes requests on.
+
+It runs at the end of each turn of `MultiRaft`, in a process and in the simulator. A cluster without logs pays
+nearly nothing: the groups of the partitions and the second `wal.Log` begin with the first log.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from functools import partial
+from itertools import islice
+from typing import Final, cast
+
+import msgspec
+
+from node.dlog import messages as m
+from node.dlog.catalog import CATALOG_KEY, Catalog
+from node.dlog.cleaner import clean
+from node.dlog.epochs import PartitionState
+from node.dlog.host import Known
+from node.dlog.loop import MS, SECOND, Loop, Signal
+from node.dlog.records import Nodes
+from node.dlog.refusals import Problem, RefusalError
+from node.dlog.repair import Repair
+from node.dlog.sequencer import Sequencer
+from node.dlog.status import EPOCHS_MAX, ROWS_MAX, DlogSnapshot, PartitionSnapshot
+from node.dlog.storage import Storage
+from node.kv import commands
+from node.kv.machine import KeyValueMachine
+from node.kv.model import TO_THE_END
+from node.limits import MIB
+from node.multiraft import MultiRaft
+from node.ports import LogStore, ReplySink, Transport
+from node.raft.messages import Parcel
+from node.raft.types import FOREVER, Buffer, GroupId, NodeId, Role, Term
+from node.runtime import GroupRuntime
+
+TASKS_MAX: Final = 1 << 15
+"""With so many coroutines of 2 KB each, the node refuses requests."""
+_PARCEL_PARTS_MAX: Final = 2_048
+_PARCEL_BYTES: Final = MIB
+_READS_PER_TURN: Final = 4
+_LOOK_NS: Final = 20 * MS
+"""While group 0 applies entries, the node looks at the catalog so often."""
+_STATE: Final = msgspec.msgpack.Decoder(PartitionState)
+_FIRST_GROUP: Final = GroupId(0)
+
+
+class DlogPorts(msgspec.Struct, frozen=True):
+    """What the distributed log needs in addition to the ports of Raft."""
+
+    storage: Callable[[], Storage | None]
+    """Returns the storage, and creates it if there is none. None: the disk is too full for that."""
+    wall_ms: Callable[[], int]
+    incarnation: int
+
+
+class Dlog:
+    """Implements `node.multiraft.Service` and `node.dlog.host.Host`. Main thread."""
+
+    def __init__(
+        self,
+        raft: MultiRaft,
+        groups: range,
+        ports: DlogPorts,
+        shared: tuple[Transport, ReplySink, LogStore],
+    ) -> None:
+        """`groups` are the Raft groups of the partitions."""
+        self.node: int = raft.pulse.node
+        self.loop = Loop(self._send, (ports.incarnation % (1 << 20) << 42) + 1)
+        self.members: Nodes = ()
+        self.partitions: dict[int, Known] = {}
+        self.sequencers: dict[int, Sequencer] = {}
+        self.storage: Storage | None = None
+        self._raft, self._groups, self._ports = raft, groups, ports
+        self._transport, self._replies, self._disk = shared
+        self._root = raft.groups[_FIRST_GROUP]
+        self._removed: set[int] = set()
+        self._repair: Repair | None = None
+        self._news = Signal()
+        self._outbox: dict[int, list[Buffer]] = {}
+        self._outbox_bytes = self._catalog_revision = self._readers = 0
+        self._root_applied, self._look_at = -1, -FOREVER
+        self._followed: dict[GroupId, tuple[int, int]] = {}
+        """For each group with partitions: its applied index, and the term in which we lead (or 0)."""
+        self._revisions: dict[int, int] = {}
+        self._up: set[int] = set()
+
+    # ---- the turn -------------------------------------------------------------------------
+
+    @property
+    def next_deadline(self) -> int:
+        """See `Service`."""
+        look_at = FOREVER if self._root_applied == self._root.applied else self._look_at
+        return min(look_at, self.loop.next_deadline)
+
+    def turn(self, now: int) -> None:
+        """See `Service`."""
+        self.loop.now = now
+        if now >= self._look_at and self._root_applied != self._root.applied:
+            self._look_at = now + _LOOK_NS
+            self._follow_root()
+        if not self.loop:
+            return
+        self._up = set()
+        for number, followed in self._followed.items():
+            group = self._raft.groups[number]
+            seen = group.applied, _term_led(group)
+            if seen != followed:
+                self._followed[number] = seen
+                self._follow(group, seen[1])
+        if self.storage is not None:
+            self.storage.turn(now)
+        self.loop.run(now)
+        self._flush()
+
+    def peer_lost(self, peer: NodeId) -> None:
+        """See `Service`."""
+        self.loop.lost(peer)
+
+    def _follow_root(self) -> None:
+        """Take the members and the catalog from group 0."""
+        if self._root.is_loading:
+            return
+        self._root_applied = self._root.applied
+        members = tuple(sorted(self._root.core.membership.voters))
+        if members != self.members:
+            self.members = members
+            self._begin_repair()
+            self._tell_all()
+        item = cast("KeyValueMachine", self._root.machine).state.get(CATALOG_KEY)
+        if item is None or item.mod_revision == self._catalog_revision:
+            return
+        if not self._catalog_revision:
+            self.loop.spawn(self._keep_house())
+        self._catalog_revision = item.mod_revision
+        try:
+            catalog = Catalog.decode(bytes(item.value))
+        except ValueError:
+            return  # any client can write this key; `Admin` reports it
+        self._take_catalog(catalog)
+
+    def _take_catalog(self, catalog: Catalog) -> None:
+        for log in catalog.logs:
+            for number, partition in enumerate(log.partitions):
+                known = self.partitions.setdefault(partition.id, Known(log, number))
+                known.log, known.number = log, number
+                self._raft.start_group(self._group_of(partition.id))
+                self._followed[self._group_of(partition.id)] = (-1, 0)
+        for removed in set(catalog.removed) - self._removed:
+            self._removed.add(removed)
+            if self.storage is not None:
+                self.storage.follow(removed, None)
+        for removed in sorted(self._removed & self.partitions.keys()):
+            self._depose(removed)
+            del self.partitions[removed]
+        self._tell_all()
+
+    def _follow(self, group: GroupRuntime, term: int) -> None:
+        """Take the states of a group's partitions. Run their sequencers if we lead it, in `term`."""
+        number = group.core.config.group
+        rows = cast("KeyValueMachine", group.machine).state.scan(b"\0", TO_THE_END)
+        for _, item in () if group.is_loading else rows:
+            partition = int(item.key)
+            if partition in self.partitions and self._revisions.get(partition) != item.mod_revision:
+                self._revisions[partition] = item.mod_revision
+                self._take_state(self.partitions[partition], _STATE.decode(item.value))
+        for partition in [each for each in self.partitions if self._group_of(each) == number]:
+            if partition in self.sequencers and self.sequencers[partition].term != term:
+                self._depose(partition)
+            if term and partition not in self.sequencers:
+                self.sequencers[partition] = Sequencer(self, self.partitions[partition], term)
+        self._news.fire()
+
+    def _take_state(self, known: Known, state: PartitionState) -> None:
+        has_ended, known.state = state.ended and not known.state.ended, state
+        if self.storage is not None:
+            self.storage.follow(known.partition.id, state)
+        known.changed.fire()
+        if has_ended:
+            self._tell_all()
+
+    def _tell_all(self) -> None:
+        for known in self.partitions.values():
+            known.changed.fire()
+
+    def _depose(self, partition: int) -> None:
+        if partition in self.sequencers:
+            self.sequencers.pop(partition).depose()
+            self.partitions[partition].changed.fire()
+
+    def _group_of(self, partition: int) -> GroupId:
+        return GroupId(self._groups[partition % len(self._groups)])
+
+    def _opened(self) -> Storage:
+        """Return the storage. Raises `RefusalError` if it cannot be created."""
+        if self.storage is None:
+            self.storage = self._ports.storage()
+            if self.storage is None:
+                raise RefusalError(Problem.DISK_FULL)
+            for partition, known in self.partitions.items():
+                self.storage.follow(partition, known.state)
+            for partition in self._removed:
+                self.storage.follow(partition, None)
+            self._begin_repair()
+        return self.storage
+
+    async def _keep_house(self) -> None:
+        while True:
+            with contextlib.suppress(RefusalError):
+                await clean(self, self._opened())
+            await self.loop.sleep(SECOND)
+
+    def _begin_repair(self) -> None:
+        if self._repair is not None:
+            self.loop.cancel(self._repair)
+        if self.storage is not None:
+            self._repair = Repair(self, self.storage)
+            self.loop.spawn(self._repair.run(self._news), self._repair)
+
+    # ---- `Host` ---------------------------------------------------------------------------
+
+    def up(self) -> set[int]:
+        """See `Host`."""
+        self._up = self._up or {self.node, *self._raft.pulse.alive(self.loop.now)}
+        return self._up
+
+    def wall_ms(self) -> int:
+        """See `Host`."""
+        return self._ports.wall_ms()
+
+    def has_space(self, size: int) -> bool:
+        """See `Host`."""
+        return not self._disk.disk_full and size <= self._disk.write_bytes_max
+
+    def propose(self, partition: int, term: int, state: PartitionState) -> bool:
+        """See `Host`."""
+        group = self._raft.groups[self._group_of(partition)]
+        put = commands.put(b"%d" % partition, msgspec.msgpack.encode(state))
+        self.loop.sleep(0)  # asks for a turn, in which Raft sends it
+        return _term_led(group) == term and group.write_own([put], self.loop.now)
+
+    def end_term(self, partition: int, term: int) -> None:
+        """See `Host`."""
+        group = self._raft.groups[self._group_of(partition)]
+        if term and _term_led(group) == term:
+            group.campaign_again(self.loop.now)
+            self.loop.sleep(0)
+
+    # ---- messages -------------------------------------------------------------------------
+
+    def _send(self, node: int, number: int, message: m.Request | m.Reply) -> None:
+        if node == self.node:
+            self._take(node, number, message)
+            return
+        parts = self._outbox.setdefault(node, [])
+        parts += m.encode(number, message)
+        self._outbox_bytes += len(parts[-2]) + len(parts[-1])
+        if self._outbox_bytes >= _PARCEL_BYTES or len(parts) >= _PARCEL_PARTS_MAX:
+            self._flush()
+
+    def _flush(self) -> None:
+        for node, parts in self._outbox.items():
+            parcel = Parcel(_FIRST_GROUP, NodeId(self.node), NodeId(node), Term(0), tuple(parts))
+            self._transport.send([parcel])
+        self._outbox, self._outbox_bytes = {}, 0
+
+    def receive(self, parcel: Parcel) -> None:
+        """See `Service`. A damaged message is dropped, and its sender tries again."""
+        for first, payload in zip(parcel.parts[::2], parcel.parts[1::2], strict=True):
+            try:
+                number, message = m.decode(first, payload)
+            except ValueError:
+                self._raft.dropped += 1
+                continue
+            if not isinstance(message, m.Store) or message.head.matches(payload):
+                self._take(parcel.sender, number, message)
+
+    def _take(self, node: int, number: int, message: m.Request | m.Reply) -> None:
+        if isinstance(message, m.Reply):
+            self.loop.receive(node, number, message)
+        elif len(self.loop) < 2 * TASKS_MAX:
+            self.loop.spawn(self._serve(message, partial(self._send, node, number)))
+
+    def request(self, client: bytes, parts: Sequence[Buffer]) -> None:
+        """See `Service`."""
+        number, request = m.decode(*parts)
+        if not isinstance(request, m.ClientRequest):
+            raise ValueError("only nodes may send this message")
+
+        def respond(reply: m.Reply) -> None:
+            self._replies.reply(client, m.encode(number, reply))
+
+        if len(self.loop) < TASKS_MAX:
+            self.loop.spawn(self._serve(request, respond))
+        else:
+            respond(m.Failed(Problem.BUSY))
+
+    async def _serve(self, request: m.Request, respond: Callable[[m.Reply], None]) -> None:
+        try:
+            if request.partition in self._removed:
+                raise RefusalError(Problem.REMOVED)
+            if isinstance(request, m.Store | m.Seal | m.Span | m.Read):
+                respond(await self._ask_storage(request))
+            elif isinstance(request, m.Locate):
+                respond(await self._locate(request))
+            else:
+                respond(await self._ask_sequencer(request))
+        except RefusalError as error:
+            group = self._raft.groups.get(self._group_of(request.partition))
+            respond(m.Failed(error.problem, error.detail, group.core.leader if group else 0))
+
+    async def _ask_storage(self, request: m.Request) -> m.Reply:
+        storage, group = self._opened(), self._group_of(request.partition)
+        if isinstance(request, m.Store):
+            await storage.store(group, request)
+            return m.Done()
+        if isinstance(request, m.Seal):
+            return await storage.seal(group, request)
+        if isinstance(request, m.Describe):
+            return storage.describe(request)
+        if isinstance(request, m.Search):
+            return m.Done(storage.search(request))
+        assert isinstance(request, m.Read)
+        await self._wait_for_turn_to_read()
+        return storage.read(request)
+
+    async def _wait_for_turn_to_read(self) -> None:
+        """Let only a few reads into one turn, because each may take 2 ms."""
+        self._readers += 1
+        for _ in range(self._readers // _READS_PER_TURN + 1):
+            await self.loop.sleep(0)
+        self._readers -= 1
+
+    async def _ask_sequencer(self, request: m.Request) -> m.Reply:
+        sequencer = self.sequencers.get(request.partition)
+        if sequencer is None:
+            raise RefusalError(Problem.NOT_SEQUENCER)
+        known = self.partitions[request.partition]
+        if isinstance(request, m.Append):
+            return await sequencer.append(request)
+        if isinstance(request, m.FindTime):
+            return m.Done(await sequencer.search("time_ms", request.time_ms))
+        if isinstance(request, m.EndEpoch):
+            sequencer.end_epoch(request)
+            return m.Done()
+        if isinstance(request, m.Trim):
+            offset = request.offset
+            if offset > sequencer.released:
+                problem = Problem.BAD_REQUEST if sequencer.is_ready else Problem.NOT_READY
+                raise RefusalError(problem, f"the partition ends at offset {sequencer.released}")
+            sequencer.trim(offset)
+            if not await self.loop.until(
+                lambda: known.state.start >= offset, known.changed, SECOND
+            ):
+                raise RefusalError(Problem.DEPOSED)
+            return m.Done(known.state.start)
+        cause = self._raft.groups[self._group_of(request.partition)].core.cause
+        began = {"electing": cause.at} | sequencer.began_ns
+        return m.Report(self._row(known), known.state.epochs, self.members, began)
+
+    async def _locate(self, request: m.Locate) -> m.Place:
+        """Every node waits, because it may become the sequencer meanwhile."""
+        known, offset = self.partitions.get(request.partition), request.offset
+        if known is None:
+            raise RefusalError(Problem.NOT_SEQUENCER)
+
+        def has_answer() -> bool:
+            sequencer = self.sequencers.get(request.partition)
+            if sequencer is not None and sequencer.is_ready:
+                return offset != sequencer.released or known.state.ended
+            return offset is not None and offset < known.state.checkpoint.offset
+
+        answers = await self.loop.until(has_answer, known.changed, request.wait_ms * MS)
+        state, sequencer = known.state, self.sequencers.get(request.partition)
+        if sequencer is not None and sequencer.is_ready:
+            released, node = sequencer.released, self.node
+        elif answers:
+            released, node = state.checkpoint.offset, 0
+        elif sequencer is not None:
+            raise RefusalError(Problem.NOT_READY, sequencer.problem)
+        else:
+            raise RefusalError(Problem.NOT_SEQUENCER)
+        epoch = None if offset is None else state.epoch_at(offset)
+        return m.Place(state.start, released, epoch, self.members, state.ended, node)
+
+    # ---- status ---------------------------------------------------------------------------
+
+    def snapshot(self) -> DlogSnapshot | None:
+        """Return the status; None if the cluster has never had a log."""
+        storage, repair, everything = self.storage, self._repair, self.partitions.values()
+        if storage is None or repair is None:
+            return None
+        shown = (
+            known
+            for partition, known in self.partitions.items()
+            if self._raft.groups[self._group_of(partition)].core.leader in (0, self.node)
+        )
+        stats = storage.log.stats()
+        return DlogSnapshot(
+            partitions=tuple(map(self._row, islice(shown, ROWS_MAX))),
+            total=len(everything),
+            copysets=tuple((+storage.copysets).most_common(ROWS_MAX)),
+            stored_bytes=storage.live_bytes,
+            written_bytes=stats.bytes_written,
+            fsyncs=stats.syncs,
+            repaired=repair.repaired,
+            behind=sum(map(repair.behind, everything)),
+            missing=sum(map(repair.missing, everything)),
+            members=self.members if self._is_current() else (),
+            moving=tuple(x.partition.id for x in everything if repair.needs_former_members(x)),
+            blocked=tuple(
+                partition
+                for partition, sequencer in self.sequencers.items()
+                if sequencer.phase == "sealing" and sequencer.problem
+            ),
+        )
+
+    def _is_current(self) -> bool:
+        """Tell whether the groups of the partitions have the same members as group 0, and are applied."""
+        groups = (self._raft.groups[number] for number in self._followed)
+        return all(
+            tuple(sorted(group.core.membership.voters)) == self.members
+            and group.core.log.term_at(group.applied) == group.core.term
+            and not group.has_backlog
+            for group in groups
+        )
+
+    def _row(self, known: Known) -> PartitionSnapshot:
+        partition, state, how = known.partition.id, known.state, known.log.replication
+        row = PartitionSnapshot(
+            partition,
+            known.log.name,
+            known.number,
+            "electing",
+            self._raft.groups[self._group_of(partition)].core.term,
+            start=state.start,
+            released=state.checkpoint.offset,
+            epochs=tuple((epoch.number, epoch.start) for epoch in state.epochs[-EPOCHS_MAX:]),
+            nodes=state.epochs[-1].placement.nodes if state.epochs else (),
+            quorums=(how.n, how.w, how.r),
+            copysets=how.copysets,
+            scatter=how.scatter,
+        )
+        if (sequencer := self.sequencers.get(partition)) is None:
+            return row
+        return replace(
+            row,
+            phase=sequencer.phase,
+            term=sequencer.term,
+            sequencer=self.node,
+            problem=sequencer.problem,
+            released=sequencer.released,
+            lag=sequencer.next_offset - sequencer.released,
+        )
+
+
+def _term_led(group: GroupRuntime) -> int:
+    """Return the term in which we lead a group and have applied all entries of earlier terms; else 0."""
+    core = group.core
+    return (
+        core.term
+        if core.role is Role.LEADER and core.log.term_at(group.applied) == core.term
+        else 0
+    )

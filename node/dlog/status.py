@@ -1,0 +1,72 @@
+"""What a node reports about the distributed log, as a part of its status."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final, Literal
+
+from node.dlog.copysets import Rule
+from node.dlog.quorums import Placement, Replication
+
+Phase = Literal["electing", "sealing", "recovering", "opening", "active", "ended"]
+ROWS_MAX: Final = 128
+"""Partitions, and copysets, in one status. A row takes 10 µs, ten times a second."""
+EPOCHS_MAX: Final = 4
+
+
+@dataclass(frozen=True, slots=True)
+class PartitionSnapshot:
+    """One partition. The fields from `nodes` to `scatter` are those of its newest epoch."""
+
+    id: int
+    log: str
+    number: int
+    phase: Phase
+    term: int
+    sequencer: int = 0
+    problem: str = ""
+    """Why the sequencer cannot continue."""
+    start: int = 0
+    released: int = 0
+    lag: int = 0
+    """Records that have an offset and are not released."""
+    epochs: tuple[tuple[int, int], ...] = ()
+    """Number and first offset of the newest epochs."""
+    nodes: tuple[int, ...] = ()
+    quorums: tuple[int, int, int] = (1, 1, 1)
+    """N, W and R."""
+    copysets: Rule = "partition"
+    scatter: int = 1
+
+    @property
+    def placement(self) -> Placement:
+        """Where the newest epoch stores its records."""
+        return Placement(
+            Replication(*self.quorums, self.copysets, scatter=self.scatter), self.nodes
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class DlogSnapshot:
+    """One node. The counters begin with its process."""
+
+    partitions: tuple[PartitionSnapshot, ...] = ()
+    """Those that it leads, and those for which it knows no leader."""
+    total: int = 0
+    """How many partitions the cluster has."""
+    copysets: tuple[tuple[tuple[int, ...], int], ...] = ()
+    """How many records it stores of each copyset."""
+    stored_bytes: int = 0
+    written_bytes: int = 0
+    fsyncs: int = 0
+    repaired: int = 0
+    """Records that it has copied from other nodes."""
+    behind: int = 0
+    """Released records for which it has not yet checked whether it needs a copy."""
+    missing: int = 0
+    """Records that no node had that answered."""
+    members: tuple[int, ...] = ()
+    moving: tuple[int, ...] = ()
+    """The partitions for which it may still need a node that is not one of `members`."""
+    blocked: tuple[int, ...] = ()
+    """The partitions that it leads and cannot seal."""

@@ -1,0 +1,277 @@
+"""A storage node: keeps the batches and seals of all partitions in a second `wal.Log`.
+
+    group 0    for each batch two records: the payload (term = its epoch), then the head (term 0)
+    group G    a hard state, whose term is the seal of the partitions of Raft group G
+
+A start reads the heads into memory. A payload without a head is from a write that was never acknowledged.
+A later copy of a batch replaces an earlier one. Key compaction uses that, and so does `collect`, because a
+`wal.Log` frees only its oldest segments.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections import Counter, deque
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from itertools import pairwise
+from operator import attrgetter
+from typing import Final, cast
+
+import msgspec
+
+from node.dlog.copies import READ_BYTES
+from node.dlog.epochs import PartitionState
+from node.dlog.loop import MS, Later
+from node.dlog.messages import HEADS_MAX, Batches, Describe, Heads, Read, Seal, Search, Store
+from node.dlog.records import Batch, Head, Nodes, pack, unpack_head
+from node.dlog.refusals import Problem, RefusalError
+from node.limits import MIB
+from node.ports import LogStore
+from wal import AppendHandle, BatchRef, Kind, Log, Record, RecordHeader, Recovered
+from wal.frame import hard_state_record, record_of
+
+QUEUED_BYTES_MAX: Final = 64 * MIB
+"""If more waits for the disk, the node refuses batches. It repairs them later."""
+_BATCHES: Final = 0
+_OVERHEAD_BYTES: Final = 280
+"""Two frames and a head."""
+_LOOK_NS: Final = 100 * MS
+_end: Final = attrgetter("head.end")
+
+
+class _Copy(msgspec.Struct, gc=False):
+    head: Head
+    payload: BatchRef
+    live: bool = True
+
+    @property
+    def size(self) -> int:
+        return self.head.size + _OVERHEAD_BYTES
+
+
+class Storage:
+    """Only durable batches can be read. Main thread."""
+
+    def __init__(
+        self,
+        opened: tuple[Log, Recovered],
+        disk: LogStore,
+        wake: Callable[[], None],
+        reached: Callable[[int], None] = lambda _: None,
+    ) -> None:
+        """`disk` knows the free space. `wake` and `reached`: see `WalStore`. Raises CorruptLogError."""
+        self.log, recovered = opened
+        self.live_bytes = 0
+        self.copysets: Counter[Nodes] = Counter()
+        self._disk, self._wake, self._reached = disk, wake, reached
+        self._copies: dict[int, dict[int, list[_Copy]]] = {}
+        """By partition and epoch, in the order of the offsets."""
+        self._on_disk: deque[_Copy] = deque()
+        """In the order of the log, with the dead ones that are not released yet."""
+        self._dead_bytes = self._look_at = 0
+        self._writing: dict[tuple[int, int, int], Later[None]] = {}
+        self._states: dict[int, PartitionState | None] = {}
+        self.seals = {number: group.term for number, group in recovered.groups.items()}
+        self._sealing: dict[int, Later[None]] = {}
+        self._completed: deque[AppendHandle] = deque()
+        self.log.on_complete = self._on_complete
+        found = recovered.groups.get(_BATCHES)
+        self._index = found.last_index if found else 0
+        for payload, head in pairwise(found.batches if found else ()):
+            if not head.term:
+                self._add(_Copy(unpack_head(self.log.read(_BATCHES, head).body), payload))
+
+    def _on_complete(self, handles: Sequence[AppendHandle]) -> None:
+        self._reached(self.log.durable)
+        self._completed.extend(handles)
+        self._wake()
+
+    def turn(self, now: int) -> None:
+        """Take note of what became durable. Raises the error of the log, if it has failed."""
+        while self._completed:
+            handle = self._completed.popleft()
+            if handle.error is not None:
+                raise handle.error
+            cast("Callable[[AppendHandle], None]", handle.context)(handle)
+        if now >= self._look_at:
+            self._look_at = now + _LOOK_NS
+            self.log.look_at_disk()
+            if self.log.disk_full:
+                self.log.retry()
+
+    # ---- writing --------------------------------------------------------------------------
+
+    async def store(self, group: int, request: Store) -> None:
+        """Return when the batch is durable. Raises `RefusalError`."""
+        if request.term < self.seals.get(group, 0):
+            raise RefusalError(Problem.SEALED)
+        await self.keep(Batch(request.head, request.payload))
+
+    def keep(self, batch: Batch) -> Later[None]:
+        """Write a batch, unless it is here. Raises `RefusalError` if there is no room."""
+        head, queued = batch.head, self.log.queued_bytes
+        name = head.partition, head.epoch, head.offset
+        if name in self._writing:
+            return self._writing[name]
+        if self._find(*name) is not None:
+            durable: Later[None] = Later()
+            durable.set(None)
+            return durable
+        if self.log.disk_full or head.size > self._disk.free_bytes // 4:
+            raise RefusalError(Problem.DISK_FULL)
+        if queued and queued + head.size > min(QUEUED_BYTES_MAX, self._disk.share_bytes):
+            raise RefusalError(Problem.BUSY)
+        return self.write(batch)
+
+    def write(self, batch: Batch) -> Later[None]:
+        """Write a batch. Once it is durable, it replaces an earlier copy."""
+        head, index = batch.head, self._index + 1
+        self._index += 2
+        durable: Later[None] = Later()
+        self._writing[head.partition, head.epoch, head.offset] = durable
+        header = RecordHeader(Kind.BATCH, _BATCHES, 1, head.epoch, index, 0, head.size, head.crc)
+        last = record_of(RecordHeader(Kind.BATCH, _BATCHES, 1, 0, index + 1), pack(head))
+        context = partial(self._written, head, index, durable)
+        self.log.append([Record(header.pack(), batch.payload), last], context)
+        return durable
+
+    def _written(self, head: Head, index: int, durable: Later[None], handle: AppendHandle) -> None:
+        self._writing.pop((head.partition, head.epoch, head.offset), None)
+        self._add(_Copy(head, BatchRef(head.epoch, index, 1, head.size, handle.positions[0])))
+        self._prune(head.partition, head.epoch)
+        durable.set(None)
+
+    async def seal(self, group: int, request: Seal) -> Heads:
+        """See `Seal`. The log keeps its order, so all batches that came before the seal are in the answer."""
+        if request.term > self.seals.get(group, 0):
+            self.seals[group] = request.term
+            durable = self._sealing[group] = Later()
+            self.log.append(
+                [hard_state_record(group, request.term, 0)], lambda _: durable.set(None)
+            )
+        if group in self._sealing:
+            await self._sealing[group]
+        copies = self._of(request.partition, request.epoch)
+        return Heads(
+            [copy.head for copy in copies[bisect_right(copies, request.start, key=_end) :]]
+        )
+
+    # ---- reading --------------------------------------------------------------------------
+
+    def describe(self, span: Describe) -> Heads:
+        """See `Describe`."""
+        copies = self._of(span.partition, span.epoch)
+        first, last = (bisect_right(copies, at, key=_end) for at in (span.start, span.end))
+        some = copies[first : min(last, first + HEADS_MAX)]
+        state = self._states.get(span.partition) or PartitionState()
+        return Heads([copy.head for copy in some], last > first + HEADS_MAX, state.start)
+
+    def search(self, span: Search) -> int:
+        """See `Search`."""
+        copies = self._of(span.partition, span.epoch)
+        last = bisect_right(copies, span.end, key=_end)
+        below = bisect_left(
+            copies, span.limit, hi=last, key=attrgetter(f"head.totals.{span.total}")
+        )
+        return max(span.start, copies[below - 1].head.end if below else 0)
+
+    def read(self, request: Read) -> Batches:
+        """See `Read`. Raises CorruptLogError."""
+        batches, size = [], 0
+        for offset in request.offsets:
+            batch = size < READ_BYTES and self.batch(request.partition, request.epoch, offset)
+            if not batch:
+                break
+            batches.append(batch)
+            size += batch.head.size
+        return Batches([each.head for each in batches], b"".join(each.payload for each in batches))
+
+    def batch(self, partition: int, epoch: int, offset: int) -> Batch | None:
+        """Read the batch that begins at an offset, if it is here. Raises CorruptLogError."""
+        copy = self._find(partition, epoch, offset)
+        return Batch(copy.head, self.log.read(_BATCHES, copy.payload).body) if copy else None
+
+    def newest_first(self, partition: int, epoch: int, end: int) -> Iterator[Head]:
+        """Yield the heads before `end`. Batches may come and go meanwhile."""
+        while below := bisect_right(copies := self._of(partition, epoch), end, key=_end):
+            head = copies[below - 1].head
+            yield head
+            end = head.offset
+
+    def _of(self, partition: int, epoch: int) -> list[_Copy]:
+        return self._copies.get(partition, {}).get(epoch, [])
+
+    def _find(self, partition: int, epoch: int, offset: int) -> _Copy | None:
+        copies = self._of(partition, epoch)
+        at = bisect_right(copies, offset, key=_end)
+        return copies[at] if at < len(copies) and copies[at].head.offset == offset else None
+
+    # ---- forgetting -----------------------------------------------------------------------
+
+    def follow(self, partition: int, state: PartitionState | None) -> None:
+        """Delete what a committed state trims or excludes. None: the log was removed."""
+        self._states[partition] = state
+        for epoch in list(self._copies.get(partition, ())):
+            self._prune(partition, epoch)
+
+    def _prune(self, partition: int, epoch: int) -> None:
+        if partition not in self._states:
+            return
+        state, copies = self._states[partition], self._of(partition, epoch)
+        end = state.excluded_from(epoch) if state else 0
+        if end is not None:
+            self._drop(copies, slice(bisect_right(copies, end, key=_end), None))
+        if state and copies and copies[0].head.end <= state.start:
+            self._drop(copies, slice(bisect_right(copies, state.start, key=_end)))
+        if not copies:
+            del self._copies[partition][epoch]
+
+    def _add(self, copy: _Copy) -> None:
+        head = copy.head
+        copies = self._copies.setdefault(head.partition, {}).setdefault(head.epoch, [])
+        at = bisect_right(copies, head.offset, key=_end)
+        if at < len(copies) and copies[at].head.offset == head.offset:
+            self._bury(copies[at])
+            copies[at] = copy
+        else:
+            copies.insert(at, copy)
+        self._on_disk.append(copy)
+        self.live_bytes += copy.size
+        self.copysets[head.copyset] += head.count
+
+    def _drop(self, copies: list[_Copy], which: slice) -> None:
+        for copy in copies[which]:
+            self._bury(copy)
+        del copies[which]
+
+    def _bury(self, copy: _Copy) -> None:
+        copy.live = False
+        self.live_bytes -= copy.size
+        self._dead_bytes += copy.size
+        self.copysets[copy.head.copyset] -= copy.head.count
+
+    async def collect(self) -> None:
+        """Free the space of dead batches. If they take more than the live ones, move the oldest live ones."""
+        while True:
+            self._release()
+            allowed = min(self.live_bytes, 4 * self._disk.share_bytes) + self.log.segment_bytes
+            if self._dead_bytes <= allowed or self.log.disk_full:
+                return
+            moved, room = [], min(READ_BYTES, self._disk.free_bytes // 8)
+            for copy, _ in zip(self._on_disk, range(HEADS_MAX), strict=False):
+                if copy.live and room > 0:
+                    room -= copy.size
+                    payload = self.log.read(_BATCHES, copy.payload).body
+                    moved.append(self.write(Batch(copy.head, payload)))
+            if not moved:
+                return
+            await moved[-1]
+
+    def _release(self) -> None:
+        last = None
+        while self._on_disk and not self._on_disk[0].live:
+            last = self._on_disk.popleft()
+            self._dead_bytes -= last.size
+        if last is not None:
+            self.log.release(_BATCHES, last.payload.base_index + 1, 0)

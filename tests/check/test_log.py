@@ -1,0 +1,49 @@
+"""The judge of logs names each promise that a history breaks."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from cluster.check.log import LogHistory, Write, check_log
+from cluster.check.verdict import Verdict
+from cluster.client.types import DefiniteError
+from cluster.dlog.reader import Entry
+from cluster.dlog.writer import Position
+from node.dlog.records import Record
+
+
+def read(values):
+    return [Entry(0, n, 1, x.encode(), b"k", 0, (), 0) for n, x in enumerate(values) if x != " "]
+
+
+A, B = (Write(1, Record(x, b"k"), Position(0, n)) for n, x in enumerate((b"a", b"b")))
+GOOD = LogHistory([A, B, Write(1, Record(b"c", b"k"))], [read("a")], read("ab"))
+
+
+@pytest.mark.parametrize(
+    ("change", "promise"),
+    [
+        ({}, "log"),
+        ({"final": read("abc")}, "log"),
+        ({"final": read(" b"), "trimmed": {0: 1}}, "log"),
+        ({"final": read(" b"), "compacted": True}, "log"),
+        ({"final": read("a"), "compacted": True}, "nothing acknowledged is lost"),
+        ({"reads": [read("abc")]}, "nothing acknowledged is lost"),
+        ({"reads": [read("ac")]}, "one record per offset"),
+        ({"final": read("abb")}, "each record at most once"),
+        ({"writes": [A, replace(B, outcome=DefiniteError())]}, "each record at most once"),
+        ({"reads": [read(" b")]}, "one order for all readers"),
+        ({"writes": [B, A]}, "one order for all readers"),
+        ({"closed": {(0, 1, 0, 2), (0, 1, 0, 3)}}, "a closed epoch never changes"),
+        ({"closed": {(0, 1, 0, 1)}}, "a closed epoch never changes"),
+    ],
+)
+def test_the_verdict(change, promise):
+    found = check_log(replace(GOOD, **change))
+    assert (found.judge, found.verdict) == (promise, "pass" if promise == "log" else "fail")
+
+
+def test_a_history_without_an_acknowledged_record_proves_nothing():
+    assert check_log(LogHistory()).verdict is Verdict.UNKNOWN

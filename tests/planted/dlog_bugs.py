@@ -1,0 +1,69 @@
+"""Bugs of the distributed log. Each replaces one piece of text in a function of the product."""
+
+from __future__ import annotations
+
+import inspect
+import textwrap
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, ExitStack, contextmanager
+from types import CodeType
+from typing import Any
+from unittest.mock import patch
+
+from cluster.dlog import writer
+from node.dlog import cleaner
+from node.dlog.quorums import Placement
+from node.dlog.recovery import Recovery
+from node.dlog.repair import Repair
+from node.dlog.sequencer import Sequencer
+from node.dlog.storage import Storage
+
+Edit = tuple[Any, str, str]
+
+BUGS: dict[str, Edit] = {
+    "the seal is answered before it is durable": (Storage.seal, "group in self._sealing", "False"),
+    "a restart forgets the seal": (Storage.__init__, "group.term", "0"),
+    "a late write after the seal": (Storage.store, "self.seals.get(group, 0)", "0"),
+    "too few nodes sealed for scattered copysets": (Placement.can_seal, "all(", "any("),
+    "one node too few is sealed": (Placement.can_seal, ") < self", ") <= self"),
+    "an ack below the write quorum": (Sequencer._replicate, "replication.w", "replication.w // 3 + 1"),
+    "an ack before the sync": (Storage.store, "await ", ""),
+    "an ack behind a hole": (Sequencer._replicate, "self._release()", "self._release(); flight.answer.set(Done(flight.head.offset))"),
+    "appends before recovery": (Sequencer._close, "recovery.tail(await recovery.seal())", "[]"),
+    "recovery goes past a hole": (Recovery.tail, "break", "pass"),
+    "recovery makes no copies": (Recovery.complete, "while weak", "while False"),
+    "a returning node serves excluded records": (Storage.batch, "self._find(partition, epoch, offset)", "next(filter(None, (self._find(partition, each, offset) for each in range(epoch + 1))), None)"),
+    "a new sequencer forgets the producers": (Sequencer._run, "self._producers.states()", ""),
+    "a duplicate is answered before its quorum": (Sequencer.append, "if flight is None", "if True"),
+    "a timeout counts as a refusal": (writer._Lane._send, " and reply.problem.is_definite", ""),
+    "compaction keeps the oldest record": (cleaner._Keys.without_older, "reversed(", "("),
+    "nobody takes over from a removed node": (Repair._check, "with_substitutes(each.head.copyset, host.members)", "each.head.copyset"),
+}  # fmt: skip
+
+
+def edited(function: Any, old: str, new: str) -> AbstractContextManager[object]:
+    source = textwrap.dedent(inspect.getsource(function))
+    assert source.count(old) == 1, f"{function.__qualname__} has changed; plant the bug again"
+    module = compile(source.replace(old, new), "<planted>", "exec")
+    (code,) = (
+        x for x in module.co_consts if isinstance(x, CodeType) and x.co_name == function.__name__
+    )
+    return _with_code(function, code)
+
+
+@contextmanager
+def _with_code(function: Any, code: CodeType) -> Iterator[None]:
+    original, function.__code__ = function.__code__, code
+    try:
+        yield
+    finally:
+        function.__code__ = original
+
+
+@contextmanager
+def planted(name: str) -> Iterator[None]:
+    with ExitStack() as stack:
+        stack.enter_context(edited(*BUGS[name]))
+        if name == "a returning node serves excluded records":  # it also has not deleted them
+            stack.enter_context(patch.object(Storage, "_prune", lambda *_: None))
+        yield

@@ -1,0 +1,29 @@
+"""The distributed log in the simulator: clean seeds, and the bugs that it must find."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.sim.campaign import SeedFailure, run_seed, trace_of
+from tests.planted.dlog_bugs import BUGS, planted
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_a_log_keeps_its_promises(seed):
+    outcome = run_seed(seed, profile="dlog")
+    assert not isinstance(outcome, SeedFailure), outcome
+
+
+def test_a_seed_repeats_exactly():
+    assert trace_of(7, profile="dlog") == trace_of(7, profile="dlog")
+
+
+@pytest.mark.long("dlog")
+@pytest.mark.parametrize("bug", BUGS)
+def test_a_planted_bug_is_found(bug):
+    with planted(bug):
+        outcomes = (run_seed(seed, profile="dlog") for seed in range(500))
+        found = next(each for each in outcomes if isinstance(each, SeedFailure))
+    print(f"{bug}: seed {found.seed}, {found.kind}")
+    assert found.kind not in ("NameError", "TypeError", "AttributeError"), "the bug itself is wrong"
+    assert not isinstance(run_seed(found.seed, profile="dlog"), SeedFailure)
