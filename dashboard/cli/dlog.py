@@ -52,7 +52,7 @@ _NATURAL: Final = click.IntRange(0, 1 << 53)
 Options = Mapping[str, Any]
 _log: Final = click.argument("name", metavar="LOG")
 _partitions: Final = click.option(
-    "-p", "--partition", "partitions", type=int, multiple=True, metavar="P", help="Only this partition."
+    "-p", "--partition", "partitions", type=click.IntRange(0, PARTITIONS_MAX - 1), multiple=True, metavar="P", help="Only this partition."
 )  # fmt: skip
 
 
@@ -563,7 +563,13 @@ _LAB: Final = LazyVerb(
 )
 
 
-@click.group("dlog", cls=LazyGroup, verbs={"lab": _LAB}, context_settings=CONTEXT)
+@click.group(
+    "dlog",
+    cls=LazyGroup,
+    verbs={"lab": _LAB},
+    context_settings=CONTEXT,
+    epilog="\b\nExample:\n  raftdeck dlog produce orders hello\n  raftdeck dlog consume orders",
+)
 def dlog() -> None:
     """Write and read distributed logs (docs/dlog.md)."""
 

@@ -144,7 +144,7 @@ def test_every_number_has_its_bounds(call, tmp_path, path, command, option):
         if isinstance(argument, click.Argument) and argument.required:
             only_files = isinstance(argument.type, click.Path) and not argument.type.dir_okay
             word = {"point": "wal.sync.before", "effect": "kill"}.get(argument.name)
-            word = "2" if path[1] == "kv" else word
+            word = "2" if path[1] in ("kv", "dlog") else word
             words.append(word or (tmp_path / "file" if only_files else tmp_path))
     wrong = ["-1"]
     if isinstance(option.type, click.types.FloatParamType):

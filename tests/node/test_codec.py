@@ -30,7 +30,15 @@ from node.limits import (
     MESSAGES_PER_FRAME_MAX,
     PEER_ENVELOPE_BYTES_MAX,
 )
-from node.raft.messages import MESSAGE_TYPES, Append, Heartbeat, Parcel, SnapshotPart, VoteReply
+from node.raft.messages import (
+    MESSAGE_TYPES,
+    Append,
+    Bulk,
+    Heartbeat,
+    Parcel,
+    SnapshotPart,
+    VoteReply,
+)
 from node.raft.types import Batch, GroupId, Index, NodeId, Term
 from tests.node.mutants import SEAL_BYTES, document_of, mutants, peer_mutants, sealed
 from tests.node.rig import CLUSTER, batch_of, lengths_of, read_of, write_of
@@ -95,7 +103,7 @@ def refused(parts: list[bytes]) -> bool:
 @pytest.mark.parametrize("number", [0, 1, 1 << 32, WIRE_NUMBER_MAX])
 def test_every_message_survives_the_wire(number):
     for message in messages_with(number):
-        frame = encode_bulk(ME, message) if isinstance(message, Append | SnapshotPart) else None
+        frame = encode_bulk(ME, message) if isinstance(message, Bulk) else None
         parts = frame or [encode_control(ME, [message])]
         sender, decoded = decode_peer_frame(TO, parts)
         assert decoded == [message]

@@ -92,6 +92,7 @@ def test_every_number_in_a_snapshot_is_declared_and_every_declaration_has_its_nu
             "links",
             "compression",
             "map",
+            "dlog",
             "strikes",
         )
         and spec.type != "tuple[int, ...]"
