@@ -55,8 +55,11 @@ async def _measure(
 ) -> float:
     import nats
 
+    async def ignore(_: Exception) -> None:
+        """A server that is still starting refuses connections."""
+
     async def connect(url: str) -> Any:
-        return await nats.connect(url, error_cb=lambda _: asyncio.sleep(0), reconnect_time_wait=0.2)
+        return await nats.connect(url, error_cb=ignore, reconnect_time_wait=0.2)
 
     async def publish(stream: Any) -> bool:
         sent = (stream.publish("bench", VALUE, timeout=0.1) for _ in range(outstanding))
