@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import os
 import shutil
-import socket
 import subprocess
 import time
 from functools import partial
@@ -16,6 +15,7 @@ from typing import Any
 
 from cluster.bench.children import ChildError
 from cluster.bench.dlog.stage import PATIENCE_S, VALUE
+from cluster.bench.failover_peers import free_ports
 from node.lifeline import die_with_parent
 
 
@@ -27,11 +27,7 @@ def program() -> str | None:
 
 def failover_ms(directory: Path, outstanding: int) -> float:
     """Start three servers, and kill the stream's leader under load. Return the time to the next ack."""
-    with contextlib.ExitStack() as stack:
-        ports = [
-            stack.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1]
-            for _ in range(6)
-        ]
+    ports = free_ports(6)
     urls = [f"nats://127.0.0.1:{port}" for port in ports]
     with contextlib.ExitStack() as stack:
         stack.callback(shutil.rmtree, directory, ignore_errors=True)
