@@ -37,7 +37,7 @@ from node.dlog.copysets import RULES
 def dlog_command(
     *, quick: bool, html: Path | None, data: Path | None, as_json: bool, **options: Any
 ) -> int:
-    """Measure the distributed log. It takes about three minutes.
+    """Measure the distributed log. It takes about two minutes.
 
     \b
     speed     records of 1 KiB, beside the bare pipe
@@ -95,7 +95,7 @@ def lab_command(*, html: Path | None, data: Path | None, as_json: bool, **option
     """Destroy nodes, and count the lost records.
 
     It starts a cluster of its own, and writes one log for each copyset strategy. Then it kills F nodes,
-    deletes their files, and reads the logs. A round takes about ten seconds.
+    deletes their files, and reads the logs. A round takes about half a minute.
     """
     from cluster.bench.dlog.lab import Settings, lab, sections
 
