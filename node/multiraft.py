@@ -71,6 +71,10 @@ class _Stored(msgspec.Struct, frozen=True):
     """Limited to the newest, because a disk may stall for hours while every heartbeat needs an answer."""
 
 
+class RequestError(ValueError):
+    """A client's request is malformed, or has no receiver."""
+
+
 class Service(Protocol):
     """A system on top of the groups, with messages of its own: `node.dlog.service`."""
 
@@ -139,13 +143,13 @@ class MultiRaft:
         return self.groups.get(number)
 
     def take_request(self, request: Request) -> None:
-        """Pass a client's request on. Raises ValueError if it has no receiver."""
+        """Pass a client's request on. Raises `RequestError`."""
         if isinstance(request, DlogRequest):
             if self.service is None:
-                raise ValueError("this cluster has no groups for logs (dlog_groups is 0)")
+                raise RequestError("this cluster has no groups for logs (dlog_groups is 0)")
             self.service.request(request.client, request.parts)
         elif request.group >= self.key_groups:
-            raise ValueError(f"no group {request.group}; there are {self.key_groups}")
+            raise RequestError(f"no group {request.group}; there are {self.key_groups}")
         elif isinstance(request, WriteRequest):
             self.groups[request.group].write(request)
         else:

@@ -82,8 +82,7 @@ class Admin(Closing):
 
     def create(self, /, name: str, partitions: int = 1, **settings: Any) -> LogSpec:
         """Create a log, and wait for its sequencers. The settings are fields of `LogSpec`."""
-        copies = min(3, len(self.members()))
-        settings.setdefault("replication", Replication(copies, copies // 2 + 1))
+        settings.setdefault("replication", self.replication(settings.get("nodes")))
         log = changes.divided(LogSpec(name, **settings), partitions, secrets.randbits(52))
         changes.check(log, self.members())
 
@@ -95,6 +94,11 @@ class Admin(Closing):
         self._change(add)
         self._places(log)
         return log
+
+    def replication(self, nodes: Sequence[int] | None = None, **given: Any) -> Replication:
+        """Fill in the defaults: three copies if the log has so many `nodes`, and most of them for W."""
+        copies = given.pop("n", min(3, len(nodes or self.members())))
+        return Replication(copies, given.pop("w", copies // 2 + 1), **given)
 
     def alter(
         self,

@@ -9,7 +9,7 @@ import msgspec
 from msgspec.structs import replace
 
 from cluster.dlog.errors import LogError
-from node.dlog.catalog import HASHES, PARTITIONS_MAX, Catalog, LogSpec, Partition
+from node.dlog.catalog import HASHES, PARTITIONS_MAX, REMOVED_MAX, Catalog, LogSpec, Partition
 from node.dlog.host import names
 
 
@@ -32,7 +32,9 @@ def find(catalog: Catalog, name: str) -> LogSpec:
 def partition_of(log: LogSpec, number: int) -> Partition:
     """Return a partition by its number."""
     if not 0 <= number < len(log.partitions):
-        raise LogError(f"{log.name} has no partition {number}, only 0 to {len(log.partitions) - 1}")
+        raise LogError(
+            f"{log.name} has no partition {number}; its last one is {len(log.partitions) - 1}"
+        )
     return log.partitions[number]
 
 
@@ -51,8 +53,10 @@ def check(log: LogSpec, members: Sequence[int] | None) -> None:
         raise LogError(
             f"W = {how.w} and R = {how.r} must not exceed N = {how.n}, the number of copies"
         )
-    if not nodes <= set(members) or len(nodes) < len(log.nodes):
-        raise LogError(f"the storage nodes must be different ones of {names(members)}")
+    if unknown := nodes - set(members):
+        raise LogError(f"there is no {names(unknown)}; the cluster has {names(members)}")
+    if len(nodes) < len(log.nodes):
+        raise LogError("the list of storage nodes has a node twice")
     needed = how.n + (not log.sequencer_stores)
     if len(nodes) < needed:
         who = f"{how.n} copies" + (
@@ -75,7 +79,7 @@ def without_log(catalog: Catalog, name: str) -> Catalog:
     """Remove a log."""
     log = find(catalog, name)
     removed = (*catalog.removed, *(partition.id for partition in log.partitions))
-    return Catalog(tuple(each for each in catalog.logs if each is not log), removed)
+    return Catalog(tuple(each for each in catalog.logs if each is not log), removed[-REMOVED_MAX:])
 
 
 def divided(log: LogSpec, count: int, first_id: int) -> LogSpec:

@@ -53,7 +53,7 @@ class DataLossError(GapError):
 def error_of(failure: Failed, partition: int, *, in_doubt: bool = False) -> ClientError:
     """Return the error for the last failure of a request to a partition, given by its number."""
     text = f"partition {partition}: {failure}"
-    if failure.problem in (*FINAL, Problem.OUT_OF_ORDER, Problem.UNKNOWN_PRODUCER):
+    if failure.problem in (*FINAL, Problem.CLOSED, Problem.OUT_OF_ORDER, Problem.UNKNOWN_PRODUCER):
         return IndefiniteError(text) if in_doubt else RefusedError(text, failure.problem)
     if failure.problem in (Problem.NOT_SEQUENCER, Problem.UNREACHABLE, Problem.SILENT):
         text = f"partition {partition}: no sequencer answers; see: raftdeck status"

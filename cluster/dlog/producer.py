@@ -22,6 +22,7 @@ from cluster.dlog.admin import TIMEOUT_S, Admin
 from cluster.dlog.changes import partition_of
 from cluster.dlog.errors import LogError
 from cluster.dlog.writer import BATCH_BYTES, RECORD_OVERHEAD_BYTES, Chunk, Position, Writer
+from node.dlog.catalog import LogSpec
 from node.dlog.loop import Later
 from node.dlog.records import RECORD_BYTES_MAX, Record, pack, unpack_records
 from node.limits import MIB
@@ -138,7 +139,7 @@ class Producer(Closing):
         records = list(records)
         sizes = _sizes_of(records)
         if partition is not None:
-            partition_of(self._writer.log, partition)
+            self._know(partition)
         parts, start, ends = [], 0, [0, *accumulate(sizes)]
         with self._changed:
             while not self.has_room:
@@ -156,6 +157,20 @@ class Producer(Closing):
                 self._room -= size
                 start = stop
         return Receipt(parts, self._errors)
+
+    def _know(self, partition: int) -> None:
+        """Raise `LogError` unless the partition exists. A split may have made it since we looked."""
+        writer = self._writer
+
+        async def learn(log: LogSpec) -> None:
+            if len(log.partitions) > len(writer.log.partitions):
+                writer.take_back([], log)
+
+        if partition >= len(writer.log.partitions):
+            log = self._admin.log(writer.log.name)
+            if log.partitions[0].id == writer.log.partitions[0].id:
+                self._admin.session.submit(lambda: learn(log)).result()
+        partition_of(writer.log, partition)
 
     def _delivery_for(self, size: int, partition: int | None) -> _Delivery:
         known = self._gathering.get(partition)

@@ -237,12 +237,13 @@ class _Lane:
     async def _react(self, failure: Failed) -> None:
         """Decide what follows a failure of the oldest batch. Mostly the lane just tries again."""
         if failure.log is not None and failure.log.partitions[self._number].closed:
-            pieces = [piece for piece, _ in self._empty()]
-            refusal = error_of(Failed(Problem.BAD_REQUEST, str(failure)), self._number)
-            for piece in pieces:
+            left = self._empty()
+            for piece, in_doubt in left:
                 if piece.chunk.partition is not None:
-                    piece.end(refusal)
-            keyed = [piece for piece in pieces if piece.chunk.partition is None]
+                    # With a producer id, the ended partition would have recognised the batch.
+                    is_unknown = in_doubt and not self._writer.producer
+                    piece.end(error_of(failure, self._number, in_doubt=is_unknown))
+            keyed = [piece for piece, _ in left if piece.chunk.partition is None]
             self._writer.take_back(keyed, failure.log)
             return
         is_forgotten = failure.problem in (Problem.UNKNOWN_PRODUCER, Problem.OUT_OF_ORDER)

@@ -23,6 +23,7 @@ from typing import Final
 from cluster.exits import CommandError, Exit
 from cluster.spec import SPEC_FILE, ClusterSpec
 from cluster.supervisor.operations import Operation, Operations
+from cluster.view.dlog import troubles
 from cluster.view.frames import ClusterFrame, Obstacle, ProcessState
 from cluster.view.tables import lost_quorum
 from cluster.view.voters import groups_with
@@ -71,13 +72,19 @@ class Members:
         """Remove a node, and wait until it has ended."""
         self.change(0, (node,))
         yield from self.until_settled(f"n{node} leaves")
-        return f"its data stays in {self.spec.node_dir(node)}; delete it if you do not need it"
+        advice = self._warning() or "; delete it if you do not need it"
+        return f"its data stays in {self.spec.node_dir(node)}{advice}"
 
     def replace(self, node: int) -> Operation:
         """Put a new node in the place of one, in a single change, and wait for it."""
         (new,) = self.change(1, (node,))
         yield from self.until_settled(f"n{new} takes the place of n{node}")
-        return f"n{new} took the place of n{node}, whose data stays in {self.spec.node_dir(node)}"
+        return f"n{new} took the place of n{node}, whose data stays in {self.spec.node_dir(node)}{self._warning()}"
+
+    def _warning(self) -> str:
+        """Say if the logs have not survived the change."""
+        frame = self._operations.observer.newest_frame(os.getpid())
+        return "".join(f"; WARNING: {line}" for line in troubles(frame))
 
     def change(self, count: int, leaving: tuple[int, ...]) -> tuple[int, ...]:
         """Write down the wish and start the new nodes. Return their numbers."""
@@ -125,7 +132,7 @@ class Members:
                 raise CommandError(
                     Exit.NO_QUORUM,
                     f"{what}, but the change is not complete after {WAIT_S:.0f} s; it goes on: see"
-                    " raftdeck status",
+                    " raftdeck status. If a log waits for a leaving node that will never answer, kill it",
                 )
             yield
 
@@ -154,7 +161,8 @@ class Members:
         }
         if groups_with(self.wanted, rows) == groups:
             answering = [x for x in observer.snapshots() if x.node in self.wanted and rows[x.node]]
-            if not self.spec.leaving or _records_have_moved(answering, self.wanted):
+            alive = {x for x in self.spec.leaving if self._operations.processes[x].state.alive}
+            if not self.spec.leaving or _records_have_moved(answering, self.wanted, alive):
                 self._finish()
         else:
             for node in self.spec.node_ids:
@@ -194,12 +202,20 @@ class Members:
         self.spec = spec
 
 
-def _records_have_moved(staying: Sequence[NodeSnapshot], wanted: tuple[int, ...]) -> bool:
-    """Tell whether the nodes have copied the records of those that leave, as far as they can."""
+def _records_have_moved(
+    staying: Sequence[NodeSnapshot], wanted: tuple[int, ...], alive: set[int]
+) -> bool:
+    """Tell whether the nodes have copied the records of those that leave.
+
+    They give up only on dead nodes. One that is `alive` may just be slow, and have the only copy.
+    """
     logs = [each.dlog for each in staying if each.dlog is not None]
     blocked = {partition for log in logs for partition in log.blocked}
     return len(logs) in (0, len(staying)) and all(
-        set(log.members) == set(wanted) and blocked.issuperset(log.moving) for log in logs
+        set(log.members) == set(wanted)
+        and blocked.issuperset(log.moving)
+        and alive.isdisjoint(log.needed)
+        for log in logs
     )
 
 

@@ -44,7 +44,7 @@ def is_repaired(frame: ClusterFrame) -> bool:
 def troubles(frame: ClusterFrame) -> list[str]:
     """Say what is wrong with the logs, in at most two lines."""
     stuck = [row for row in partitions(frame) if row.problem]
-    more = f" (and {len(stuck) - 1} more partitions)" if len(stuck) > 1 else ""
+    more = f" (and {len(stuck) - 1} more)" if len(stuck) > 1 else ""
     lines = [f"log {row.log}, partition {row.number}{more}: {row.problem}" for row in stuck[:1]]
     if missing := max((report.missing for report in reports(frame).values()), default=0):
         lines.append(f"{missing:,} records of logs have no copy on the nodes that answer")

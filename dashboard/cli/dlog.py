@@ -30,18 +30,20 @@ from dashboard.cli.support import (
     LazyVerb,
     attach,
     cluster_option,
+    confirm_removal,
     json_option,
     note,
     print_json,
     verb,
     why_no_quorum,
+    yes_option,
 )
 from node.dlog.catalog import HASHES, PARTITIONS_MAX, LogSpec
 from node.dlog.copysets import RULES
 from node.dlog.host import names
 from node.dlog.ids import TWITTER
 from node.dlog.messages import Report
-from node.dlog.quorums import COPIES_MAX, Promises, Replication, promises
+from node.dlog.quorums import COPIES_MAX
 from node.dlog.records import RECORD_BYTES_MAX, Record
 from node.limits import MIB
 
@@ -121,11 +123,6 @@ def _settings(log: LogSpec) -> str:
     return "; ".join([*words, "compacted"] if log.compact else words)
 
 
-def _promises(log: LogSpec, members: Sequence[int]) -> Promises:
-    sequencer = (log.nodes or members)[0]
-    return promises(log.placement(0, tuple(members), sequencer, set(members)), members)
-
-
 @verb(
     "create",
     example="raftdeck dlog create orders\nraftdeck dlog create clicks --partitions 8 --copysets cidon",
@@ -172,19 +169,19 @@ def _promises(log: LogSpec, members: Sequence[int]) -> Promises:
 @_common
 def create(name: str, partitions: int, **options: Any) -> None:
     """Create a log, and say what it promises. docs/dlog.md explains the choices."""
+    how = _given(options, "n", "w", "r", "copysets", "block", "scatter")
+    for option, rule in (("block", "sticky"), ("scatter", "cidon")):
+        if option in how and how.get("copysets") != rule:
+            raise click.UsageError(f"--{option} is only for --copysets {rule}")
     with _admin(options) as admin:
-        copies = options["n"] or min(3, len(options["nodes"] or admin.members()))
-        how: dict[str, Any] = {"w": copies // 2 + 1} | _given(
-            options, "w", "r", "copysets", "block", "scatter"
-        )
         log = admin.create(
             name,
             partitions,
-            replication=Replication(copies, **how),
+            replication=admin.replication(options["nodes"], **how),
             sequencer_stores=not options["coordinate"],
             **_given(options, "nodes", "retain_s", "retain_bytes", "compact"),
         )
-        promised = _promises(log, admin.members())
+        promised = log.promises(tuple(admin.members()))
     lines = [f"created {name}: {_settings(log)}", *promised.lines()]
     _show(options, "\n".join(lines), log=log, promises=promised)
 
@@ -210,7 +207,7 @@ def describe(name: str, partitions: Sequence[int], epochs: bool, **options: Any)
     """Show the partitions of a log. END is the offset of the next record."""
     with _admin(options) as admin:
         reports, log = admin.describe(name, partitions or None), admin.log(name)
-        promised = _promises(log, admin.members())
+        promised = log.promises(tuple(admin.members()))
     lines = [f"{name}: {_settings(log)}", *promised.lines(), "", _table(log, reports)]
     lines += [f"partition {n}: {x.now.problem}" for n, x in reports.items() if x.now.problem]
     rows = [
@@ -263,8 +260,14 @@ def _table(log: LogSpec, reports: Mapping[int, Report]) -> str:
     metavar="FILE",
     help="Each line is a record. [stdin]",
 )
-@click.option("--separator", metavar="TEXT", help="What stands before it in a line is the key.")
-@click.option("-p", "--partition", type=int, metavar="P", help="Write to this partition. [by key]")
+@click.option("--separator", metavar="TEXT", help="Split each line at TEXT into key and value.")
+@click.option(
+    "-p",
+    "--partition",
+    type=int,
+    metavar="P",
+    help="Write to this partition. [by key; without keys, one partition for each batch]",
+)
 @click.option(
     "--schema", type=_NATURAL, default=0, metavar="ID", help="Mark the records with this id."
 )
@@ -424,9 +427,7 @@ def seal(name: str, partitions: Sequence[int], accept_loss: bool, **options: Any
         )
 
 
-@verb(
-    "trim", example="raftdeck dlog trim orders --before 1000\nraftdeck dlog trim orders --keep 10"
-)
+@verb("trim", example="raftdeck dlog trim orders --before 1\nraftdeck dlog trim orders --keep 10")
 @_log
 @_partitions
 @click.option(
@@ -455,7 +456,7 @@ def trim(
 
 @verb(
     "alter",
-    example="raftdeck dlog alter orders --retain-s 3600\nraftdeck dlog alter orders --nodes n3,n4,n5",
+    example="raftdeck dlog alter orders --retain-s 3600\nraftdeck dlog alter orders --nodes all",
 )
 @_log
 @_alterable
@@ -494,10 +495,14 @@ def merge(name: str, first: int, second: int, **options: Any) -> None:
 
 @verb("rm", example="raftdeck dlog rm orders")
 @_log
+@yes_option
 @_common
-def rm(name: str, **options: Any) -> None:
+def rm(name: str, yes: bool, **options: Any) -> None:
     """Remove a log with all its records."""
     with _admin(options) as admin:
+        admin.log(name)
+        if not yes:
+            confirm_removal(f"Remove the log {name} with all its records?")
         admin.remove(name)
     _show(options, f"removed {name}", name=name)
 
@@ -533,6 +538,7 @@ def coordinator(**options: Any) -> None:
     """Run a coordinator of unique ids, until Ctrl-C. Start several, and see `raftdeck dlog ids`."""
     with _admin(options) as admin:
         admin.logs()  # fails if there is no quorum
+        note("it runs until Ctrl-C; ask it with: raftdeck dlog ids")
         coordinators.serve(
             admin.map, threading.Event(), lambda n: _show(options, f"coordinator {n}", number=n)
         )

@@ -21,6 +21,7 @@ from dashboard.cli.support import (
     note,
     print_json,
     verb,
+    yes_option,
 )
 
 if TYPE_CHECKING:
@@ -31,7 +32,6 @@ if TYPE_CHECKING:
 TIMEOUT_S: Final = 60.0
 
 file_argument = click.argument("file", type=click.Path(path_type=Path))
-yes_option = click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 
 
 @click.group(

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import sys
 import time
 from typing import TYPE_CHECKING, Any
 
 import click
 
-from cluster.exits import CommandError, Exit
-from dashboard.cli.support import json_option, note, print_json, verb
+from dashboard.cli.support import confirm_removal, json_option, note, print_json, verb, yes_option
 
 if TYPE_CHECKING:
     from cluster.stored import Removed, StoredCluster
@@ -76,7 +74,7 @@ def _described(found: StoredCluster) -> dict[str, Any]:
 
 @verb("rm", example="raftdeck rm deck\nraftdeck rm demo-0102-030405 ./deck --yes")
 @click.argument("clusters", nargs=-1, required=True, metavar="NAME|DIR…")
-@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
+@yes_option
 @json_option
 def rm(clusters: tuple[str, ...], yes: bool, as_json: bool) -> None:
     """Remove the data of stopped clusters: logs, snapshots, recordings. This cannot be undone.
@@ -106,12 +104,8 @@ def rm(clusters: tuple[str, ...], yes: bool, as_json: bool) -> None:
 
 def _ask(found: list[StoredCluster]) -> None:
     """Return if a person agrees; else end the verb."""
-    if not sys.stdin.isatty():
-        raise CommandError(Exit.USAGE, "there is no terminal to ask on; add --yes to remove")
-    for each in found:
-        note(f"{each.name}: {each.disk_bytes / 1e6:,.1f} MB in {each.data_dir}")
-    if not click.confirm("Remove this data for good?", err=True):
-        raise CommandError(Exit.FAILED, "nothing was removed")
+    lines = (f"{each.name}: {each.disk_bytes / 1e6:,.1f} MB in {each.data_dir}" for each in found)
+    confirm_removal("\n".join([*lines, "Remove this data for good?"]))
 
 
 def _say_removed(removed: Removed) -> None:

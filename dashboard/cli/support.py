@@ -383,3 +383,14 @@ def is_of_output(error: OSError) -> bool:
 
 def _interrupt(*_: object) -> None:
     raise KeyboardInterrupt
+
+
+yes_option = click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
+
+
+def confirm_removal(question: str) -> None:
+    """Return if a person agrees. Raises `CommandError`."""
+    if not sys.stdin.isatty():
+        raise CommandError(Exit.USAGE, "there is no terminal to ask on; add --yes to remove")
+    if not click.confirm(question, err=True):
+        raise CommandError(Exit.FAILED, "nothing was removed")

@@ -51,7 +51,11 @@ def _partition(row: PartitionSnapshot, up: frozenset[int]) -> Row:
     leader = f"n{row.sequencer}" if row.sequencer else UNKNOWN
     epoch = row.epochs[-1][0] if row.epochs else UNKNOWN
     write, seal, read = _possible(row.placement, up)
-    able = {"write": write and row.phase == "active", "seal": seal, "read": read}
+    able = {
+        "write": write and row.phase == "active",
+        "seal": seal,
+        "read": read and row.phase in ("active", "ended"),
+    }
     return (
         (f" {name:<14} ", "text"),
         (f"{row.phase:<10} ", "bad" if row.problem else style),
@@ -85,7 +89,7 @@ def _storage(frame: ClusterFrame, size: Size) -> tuple[Row, ...]:
     for copyset, records in copysets.items():
         shared.update(dict.fromkeys(product(copyset, repeat=2), records))
     nodes, most = [part.node for part in frame.nodes], max(shared.values(), default=1)
-    head = " node stored repaired  behind  " + "".join(f"{node:>2} " for node in nodes)
+    head = " node  bytes repaired  behind  " + "".join(f"{node:>2} " for node in nodes)
     rows: list[Row] = [((head, "dim"),)]
     for node in nodes:
         figures = f"{'no answer':>23}"
@@ -99,5 +103,5 @@ def _storage(frame: ClusterFrame, size: Size) -> tuple[Row, ...]:
             for other in nodes
         )
         rows.append(((f" n{node:<3} {figures}  ", "text" if own else "cut"), *cells))
-    words = f"  {len(copysets)} in use; records that two nodes share: █ {most:,}"
+    words = f"  {len(copysets)} in use; █: both nodes have the same {most:,} records"
     return box([("COPYSETS", "title"), (words if copysets else "", "dim")], rows, *size)

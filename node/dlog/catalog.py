@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Set
+from collections.abc import Callable, Set
+from itertools import combinations
 from typing import Annotated, Final
 
 import msgspec
 
 from node.dlog.copysets import rendezvous, with_substitutes
-from node.dlog.quorums import Placement, Replication
+from node.dlog.quorums import Placement, Promises, Replication
 from node.dlog.records import Natural, Nodes
 
 CATALOG_KEY: Final = b"/dlog/catalog"
@@ -16,6 +17,8 @@ HASHES: Final = 1 << 32
 """The hash of a key is its CRC-32C."""
 PARTITIONS_MAX: Final = 1_024
 """In all logs together. Then the catalog has 70 KB, and a node decodes it in 1 ms."""
+REMOVED_MAX: Final = 4 * PARTITIONS_MAX
+"""A node that misses the removal of more partitions than this keeps the records of the first ones."""
 
 
 class Partition(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -63,6 +66,30 @@ class LogSpec(msgspec.Struct, frozen=True):
         elif nodes and not Placement(how, nodes).can_write(up) and len(up & set(nodes)) >= how.w:
             nodes = tuple(sorted(sorted(nodes, key=lambda node: node not in up)[: how.n]))
         return Placement(how, nodes)
+
+    def promises(self, members: Nodes) -> Promises:
+        """Try all sets of failed nodes. A sequencer also needs a majority of the `members`, for Raft."""
+        everyone, minority = set(members), (len(members) - 1) // 2
+        placement = self.placement(0, members, (self.nodes or members)[0], everyone)
+
+        def tolerated(holds: Callable[[Set[int]], bool], at_most: int) -> int:
+            for count in range(1, at_most + 1):
+                if not all(holds(everyone - set(down)) for down in combinations(members, count)):
+                    return count - 1
+            return at_most
+
+        def can_continue(up: Set[int]) -> bool:
+            """Any of these nodes may become the sequencer."""
+            return all(len(up & set(self.candidates(members, x))) >= self.replication.w for x in up)
+
+        durable = tolerated(placement.can_seal, len(members))
+        return Promises(
+            durable=durable,
+            writes=tolerated(placement.can_write, minority),
+            failover=tolerated(can_continue, min(durable, minority)),
+            reads=tolerated(placement.can_read, min(durable, minority)),
+            seal=len(placement.nodes) - durable,
+        )
 
 
 class Catalog(msgspec.Struct, frozen=True):

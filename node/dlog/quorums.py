@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence, Set
-from itertools import chain, combinations
+from collections.abc import Set
+from itertools import chain
 from typing import Annotated, Final
 
 import msgspec
@@ -78,10 +78,9 @@ class Promises(msgspec.Struct, frozen=True):
     failover: int
     """So many nodes may be down, and a new sequencer can seal the epoch and write."""
     reads: int
+    """So many nodes may be down, and consumers get all records. They need copies and a sequencer."""
     seal: int
     """Any so many nodes of the node set are enough for a seal."""
-    overlap: bool
-    """Whether any R nodes of a copyset include one of any W. Only a reader without a sequencer needs it."""
 
     def lines(self) -> list[str]:
         """Say it in words."""
@@ -90,29 +89,3 @@ class Promises(msgspec.Struct, frozen=True):
             f"nodes that may be down: {self.writes} for writes, {self.failover} for a failover, {self.reads} for reads",
             f"a new sequencer must seal {self.seal} of the storage nodes",
         ]
-
-
-def promises(placement: Placement, members: Sequence[int]) -> Promises:
-    """Try all sets of failed nodes. A sequencer also needs a majority of the `members`, for Raft."""
-    how, everyone = placement.replication, set(members)
-
-    def tolerated(holds: Callable[[Set[int]], bool], at_most: int) -> int:
-        for count in range(1, at_most + 1):
-            if not all(holds(everyone - set(down)) for down in combinations(members, count)):
-                return count - 1
-        return at_most
-
-    minority = (len(members) - 1) // 2
-    durable = tolerated(placement.can_seal, len(members))
-    return Promises(
-        durable=durable,
-        writes=tolerated(placement.can_write, minority),
-        failover=max(0, min(durable, minority, len(members) - how.w)),
-        reads=tolerated(placement.can_read, len(members)),
-        seal=len(placement.nodes) - durable,
-        overlap=all(
-            set(read) & set(written)
-            for read in combinations(range(how.n), how.r)
-            for written in combinations(range(how.n), how.w)
-        ),
-    )

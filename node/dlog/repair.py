@@ -32,6 +32,10 @@ class _Walk(msgspec.Struct):
     gaps: dict[int, Gap] = {}
     """By their start."""
     again_at: int = 0
+    silent: set[int] = set()
+    """The nodes that did not answer for a gap, since the walk last went back."""
+    silent_before: set[int] = set()
+    """Those of earlier passes, until this pass is complete."""
 
 
 class Repair:
@@ -60,6 +64,11 @@ class Repair:
             for epoch in known.state.epochs
         )
 
+    def silent(self, known: Known) -> set[int]:
+        """Return the nodes that may have missing records, but did not answer."""
+        walk = self._walks[known.partition.id]
+        return walk.silent | walk.silent_before
+
     def _has_former_members(self, epoch: Epoch) -> bool:
         return not set(epoch.placement.nodes) <= set(self._host.members)
 
@@ -85,6 +94,7 @@ class Repair:
         state, loop = known.state, self._host.loop
         if walk.gaps and loop.now >= walk.again_at:
             walk.offset = min(walk.gaps)
+            walk.silent, walk.silent_before = set(), self.silent(known)
         start = end = max(walk.offset, state.start)
         epoch, gaps = state.epoch_at(start), list[Gap]()
         if epoch is not None and start < state.checkpoint.offset:
@@ -97,6 +107,8 @@ class Repair:
             walk.again_at = loop.now + _AGAIN_NS
         walk.gaps = {gap.start: gap for gap in (*kept, *gaps)}
         walk.offset, walk.reached = end, max(walk.reached, end)
+        if end == walk.reached:
+            walk.silent_before = set()
 
     async def _check(self, epoch: Epoch, span: Describe) -> tuple[int, list[Gap]]:
         """Repair the beginning of a span. Return up to where, and the gaps before that."""
@@ -105,7 +117,9 @@ class Repair:
         if not any(isinstance(each, Gap) for each in own):
             return own[-1].end, []
         nodes = {*host.members, *epoch.placement.nodes}
-        stretch, _ = await copies.survey(host.loop, nodes, span, _TIMEOUT_NS)
+        stretch, answered = await copies.survey(host.loop, nodes, span, _TIMEOUT_NS)
+        if any(isinstance(each, Gap) for each in stretch):
+            self._walks[span.partition].silent |= nodes - answered
         wanted = [
             each
             for each in stretch

@@ -31,7 +31,7 @@ from node.kv import commands
 from node.kv.machine import KeyValueMachine
 from node.kv.model import TO_THE_END
 from node.limits import MIB
-from node.multiraft import MultiRaft
+from node.multiraft import MultiRaft, RequestError
 from node.ports import LogStore, ReplySink, Transport
 from node.raft.messages import Parcel
 from node.raft.types import FOREVER, Buffer, GroupId, NodeId, Role, Term
@@ -286,9 +286,12 @@ class Dlog:
 
     def request(self, client: bytes, parts: Sequence[Buffer]) -> None:
         """See `Service`."""
-        number, request = m.decode(*parts)
+        try:
+            number, request = m.decode(*parts)
+        except ValueError as error:
+            raise RequestError(str(error)) from None
         if not isinstance(request, m.ClientRequest):
-            raise ValueError("only nodes may send this message")
+            raise RequestError("only nodes may send this message")
 
         def respond(reply: m.Reply) -> None:
             self._replies.reply(client, m.encode(number, reply))
@@ -399,6 +402,10 @@ class Dlog:
             if self._raft.groups[self._group_of(partition)].core.leader in (0, self.node)
         )
         stats = storage.log.stats()
+        blocked = [n for n, x in self.sequencers.items() if x.phase == "sealing" and x.problem]
+        needed = {node for known in everything for node in repair.silent(known)}
+        for partition in blocked:
+            needed.update(self.partitions[partition].state.epochs[-1].placement.nodes)
         return DlogSnapshot(
             partitions=tuple(map(self._row, islice(shown, ROWS_MAX))),
             total=len(everything),
@@ -411,11 +418,8 @@ class Dlog:
             missing=sum(map(repair.missing, everything)),
             members=self.members if self._is_current() else (),
             moving=tuple(x.partition.id for x in everything if repair.needs_former_members(x)),
-            blocked=tuple(
-                partition
-                for partition, sequencer in self.sequencers.items()
-                if sequencer.phase == "sealing" and sequencer.problem
-            ),
+            blocked=tuple(blocked),
+            needed=tuple(sorted(needed)),
         )
 
     def _is_current(self) -> bool:

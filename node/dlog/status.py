@@ -70,3 +70,5 @@ class DlogSnapshot:
     """The partitions for which it may still need a node that is not one of `members`."""
     blocked: tuple[int, ...] = ()
     """The partitions that it leads and cannot seal."""
+    needed: tuple[int, ...] = ()
+    """The nodes that may have the only copy of a record that is `missing`, or in a `blocked` partition."""

@@ -14,7 +14,7 @@ from node.lanes.client_wire import (
     encode_refusal,
 )
 from node.limits import DRAIN_FRAMES_MAX, REQUESTS_BYTES_PER_TURN_MAX
-from node.multiraft import MultiRaft
+from node.multiraft import MultiRaft, RequestError
 from node.raft.types import Buffer, GroupId
 from node.sockets import Socket, receive_parts, send_parts
 
@@ -91,7 +91,7 @@ class ClientLane:
             return
         try:
             node.take_request(request)
-        except ValueError as error:
+        except RequestError as error:
             self.refused += 1
             self._refuse(client, place, Status.BAD_REQUEST, str(error))
 

@@ -114,7 +114,8 @@ def test_a_file_comes_back_byte_for_byte_also_after_a_seal(said, tmp_path):
     assert json.loads(said("describe log --json"))["partitions"][0]["start"] == 3
     assert "keeps 9 s" in said("alter log --retain-s 9")
     assert "N=3 W=2" in said("ls")
-    said("rm log")
+    assert "add --yes" in said("rm log", 2)
+    said("rm log --yes")
     assert "no log 'log'" in said("consume log", 1)
 
 
@@ -125,11 +126,12 @@ def test_contradictions_are_refused(said):
         "create x -N 4": "need 4 nodes",
         "create x --coordinate": "need 4 nodes",
         "create a/b": "a name has",
-        "alter log --nodes n1,n2,n9": "different ones of",
+        "alter log --nodes n1,n2,n9": "there is no n9",
         "merge log 0 2": "not neighbours",
         "trim log --before 1": "nothing was trimmed",
         "consume log --from 1": "ends at offset 0",
         "produce log x -p 3": "no partition 3",
+        "create x --block 5": "only for --copysets sticky",
     }.items():
         assert words in said(line, 2)
 
@@ -318,3 +320,24 @@ def test_the_lab_loses_what_it_must_and_the_benches_run(home, capfd):
     assert report("bench ids --quick")["ratios"][0]["holds"]
     rows = [row for row in report("bench dlog --quick")["rows"] if row["section"] == "quorums"]
     assert [row["worked"] for row in rows] == [[n > 0 for n in row["promised"][1:]] for row in rows]
+
+
+@long
+@pytest.mark.parametrize("is_sealed", [False, True])
+def test_a_node_that_has_the_only_copies_leaves_only_after_it_has_answered(home, is_sealed):
+    with launched(home, 4) as (cluster, admin):
+        admin.create("log", nodes=(4,))
+        write(admin, numbered(0, 1_000))
+        if is_sealed:
+            admin.alter("log", nodes=(1,))
+            admin.seal("log")
+        cluster.node.pause("n4", seconds=6)
+        cluster.node.remove("n4")
+        assert read(admin) == list(range(1_000))
+
+
+def test_a_producer_learns_of_the_partitions_of_a_split(admin):
+    admin.create("log")
+    with Producer(admin.endpoints, "log", timeout=WAIT_S) as producer:
+        admin.split("log", 0)
+        assert producer.send(b"1", partition=2).result() == (2, 0)

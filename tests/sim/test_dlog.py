@@ -18,6 +18,12 @@ def test_a_seed_repeats_exactly():
     assert trace_of(7, profile="dlog") == trace_of(7, profile="dlog")
 
 
+def test_the_planted_bugs_still_fit_the_code():
+    for bug in BUGS:
+        with planted(bug):
+            pass
+
+
 @pytest.mark.long("dlog")
 @pytest.mark.parametrize("bug", BUGS)
 def test_a_planted_bug_is_found(bug):

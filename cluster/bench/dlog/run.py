@@ -28,7 +28,7 @@ from cluster.dlog.producer import Producer, Receipt
 from cluster.local import LocalCluster
 from cluster.view import dlog as view
 from cluster.view.frames import ClusterFrame
-from node.dlog.quorums import Replication, promises
+from node.dlog.quorums import Replication
 from node.dlog.records import Record
 from node.limits import KIB, MIB
 
@@ -195,7 +195,7 @@ def _quorums(settings: Settings, say: Say) -> list[Row]:
                 log = admin.create(
                     "N{}-W{}-R{}".format(*quorums), replication=Replication(*quorums)
                 )
-                found = promises(log.placement(0, (1, 2, 3), 1, {1, 2, 3}), (1, 2, 3))
+                found = log.promises((1, 2, 3))
                 promised = found.durable, found.writes, found.reads, found.failover
                 rows.setdefault(log.name, {"who": log.name, "promised": promised, "worked": []})
                 _write_one(admin, log.name)

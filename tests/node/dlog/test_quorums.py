@@ -6,8 +6,9 @@ from itertools import combinations, product
 
 import pytest
 
+from node.dlog.catalog import LogSpec
 from node.dlog.copysets import RULES, p_loss, p_loss_exact, possible, rendezvous, with_substitutes
-from node.dlog.quorums import Placement, Promises, Replication, promises
+from node.dlog.quorums import Placement, Promises, Replication
 
 FIVE = (1, 2, 3, 4, 5)
 
@@ -15,14 +16,20 @@ FIVE = (1, 2, 3, 4, 5)
 @pytest.mark.parametrize(
     ("how", "nodes", "expected"),
     [
-        (Replication(3, 1, 3), FIVE[:3], Promises(0, 2, 0, 0, 3, overlap=True)),
-        (Replication(3, 2, 1), FIVE[:3], Promises(1, 1, 1, 2, 2, overlap=False)),
-        (Replication(3, 3, 1), FIVE[:3], Promises(2, 0, 2, 2, 1, overlap=True)),
-        (Replication(3, 2, 2, "record"), FIVE, Promises(1, 2, 1, 1, 4, overlap=True)),
+        (Replication(3, 1, 3), (), Promises(0, 2, 0, 0, 3)),
+        (Replication(3, 2, 1), (), Promises(1, 1, 1, 1, 2)),
+        (Replication(3, 3, 1), (), Promises(2, 0, 2, 2, 1)),
+        (Replication(3, 3, 1), FIVE[:3], Promises(2, 0, 0, 2, 1)),
+        (Replication(3, 2, 2, "record"), FIVE, Promises(1, 2, 1, 1, 4)),
     ],
 )
 def test_what_a_choice_promises_on_five_nodes(how, nodes, expected):
-    assert promises(Placement(how, nodes), FIVE) == expected
+    assert LogSpec("log", (), how, nodes).promises(FIVE) == expected
+
+
+def test_a_sequencer_that_stores_nothing_needs_a_spare_node_for_a_failover():
+    log = LogSpec("log", (), Replication(3, 3), sequencer_stores=False)
+    assert [log.promises(FIVE[:size]).failover for size in (4, 5)] == [0, 1]
 
 
 @pytest.mark.parametrize(("rule", "w"), list(product(RULES, (1, 2, 3))))
