@@ -86,7 +86,10 @@ class Service(Protocol):
         """Take messages from a peer."""
 
     def request(self, client: bytes, parts: Sequence[Buffer]) -> None:
-        """Take a request from a client. Raises ValueError if it is malformed."""
+        """Take a request from a client. Raises `RequestError`."""
+
+    def note_leaving(self, nodes: tuple[int, ...]) -> None:
+        """Note which nodes leave the cluster. They still run, also when they no longer vote."""
 
     def peer_lost(self, peer: NodeId) -> None:
         """Note that a peer's process has died."""

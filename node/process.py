@@ -17,7 +17,16 @@ import msgspec
 import zmq
 
 from node.assembly import Member, Ports, assemble
-from node.config import DISK_ENGINES, LANES, ConfigError, Lane, NodeConfig, check_members, lane_path
+from node.config import (
+    DISK_ENGINES,
+    LANES,
+    NODES_MAX,
+    ConfigError,
+    Lane,
+    NodeConfig,
+    check_members,
+    lane_path,
+)
 from node.console import say
 from node.dlog.directory import DlogDirectory
 from node.dlog.service import DlogPorts
@@ -456,13 +465,16 @@ class NodeProcess:
 
     def _members(self, args: Mapping[str, Any], _: int) -> bool:
         """Change the voters of all groups that this node leads. The supervisor repeats it until done."""
-        voters = args.get("voters")
-        if not isinstance(voters, list) or not all(type(node) is int for node in voters):
-            raise AdminError("members: a list of node numbers is needed")
+        voters, leaving = args.get("voters", 0), args.get("leaving", [])
+        for nodes in (voters, leaving):
+            if not isinstance(nodes, list) or not all(type(node) is int for node in nodes):
+                raise AdminError("members: a list of node numbers is needed")
         try:
             check_members(tuple(voters))
         except ConfigError as error:
             raise AdminError(str(error)) from None
+        if self._node.service is not None:
+            self._node.service.note_leaving(tuple(leaving[:NODES_MAX]))
         self._node.change_voters(
             tuple(NodeId(node) for node in sorted(voters)), self._clock.now_ns()
         )

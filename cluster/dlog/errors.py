@@ -56,5 +56,5 @@ def error_of(failure: Failed, partition: int, *, in_doubt: bool = False) -> Clie
     if failure.problem in (*FINAL, Problem.CLOSED, Problem.OUT_OF_ORDER, Problem.UNKNOWN_PRODUCER):
         return IndefiniteError(text) if in_doubt else RefusedError(text, failure.problem)
     if failure.problem in (Problem.NOT_SEQUENCER, Problem.UNREACHABLE, Problem.SILENT):
-        text = f"partition {partition}: no sequencer answers; see: raftdeck status"
+        text = f"partition {partition}: no answer from a sequencer in time; see: raftdeck status"
     return NoQuorumIndefiniteError(text) if in_doubt else NoQuorumDefiniteError(text)

@@ -68,7 +68,8 @@ class Receipt(NamedTuple):
 
     def result(self) -> Position:
         """Return the position of the first record. Raises the first error of any record."""
-        outcomes = self.outcomes()
+        if not (outcomes := self.outcomes()):
+            raise LogError("no record was sent, so there is no position")
         for each in outcomes:
             if isinstance(each, ClientError):
                 raise each

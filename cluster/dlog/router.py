@@ -25,12 +25,16 @@ class Router:
     def __init__(self, loop: Loop, nodes: Callable[[], Collection[int]]) -> None:
         self.loop, self.nodes = loop, nodes
         self.sequencers: dict[int, int] = {}
+        self.reached: dict[int, int] = {}
+        """An offset that each partition has reached."""
 
     async def locate(self, partition: int, offset: int | None, deadline: int) -> Place | Failed:
         """See `Locate`."""
         wait_ms = max(0, min(WAIT_MS, (deadline - self.loop.now) // MS))
         reply = await self.ask(Locate(partition, offset, wait_ms), deadline)
         assert isinstance(reply, Place | Failed)
+        if isinstance(reply, Place):
+            self.reached[partition] = reply.released
         return reply
 
     async def ask(self, request: Request, deadline: int, timeout: int = SECOND) -> Reply:

@@ -14,6 +14,7 @@ from itertools import count
 from typing import Final, NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
 from cluster.client.types import ClientError
 from cluster.dlog.errors import FINAL, error_of
@@ -79,6 +80,8 @@ class _Piece(NamedTuple):
 class _Batch(msgspec.Struct):
     pieces: list[_Piece]
     request: Append
+    reached: int
+    """An offset that the partition had reached before the first try."""
     answer: Later[Reply] | None = None
     doubts: int = 0
     """Attempts that were not definitely refused."""
@@ -205,7 +208,7 @@ class _Lane:
             if isinstance(reply, Failed):
                 return reply
             if isinstance(reply, Done):
-                offset = reply.offset
+                offset = self._router.reached[self._id] = reply.offset
                 for piece in batches.popleft().pieces:
                     piece.end(Position(self._number, offset))
                     offset += len(piece.places)
@@ -222,16 +225,23 @@ class _Lane:
             pieces.append(self._waiting.popleft())
             records += chunk.records if is_whole else map(chunk.records.__getitem__, places)
         payload, origin = pack(records), self._origin
-        self._origin = msgspec.structs.replace(origin, sequence=origin.sequence + len(records))
-        return _Batch(pieces, Append(self._id, origin, crc32c(payload), payload))
+        self._origin = replace(origin, sequence=origin.sequence + len(records))
+        return _Batch(
+            pieces,
+            Append(self._id, origin, crc32c(payload), payload),
+            self._router.reached.get(self._id, 0),
+        )
 
     def _send(self, node: int, batch: _Batch, timeout: int) -> None:
         def answered(reply: Reply) -> None:
             batch.doubts -= isinstance(reply, Failed) and reply.problem.is_definite
             self._changed.fire()
 
+        request = (
+            replace(batch.request, tried_from=batch.reached) if batch.doubts else batch.request
+        )
         batch.doubts += 1
-        batch.answer = self._loop.ask(node, batch.request, timeout)
+        batch.answer = self._loop.ask(node, request, timeout)
         batch.answer.then(answered)
 
     async def _react(self, failure: Failed) -> None:

@@ -28,9 +28,9 @@ from cluster.view.frames import ClusterFrame, Obstacle, ProcessState
 from cluster.view.tables import lost_quorum
 from cluster.view.voters import groups_with
 from node.config import NODES_MAX
+from node.dlog.copysets import with_substitutes
 from node.identity import write_atomically
 from node.raft.quorum import quorum_size
-from node.status.metrics import NodeSnapshot
 
 LOOK_S: Final = 0.1
 WAIT_S: Final = 100.0
@@ -132,7 +132,7 @@ class Members:
                 raise CommandError(
                     Exit.NO_QUORUM,
                     f"{what}, but the change is not complete after {WAIT_S:.0f} s; it goes on: see"
-                    " raftdeck status. If a log waits for a leaving node that will never answer, kill it",
+                    " raftdeck status. If logs wait for nodes that are down or frozen, start or resume these",
                 )
             yield
 
@@ -159,16 +159,39 @@ class Members:
             *range(self.spec.groups + further),
             *(x.group for own in rows.values() for x in own),
         }
-        if groups_with(self.wanted, rows) == groups:
-            answering = [x for x in observer.snapshots() if x.node in self.wanted and rows[x.node]]
-            alive = {x for x in self.spec.leaving if self._operations.processes[x].state.alive}
-            if not self.spec.leaving or _records_have_moved(answering, self.wanted, alive):
-                self._finish()
+        answering = {node for node, own in rows.items() if own}
+        if groups_with(self.wanted, rows) == groups and self._records_have_moved(answering):
+            self._finish()
         else:
-            for node in self.spec.node_ids:
-                if rows[node]:
-                    observer.tell(node, "members", {"voters": list(self.wanted)})
+            wish = {"voters": list(self.wanted), "leaving": list(self.spec.leaving)}
+            for node in sorted(answering):
+                observer.tell(node, "members", wish)
         observer.poll()
+
+    def _records_have_moved(self, answering: set[int]) -> bool:
+        """Tell whether the nodes have copied the log records of those that leave.
+
+        They give up only on dead nodes. One that is alive may just be slow, and have the only copy.
+        """
+        logs = {x.node: x.dlog for x in self._operations.observer.snapshots() if x.dlog}
+        staying = answering & set(self.wanted)
+        if not self.spec.leaving or staying.isdisjoint(logs):
+            return True
+        if not staying <= logs.keys():
+            return False
+        alive = {x for x in self.spec.leaving if self._operations.processes[x].state.alive}
+        for copyset, _ in (each for node in alive & logs.keys() for each in logs[node].copysets):
+            holders = with_substitutes(copyset, self.wanted)
+            if 2 * len(staying.intersection(holders)) <= len(holders):
+                return False
+        blocked = {partition for node in staying for partition in logs[node].blocked}
+        return all(
+            set(log.members) == set(self.wanted)
+            and blocked.issuperset(log.moving)
+            and alive.issubset(log.leaving)
+            and alive.isdisjoint(log.needed)
+            for log in map(logs.__getitem__, staying)
+        )
 
     def _finish(self) -> None:
         """Stop the nodes that no group needs any more. Begin again with those for which that failed."""
@@ -200,23 +223,6 @@ class Members:
         except OSError as error:
             raise CommandError(Exit.UNFIT, f"{spec.data_dir}: {error.strerror}") from None
         self.spec = spec
-
-
-def _records_have_moved(
-    staying: Sequence[NodeSnapshot], wanted: tuple[int, ...], alive: set[int]
-) -> bool:
-    """Tell whether the nodes have copied the records of those that leave.
-
-    They give up only on dead nodes. One that is `alive` may just be slow, and have the only copy.
-    """
-    logs = [each.dlog for each in staying if each.dlog is not None]
-    blocked = {partition for log in logs for partition in log.blocked}
-    return len(logs) in (0, len(staying)) and all(
-        set(log.members) == set(wanted)
-        and blocked.issuperset(log.moving)
-        and alive.isdisjoint(log.needed)
-        for log in logs
-    )
 
 
 def _check_quorum(

@@ -250,6 +250,8 @@ def _warn(lost: LostCluster) -> None:
         "That entry may be much older than the time when the node last ran.\n"
         "If you can get the directory of a lost node back, do that instead.\n"
     )
+    if any(lost.spec.data_dir.glob("n*/dlog")):
+        note("ALL records of the distributed logs are LOST too. The logs come back empty.\n")
 
 
 def _ask() -> None:

@@ -34,6 +34,7 @@ class Host(Protocol):
     node: int
     loop: Loop
     members: Nodes
+    leaving: Nodes
     partitions: dict[int, Known]
 
     def up(self) -> set[int]:

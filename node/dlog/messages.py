@@ -42,6 +42,8 @@ class Append(Request, frozen=True):
     origin: Origin
     crc: int
     payload: Any = None
+    tried_from: Natural | None = None
+    """If an earlier try may be in the log: an offset below which it cannot be."""
 
 
 class Locate(Request, frozen=True):

@@ -31,6 +31,8 @@ class ProducerState(Value, frozen=True):
     producer: int
     epoch: int
     batches: tuple[Written, ...] = ()
+    offset: int = 0
+    """That of its newest batch."""
 
 
 class Producers:
@@ -51,11 +53,11 @@ class Producers:
                 return batch.offset
         return None
 
-    def check(self, origin: Origin) -> None:
-        """Raise `RefusalError` unless this is the next batch of its producer."""
+    def check(self, origin: Origin, tried_from: int | None = None) -> None:
+        """Raise `RefusalError` unless this is the next batch of its producer. See `Append`."""
         known = self._states.get(origin.producer)
         if known is None:
-            if origin.producer and origin.sequence:
+            if origin.producer and (origin.sequence or self._may_have_forgotten(tried_from)):
                 raise RefusalError(Problem.UNKNOWN_PRODUCER)
             return
         if origin.epoch < known.epoch:
@@ -63,6 +65,12 @@ class Producers:
         last = known.batches[-1] if known.batches and known.epoch == origin.epoch else None
         if origin.sequence != (last.sequence + last.count if last else 0):
             raise RefusalError(Problem.OUT_OF_ORDER)
+
+    def _may_have_forgotten(self, offset: int | None) -> bool:
+        """Tell whether a producer may be forgotten that has written at an offset, or later."""
+        if offset is None or len(self._states) < PRODUCERS_MAX:
+            return False
+        return offset < next(iter(self._states.values())).offset
 
     def add(self, head: Head) -> None:
         """Note the next batch of the log."""
@@ -72,6 +80,8 @@ class Producers:
         known = self._states.pop(origin.producer, None)
         before = known.batches if known and known.epoch == origin.epoch else ()
         batches = (*before, Written(origin.sequence, head.count, head.offset))[-BATCHES_KEPT:]
-        self._states[origin.producer] = ProducerState(origin.producer, origin.epoch, batches)
+        self._states[origin.producer] = ProducerState(
+            origin.producer, origin.epoch, batches, head.offset
+        )
         if len(self._states) > PRODUCERS_MAX:
             del self._states[next(iter(self._states))]

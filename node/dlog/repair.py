@@ -116,7 +116,7 @@ class Repair:
         own = copies.merge({host.node: self._storage.describe(span)}, span.start, span.end)
         if not any(isinstance(each, Gap) for each in own):
             return own[-1].end, []
-        nodes = {*host.members, *epoch.placement.nodes}
+        nodes = {*host.members, *host.leaving, *epoch.placement.nodes}
         stretch, answered = await copies.survey(host.loop, nodes, span, _TIMEOUT_NS)
         if any(isinstance(each, Gap) for each in stretch):
             self._walks[span.partition].silent |= nodes - answered

@@ -39,6 +39,7 @@ CHECKPOINT_NS: Final = SECOND
 CHECKPOINT_BATCHES: Final = 1_024
 TAIL_BATCHES_MAX: Final = 4 * CHECKPOINT_BATCHES
 """Batches after the committed checkpoint. Recovery reads their heads in one message of 300 KB."""
+_ADD_NODES: Final = "; see: raftdeck node add"
 
 
 class _Flight(msgspec.Struct):
@@ -71,8 +72,14 @@ class Sequencer:
 
     @property
     def is_ready(self) -> bool:
-        """Whether `released` is the end of the partition."""
+        """Whether it can answer an append."""
         return self.phase in ("active", "ended")
+
+    @property
+    def knows_end(self) -> bool:
+        """Whether `released` is the end of the partition. That also holds if it lacks nodes for an epoch."""
+        is_closed = self.phase == "opening" and self._known.state.open_epoch is None
+        return self.is_ready or (is_closed and self._problem.endswith(_ADD_NODES))
 
     @property
     def problem(self) -> str:
@@ -128,7 +135,7 @@ class Sequencer:
             return f"partition {waiting[0]} must end first"
         nodes, needed = known.log.candidates(host.members, host.node), known.log.replication.w
         if len(nodes) < needed and not known.partition.closed:
-            return f"the log needs {needed} storage nodes; see: raftdeck node add"
+            return f"the log needs {needed} storage nodes{_ADD_NODES}"
         return ""
 
     async def _lead(self) -> None:
@@ -195,7 +202,7 @@ class Sequencer:
             return Done(offset) if flight is None else await flight.answer
         if self.phase == "ended":
             return Failed(Problem.CLOSED, log=self._known.log)
-        self._accepted.check(request.origin)
+        self._accepted.check(request.origin, request.tried_from)
         flight = _Flight(self._number(request, times), Later())
         self._accepted.add(flight.head)
         self._window.append(flight)

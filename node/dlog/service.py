@@ -71,6 +71,7 @@ class Dlog:
         self.node: int = raft.pulse.node
         self.loop = Loop(self._send, (ports.incarnation % (1 << 20) << 42) + 1)
         self.members: Nodes = ()
+        self.leaving: Nodes = ()
         self.partitions: dict[int, Known] = {}
         self.sequencers: dict[int, Sequencer] = {}
         self.storage: Storage | None = None
@@ -119,6 +120,12 @@ class Dlog:
     def peer_lost(self, peer: NodeId) -> None:
         """See `Service`."""
         self.loop.lost(peer)
+
+    def note_leaving(self, nodes: Nodes) -> None:
+        """See `Service`. They may have the copies of nodes that have left before."""
+        if not set(nodes) <= set(self.leaving):
+            self.leaving = nodes
+            self._begin_repair()
 
     def _follow_root(self) -> None:
         """Take the members and the catalog from group 0."""
@@ -233,7 +240,8 @@ class Dlog:
 
     def has_space(self, size: int) -> bool:
         """See `Host`."""
-        return not self._disk.disk_full and size <= self._disk.write_bytes_max
+        is_full = self._disk.disk_full or (self.storage is not None and self.storage.log.disk_full)
+        return not is_full and size <= self._disk.write_bytes_max
 
     def propose(self, partition: int, term: int, state: PartitionState) -> bool:
         """See `Host`."""
@@ -372,13 +380,13 @@ class Dlog:
 
         def has_answer() -> bool:
             sequencer = self.sequencers.get(request.partition)
-            if sequencer is not None and sequencer.is_ready:
+            if sequencer is not None and sequencer.knows_end:
                 return offset != sequencer.released or known.state.ended
             return offset is not None and offset < known.state.checkpoint.offset
 
         answers = await self.loop.until(has_answer, known.changed, request.wait_ms * MS)
         state, sequencer = known.state, self.sequencers.get(request.partition)
-        if sequencer is not None and sequencer.is_ready:
+        if sequencer is not None and sequencer.knows_end:
             released, node = sequencer.released, self.node
         elif answers:
             released, node = state.checkpoint.offset, 0
@@ -417,6 +425,7 @@ class Dlog:
             behind=sum(map(repair.behind, everything)),
             missing=sum(map(repair.missing, everything)),
             members=self.members if self._is_current() else (),
+            leaving=self.leaving,
             moving=tuple(x.partition.id for x in everything if repair.needs_former_members(x)),
             blocked=tuple(blocked),
             needed=tuple(sorted(needed)),

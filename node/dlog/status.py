@@ -66,6 +66,8 @@ class DlogSnapshot:
     missing: int = 0
     """Records that no node had that answered."""
     members: tuple[int, ...] = ()
+    leaving: tuple[int, ...] = ()
+    """The nodes that it also asks for missing records."""
     moving: tuple[int, ...] = ()
     """The partitions for which it may still need a node that is not one of `members`."""
     blocked: tuple[int, ...] = ()

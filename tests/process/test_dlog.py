@@ -341,3 +341,24 @@ def test_a_producer_learns_of_the_partitions_of_a_split(admin):
     with Producer(admin.endpoints, "log", timeout=WAIT_S) as producer:
         admin.split("log", 0)
         assert producer.send(b"1", partition=2).result() == (2, 0)
+
+
+@long
+def test_records_also_leave_the_node_that_has_taken_them_over(home):
+    with launched(home, 5) as (cluster, admin):
+        admin.create("log", nodes=(1,))
+        write(admin, numbered(0, 100))
+        cluster.node.stop("n2", seconds=6)  # it takes the place of n1
+        cluster.node.remove("n1")
+        assert read(admin) == list(range(100))
+        cluster.node.remove("n2")
+        assert read(admin) == list(range(100))
+
+
+@long
+def test_a_log_can_be_read_if_too_few_nodes_are_left_to_write(home):
+    with launched(home) as (cluster, admin):
+        admin.create("log")
+        write(admin, numbered(0, 10))
+        cluster.node.remove("n2,n3")
+        assert read(admin) == list(range(10))
