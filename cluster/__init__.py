@@ -2,6 +2,7 @@
 
     from cluster import AsyncClient, Client, ClusterSpec, LocalCluster, Store
     from cluster import Admin, Consumer, Producer, Record, Replication
+    from cluster import GroupConsumer, Percolator, TransactionalProducer
 
 Each is imported when it is first asked for: `raftdeck --help` needs none of them.
 """
@@ -14,9 +15,12 @@ if TYPE_CHECKING:
     from cluster.dlog.admin import Admin
     from cluster.dlog.aio import AsyncAdmin, AsyncConsumer, AsyncProducer
     from cluster.dlog.consumer import Consumer
+    from cluster.dlog.group_consumer import GroupConsumer
     from cluster.dlog.producer import Producer
+    from cluster.dlog.transactional import TransactionalProducer
     from cluster.etcd.store import Store
     from cluster.local import LocalCluster
+    from cluster.percolator.client import Percolator
     from cluster.spec import ClusterSpec
     from node.dlog.quorums import Replication
     from node.dlog.records import Record
@@ -30,11 +34,14 @@ __all__ = [
     "Client",
     "ClusterSpec",
     "Consumer",
+    "GroupConsumer",
     "LocalCluster",
+    "Percolator",
     "Producer",
     "Record",
     "Replication",
     "Store",
+    "TransactionalProducer",
 ]
 
 _HOMES: Final = {
@@ -49,6 +56,9 @@ _HOMES: Final = {
     "AsyncAdmin": "cluster.dlog.aio",
     "AsyncProducer": "cluster.dlog.aio",
     "AsyncConsumer": "cluster.dlog.aio",
+    "GroupConsumer": "cluster.dlog.group_consumer",
+    "TransactionalProducer": "cluster.dlog.transactional",
+    "Percolator": "cluster.percolator.client",
     "Record": "node.dlog.records",
     "Replication": "node.dlog.quorums",
 }

@@ -32,8 +32,8 @@ import msgspec
 
 from cluster.actions import ActionResult
 from cluster.control import REQUEST_TIMEOUT_S, Control, FrameStream
-from cluster.etcd.endpoints import HOST, Published
 from cluster.exits import CommandError, Exit, exit_of_node
+from cluster.gateway.endpoints import HOST, Api, Published
 from cluster.paths import (
     FileLock,
     Holder,
@@ -287,8 +287,8 @@ class LocalCluster:
             alive = len(frame.nodes) - len(ended)
             return all(len(frame.following(group)) == alive for group in groups)
 
-        if self.spec.etcd:
-            self.etcd_endpoints(timeout_s)
+        for api in self.spec.apis:
+            self.api_endpoints(api, timeout_s)
         return self.wait_for(ready, timeout_s, "the nodes have not elected a leader")
 
     def _not_ready(self, ended: list[NodeFrame], nodes: int) -> CommandError:
@@ -360,22 +360,34 @@ class LocalCluster:
         nodes = {NodeId(node): lane_endpoint(self.run_dir, node, "client") for node in members}
         return Endpoints(bytes.fromhex(self.spec.cluster_id), nodes, self.spec.groups, self.run_dir)
 
-    def etcd_endpoints(self, timeout_s: float = READY_TIMEOUT_S) -> dict[int, str]:
-        """Return "HOST:PORT" of etcd's API for each node. Raises `CommandError`."""
-        if not self.spec.etcd:
-            text = f"cluster {self.spec.name} does not serve etcd's API; stop it, and start it with --etcd"
+    def etcd_endpoints(self) -> dict[int, str]:
+        """See `api_endpoints`."""
+        return self.api_endpoints("etcd")
+
+    def kafka_bootstrap(self) -> str:
+        """Return the addresses for `bootstrap.servers`, with commas between them. Raises `CommandError`."""
+        return ",".join(self.api_endpoints("kafka").values())
+
+    def api_endpoints(self, api: Api, timeout_s: float = READY_TIMEOUT_S) -> dict[int, str]:
+        """Return "HOST:PORT" of an API for each node. Raises `CommandError`."""
+        if api not in self.spec.apis:
+            text = f"cluster {self.spec.name} does not serve {api}'s API; stop it, and start it with --{api}"
             raise CommandError(Exit.USAGE, text)
 
         def has_ports(frame: ClusterFrame) -> bool:
-            published = Published.read(self.run_dir)
+            published = Published.read(self.run_dir, api)
             if published.problem:
                 raise CommandError(
-                    Exit.UNFIT, f"{published.problem}; choose another --etcd-port, or 0"
+                    Exit.UNFIT, f"{published.problem}; choose another --{api}-port, or 0"
                 )
             return published.ports.keys() == {part.node for part in frame.nodes}
 
-        self.wait_for(has_ports, timeout_s, "the etcd gateway has not started; see supervisor.log")
-        return {node: f"{HOST}:{port}" for node, port in Published.read(self.run_dir).ports.items()}
+        self.wait_for(
+            has_ports, timeout_s, f"the {api} gateway has not started; see supervisor.log"
+        )
+        return {
+            node: f"{HOST}:{port}" for node, port in Published.read(self.run_dir, api).ports.items()
+        }
 
     def client(self) -> Client:
         """Return a new client of this cluster. The caller closes it."""
@@ -403,6 +415,8 @@ def _start_supervisor(spec: ClusterSpec, lifeline: int | None, program: NodeProg
     """
     if spec.etcd:
         require_extra("etcd", "aetcd")
+    if spec.kafka:
+        require_extra("kafka", "kafka")
     if spec.engine in DISK_ENGINES:
         require_extra("engines", DISK_ENGINES[spec.engine][2])
     if (found := load_spec(spec.data_dir)) is not None:

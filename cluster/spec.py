@@ -23,6 +23,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from cluster.exits import CommandError, Exit
+from cluster.gateway.endpoints import APIS, Api
 from cluster.paths import check_name
 from node.config import NODES_MAX, ConfigError, NodeConfig, NodeSettings, policy_from
 from node.identity import write_atomically
@@ -84,6 +85,11 @@ class ClusterSpec(NodeSettings):
     def node_ids(self) -> tuple[int, ...]:
         """Return the numbers of the present nodes."""
         return self.members or tuple(range(1, self.nodes + 1))
+
+    @property
+    def apis(self) -> list[Api]:
+        """The APIs of other systems that the cluster serves."""
+        return [api for api in APIS if getattr(self, api)]
 
     def node_dir(self, node: int) -> Path:
         """Return a node's own data directory."""
@@ -188,7 +194,7 @@ def _typed(document: dict[str, Any]) -> dict[str, Any]:
     known = {spec.name for spec in fields(ClusterSpec)} - {"data_dir"}
     if unknown := sorted(document.keys() - known - _IGNORED):
         raise CommandError(Exit.USAGE, f"unknown key {unknown[0]!r}")
-    for name in ("power_loss", "etcd"):
+    for name in ("power_loss", *APIS):
         if type(document.get(name, False)) is not bool:
             raise ValueError(f"{name} is true or false")
     typed = {name: value for name, value in document.items() if name in known}

@@ -129,6 +129,11 @@ class NodeSettings:
     etcd_port: int = _setting(
         2379, "With --etcd: the port of n1; the others follow. 0: any free ports.", "PORT"
     )
+    kafka: bool = False
+    """Whether the cluster serves Kafka's API (`cluster.kafka`)."""
+    kafka_port: int = _setting(
+        9092, "With --kafka: the port of n1; the others follow. 0: any free ports.", "PORT"
+    )
     power_loss: bool = False
     """Whether unsynced data stays in the memory of the process, so that a power cut can be simulated
     (`wal.faults.power_loss`).
@@ -152,6 +157,11 @@ class NodeSettings:
         _require_int("retain_s", self.retain_s, 0, RETAIN_S_MAX)
         _require_int("history_bytes", self.history_bytes, 0, HISTORY_BYTES_MAX)
         _require_int("etcd_port", self.etcd_port, 0, 65_535 - NODES_MAX)
+        _require_int("kafka_port", self.kafka_port, 0, 65_535 - NODES_MAX)
+        if self.kafka and not self.dlog_groups:
+            raise ConfigError(
+                "dlog_groups: Kafka's topics are logs, so they need at least one group"
+            )
         if self.engine not in ENGINES:
             raise ConfigError(f"engine: {self.engine!r} is not one of {', '.join(ENGINES)}")
         if self.engine in DISK_ENGINES and self.groups > ENGINE_GROUPS_MAX:
@@ -300,6 +310,7 @@ _JSON_TYPES: Final[dict[str, type]] = {
     "wal": dict,
     "compression": str,
     "etcd": bool,
+    "kafka": bool,
     "power_loss": bool,
     "recovery": str,
     "entry_options": dict,

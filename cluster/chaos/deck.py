@@ -70,6 +70,13 @@ class Deck:
         defaults: dict[str, Any] = {"etcd": True, "etcd_port": 0, "wal": SyncPolicy()}
         return self.cluster(nodes, **defaults | settings)
 
+    def kafka(
+        self, nodes: int = 3, **settings: Any
+    ) -> contextlib.AbstractContextManager[LocalCluster]:
+        """As `cluster`, with Kafka's API on free ports: see `LocalCluster.kafka_bootstrap`."""
+        defaults: dict[str, Any] = {"kafka": True, "kafka_port": 0, "wal": SyncPolicy()}
+        return self.cluster(nodes, **defaults | settings)
+
     def play(self, scenario: str | Path) -> Result:
         """Run a scenario, by its name or file. Raises AssertionError if the verdict is not `pass`."""
         __tracebackhide__ = True

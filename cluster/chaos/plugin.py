@@ -28,7 +28,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 @pytest.fixture
 def raftdeck(request: pytest.FixtureRequest, tmp_path: Path) -> Deck:
-    """Start real clusters that a test can break: `raftdeck.cluster(5)`, `.etcd(3)`, `.play(FILE)`."""
+    """Start real clusters that a test can break: `raftdeck.cluster(5)`, `.etcd(3)`, `.kafka(3)`, `.play(FILE)`."""
     from cluster.chaos.deck import Deck
 
     seed, out = (request.config.getoption(f"--raftdeck-{name}") for name in ("seed", "out"))

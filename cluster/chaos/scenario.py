@@ -41,7 +41,17 @@ FILE_BYTES_MAX: Final = 1 << 20
 EXPECTATIONS: Final = ("writes", "no writes", "strike")
 """What a step can expect, besides the conditions of `status --wait`."""
 WorkloadKind = Literal[
-    "register", "cas", "set", "counter", "bank", "list-append", "files", "watch", "lock", "log"
+    "register",
+    "cas",
+    "set",
+    "counter",
+    "bank",
+    "list-append",
+    "files",
+    "watch",
+    "lock",
+    "log",
+    "percolator",
 ]
 
 
@@ -230,7 +240,10 @@ def check(scenario: Scenario) -> None:
         raise _wrong(f"engine: valid are {', '.join(ENGINES)}")
     if workload.kind in ("set", "bank", "list-append", "watch", "lock") and shape.groups > 1:
         raise _wrong(f"the workload {workload.kind} reads several keys at once; it needs one group")
-    if workload.kind in ("bank", "list-append", "watch") and not 2 <= workload.keys <= 100:
+    if (
+        workload.kind in ("bank", "list-append", "watch", "percolator")
+        and not 2 <= workload.keys <= 100
+    ):
         raise _wrong(f"the workload {workload.kind} needs 2 to 100 keys")
     known: list[str] = []
     latest = 0.0

@@ -38,6 +38,7 @@ from cluster.dlog.reader import Entry
 from cluster.etcd.store import Store as EtcdStore
 from cluster.etcd.store import with_prefix
 from cluster.load.workload import read_input, standard_library
+from cluster.percolator.client import Percolator, Snapshot
 from node.kv import model
 from node.kv.commands import Operation, OutcomeCode, cas
 from node.kv.model import Event
@@ -450,6 +451,36 @@ class Records(Workload):
         )
 
 
+class PercolatorBank(Bank):
+    """The bank, in transactions with snapshot isolation. Its accounts may be in different groups."""
+
+    def connect(self, store: Store, closing: contextlib.ExitStack) -> None:
+        """Open the client."""
+        assert isinstance(store, Client), "only raftdeck has Percolator"
+        self._store = closing.enter_context(Percolator(store.endpoints, ttl_ms=500, timeout=2))
+
+    def change(self, store: Store, rng: Random) -> bool:
+        """Move 1, unless the account is empty."""
+        source, target = rng.sample(range(self._traffic.keys), 2)
+
+        def transfer() -> Outcome:
+            with self._store.transaction() as transaction:
+                if not self._balance(transaction, source):
+                    return Outcome(OutcomeCode.CONFLICT, 0)
+                for one, by in ((source, -1), (target, 1)):
+                    transaction.put(self._key(one), b"%d" % (self._balance(transaction, one) + by))
+            return Outcome(OutcomeCode.OK, 0)
+
+        return self._write("transfer", 0, (source, target, 1), transfer)
+
+    def _balance(self, transaction: Snapshot, account: int) -> int:
+        return int(transaction.get(self._key(account)) or BALANCE)
+
+    def _look(self, reader: Reader, which: int) -> Seen:
+        with self._store.transaction() as transaction:
+            return tuple(self._balance(transaction, x) for x in range(self._traffic.keys)), None
+
+
 def _etcd(reader: Reader) -> EtcdStore:
     if isinstance(reader, OneNode):
         return EtcdStore(reader.client, mode=LOCAL, node=reader.node)
@@ -480,4 +511,5 @@ WORKLOADS: Final[Mapping[WorkloadKind, type[Workload]]] = {
     "watch": Watched,
     "lock": Locked,
     "log": Records,
+    "percolator": PercolatorBank,
 }

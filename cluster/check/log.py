@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import chain, islice
 from typing import Final
 
@@ -26,10 +26,15 @@ class Write:
     producer: object
     record: Record
     outcome: Position | ClientError | None = None
+    transaction: object = None
+    fate: Status | None = None
+    """Whether its transaction has committed, has not, or may have."""
 
     @property
     def status(self) -> Status:
-        """Whether it is in the log, is not, or may be."""
+        """Whether it is in the log, is not, or may be. Records of aborted transactions are not."""
+        if self.fate is not None:
+            return self.fate
         if isinstance(self.outcome, Position):
             return Status.OK
         return Status.FAIL if isinstance(self.outcome, DefiniteError) else Status.INFO
@@ -50,6 +55,8 @@ class LogHistory:
     closed: set[tuple[int, int, int, int]] = field(default_factory=set)
     """Partition, number, start and end of each closed epoch that any node has shown."""
     compacted: bool = False
+    has_markers: bool = False
+    """Whether it has transactions. Then the consumers have read only committed records."""
 
 
 def check_log(history: LogHistory) -> Finding:
@@ -58,6 +65,7 @@ def check_log(history: LogHistory) -> Finding:
         ("one record per offset", _two_records(history)),
         ("nothing acknowledged is lost", _lost(history)),
         ("each record at most once", _too_many(history)),
+        ("a transaction is atomic", _torn(history)),
         ("one order for all readers", _disorder(history)),
         ("a closed epoch never changes", _changed(history)),
     ):
@@ -113,7 +121,9 @@ def _short(record: Record | Entry) -> str:
 
 def _promised(history: LogHistory) -> Iterator[tuple[Position, Record | Entry]]:
     """Yield the records that were acknowledged or read."""
-    yield from ((x.outcome, x.record) for x in history.writes if isinstance(x.outcome, Position))
+    for write in history.writes:
+        if isinstance(write.outcome, Position) and write.status is Status.OK:
+            yield write.outcome, write.record
     yield from ((_place(entry), entry) for entry in chain(history.final, *history.reads))
 
 
@@ -152,6 +162,14 @@ def _too_many(history: LogHistory) -> Iterator[str]:
             yield f"{_short(record)} is at {first[record.value]} and at {place}"
 
 
+def _torn(history: LogHistory) -> Iterator[str]:
+    """If any record of a transaction was read, all the others are promised too."""
+    read = {entry.value for entry in chain(history.final, *history.reads)}
+    shown = {x.transaction for x in history.writes if x.transaction and x.record.value in read}
+    writes = [replace(x, fate=Status.OK) for x in history.writes if x.transaction in shown]
+    yield from _lost(replace(history, writes=writes, reads=[]))
+
+
 def _disorder(history: LogHistory) -> Iterator[str]:
     for entries in (history.final, *history.reads):
         yield from _jumps(history, entries)
@@ -167,9 +185,14 @@ def _disorder(history: LogHistory) -> Iterator[str]:
 
 def _jumps(history: LogHistory, entries: Sequence[Entry]) -> Iterator[str]:
     following: dict[int, int] = {}
+    present = set(map(_place, history.final))
     for entry in entries:
         expected = following.get(entry.partition, 0)
         may_skip = history.compacted or entry.offset <= history.trimmed.get(entry.partition, 0)
+        if history.has_markers:
+            may_skip |= present.isdisjoint(
+                Position(entry.partition, x) for x in range(expected, entry.offset)
+            )
         if entry.offset < expected or (entry.offset > expected and not may_skip):
             yield f"a consumer got {_place(entry)} instead of offset {expected}"
         following[entry.partition] = entry.offset + 1

@@ -13,10 +13,13 @@ from msgspec.structs import replace
 
 from cluster.client.api import TIMEOUT_S_MAX, Client
 from cluster.client.connections import Endpoints
+from cluster.client.types import IndefiniteError
 from cluster.closing import Closing
 from cluster.dlog import changes
 from cluster.dlog.errors import LogError, error_of
+from cluster.dlog.groups import Groups
 from cluster.dlog.session import Session
+from cluster.dlog.transactions import Transactions
 from cluster.paths import nodes_of
 from node.dlog.catalog import CATALOG_KEY, Catalog, LogSpec
 from node.dlog.loop import MS, SECOND
@@ -55,6 +58,10 @@ class Admin(Closing):
         """A client of group 0."""
         self.session = Session(endpoints)
         self.endpoints = endpoints
+        shared = self.session.map_of(self.map)
+        self.transactions = Transactions(self.session.router, shared, int(timeout * SECOND))
+        self.groups = Groups(shared)
+        """The methods of these two are coroutines for `session`."""
 
     def close(self) -> None:
         """Close the connections."""
@@ -125,14 +132,26 @@ class Admin(Closing):
     def split(self, name: str, partition: int) -> LogSpec:
         """End a partition, and give its keys to two new ones."""
         log = self._change_log(name, lambda log: changes.split(log, partition))
-        self._places(log, range(len(log.partitions))[-2:])
+        self._await_successors(log, 2)
         return log
 
     def merge(self, name: str, first: int, second: int) -> LogSpec:
         """End two partitions with neighbouring keys, and give their keys to a new one."""
         log = self._change_log(name, lambda log: changes.merge(log, first, second))
-        self._places(log, [len(log.partitions) - 1])
+        self._await_successors(log, 1)
         return log
+
+    def _await_successors(self, log: LogSpec, count: int) -> None:
+        """Wait for the last partitions. They open when their parents have no open transaction."""
+        parents = [n for n, x in enumerate(log.partitions) if x.id in log.partitions[-1].parents]
+        deadline = self.deadline()
+        while any(x.oldest for x in self._settled(log, parents).values()):
+            if time.monotonic_ns() > deadline:
+                raise IndefiniteError(
+                    "the new partitions open when no transaction is open in the old ones"
+                )
+            time.sleep(0.1)
+        self._places(log, range(len(log.partitions))[-count:])
 
     def remove(self, name: str) -> None:
         """Remove a log with all its records."""
@@ -166,8 +185,13 @@ class Admin(Closing):
         """Return the state and the epochs of partitions."""
         return self._ask(self.log(name), partitions, Inspect, Report)
 
-    def offsets(self, name: str, partitions: Iterable[int] | None = None) -> dict[int, range]:
-        """Return the offsets that can be read."""
+    def offsets(
+        self, name: str, partitions: Iterable[int] | None = None, *, committed: bool = False
+    ) -> dict[int, range]:
+        """Return the offsets that can be read. With `committed`, they end at the last stable offset."""
+        if committed:
+            places = self._settled(self.log(name), partitions)
+            return {number: range(place.start, place.stable) for number, place in places.items()}
         places = self._places(self.log(name), partitions)
         return {number: range(place.start, place.released) for number, place in places.items()}
 
@@ -215,6 +239,18 @@ class Admin(Closing):
 
     def _places(self, log: LogSpec, numbers: Iterable[int] | None = None) -> dict[int, Place]:
         return self._ask(log, numbers, lambda partition: Locate(partition, None, 100), Place)
+
+    def _settled(self, log: LogSpec, numbers: Iterable[int] | None) -> dict[int, Place]:
+        """As `_places`. But first end the transactions that were open, as far as they are decided."""
+        places = self._places(log, numbers)
+        for number, end in [(number, place.released) for number, place in places.items()]:
+            while (oldest := places[number].oldest) and oldest.offset < end:
+                if not self.session.run(
+                    self.transactions.settle, log.partitions[number].id, oldest
+                ):
+                    break
+                places[number] = self._places(log, [number])[number]
+        return places
 
     def _ask(
         self,

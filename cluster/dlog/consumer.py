@@ -29,7 +29,8 @@ Start = Literal["earliest", "latest"] | Mapping[int, int]
 class Consumer(Closing):
     """Reads each partition in order. After a split or a merge, the new partitions follow the old ones.
 
-    Only compaction removes records without an error. For one thread.
+    It skips the records of aborted transactions, and waits for open ones. Apart from that, only compaction
+    removes records without an error. For one thread.
     """
 
     def __init__(
@@ -40,15 +41,18 @@ class Consumer(Closing):
         *,
         partitions: Iterable[int] | None = None,
         follow: bool = True,
+        committed: bool = True,
         timeout: float = TIMEOUT_S,
     ) -> None:
         """`start` may be the `positions` of an earlier consumer. Raises as `Admin` does.
 
-        Without `follow`, it ends at the records that the log has now.
+        Without `follow`, it ends at the records that the log has now. Without `committed`, it also gets
+        the records of open and aborted transactions.
         """
         if isinstance(start, str) and start not in ("earliest", "latest"):
             raise ValueError(f"start: {start!r} is not 'earliest', 'latest' or a map of offsets")
         self._admin = Admin(endpoints, timeout)
+        self._transactions = self._admin.transactions if committed else None
         self._chosen = None if partitions is None else list(partitions)
         self._readers: dict[int, Reader] = {}
         self._reads: dict[int, Future[list[Batch]]] = {}
@@ -81,6 +85,8 @@ class Consumer(Closing):
                 raise LogError(
                     f"partition {number} ends at offset {found[number].stop}, and has no {offset}"
                 )
+        if self._transactions is not None:
+            found = self._admin.offsets(self._log.name, self._numbers(), committed=True)
         return {number: offsets.stop for number, offsets in found.items()}
 
     def close(self) -> None:
@@ -180,7 +186,7 @@ class Consumer(Closing):
         session = self._admin.session
         if number not in self._readers:
             self._readers[number] = Reader(
-                session.router, self._log, number, self._position(number)
+                session.router, self._log, number, self._position(number), self._transactions
             )
         reader = self._readers[number]
         if reader.has_ended or (self._ends is not None and reader.offset >= self._ends[number]):

@@ -20,12 +20,28 @@ class LogError(DefiniteError):
     """The request is wrong for this log, or there is no such log."""
 
 
+class BehindEndError(LogError):
+    """The partition does not have this offset yet."""
+
+
 class RefusedError(DefiniteError):
     """A sequencer has refused the request."""
 
     def __init__(self, text: str, problem: Problem) -> None:
         super().__init__(text)
         self.problem = problem
+
+
+class AbortedError(DefiniteError):
+    """The transaction has no effect, and never will have. The next one may succeed."""
+
+
+class FencedError(DefiniteError):
+    """A newer producer has the same transactional id. This one must stop."""
+
+
+class RebalancedError(AbortedError):
+    """The consumer group has a new generation. Another member may have the partitions now."""
 
 
 class GapError(DefiniteError):

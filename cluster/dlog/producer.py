@@ -103,7 +103,7 @@ class Producer(Closing):
             self._admin.close()
             raise
         # The id only has to be unique among the 1,024 producers that a partition knows.
-        self._writer = Writer(self._admin.session.router, spec, idempotent * secrets.randbits(62))
+        self.writer = Writer(self._admin.session.router, spec, idempotent * secrets.randbits(62))
         self._room = buffer_bytes
         self._changed = threading.Condition()
         self._gathering: dict[int | None, _Delivery] = {}
@@ -161,7 +161,7 @@ class Producer(Closing):
 
     def _know(self, partition: int) -> None:
         """Raise `LogError` unless the partition exists. A split may have made it since we looked."""
-        writer = self._writer
+        writer = self.writer
 
         async def learn(log: LogSpec) -> None:
             if len(log.partitions) > len(writer.log.partitions):
@@ -189,7 +189,7 @@ class Producer(Closing):
         with self._changed:
             self._gathering.clear()
         try:
-            self._writer.write(delivery.chunk)
+            self.writer.write(delivery.chunk)
             await delivery.done
         finally:
             with self._changed:

@@ -1,22 +1,30 @@
-"""The consumer of one partition, without I/O: locate the epoch, survey the copies, fetch them."""
+"""The consumer of one partition, without I/O: locate the epoch, survey the copies, fetch them.
+
+A reader of committed records stays below the last stable offset. There, every transaction has ended. The
+reader looks ahead in the heads until it has seen that end, and does not fetch the batches of an aborted one.
+So no node keeps a list of aborted ranges.
+"""
 
 from __future__ import annotations
 
-from itertools import takewhile
+from collections import deque
+from collections.abc import Iterable
+from itertools import islice, takewhile
 from typing import cast
 
 import msgspec
 
 from cluster.client.types import NoQuorumDefiniteError
-from cluster.dlog.errors import DataLossError, LogError, TrimmedError, error_of
+from cluster.dlog.errors import BehindEndError, DataLossError, GapError, TrimmedError, error_of
 from cluster.dlog.router import Router
+from cluster.dlog.transactions import Transactions
 from node.dlog import copies
 from node.dlog.catalog import LogSpec
 from node.dlog.copies import Found, Gap
 from node.dlog.host import names
 from node.dlog.loop import MS, patience
-from node.dlog.messages import Describe, Failed, Place
-from node.dlog.records import Batch, unpack_records
+from node.dlog.messages import HEADS_MAX, Describe, Failed, Place
+from node.dlog.records import Batch, Head, unpack_records
 
 
 class Entry(msgspec.Struct, frozen=True, gc=False):
@@ -42,16 +50,82 @@ def entries_of(batch: Batch, partition: int, start: int = 0) -> list[Entry]:
     ]  # fmt: skip
 
 
+class _Ahead:
+    """The batches that a reader has found, in order, and which of them it skips."""
+
+    def __init__(self, *, committed: bool) -> None:
+        self.batches: deque[Found] = deque()
+        self._committed = committed
+        self._open: dict[int, list[Head]] = {}
+        """By producer: the batches of the transaction whose end was not seen yet."""
+        self._undecided: set[int] = set()
+        self._skipped: set[int] = set()
+        """These two have the first offsets of batches."""
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether the outcome of the first batch is known."""
+        return bool(self.batches) and self.batches[0].head.offset not in self._undecided
+
+    def extend(self, batches: Iterable[Found]) -> None:
+        for found in batches:
+            self.batches.append(found)
+            head, origin = found.head, found.head.origin
+            if origin.marker:
+                self._skipped.add(head.offset)
+            if not (self._committed and origin.transaction):
+                continue
+            earlier = self._open.get(origin.producer, [])
+            is_same = bool(earlier) and earlier[0].origin.transaction == origin.transaction
+            if origin.marker or not is_same:
+                offsets = {each.offset for each in self._open.pop(origin.producer, ())}
+                self._undecided -= offsets
+                if not (is_same and origin.marker == "commit"):
+                    self._skipped |= offsets
+            if not origin.marker:
+                self._open.setdefault(origin.producer, []).append(head)
+                self._undecided.add(head.offset)
+
+    def wanted(self) -> list[Found]:
+        """Return the next batches to fetch. They are from one epoch."""
+        epoch = self.batches[0].head.epoch
+        known = takewhile(
+            lambda x: x.head.epoch == epoch and x.head.offset not in self._undecided,
+            islice(self.batches, HEADS_MAX),
+        )
+        return [found for found in known if found.head.offset not in self._skipped]
+
+    def drop(self, count: int, end: int) -> int:
+        """Drop `count` wanted batches, and the skipped ones around them. Return the offset after them."""
+        while self.batches and (count or self.batches[0].head.offset in self._skipped):
+            head = self.batches.popleft().head
+            count -= head.offset not in self._skipped
+            self._skipped.discard(head.offset)
+            end = head.end
+        return end
+
+
 class Reader:
     """Reads from `offset` on. Only one `read` may run at a time."""
 
-    def __init__(self, router: Router, log: LogSpec, number: int, offset: int) -> None:
+    def __init__(
+        self,
+        router: Router,
+        log: LogSpec,
+        number: int,
+        offset: int,
+        transactions: Transactions | None = None,
+    ) -> None:
+        """With `transactions`, it reads only committed records. It also ends abandoned transactions."""
         self.offset = offset
         self.has_ended = False
         """Whether it has read all of a partition that was split or merged."""
-        self._router, self._loop = router, router.loop
+        self.place: Place | None = None
+        """What it has last heard about the partition."""
+        self._router, self._loop, self._transactions = router, router.loop, transactions
         self._number, self._id, self._copies = number, log.partitions[number].id, log.replication.r
-        self._ahead: list[Found] = []
+        self._committed = transactions is not None
+        self._ahead = _Ahead(committed=self._committed)
 
     async def read(self, deadline: int) -> list[Batch]:
         """Return the next batches; none if none comes for a while. The first may begin before `offset`.
@@ -60,61 +134,84 @@ class Reader:
         """
         timeouts = patience(500 * MS)
         while True:
-            timeout, trouble = next(timeouts), "the node that has it does not answer"
-            if not self._ahead:
-                place = await self._locate(self.offset, deadline)
-                if self.offset == place.released:
-                    self.has_ended = place.ended
-                    return []
-                trouble = await self._look_ahead(place, timeout, deadline) or trouble
-            if self._ahead and (batches := await copies.fetch(self._loop, self._ahead, timeout)):
-                del self._ahead[: len(batches)]
-                self.offset = batches[-1].head.end
-                return batches
-            self._ahead = []
+            timeout, trouble = next(timeouts), ""
+            if not self._ahead.is_ready and not await self._has_news(deadline):
+                return []
+            while not (self._ahead.is_ready or trouble):
+                trouble = await self._look_ahead(timeout, deadline)
+            if not trouble:
+                wanted = self._ahead.wanted()
+                batches = await copies.fetch(self._loop, wanted, timeout) if wanted else []
+                if batches or not wanted:
+                    self.offset = self._ahead.drop(len(batches), self.offset)
+                    return batches
+                trouble = "the node that has it does not answer"
+            self._move_to(self.offset)
             if self._loop.now >= deadline:
                 raise NoQuorumDefiniteError(
                     f"partition {self._number}, offset {self.offset}: {trouble}"
                 )
             await self._loop.sleep(timeout // 32)
 
-    async def _locate(self, offset: int | None, deadline: int) -> Place:
+    def _move_to(self, offset: int) -> None:
+        self.offset, self._ahead = offset, _Ahead(committed=self._committed)
+
+    async def _has_news(self, deadline: int) -> bool:
+        """Wait a while for a record that may be read."""
+        place = await self._locate(self.offset, deadline, committed=self._committed)
+        if self._transactions and place.oldest and self.offset >= place.stable:
+            await self._transactions.settle(self._id, place.oldest)
+            return False
+        self.has_ended = place.ended and self.offset == place.released
+        return self.offset < place.released
+
+    async def _locate(self, offset: int | None, deadline: int, *, committed: bool = False) -> Place:
         while True:
-            place = await self._router.locate(self._id, offset, deadline)
+            place = await self._router.locate(self._id, offset, deadline, committed=committed)
             if isinstance(place, Failed):
                 raise error_of(place, self._number)
+            self.place = place
             if self.offset < place.start:
-                start, self.offset = self.offset, place.start
-                raise TrimmedError(self._number, start, place.start)
-            if self.offset <= place.released:
+                raise self._skip(TrimmedError, place.start)
+            if (self.offset if offset is None else offset) <= place.released:
                 return place
             if self._loop.now >= deadline:
-                raise LogError(f"partition {self._number} ends at offset {place.released}")
+                raise BehindEndError(f"partition {self._number} ends at offset {place.released}")
             await self._loop.sleep(50 * MS)  # this sequencer may not know yet that it is deposed
 
-    async def _look_ahead(self, place: Place, timeout: int, deadline: int) -> str:
-        """Find the next batches. If there are none to read, return why."""
+    def _skip(self, kind: type[GapError], end: int) -> GapError:
+        start = self.offset
+        self._move_to(end)
+        return kind(self._number, start, end)
+
+    async def _look_ahead(self, timeout: int, deadline: int) -> str:
+        """Find further batches. If there are none to read, return why."""
+        start = self._ahead.batches[-1].end if self._ahead.batches else self.offset
+        place = self.place if start == self.offset else await self._locate(start, deadline)
+        assert place is not None
+        if start == place.released:
+            return "the end of its transaction cannot be found"
         epoch = place.epoch
         assert epoch is not None, "every released offset is in an epoch"
-        span = Describe(self._id, epoch.number, self.offset, epoch.limit(place.released))
+        span = Describe(self._id, epoch.number, start, epoch.limit(place.released))
         nodes, needed = (
             {*place.members, *self._router.nodes()},
             min(self._copies, len(place.members)),
         )
         stretch, answered = await copies.survey(self._loop, nodes, span, timeout, needed)
-        readable = takewhile(lambda x: isinstance(x, Found) and len(x.holders) >= needed, stretch)
-        self._ahead = cast("list[Found]", list(readable))
-        if self._ahead:
+        readable = [
+            *takewhile(lambda x: isinstance(x, Found) and len(x.holders) >= needed, stretch)
+        ]
+        self._ahead.extend(cast("list[Found]", readable))
+        if readable:
             return ""
         if nodes - answered:
             return f"too few copies can be reached; no answer from {names(nodes - answered)}"
         if isinstance(gap := stretch[0], Gap):
             if gap.start < gap.trimmed_to:
-                self.offset = gap.trimmed_to
-                raise TrimmedError(self._number, gap.start, self.offset)
-            await self._locate(
-                None, deadline
-            )  # after a restart, only the sequencer knows of a trim
-            self.offset = gap.end
-            raise DataLossError(self._number, gap.start, gap.end)
+                raise self._skip(TrimmedError, gap.trimmed_to)
+            # After a restart, only the sequencer knows of a trim.
+            await self._locate(None, deadline)
+            # The gap may have had the marker of the records before it. So they count as lost too.
+            raise self._skip(DataLossError, gap.end)
         return f"it does not yet have {needed} copies"

@@ -28,10 +28,12 @@ class Router:
         self.reached: dict[int, int] = {}
         """An offset that each partition has reached."""
 
-    async def locate(self, partition: int, offset: int | None, deadline: int) -> Place | Failed:
+    async def locate(
+        self, partition: int, offset: int | None, deadline: int, *, committed: bool = False
+    ) -> Place | Failed:
         """See `Locate`."""
         wait_ms = max(0, min(WAIT_MS, (deadline - self.loop.now) // MS))
-        reply = await self.ask(Locate(partition, offset, wait_ms), deadline)
+        reply = await self.ask(Locate(partition, offset, wait_ms, committed), deadline)
         assert isinstance(reply, Place | Failed)
         if isinstance(reply, Place):
             self.reached[partition] = reply.released

@@ -2,19 +2,22 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import threading
 import time
 from collections import deque
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
-from typing import Any, Final, TypeVar
+from typing import Any, Final, ParamSpec, TypeVar
 
+from cluster.client.api import Client, ClientFuture
 from cluster.client.connections import Connections, Endpoints
 from cluster.client.types import DefiniteError, IndefiniteError
+from cluster.dlog.map import Map, Subject
 from cluster.dlog.router import Router
 from node.dlog import messages
-from node.dlog.loop import MS, Loop
+from node.dlog.loop import MS, Later, Loop
 from node.dlog.messages import Failed, Reply, Request
 from node.dlog.refusals import Problem
 from node.lanes.client_wire import DlogRequest, Refusal, decode_reply, encode_dlog_request
@@ -22,6 +25,7 @@ from node.raft.types import NodeId
 from node.sockets import receive_parts
 
 T = TypeVar("T")
+P = ParamSpec("P")
 _MESSAGES_MAX: Final = 8_192
 """For each node: five batches for each of 1,024 partitions, with room. Producers limit the bytes."""
 _CONNECT_NS: Final = 20 * MS
@@ -65,6 +69,30 @@ class Session:
         if not self._connections.awake:
             self._connections.wake()
         return future
+
+    def map_of(self, client: Client) -> Map:
+        """Let the coroutines of this session use a client of the replicated map."""
+
+        def submit(subject: Subject) -> Later[Any]:
+            later: Later[Any] = Later()
+
+            def answered(future: ClientFuture[Any]) -> None:
+                async def hand_over() -> None:
+                    later.set(future.exception() or future.result())
+
+                with contextlib.suppress(DefiniteError):  # the session is closed
+                    self.submit(hand_over)
+
+            client.submit(subject).add_done_callback(answered)
+            return later
+
+        return Map(self._loop, submit, lambda: time.time_ns() // MS)
+
+    def run(
+        self, work: Callable[P, Coroutine[Any, Any, T]], /, *args: P.args, **kwargs: P.kwargs
+    ) -> T:
+        """As `submit`, but wait for the result."""
+        return self.submit(lambda: work(*args, **kwargs)).result()
 
     def close(self) -> None:
         """End the thread. Unfinished work fails with IndefiniteError."""

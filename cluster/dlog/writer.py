@@ -23,7 +23,7 @@ from node.dlog.catalog import LogSpec
 from node.dlog.loop import MS, SECOND, Later, Signal, patience
 from node.dlog.messages import Append, Done, Failed, Reply
 from node.dlog.producers import BATCHES_KEPT
-from node.dlog.records import RECORDS_MAX, Origin, Record, pack
+from node.dlog.records import RECORDS_MAX, SEQUENCES, Origin, Record, pack
 from node.dlog.refusals import Problem
 from node.limits import MIB
 from wal.checksum import crc32c
@@ -92,6 +92,10 @@ class Writer:
 
     def __init__(self, router: Router, log: LogSpec, producer: int) -> None:
         self.router, self.log, self.producer = router, log, producer
+        self.epoch = self.transaction = 0
+        """See `Origin`. Set `epoch` before the first record, and `transaction` while none is on its way."""
+        self.used: set[int] = set()
+        """The ids of the partitions to which it has sent a batch. The owner may clear it."""
         self._lanes: dict[int, _Lane] = {}
         self._turns = count(producer)
         self._held: list[_Piece] | None = None
@@ -152,7 +156,7 @@ class _Lane:
         self.is_busy = False
         self._writer, self._router, self._loop = writer, writer.router, writer.router.loop
         self._number, self._id = number, writer.log.partitions[number].id
-        self._origin = Origin(writer.producer)
+        self._origin = Origin(writer.producer, writer.epoch)
         self._waiting: deque[_Piece] = deque()
         self._batches: deque[_Batch] = deque()
         self._changed = Signal()
@@ -224,8 +228,10 @@ class _Lane:
                 break
             pieces.append(self._waiting.popleft())
             records += chunk.records if is_whole else map(chunk.records.__getitem__, places)
-        payload, origin = pack(records), self._origin
-        self._origin = replace(origin, sequence=origin.sequence + len(records))
+        payload = pack(records)
+        origin = replace(self._origin, transaction=self._writer.transaction)
+        self._origin = replace(origin, sequence=(origin.sequence + len(records)) % SEQUENCES)
+        self._writer.used.add(self._id)
         return _Batch(
             pieces,
             Append(self._id, origin, crc32c(payload), payload),
@@ -262,7 +268,7 @@ class _Lane:
                 if batch.answer is not None:
                     await batch.answer
             left = self._empty()
-            if is_forgotten and not any(in_doubt for _, in_doubt in left):
+            if is_forgotten and not self._writer.transaction and not any(x for _, x in left):
                 self._waiting += (piece for piece, _ in left)
                 return
             for piece, in_doubt in left:
@@ -274,5 +280,6 @@ class _Lane:
         left += ((piece, False) for piece in self._waiting)
         self._batches.clear()
         self._waiting.clear()
-        self._origin = Origin(self._origin.producer, self._origin.epoch + 1)
+        if not self._writer.transaction:  # else its coordinator gives the next epoch
+            self._origin = Origin(self._origin.producer, self._origin.epoch + 1)
         return left

@@ -18,12 +18,12 @@ from grpc import StatusCode
 from cluster.backup.save import save
 from cluster.client.api import TIMEOUT_S
 from cluster.client.types import FOLLOWER, LOCAL, ClientError, DefiniteError
-from cluster.etcd.endpoints import HOST, Published
 from cluster.etcd.member import Member
 from cluster.etcd.messages import ALARMS, CODES, CallError, Fields, named, response_of, step_of
 from cluster.etcd.paging import ALL
 from cluster.etcd.watches import Stream, Watches
 from cluster.exits import CommandError
+from cluster.gateway.endpoints import HOST, Published
 from cluster.local import LocalCluster
 from node.config import lane_path
 from node.kv import model
@@ -244,7 +244,7 @@ class Services:
         return pb.MemberRemoveResponse(header=self._member.header(), members=members)
 
     def _described(self, node: int) -> Fields:
-        port = Published.read(self._run_dir).ports.get(node)
+        port = Published.read(self._run_dir, "etcd").ports.get(node)
         return {
             "ID": node,
             "name": f"n{node}",

@@ -17,6 +17,7 @@ from cluster.dlog import changes
 from cluster.dlog.errors import TrimmedError
 from cluster.dlog.reader import Entry, Reader, entries_of
 from cluster.dlog.router import Router
+from cluster.dlog.transactions import Transactions
 from cluster.dlog.writer import BATCH_BYTES, Chunk, Position, Writer
 from cluster.sim.node import CLUSTER_ID, NodeWorld, SimNode
 from cluster.sim.plan import draw_replication
@@ -68,6 +69,7 @@ class LogUsers:
         self._log = changes.divided(log, stream.pick((1, 1, 2)), 0)
         self.history = LogHistory(compacted=log.compact)
         self._loop = Loop(self._send)
+        self._transactions: Transactions | None = None
         self._timer_at = FOREVER
         self._healed: Later[None] = Later()
         self._busy = {"the last reader"}
@@ -80,7 +82,7 @@ class LogUsers:
 
     # ---- for the world --------------------------------------------------------------------
 
-    def receive(self, node: int, frame: object) -> None:
+    def receive(self, node: int, target: int, frame: object) -> None:
         """Take a reply."""
         number, reply = messages.decode(*cast("list[bytes]", frame))
         assert isinstance(reply, messages.Reply)
@@ -183,7 +185,7 @@ class LogUsers:
         return done
 
     async def _consume(self, number: int, entries: list[Entry], end: int = FOREVER) -> None:
-        reader = Reader(self._router(), self._log, number, 0)
+        reader = Reader(self._router(), self._log, number, 0, self._transactions)
         while reader.offset < end and not reader.has_ended:
             start = reader.offset
             try:
@@ -209,10 +211,13 @@ class LogUsers:
             await loop.sleep(20 * MS)
         loop.cancel(self)
         for number in range(len(self._log.partitions)):
-            place = await router.locate(number, None, FOREVER)
-            assert isinstance(place, Place)
-            await self._consume(number, self.history.final, place.released)
+            await self._consume(number, self.history.final, await self._end_of(number))
         self._busy.clear()
+
+    async def _end_of(self, number: int) -> int:
+        place = await self._router().locate(number, None, FOREVER)
+        assert isinstance(place, Place)
+        return place.released
 
     async def _change(self, router: Router) -> None:
         log, stream, deadline = self._log, self._stream, self._loop.now + SECOND

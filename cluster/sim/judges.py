@@ -18,7 +18,10 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from cluster.check.budget import Budget
+from cluster.check.data_types.cycles import Consistency
+from cluster.check.data_types.list_append import check_list_append
 from cluster.check.exactly_once import Attempt, Effect, check_exactly_once
+from cluster.check.formats.detect import read_history
 from cluster.check.fsck import LogPlace, check_logs
 from cluster.check.history import Status
 from cluster.check.judge import Rules, judge
@@ -29,6 +32,7 @@ from cluster.check.verdict import Finding, Verdict
 from cluster.sim.coverage import Mark
 from cluster.sim.history import contents_of, history_of, replicas_of
 from cluster.sim.oracle import Applied, Op, OracleError, Replay, check_history, check_replica
+from cluster.sim.transactions import TransactionUsers
 from cluster.sim.world import World
 from node.kv.commands import OutcomeCode, unpack_prefix, unpack_stamp
 from node.kv.machine import KeyValueMachine
@@ -72,6 +76,12 @@ def judge_run(world: World) -> WorldResult:
     """Judge a world that has run. Every violation is raised as an AssertionError."""
     if world.log is not None:
         _demand(check_log(world.log.history))
+        if isinstance(world.log, TransactionUsers):
+            _demand(
+                check_list_append(
+                    read_history(world.log.lists.getvalue().encode()), Consistency.SNAPSHOT
+                )
+            )
         return _result(world, [write.status for write in world.log.history.writes], [])
     history = [op for client in world.clients for op in client.history]
     replays = []

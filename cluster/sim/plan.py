@@ -19,12 +19,12 @@ from wal.compression import Codec
 from wal.faults.draws import Stream
 from wal.policy import Prepare
 
-Profile = Literal["lite", "swarm", "soak", "dlog"]
+Profile = Literal["lite", "swarm", "soak", "dlog", "transactions"]
 DEFAULT_PROFILE: Profile = "lite"
 PROFILES: tuple[Profile, ...] = get_args(Profile)
 """lite: five nodes and eight virtual seconds, every kind of fault. swarm: sizes, latencies and the
 kinds of faults themselves are drawn. soak: a minute of many faults. dlog: producers and consumers of a
-distributed log, instead of clients of the map."""
+distributed log, instead of clients of the map. transactions: the same in transactions, and Percolator."""
 
 MS = 1_000_000
 SECOND = 1_000 * MS
@@ -97,6 +97,8 @@ class Plan:
     """How long the world runs at least, also if all nodes agree earlier."""
     dlog_groups: int = 0
     """Further groups, for partitions. With them, the clients use a log (`cluster.sim.dlog`)."""
+    transactions: bool = False
+    """Whether they use transactions (`cluster.sim.transactions`)."""
 
     @property
     def keeps_time(self) -> bool:
@@ -263,6 +265,9 @@ _DRAWN: dict[Profile, Callable[[int], Plan]] = {
     "swarm": _draw_swarm,
     "soak": _draw_soak,
     "dlog": _draw_dlog,
+    "transactions": lambda seed: replace(
+        _draw_dlog(seed), transactions=True, profile="transactions"
+    ),
 }
 
 

@@ -25,6 +25,7 @@ from cluster.sim.plan import MS, Plan
 from cluster.sim.schedule import Fault
 from cluster.sim.seals import SealWatch
 from cluster.sim.trace import Trace
+from cluster.sim.transactions import TransactionUsers
 from node.assembly import assemble
 from node.kv.outcomes import Outcome
 from node.raft.messages import Message, Parcel
@@ -89,7 +90,8 @@ class World:
         self.nodes = {node: SimNode(self, node, build) for node in voters}
         """Every node that there ever was, by number."""
         self._seals = SealWatch(plan)
-        self.log = LogUsers(self) if plan.dlog_groups else None
+        users = TransactionUsers if plan.transactions else LogUsers
+        self.log = users(self) if plan.dlog_groups else None
         self.clients = [SimClient(self, n) for n in range(1, plan.clients + 1) if not self.log]
         self.play = FaultPlay(self)
         self.operator = Operator(self, self.play.atlas)
@@ -400,7 +402,7 @@ class World:
 
     def _deliver(self, source: int, target: int, frame: object) -> None:
         if target < 0 and self.log is not None:
-            self.log.receive(source, frame)
+            self.log.receive(source, target, frame)
         elif target < 0:
             self.clients[-target - 1].receive(source, frame)
         else:

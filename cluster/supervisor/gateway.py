@@ -1,4 +1,4 @@
-"""The process of the etcd gateway (`cluster.etcd.gateway`). Its output goes into the supervisor's log."""
+"""The process of a gateway (`cluster.gateway`). Its output goes into the supervisor's log."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ import time
 from pathlib import Path
 from typing import Final
 
+from cluster.gateway.endpoints import Api
 from cluster.supervisor.events import EventLog
 from cluster.supervisor.processes import module_environment
 
@@ -17,13 +18,13 @@ RESTART_S: Final = 2.0
 
 
 class GatewayProcess:
-    """Keeps the gateway running, if the cluster has one."""
+    """Keeps one gateway running."""
 
-    def __init__(self, run_dir: Path, events: EventLog, *, wanted: bool) -> None:
-        self._arguments = ["-P", "-m", "cluster.etcd.gateway", str(run_dir), str(os.getpid())]
-        self._events = events
+    def __init__(self, run_dir: Path, events: EventLog, api: Api) -> None:
+        self._arguments = ["-P", "-m", f"cluster.{api}.gateway", str(run_dir), str(os.getpid())]
+        self._events, self._api = events, api
         self._process: subprocess.Popen[bytes] | None = None
-        self._start_at = 0.0 if wanted else float("inf")
+        self._start_at = 0.0
 
     def step(self) -> None:
         """Start the gateway if it does not run."""
@@ -47,4 +48,4 @@ class GatewayProcess:
             self._process.wait()
 
     def _tell(self, text: str) -> None:
-        self._events.add("gateway", f"the etcd gateway {text}", cause="system")
+        self._events.add("gateway", f"the {self._api} gateway {text}", cause="system")

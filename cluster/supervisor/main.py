@@ -132,7 +132,7 @@ class Supervisor:
         self._faults = Faults(self._operations, self._members, run_dir, COURSES)
         recorder = _recorder_of(spec)
         self._publisher = Publisher(self._frames, self._observer, self._events, recorder)
-        self._gateway = GatewayProcess(run_dir, self._events, wanted=spec.etcd)
+        self._gateways = [GatewayProcess(run_dir, self._events, api) for api in spec.apis]
         self._poller = zmq.Poller()
         self._watched: set[int] = set()
         self._pending: deque[_Pending] = deque()
@@ -185,7 +185,8 @@ class Supervisor:
 
     def close(self) -> None:
         """Kill nodes that still run after a failure, and close the sockets."""
-        self._gateway.close()
+        for gateway in self._gateways:
+            gateway.close()
         for process in self._processes.values():
             process.kill()
         deadline = time.monotonic() + 5
@@ -222,7 +223,8 @@ class Supervisor:
         if time.monotonic() >= self._next_poll_s:
             if not any(path.exists() for path in self._locks):
                 self._leave("its data directory and its run directory were removed")
-            self._gateway.step()
+            for gateway in self._gateways:
+                gateway.step()
             self._ask()
         self._publish_when_answered()
         self._members.step()

@@ -41,6 +41,16 @@ BENCHES: Final[Mapping[str, LazyVerb]] = {
         "dashboard.cli.bench_etcd", "etcd_command", "Measure etcd's API, and a million keys."
     ),
     "dlog": LazyVerb("dashboard.cli.bench_dlog", "dlog_command", "Measure the distributed log."),
+    "exactly-once": LazyVerb(
+        "dashboard.cli.bench_dlog",
+        "exactly_once_command",
+        "Measure what idempotence and transactions cost.",
+    ),
+    "skew": LazyVerb(
+        "dashboard.cli.bench_dlog",
+        "skew_command",
+        "Count the anomalies of transactions if clocks differ.",
+    ),
     "ids": LazyVerb(
         "dashboard.cli.bench_dlog", "ids_command", "Measure the sparse counter and Snowflake ids."
     ),

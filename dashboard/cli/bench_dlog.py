@@ -102,3 +102,55 @@ def lab_command(*, html: Path | None, data: Path | None, as_json: bool, **option
     with scratch(data) as directory:
         report = lab(Settings(directory, **only_given(options)), note)
     return conclude_page(report, list(sections(report)), html, as_json=as_json)
+
+
+@verb("exactly-once", example="raftdeck bench exactly-once")
+@click.option(
+    "--rounds",
+    type=click.IntRange(1, 1000),
+    default=5,
+    metavar="N",
+    help="How often to repeat. [5]",
+)
+@html_option
+@data_option
+@json_option
+def exactly_once_command(
+    *, rounds: int, html: Path | None, data: Path | None, as_json: bool
+) -> int:
+    """Measure what idempotence and transactions cost. It takes about a minute."""
+    from cluster.bench.dlog.exactly_once import exactly_once, sections
+
+    with scratch(data) as directory:
+        report = exactly_once(directory, rounds, note)
+    return conclude_page(report, list(sections(report)), html, as_json=as_json)
+
+
+@verb("skew", example="raftdeck bench skew --quick --html skew.html")
+@click.option("--quick", is_flag=True, help="Three skews and fewer transactions: one minute.")
+@click.option(
+    "--only",
+    "parts",
+    multiple=True,
+    type=click.Choice(("real", "simulated")),
+    help="Run only this part.",
+)
+@html_option
+@data_option
+@json_option
+def skew_command(
+    *, quick: bool, html: Path | None, data: Path | None, as_json: bool, **options: Any
+) -> int:
+    """Count the anomalies of transactions if clocks differ.
+
+    It runs Percolator with each source of timestamps, on real and on simulated nodes. That takes about six
+    minutes. --html draws the curves.
+    """
+    from cluster.bench.dlog.skew import Settings, sections, skew
+
+    with scratch(data) as directory:
+        settings = Settings(directory)
+        if quick:
+            settings = replace(settings, skews_ms=(0, 10, 100), transactions=300, seconds=1.5)
+        report = skew(replace(settings, **only_given(options)), note)
+    return conclude_page(report, list(sections(report)), html, as_json=as_json)

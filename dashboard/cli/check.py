@@ -58,7 +58,7 @@ EXPORTS = ("jsonl", "edn", "elle", "porcupine")
 )  # fmt: skip
 @click.option(
     "--consistency",
-    type=click.Choice(("read-committed", "serializable", "strict-serializable")),
+    type=click.Choice(("read-committed", "snapshot-isolation", "serializable", "strict-serializable")),
     default="strict-serializable", help="Level that a list-append history must satisfy. [strict-serializable]",
 )  # fmt: skip
 @click.option(

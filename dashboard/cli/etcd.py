@@ -21,6 +21,7 @@ import click
 from cluster.client.types import NoQuorumError
 from cluster.etcd.store import Store, with_prefix
 from cluster.exits import CommandError, Exit
+from cluster.gateway.endpoints import APIS, Api
 from dashboard.cli.kv import (
     KV_SCHEMA,
     item_json,
@@ -73,14 +74,14 @@ def _show(options: dict[str, Any], text: str, **document: object) -> None:
 
 @verb(
     "endpoints",
-    example="raftdeck endpoints etcd\netcdctl --endpoints $(raftdeck endpoints etcd) put colour blue",
+    example="raftdeck endpoints etcd\netcdctl --endpoints $(raftdeck endpoints etcd) put colour blue\nkcat -b $(raftdeck endpoints kafka) -L",
 )
-@click.argument("api", type=click.Choice(["etcd"]))
+@click.argument("api", type=click.Choice(APIS))
 @cluster_option
 @json_option
-def endpoints(api: str, cluster: str | None, as_json: bool) -> None:
-    """Print the address of every node, with commas between them. It needs `raftdeck up --etcd`."""
-    found = attach(cluster).etcd_endpoints()
+def endpoints(api: Api, cluster: str | None, as_json: bool) -> None:
+    """Print the address of every node, with commas between them. It needs `raftdeck up --etcd` or `--kafka`."""
+    found = attach(cluster).api_endpoints(api)
     if as_json:
         nodes = {f"n{node}": address for node, address in found.items()}
         print_json({"schema": "raftdeck.endpoints/1", api: nodes})

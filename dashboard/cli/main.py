@@ -34,7 +34,9 @@ VERBS: Final[dict[str, LazyVerb]] = {
     ),
     "kv": LazyVerb("dashboard.cli.kv", "kv", "Read and write keys."),
     "dlog": LazyVerb("dashboard.cli.dlog", "dlog", "Write and read distributed logs."),
-    "endpoints": LazyVerb("dashboard.cli.etcd", "endpoints", "Print the addresses for etcdctl."),
+    "endpoints": LazyVerb(
+        "dashboard.cli.etcd", "endpoints", "Print the addresses for etcd's or Kafka's clients."
+    ),
     "ledger": LazyVerb(
         "dashboard.cli.ledger", "ledger", "Prove what the ledger holds, or check it."
     ),

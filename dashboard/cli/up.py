@@ -40,6 +40,7 @@ _POLICY: Final[tuple[str, ...]] = ("segment_bytes", "fill_step_bytes", "prepare"
     example="raftdeck up -n 5 --detach\n"
     "raftdeck up --data ./deck --groups 4   # Ctrl-C ends it, its data stays\n"
     "raftdeck up --etcd --engine lmdb        # then: etcdctl put colour blue\n"
+    "raftdeck up --kafka                     # then: kcat -b 127.0.0.1 -L\n"
     "raftdeck up --wal low_latency,io=direct\n"
     "raftdeck up --power-loss --detach       # then: raftdeck disk powercut all",
 )
@@ -68,6 +69,11 @@ _POLICY: Final[tuple[str, ...]] = ("segment_bytes", "fill_step_bytes", "prepare"
     "--etcd/--no-etcd",
     default=None,
     help="Serve etcd's API on 127.0.0.1, to every user of this machine. [--no-etcd]",
+)
+@click.option(
+    "--kafka/--no-kafka",
+    default=None,
+    help="Serve Kafka's API on 127.0.0.1, to every user of this machine. [--no-kafka]",
 )
 @node_options
 @click.option(
@@ -170,8 +176,8 @@ def _announce(cluster: LocalCluster, frame: ClusterFrame, ready_s: float, *, as_
     nodes = len(frame.nodes)
     count = f"{nodes - len(out)} of {nodes}" if out else f"{nodes}"
     click.echo(f"cluster {spec.name}: {count} nodes up, n{leader} leads, ready in {ready_s:.2f} s")
-    if spec.etcd:
-        click.echo(f"etcd: {','.join(cluster.etcd_endpoints().values())}")
+    for api in spec.apis:
+        click.echo(f"{api}: {','.join(cluster.api_endpoints(api).values())}")
     click.echo(f"data: {spec.data_dir}")
 
 

@@ -39,6 +39,8 @@ def dlog_page(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     rows += [(*_partition(x, up), *_epochs(x)[: columns - 1]) for x in found[first : first + room]]
     active = sum(row.phase == "active" for row in found)
     title: list[Span] = [("DLOG", "title"), (f"  {active} of {total} partitions active", "dim")]
+    if waiting := sum(row.unstable > 0 for row in found):
+        title.append((f", {waiting} with an open transaction", "dim"))
     scrolls = "pgup pgdn" if len(found) > room else ""
     upper = box(title, [*rows, *troubles], size.width, size.height - lower, scrolls)
     return (*upper, *_storage(frame, Size(size.width, lower)))

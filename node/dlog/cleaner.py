@@ -2,6 +2,8 @@
 
 Each node cleans its own copies, as in Kafka. Offsets stay. So does the last record of each key, also if it
 says that the key is deleted: another node may still have an older value.
+
+A record of a transaction replaces others only if this node has its commit marker.
 """
 
 from __future__ import annotations
@@ -12,7 +14,7 @@ from msgspec.structs import replace
 
 from node.dlog.host import Host, Known
 from node.dlog.loop import SECOND, Later
-from node.dlog.records import Batch, pack, unpack_records
+from node.dlog.records import Batch, Origin, pack, unpack_records
 from node.dlog.storage import Storage
 from node.limits import MIB
 from wal.checksum import crc32c
@@ -46,7 +48,8 @@ async def _compact(host: Host, storage: Storage, known: Known) -> int:
         for head in storage.newest_first(partition, epoch.number, end):
             batch = storage.batch(partition, head.epoch, head.offset)
             assert batch is not None, "its head is there"
-            smaller = keys.without_older(batch)
+            smaller = keys.without_older(batch) if head.end <= state.checkpoint.stable else batch
+            keys.note(head.origin)
             if smaller is not batch:
                 written = storage.write(smaller)
             left += smaller.head.size
@@ -64,16 +67,29 @@ class _Keys:
     def __init__(self) -> None:
         self._seen: set[bytes] = set()
         self._room = KEYS_BYTES_MAX
+        self._markers: dict[int, Origin] = {}
+        """The next marker of each producer."""
+
+    def note(self, origin: Origin) -> None:
+        """Take the origin of the next older batch."""
+        if origin.marker:
+            self._markers[origin.producer] = origin
 
     def without_older(self, batch: Batch) -> Batch:
         """Return a batch without the records that have a successor."""
         records, removed = unpack_records(batch.payload), False
+        origin = batch.head.origin
+        end = self._markers.get(origin.producer, Origin())
+        counts = not origin.transaction or (end.transaction, end.marker) == (
+            origin.transaction,
+            "commit",
+        )
         for at, record in reversed(list(enumerate(records))):
             if record is None or record.key is None:
                 continue
             if record.key in self._seen:
                 records[at], removed = None, True
-            elif self._room > 0:
+            elif counts and self._room > 0:
                 self._seen.add(record.key)
                 self._room -= len(record.key) + _KEY_BYTES
         if not removed:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from node.dlog.producers import ProducerState
+from node.dlog.producers import Open, ProducerState
 from node.dlog.quorums import Placement
 from node.dlog.records import Totals, Value
 
@@ -30,6 +30,12 @@ class Checkpoint(Value, frozen=True):
     offset: int = 0
     totals: Totals = Totals()
     producers: tuple[ProducerState, ...] = ()
+    open: tuple[Open, ...] = ()
+
+    @property
+    def stable(self) -> int:
+        """The last stable offset."""
+        return self.open[0].offset if self.open else self.offset
 
 
 class PartitionState(Value, frozen=True):

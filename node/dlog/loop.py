@@ -206,6 +206,25 @@ class Loop:
             result.set(replies)
         return result
 
+    async def gather(self, tasks: Iterable[Coroutine[Any, Any, T]]) -> list[T]:
+        """Run coroutines at the same time. When all have ended, return their results or raise an error."""
+        errors: list[Exception] = []
+
+        async def run(task: Coroutine[Any, Any, T], later: Later[Any]) -> None:
+            try:
+                later.set(await task)
+            except Exception as error:  # it belongs to the caller
+                errors.append(error)
+                later.set(None)
+
+        results = [(task, Later[T]()) for task in tasks]
+        for task, later in results:
+            self.spawn(run(task, later))
+        found = [await later for _, later in results]
+        if errors:
+            raise errors[0]
+        return found
+
     def _expect(self, node: int | None, timeout: int | None) -> tuple[int, Later[Any]]:
         number = next(self._numbers)
         later: Later[Any] = Later()

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from node.dlog.catalog import LogSpec
 from node.dlog.epochs import Epoch
+from node.dlog.producers import Open
 from node.dlog.records import Head, Natural, Nodes, Origin, Value
 from node.dlog.refusals import Problem
 from node.dlog.status import PartitionSnapshot
@@ -54,6 +55,8 @@ class Locate(Request, frozen=True):
 
     offset: Natural | None = None
     wait_ms: Annotated[int, msgspec.Meta(ge=0, le=WAIT_MS_MAX)] = 0
+    committed: bool = False
+    """Whether to wait until the record is below the last stable offset."""
 
 
 class FindTime(Request, frozen=True):
@@ -158,6 +161,13 @@ class Place(Reply, frozen=True):
     ended: bool
     sequencer: int
     """0 if another node answers. Then `start` and `released` may be too low."""
+    oldest: Open | None = None
+    """The oldest open transaction."""
+
+    @property
+    def stable(self) -> int:
+        """The last stable offset."""
+        return self.released if self.oldest is None else max(self.start, self.oldest.offset)
 
 
 class Heads(Reply, frozen=True):

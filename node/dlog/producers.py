@@ -1,6 +1,10 @@
-"""Recognises a batch that a producer sends again, also after a failover. The rules are Kafka's (KIP-98).
+"""What a partition knows about its producers: their last batches, and their open transactions.
 
+So the sequencer recognises a batch that comes again, also after a failover. The rules are Kafka's (KIP-98).
 The table depends only on the heads of the log. So a new sequencer rebuilds it from the last checkpoint.
+
+A transaction is open from its first batch to its marker. The first offset of the oldest open one is the
+*last stable offset*: below it, the outcome of every record is known.
 """
 
 from __future__ import annotations
@@ -8,13 +12,17 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from node.dlog.records import Head, Origin, Value
+from msgspec.structs import replace
+
+from node.dlog.records import SEQUENCES, Head, Origin, Value
 from node.dlog.refusals import Problem, RefusalError
 
 BATCHES_KEPT: Final = 5
 """For each producer. It must not have more batches in flight."""
 PRODUCERS_MAX: Final = 1_024
-"""For each partition; then a checkpoint has 70 KB. The producer that was silent longest is forgotten."""
+"""For each partition; then a checkpoint has 80 KB. The producer that was silent longest is forgotten."""
+OPEN_MAX: Final = PRODUCERS_MAX // 2
+"""Open transactions in a partition. Their producers are never forgotten."""
 
 
 class Written(Value, frozen=True):
@@ -33,55 +41,95 @@ class ProducerState(Value, frozen=True):
     batches: tuple[Written, ...] = ()
     offset: int = 0
     """That of its newest batch."""
+    transaction: int = 0
+    """The number of its newest transaction."""
+
+
+class Open(Value, frozen=True):
+    """A transaction that has no marker yet. `offset` is that of its first record."""
+
+    producer: int
+    transaction: int
+    offset: int
 
 
 class Producers:
     """The producers of one partition."""
 
-    def __init__(self, states: Iterable[ProducerState] = ()) -> None:
+    def __init__(self, states: Iterable[ProducerState] = (), opened: Iterable[Open] = ()) -> None:
         self._states = {state.producer: state for state in states}
+        self.open = {each.producer: each for each in opened}
+        """By producer, the oldest first."""
 
     def states(self) -> tuple[ProducerState, ...]:
         """Return the table, for a checkpoint."""
         return tuple(self._states.values())
 
     def duplicate(self, origin: Origin, count: int) -> int | None:
-        """Return the offset of a batch if the log has it already."""
+        """Return the offset of a batch if the log has it already. A second marker does no harm."""
         known = self._states.get(origin.producer)
-        for batch in known.batches if known and known.epoch == origin.epoch else ():
-            if (batch.sequence, batch.count) == (origin.sequence, count):
-                return batch.offset
+        if known and known.epoch == origin.epoch and not origin.marker:
+            for batch in known.batches:
+                if (batch.sequence, batch.count) == (origin.sequence, count):
+                    return batch.offset
         return None
+
+    def is_open(self, origin: Origin) -> bool:
+        """Tell whether the transaction of a batch is open."""
+        opened = self.open.get(origin.producer)
+        return opened is not None and opened.transaction == origin.transaction
+
+    def is_past(self, origin: Origin) -> bool:
+        """Tell whether the producer of a batch has begun a later transaction."""
+        known = self._states.get(origin.producer)
+        return known is not None and origin.transaction < known.transaction
 
     def check(self, origin: Origin, tried_from: int | None = None) -> None:
         """Raise `RefusalError` unless this is the next batch of its producer. See `Append`."""
+        if origin.marker:
+            return
         known = self._states.get(origin.producer)
+        if origin.transaction and not self.is_open(origin):
+            if known and known.transaction == origin.transaction:
+                raise RefusalError(Problem.FENCED, "its transaction has ended")
+            if len(self.open) >= OPEN_MAX and origin.producer not in self.open:
+                why = (
+                    f"{OPEN_MAX} transactions are open; a consumer of the log ends the expired ones"
+                )
+                raise RefusalError(Problem.NOT_READY, why)
         if known is None:
             if origin.producer and (origin.sequence or self._may_have_forgotten(tried_from)):
                 raise RefusalError(Problem.UNKNOWN_PRODUCER)
             return
-        if origin.epoch < known.epoch:
+        if origin.epoch < known.epoch or self.is_past(origin):
             raise RefusalError(Problem.FENCED)
         last = known.batches[-1] if known.batches and known.epoch == origin.epoch else None
-        if origin.sequence != (last.sequence + last.count if last else 0):
+        if origin.sequence != ((last.sequence + last.count) % SEQUENCES if last else 0):
             raise RefusalError(Problem.OUT_OF_ORDER)
 
     def _may_have_forgotten(self, offset: int | None) -> bool:
         """Tell whether a producer may be forgotten that has written at an offset, or later."""
         if offset is None or len(self._states) < PRODUCERS_MAX:
             return False
-        return offset < next(iter(self._states.values())).offset
+        return offset < self._silent_longest().offset
+
+    def _silent_longest(self) -> ProducerState:
+        return next(each for each in self._states.values() if each.producer not in self.open)
 
     def add(self, head: Head) -> None:
-        """Note the next batch of the log."""
-        origin = head.origin
-        if not origin.producer:
+        """Note the next batch of the log. A later transaction aborts an open one of its producer."""
+        origin, producer = head.origin, head.origin.producer
+        if not producer:
             return
-        known = self._states.pop(origin.producer, None)
-        before = known.batches if known and known.epoch == origin.epoch else ()
-        batches = (*before, Written(origin.sequence, head.count, head.offset))[-BATCHES_KEPT:]
-        self._states[origin.producer] = ProducerState(
-            origin.producer, origin.epoch, batches, head.offset
-        )
+        if origin.marker or not self.is_open(origin):
+            self.open.pop(producer, None)
+            if origin.transaction and not origin.marker:
+                self.open[producer] = Open(producer, origin.transaction, head.offset)
+        known = self._states.pop(producer, None) or ProducerState(producer, 0)
+        if not origin.marker:
+            before = known.batches if known.epoch == origin.epoch else ()
+            batches = (*before, Written(origin.sequence, head.count, head.offset))[-BATCHES_KEPT:]
+            known = ProducerState(producer, origin.epoch, batches)
+        self._states[producer] = replace(known, offset=head.offset, transaction=origin.transaction)
         if len(self._states) > PRODUCERS_MAX:
-            del self._states[next(iter(self._states))]
+            del self._states[self._silent_longest().producer]

@@ -9,7 +9,7 @@ change the order of their fields; only add fields that have a default.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Annotated, Final
+from typing import Annotated, Final, Literal
 
 import msgspec
 
@@ -21,10 +21,13 @@ RECORD_BYTES_MAX: Final = 4 * MIB
 PAYLOAD_BYTES_MAX: Final = RECORD_BYTES_MAX + MIB
 RECORDS_MAX: Final = 1 << 15
 """Records in one batch. A sequencer checks them in 5 ms."""
+SEQUENCES: Final = 1 << 31
+"""The sequence of a producer begins again at 0 here, as in Kafka."""
 _LENGTH_BYTES: Final = 4
 
 Natural = Annotated[int, msgspec.Meta(ge=0, le=(1 << 63) - 1)]
 Nodes = tuple[int, ...]
+Marker = Literal["", "commit", "abort"]
 
 
 class Value(msgspec.Struct, frozen=True, array_like=True, gc=False, forbid_unknown_fields=True):
@@ -51,6 +54,10 @@ class Origin(Value, frozen=True):
     """The producer's own epoch. A higher one fences the lower ones."""
     sequence: Natural = 0
     """How many records the producer has written to this partition before, in this epoch."""
+    transaction: Natural = 0
+    """The number of the producer's transaction; 0: none."""
+    marker: Marker = ""
+    """If it is set, the batch ends that transaction. It takes an offset, but no consumer gets it."""
 
 
 class Totals(Value, frozen=True):

@@ -21,7 +21,7 @@ class Problem(StrEnum):
     REMOVED = "the log was removed"
     OUT_OF_ORDER = "an earlier batch of the producer is missing"
     UNKNOWN_PRODUCER = "the partition does not know the producer"
-    FENCED = "a newer producer has the same id"
+    FENCED = "the producer is fenced"
     BAD_REQUEST = "a wrong request"
 
     @property

@@ -1,7 +1,7 @@
 """The sequencer of one partition. It exists as long as its node leads the partition's group in one term.
 
     sealing → recovering → opening → active
-                                   → ended       after a split or a merge
+                                   → ended       after a split or a merge, once no transaction is open
 
 While it is active, it numbers batches and sends them to their copysets. It *releases* a batch when that
 batch and all earlier ones have their write quorum. Only then does it answer the producer, and only then can
@@ -24,7 +24,7 @@ from node.dlog.epochs import Checkpoint, Epoch
 from node.dlog.host import Host, Known, names
 from node.dlog.loop import MS, SECOND, Later, only, patience
 from node.dlog.messages import Append, Done, EndEpoch, Failed, Reply, Search, Store, Total
-from node.dlog.producers import Producers
+from node.dlog.producers import Open, Producers
 from node.dlog.records import PAYLOAD_BYTES_MAX, Head, Totals, unpack_records
 from node.dlog.recovery import Recovery
 from node.dlog.refusals import Problem, RefusalError
@@ -62,7 +62,7 @@ class Sequencer:
         self._problem = ""
         self._recovery: Recovery | None = None
         self._totals = known.state.checkpoint.totals
-        self._producers = Producers(known.state.checkpoint.producers)
+        self._producers = Producers(known.state.checkpoint.producers, known.state.checkpoint.open)
         """Both are as of `released`."""
         self._accepted = Producers()
         """As of `next_offset`."""
@@ -82,6 +82,21 @@ class Sequencer:
         return self.is_ready or (is_closed and self._problem.endswith(_ADD_NODES))
 
     @property
+    def oldest(self) -> Open | None:
+        """The oldest transaction that is open at `released`."""
+        return next(iter(self._producers.open.values()), None)
+
+    @property
+    def stable(self) -> int:
+        """The last stable offset."""
+        return self.released if self.oldest is None else self.oldest.offset
+
+    @property
+    def _shall_end(self) -> bool:
+        """An ended partition takes no markers. So it waits for its open transactions."""
+        return self._known.partition.closed and not (self._accepted.open or self._producers.open)
+
+    @property
     def problem(self) -> str:
         """What holds it up."""
         return self._recovery.problem if self._recovery else self._problem
@@ -98,14 +113,15 @@ class Sequencer:
         self._loop.spawn(self._retain(), self)
         if self._state.open_epoch is not None:
             await self._close(self._state.open_epoch)
-        self._accepted, self.next_offset = Producers(self._producers.states()), self.released
+        self._accepted = Producers(self._producers.states(), self._producers.open.values())
+        self.next_offset = self.released
         self._enter("opening")
         while problem := self._why_not_open():
             self._problem = problem
             await self._commit()
             await self._loop.until(lambda: not self._why_not_open(), self._known.changed)
         self._problem = ""
-        if self._known.partition.closed or self._state.ended:
+        if self._shall_end or self._state.ended:
             self._state = replace(self._state, ended=True)
             await self._commit()
             self._enter("ended")
@@ -134,14 +150,14 @@ class Sequencer:
         if waiting := [parent.number for parent in parents if not parent.state.ended]:
             return f"partition {waiting[0]} must end first"
         nodes, needed = known.log.candidates(host.members, host.node), known.log.replication.w
-        if len(nodes) < needed and not known.partition.closed:
+        if len(nodes) < needed and not self._shall_end:
             return f"the log needs {needed} storage nodes{_ADD_NODES}"
         return ""
 
     async def _lead(self) -> None:
         """Open an epoch, and keep it until the settings or the members ask for another one."""
         host, known = self._host, self._known
-        settings = known.log.nodes, host.members, known.partition.closed
+        settings = known.log.nodes, host.members
         placement = known.log.placement(self._id, host.members, host.node, host.up())
         opening = Epoch(self.term, host.node, placement, self.released)
         self._state = replace(self._state, epochs=(*self._state.epochs, opening))
@@ -149,7 +165,7 @@ class Sequencer:
         self._enter("active")
         self._loop.spawn(self._write_checkpoints(), self)
         await self._loop.until(
-            lambda: settings != (known.log.nodes, host.members, known.partition.closed),
+            lambda: settings != (known.log.nodes, host.members) or self._shall_end,
             known.changed,
         )
         host.end_term(self._id, self.term)
@@ -168,7 +184,8 @@ class Sequencer:
 
     async def _commit(self) -> None:
         """Write our state with a new checkpoint, and wait until Raft has applied it."""
-        checkpoint = Checkpoint(self.released, self._totals, self._producers.states())
+        producers, opened = self._producers.states(), tuple(self._producers.open.values())
+        checkpoint = Checkpoint(self.released, self._totals, producers, opened)
         self._state = replace(self._state, checkpoint=checkpoint).next_version()
         version = self._state.version
         while not self._host.propose(self._id, self.term, self._state):
@@ -195,14 +212,18 @@ class Sequencer:
         """See `Append`. Raises `RefusalError`."""
         if not self.is_ready:
             raise RefusalError(Problem.NOT_READY, self.problem)
-        times = _times_of(request)
-        offset = self._accepted.duplicate(request.origin, len(times))
+        origin, times = request.origin, _times_of(request)
+        if origin.marker and (self.phase == "ended" or self._accepted.is_past(origin)):
+            return Done(self.released)
+        offset = self._accepted.duplicate(origin, len(times))
         if offset is not None:
             flight = next((each for each in self._window if each.head.offset == offset), None)
             return Done(offset) if flight is None else await flight.answer
         if self.phase == "ended":
             return Failed(Problem.CLOSED, log=self._known.log)
-        self._accepted.check(request.origin, request.tried_from)
+        if self._known.partition.closed and not (origin.marker or self._accepted.is_open(origin)):
+            raise RefusalError(Problem.NOT_READY, "it ends as soon as no transaction is open")
+        self._accepted.check(origin, request.tried_from)
         flight = _Flight(self._number(request, times), Later())
         self._accepted.add(flight.head)
         self._window.append(flight)
@@ -328,6 +349,9 @@ def _times_of(request: Append) -> list[int]:
     """Check a payload, so that no consumer fails on it. Return the times of its records."""
     if len(request.payload) > PAYLOAD_BYTES_MAX or crc32c(request.payload) != request.crc:
         raise RefusalError(Problem.BAD_REQUEST, "the payload is too large, or damaged")
+    origin = request.origin
+    if (origin.marker and not origin.transaction) or (origin.transaction and not origin.producer):
+        raise RefusalError(Problem.BAD_REQUEST, "a marker needs a transaction, and that a producer")
     try:
         return list(map(attrgetter("time_ms"), unpack_records(request.payload)))
     except (ValueError, AttributeError) as error:

@@ -381,21 +381,30 @@ class Dlog:
         def has_answer() -> bool:
             sequencer = self.sequencers.get(request.partition)
             if sequencer is not None and sequencer.knows_end:
-                return offset != sequencer.released or known.state.ended
-            return offset is not None and offset < known.state.checkpoint.offset
+                end = sequencer.stable if request.committed else sequencer.released
+                return (
+                    offset is None or not end <= offset <= sequencer.released or known.state.ended
+                )
+            checkpoint = known.state.checkpoint
+            end = checkpoint.stable if request.committed else checkpoint.offset
+            return offset is not None and offset < end
 
         answers = await self.loop.until(has_answer, known.changed, request.wait_ms * MS)
         state, sequencer = known.state, self.sequencers.get(request.partition)
         if sequencer is not None and sequencer.knows_end:
-            released, node = sequencer.released, self.node
+            released, node, oldest = sequencer.released, self.node, sequencer.oldest
         elif answers:
-            released, node = state.checkpoint.offset, 0
+            released, node, oldest = (
+                state.checkpoint.offset,
+                0,
+                next(iter(state.checkpoint.open), None),
+            )
         elif sequencer is not None:
             raise RefusalError(Problem.NOT_READY, sequencer.problem)
         else:
             raise RefusalError(Problem.NOT_SEQUENCER)
         epoch = None if offset is None else state.epoch_at(offset)
-        return m.Place(state.start, released, epoch, self.members, state.ended, node)
+        return m.Place(state.start, released, epoch, self.members, state.ended, node, oldest)
 
     # ---- status ---------------------------------------------------------------------------
 
@@ -467,6 +476,7 @@ class Dlog:
             problem=sequencer.problem,
             released=sequencer.released,
             lag=sequencer.next_offset - sequencer.released,
+            unstable=sequencer.released - sequencer.stable,
         )
 
 

@@ -37,6 +37,8 @@ class PartitionSnapshot:
     """N, W and R."""
     copysets: Rule = "partition"
     scatter: int = 1
+    unstable: int = 0
+    """Released offsets from the oldest open transaction on."""
 
     @property
     def placement(self) -> Placement:

@@ -52,7 +52,7 @@ class Memory:
 
 @pytest.mark.parametrize("forgetful", [False, True])
 @pytest.mark.parametrize(
-    "kind", [kind for kind in WORKLOADS if kind not in ("watch", "lock", "log")]
+    "kind", [kind for kind in WORKLOADS if kind not in ("watch", "lock", "log", "percolator")]
 )
 def test_a_workload_shows_a_lost_write_and_the_report_draws_it(kind, forgetful, tmp_path):
     traffic = Traffic(kind, skew=1, value_bytes=(0, 50), input=__file__)

@@ -353,3 +353,16 @@ def test_real_time_is_an_order_of_what_does_not_overlap():
             within = set(range(100))
             path = graph.path(one, two, Kind.TIME, within)
             assert (path is not None) == (ended is not None and ended < began), (one, two)
+
+
+def test_snapshot_isolation_allows_write_skew_and_says_so_but_no_long_fork():
+    last = txn(r("x", 1), r("y", 1))
+    skew = overlapping(txn(r("x"), a("y", 1)), txn(r("y"), a("x", 1)), last)
+    assert anomalies(skew, Consistency.SERIALIZABLE) == {"G2"}
+    assert anomalies(skew, Consistency.SNAPSHOT) == set()
+    assert "write skew" in check_list_append(skew, Consistency.SNAPSHOT).reason
+    writers = txn(a("x", 1)), txn(a("y", 1))
+    fork = overlapping(*writers, txn(r("x", 1), r("y")), txn(r("x"), r("y", 1)))
+    assert anomalies(fork, Consistency.SNAPSHOT) == {"G-nonadjacent"}
+    assert anomalies(overlapping(*CASES["G-single"][0]), Consistency.SNAPSHOT) == {"G-single"}
+    assert "skew" not in check_list_append(overlapping(*writers, last), Consistency.SNAPSHOT).reason

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 
+from cluster.check.history import Status
 from cluster.check.log import LogHistory, Write, check_log
 from cluster.check.verdict import Verdict
 from cluster.client.types import DefiniteError
@@ -19,6 +20,9 @@ def read(values):
 
 
 A, B = (Write(1, Record(x, b"k"), Position(0, n)) for n, x in enumerate((b"a", b"b")))
+IN_DOUBT = [
+    Write(1, Record(x, b"k"), Position(0, n), "one", Status.INFO) for n, x in ((1, b"b"), (2, b"c"))
+]
 GOOD = LogHistory([A, B, Write(1, Record(b"c", b"k"))], [read("a")], read("ab"))
 
 
@@ -35,6 +39,10 @@ GOOD = LogHistory([A, B, Write(1, Record(b"c", b"k"))], [read("a")], read("ab"))
         ({"final": read("abb")}, "each record at most once"),
         ({"writes": [A, replace(B, outcome=DefiniteError())]}, "each record at most once"),
         ({"reads": [read(" b")]}, "one order for all readers"),
+        ({"reads": [read(" b")], "has_markers": True}, "one order for all readers"),
+        ({"writes": [A, replace(B, fate=Status.FAIL)]}, "each record at most once"),
+        ({"writes": [A, *IN_DOUBT], "final": read("a")}, "log"),
+        ({"writes": [A, *IN_DOUBT]}, "a transaction is atomic"),
         ({"writes": [B, A]}, "one order for all readers"),
         ({"closed": {(0, 1, 0, 2), (0, 1, 0, 3)}}, "a closed epoch never changes"),
         ({"closed": {(0, 1, 0, 1)}}, "a closed epoch never changes"),

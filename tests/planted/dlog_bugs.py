@@ -10,7 +10,11 @@ from types import CodeType
 from typing import Any
 from unittest.mock import patch
 
-from cluster.dlog import writer
+from cluster.dlog import reader, writer
+from cluster.dlog.transactions import Transactions
+from cluster.percolator.timestamps import Timestamps
+from cluster.percolator.transaction import Transaction
+from cluster.sim.plan import Profile
 from node.dlog import cleaner
 from node.dlog.quorums import Placement
 from node.dlog.recovery import Recovery
@@ -33,12 +37,35 @@ BUGS: dict[str, Edit] = {
     "recovery goes past a hole": (Recovery.tail, "break", "pass"),
     "recovery makes no copies": (Recovery.complete, "while weak", "while False"),
     "a returning node serves excluded records": (Storage.batch, "self._find(partition, epoch, offset)", "next(filter(None, (self._find(partition, each, offset) for each in range(epoch + 1))), None)"),
-    "a new sequencer forgets the producers": (Sequencer._run, "self._producers.states()", ""),
+    "a new sequencer forgets the producers": (Sequencer._run, "self._producers.states()", "()"),
     "a duplicate is answered before its quorum": (Sequencer.append, "if flight is None", "if True"),
     "a timeout counts as a refusal": (writer._Lane._send, " and reply.problem.is_definite", ""),
     "compaction keeps the oldest record": (cleaner._Keys.without_older, "reversed(", "("),
     "nobody takes over from a removed node": (Repair._check, "with_substitutes(each.head.copyset, host.members)", "each.head.copyset"),
 }  # fmt: skip
+TRANSACTION_BUGS: dict[str, Edit] = {
+    "a consumer gets aborted records": (reader._Ahead.extend, "self._skipped |= offsets", "pass"),
+    "a consumer does not wait for the marker": (reader._Ahead.extend, "self._undecided.add(head.offset)", "pass"),
+    "a consumer aborts what is committing": (Transactions.settle, "if is_known", "if False"),
+    "a consumer aborts what is open": (Transactions.settle, 'is_newest and state.phase == "open"', "False"),
+    "a consumer commits an earlier transaction": (Transactions.settle, "if is_known", "if state.outcome"),
+    "the next transaction does not wait for the markers": (Transactions._finish, "await self._map.loop.gather(marks)", "await self._map.loop.gather(__import__('itertools').islice(marks, 1))"),
+    "an expired transaction commits": (Transactions._current, "fenced, \"abort\"", "state, \"commit\""),
+    "a checkpoint forgets open transactions": (Sequencer._commit, "tuple(self._producers.open.values())", "()"),
+    "a partition ends with an open transaction": (vars(Sequencer)["_shall_end"].fget, "self._accepted.open or self._producers.open", "False"),
+    "compaction counts aborted records": (cleaner._Keys.without_older, "counts and ", ""),
+    "a read ignores locks": (Transaction.get, "row.lock is not None", "False"),
+    "the last committer wins": (Transaction._prewrite, "row.newest >= self._start", "False"),
+    "a lock is rolled back although its primary has committed": (Transaction._resolve, "key, other, primary.commit_of(other)", "key, other, None"),
+    "a rolled back transaction commits": (Transaction.commit, "row.commit_of(self._id) is not None", "True"),
+    "a late prewrite ignores the rollback record": (Transaction._prewrite, "(self._start, self._id) in row.rollbacks", "False"),
+    "a commit ignores the readers": (Transaction.commit, ", *reads)", ")"),
+    "commit wait is too short": (Timestamps.take, "self._skew_ms + 1", "0"),
+}  # fmt: skip
+PROFILES: dict[str, Profile] = {
+    **dict.fromkeys(BUGS, "dlog"),
+    **dict.fromkeys(TRANSACTION_BUGS, "transactions"),
+}
 
 
 def edited(function: Any, old: str, new: str) -> AbstractContextManager[object]:
@@ -63,7 +90,7 @@ def _with_code(function: Any, code: CodeType) -> Iterator[None]:
 @contextmanager
 def planted(name: str) -> Iterator[None]:
     with ExitStack() as stack:
-        stack.enter_context(edited(*BUGS[name]))
+        stack.enter_context(edited(*(BUGS | TRANSACTION_BUGS)[name]))
         if name == "a returning node serves excluded records":  # it also has not deleted them
             stack.enter_context(patch.object(Storage, "_prune", lambda *_: None))
         yield

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.sim.campaign import SeedFailure, run_seed, trace_of
-from tests.planted.dlog_bugs import BUGS, planted
+from tests.planted.dlog_bugs import PROFILES, planted
 
 
 @pytest.mark.parametrize("seed", range(6))
@@ -19,17 +19,23 @@ def test_a_seed_repeats_exactly():
 
 
 def test_the_planted_bugs_still_fit_the_code():
-    for bug in BUGS:
+    for bug in PROFILES:
         with planted(bug):
             pass
 
 
 @pytest.mark.long("dlog")
-@pytest.mark.parametrize("bug", BUGS)
+@pytest.mark.parametrize("bug", PROFILES)
 def test_a_planted_bug_is_found(bug):
     with planted(bug):
-        outcomes = (run_seed(seed, profile="dlog") for seed in range(500))
+        outcomes = (run_seed(seed, profile=PROFILES[bug]) for seed in range(500))
         found = next(each for each in outcomes if isinstance(each, SeedFailure))
     print(f"{bug}: seed {found.seed}, {found.kind}")
     assert found.kind not in ("NameError", "TypeError", "AttributeError"), "the bug itself is wrong"
-    assert not isinstance(run_seed(found.seed, profile="dlog"), SeedFailure)
+    assert not isinstance(run_seed(found.seed, profile=PROFILES[bug]), SeedFailure)
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_transactions_keep_their_promises(seed):
+    outcome = run_seed(seed, profile="transactions")
+    assert not isinstance(outcome, SeedFailure), outcome

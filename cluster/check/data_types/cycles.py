@@ -8,13 +8,16 @@ begin after it. So O(n) edges are enough. Moments are removed from a cycle befor
 A cycle has the name of the weakest consistency level that forbids it (Adya, "Weak consistency",
 1999, §4): G0 (write cycles), G1c (circular information flow), G-single (one anti-dependency), G2
 (several). The suffix `-realtime` means that the cycle needs real time.
+
+Snapshot isolation allows a cycle only if two anti-dependencies follow each other in it: write skew (Fekete et
+al. 2005; Cerone and Gotsman 2016). Any other cycle with several of them is G-nonadjacent.
 """
 
 from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum, IntFlag
 from itertools import pairwise
 from typing import Final
@@ -187,6 +190,7 @@ class Consistency(Enum):
     """The consistency level that a history must satisfy."""
 
     READ_COMMITTED = "read-committed"
+    SNAPSHOT = "snapshot-isolation"
     SERIALIZABLE = "serializable"
     STRICT = "strict-serializable"
 
@@ -222,10 +226,31 @@ _TIMED: Final = tuple(
 )
 FORBIDDEN: Final[Mapping[Consistency, tuple[CycleClass, ...]]] = {
     Consistency.READ_COMMITTED: _COMMITTED,
+    Consistency.SNAPSHOT: (*_SERIAL[:-1], replace(_SERIAL[-1], name="G-nonadjacent")),
     Consistency.SERIALIZABLE: _SERIAL,
     Consistency.STRICT: _SERIAL + _TIMED,
 }
 """The cycles that each consistency level forbids, the worst first."""
+
+
+def forbidden_cycles(graph: Graph, consistency: Consistency) -> list[Cycle]:
+    """Return some of the cycles that a consistency level forbids."""
+    if consistency is not Consistency.SNAPSHOT:
+        return find_cycles(graph, FORBIDDEN[consistency])
+    # Each node gets a twin. Anti-dependencies lead to a twin, and none leaves it.
+    size = graph.nodes
+    doubled = Graph(2 * size)
+    for node in range(size):
+        for to in graph.following(node, Kind.RW):
+            doubled.add(node, size + to, Kind.RW)
+        for kind in (Kind.WW, Kind.WR):
+            for to in graph.following(node, kind):
+                doubled.add(node, to, kind)
+                doubled.add(size + node, to, kind)
+    return [
+        Cycle(x.name, tuple(Edge(e.from_ % size, e.to % size, e.kind) for e in x.edges))
+        for x in find_cycles(doubled, FORBIDDEN[consistency])
+    ]
 
 
 def find_cycles(graph: Graph, forbidden: Sequence[CycleClass]) -> list[Cycle]:

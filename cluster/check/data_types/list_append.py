@@ -37,7 +37,7 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import Final
 
-from cluster.check.data_types.cycles import FORBIDDEN, Consistency, Edge, Graph, Kind, find_cycles
+from cluster.check.data_types.cycles import Consistency, Edge, Graph, Kind, forbidden_cycles
 from cluster.check.history import NEVER, History, HistoryError, Operation, Status
 from cluster.check.verdict import Finding, Verdict
 
@@ -151,6 +151,12 @@ def check_list_append(history: History, consistency: Consistency = Consistency.S
     if not inference.has_read:
         return Finding(NAME, Verdict.UNKNOWN, "nothing was read, so nothing is shown", [], facts)
     reason = f"{len(inference.known)} transactions have an order ({consistency.value})"
+    if inference.write_skews:
+        facts["write_skews"] = inference.write_skews
+        reason = (
+            f"{len(inference.known)} transactions keep snapshot isolation, but are not serializable:"
+            f" write skew in {inference.write_skews} places; --consistency serializable shows them"
+        )
     return Finding(NAME, Verdict.PASS, reason, [], facts)
 
 
@@ -183,6 +189,8 @@ class _Inference:
             for transaction in found if transaction.operation.status is Status.OK
             for step in transaction.steps if isinstance(step, Read)
         ]  # fmt: skip
+        self.write_skews = 0
+        """Under snapshot isolation: the cycles that it allows. Those that share a transaction count once."""
         self.has_read = bool(self._reads)
         self.orders: dict[Hashable, tuple[Hashable, ...]] = {}
         """Per list, its longest read."""
@@ -196,7 +204,10 @@ class _Inference:
                 self._check_internal(transaction)
         self._order_lists()
         if not any(a.name in ("incompatible-order", "duplicate") for a in self._anomalies):
-            for cycle in find_cycles(self._graph(), FORBIDDEN[self._consistency]):
+            graph = self._graph()
+            if self._consistency is Consistency.SNAPSHOT:
+                self.write_skews = len(graph.components(Kind.WW | Kind.WR | Kind.RW))
+            for cycle in forbidden_cycles(graph, self._consistency):
                 members = (f"  {self.known[edge.from_]}" for edge in cycle.edges)
                 self._tell(cycle.name, *members, *map(self._because, cycle.edges))
         return self._anomalies[:_ANOMALIES_MAX]

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from node.dlog.producers import PRODUCERS_MAX, Producers
-from node.dlog.records import Head, Origin, Totals
+from node.dlog.producers import PRODUCERS_MAX, Open, Producers
+from node.dlog.records import SEQUENCES, Head, Origin, Totals
 from node.dlog.refusals import RefusalError
 
 
@@ -22,3 +22,36 @@ def test_a_retry_is_refused_if_the_first_try_may_have_been_forgotten():
         table.check(Origin(1), tried_from=0)
     table.check(Origin(9_999))
     table.check(Origin(9_999), tried_from=1_000)
+
+
+def test_a_sequence_begins_again_at_zero():
+    table = Producers()
+    table.add(head(0, Origin(1, 0, SEQUENCES - 1)))
+    table.check(Origin(1, 0, 0))
+
+
+@pytest.mark.parametrize(
+    ("late", "words"),
+    [
+        (Origin(1, 5, 1, transaction=2), "its transaction has ended"),
+        (Origin(1, 5, 1, transaction=1), "fenced"),
+        (Origin(1, 4, 0, transaction=3), "fenced"),
+        (Origin(1, 5, 2, transaction=3), "an earlier batch"),
+    ],
+)
+def test_after_a_marker_only_the_next_transaction_may_write(late, words):
+    table = Producers()
+    table.add(head(0, Origin(1, 5, 0, transaction=2)))
+    assert [*table.open.values()] == [Open(1, 2, 0)]
+    table.add(head(1, Origin(1, transaction=2, marker="abort")))
+    assert not table.open
+    with pytest.raises(RefusalError, match=words):
+        table.check(late)
+    table.check(Origin(1, 5, 1, transaction=3))
+
+
+def test_a_producer_with_an_open_transaction_is_never_forgotten():
+    table = Producers()
+    for offset in range(PRODUCERS_MAX + 1):
+        table.add(head(offset, Origin(offset + 1, transaction=int(offset == 0))))
+    assert (table.duplicate(Origin(1), 1), table.duplicate(Origin(2), 1)) == (0, None)

@@ -1,14 +1,15 @@
-"""`RUN_DIR/etcd.json`: the gateway tells its ports in this file."""
+"""`RUN_DIR/etcd.json` and `kafka.json`: a gateway tells its ports in this file."""
 
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Final
+from typing import Final, Literal, get_args
 
 import msgspec
 
 HOST: Final = "127.0.0.1"
-_FILE: Final = "etcd.json"
+Api = Literal["etcd", "kafka"]
+APIS: Final[tuple[Api, ...]] = get_args(Api)
 
 
 class Published(msgspec.Struct):
@@ -18,15 +19,15 @@ class Published(msgspec.Struct):
     problem: str = ""
 
     @classmethod
-    def read(cls, run_dir: Path) -> Published:
+    def read(cls, run_dir: Path, api: Api) -> Published:
         """Return the content of the file. It has no ports until the gateway has started."""
         try:
-            return msgspec.json.decode((run_dir / _FILE).read_bytes(), type=cls)
+            return msgspec.json.decode((run_dir / f"{api}.json").read_bytes(), type=cls)
         except FileNotFoundError:
             return cls()
 
-    def write(self, run_dir: Path) -> None:
+    def write(self, run_dir: Path, api: Api) -> None:
         """Replace the file."""
-        new = run_dir / f"{_FILE}.new"
+        new = run_dir / f"{api}.json.new"
         new.write_bytes(msgspec.json.encode(self))
-        new.replace(run_dir / _FILE)
+        new.replace(run_dir / f"{api}.json")

@@ -1,0 +1,139 @@
+"""What group 0 stores about consumer groups. `GroupConsumer` and Kafka's clients both use it.
+
+    /dlog/groups/G/generation    its members; the version of this key is the number of the generation
+    /dlog/groups/G/offsets/P     the committed offset in the partition with the id P
+    /dlog/groups/G/staged/T      the partitions whose offsets the open transaction of producer T will commit
+    /dlog/groups/G/members/M     a leased key of each `GroupConsumer`, with the name of its log
+
+A member commits only if its generation is still the newest. So a member that was frozen cannot overwrite the
+offsets of its successor.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Final, NamedTuple
+from urllib.parse import quote, unquote
+
+import msgspec
+
+from cluster.client.types import prefix_end
+from cluster.dlog.errors import LogError, RebalancedError
+from cluster.dlog.map import Map, decoded
+from node.kv.model import Compare, Delete, Put
+
+NAME_BYTES_MAX: Final = 255
+"""Of a group, and of a transactional id."""
+KAFKA: Final = "kafka"
+"""This member stands for all of Kafka's clients in a group. Their gateway leases it."""
+_GROUPS: Final = b"/dlog/groups/"
+
+
+class Offset(NamedTuple):
+    """The offset of the next record to process, and a note that Kafka's clients may add."""
+
+    offset: int
+    metadata: str = ""
+
+
+class Generation(msgspec.Struct, frozen=True):
+    """The members that share the partitions."""
+
+    members: tuple[str, ...] = ()
+    partitions: dict[str, int] = {}
+    """How many partitions each of their logs has. Kafka's clients assign partitions themselves."""
+
+
+_NOBODY: Final = msgspec.json.encode(Generation())
+
+
+class Progress(NamedTuple):
+    """Offsets that a group wants to commit, by the ids of the partitions."""
+
+    group: str
+    generation: int | None
+    """None: whoever commits is no member, and nothing fences it."""
+    offsets: Mapping[int, Offset]
+
+    @property
+    def guards(self) -> list[Compare]:
+        """Compares that hold while the generation is the newest."""
+        key = key_of(self.group, "generation")
+        return [] if self.generation is None else [Compare(key, "version", "=", self.generation)]
+
+    @property
+    def puts(self) -> list[Put]:
+        """The steps that commit the offsets."""
+        return [
+            Put(key_of(self.group, f"offsets/{partition}"), msgspec.json.encode(offset))
+            for partition, offset in self.offsets.items()
+        ]
+
+    def refusal(self) -> RebalancedError:
+        """Return the error for a guard that has failed."""
+        return RebalancedError(f"group {self.group}: generation {self.generation} is over")
+
+
+def checked(name: str) -> str:
+    """Return the name of a group or a transactional id. Raises `LogError`."""
+    if not 0 < len(name.encode(errors="replace")) <= NAME_BYTES_MAX or not name.isprintable():
+        raise LogError(f"{name[:40]!r}: a name has 1 to {NAME_BYTES_MAX} bytes of printable text")
+    return name
+
+
+def key_of(group: str, rest: str) -> bytes:
+    """Return a key of a group. Raises `LogError`."""
+    return _GROUPS + f"{quote(checked(group), safe='')}/{rest}".encode()
+
+
+class Groups:
+    """The consumer groups of a cluster. The methods raise `ClientError`."""
+
+    def __init__(self, shared: Map) -> None:
+        self._map = shared
+
+    async def names(self) -> list[str]:
+        """Return the groups that have offsets or members."""
+        found = (await self._map.below(_GROUPS)).items()
+        return sorted(
+            {unquote(key.partition(b"/")[0]) for key, item in found if item.value != _NOBODY}
+        )
+
+    async def generation(self, group: str) -> tuple[int, Generation]:
+        """Return the newest generation, and its number. That is 0 before the first one."""
+        item = await self._map.get(key_of(group, "generation"))
+        return (item.version, decoded(item, Generation)) if item else (0, Generation())
+
+    async def advance(self, group: str, number: int, following: Generation) -> bool:
+        """Begin generation `number` + 1, unless somebody else was faster."""
+        put = Put(key_of(group, "generation"), msgspec.json.encode(following))
+        return await self._map.change(Progress(group, number, {}).guards, [put]) > 0
+
+    async def members(self, group: str) -> dict[str, str]:
+        """Return the members that have a lease, each with its log."""
+        found = await self._map.below(key_of(group, "members/"))
+        return {
+            key.decode(errors="replace"): item.value.decode(errors="replace")
+            for key, item in found.items()
+        }
+
+    async def commit(self, progress: Progress) -> None:
+        """Commit offsets, outside of a transaction. Raises `RebalancedError`."""
+        if not await self._map.change(progress.guards, progress.puts):
+            raise progress.refusal()
+
+    async def offsets(self, group: str) -> dict[int, Offset]:
+        """Return the committed offsets. To continue from them, use `Transactions.stable_offsets`."""
+        found = await self._map.below(key_of(group, "offsets/"))
+        return {int(key): decoded(item, Offset) for key, item in found.items()}
+
+    async def stagers(self, group: str, partitions: Iterable[int]) -> list[int]:
+        """Return the producers whose open transactions have offsets for some partitions."""
+        found, wanted = await self._map.below(key_of(group, "staged/")), set(partitions)
+        return [int(key) for key, item in found.items() if wanted & decoded(item, set[int])]
+
+    async def forget(self, group: str) -> None:
+        """Delete the offsets of a group. Its generations continue, so that old members stay fenced."""
+        prefix = key_of(group, "offsets/")
+        nobody = Put(key_of(group, "generation"), _NOBODY)
+        await self._map.change([], [Delete(prefix, prefix_end(prefix)), nobody])

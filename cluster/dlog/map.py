@@ -1,0 +1,90 @@
+"""The replicated map for the coroutines of `node.dlog.loop`. A `Session` or the simulator does the I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any, TypeVar
+
+import msgspec
+
+from cluster.client.types import (
+    ClientError,
+    DefiniteError,
+    Get,
+    KeyValue,
+    Range,
+    key_after,
+    prefix_end,
+)
+from cluster.dlog.errors import LogError
+from node.dlog.loop import Later, Loop
+from node.kv import commands
+from node.kv.commands import Operation, OutcomeCode
+from node.kv.model import OPERATIONS_MAX, Compare, RefusedError, Step, Txn, result_of
+
+Subject = Operation | Get | Range
+T = TypeVar("T")
+
+
+def decoded(item: KeyValue, kind: type[T]) -> T:
+    """Decode a JSON value. Raises `LogError`, because any client can write any key."""
+    try:
+        return msgspec.json.decode(item.value, type=kind)
+    except (msgspec.DecodeError, RecursionError) as error:
+        key = item.key.decode(errors="replace")
+        raise LogError(f"somebody has overwritten the key {key} ({error}); put it back") from None
+
+
+class Map:
+    """All methods are linearizable, and raise `ClientError`."""
+
+    def __init__(
+        self, loop: Loop, submit: Callable[[Subject], Later[Any]], wall_ms: Callable[[], int]
+    ) -> None:
+        """`submit` gives a result or a `ClientError`. `wall_ms` is the Unix time of this client."""
+        self.loop, self.wall_ms, self._submit = loop, wall_ms, submit
+
+    def ahead(self, by_ms: int) -> Map:
+        """Return the same map, for a client whose clock is wrong."""
+        return Map(self.loop, self._submit, lambda: self.wall_ms() + by_ms)
+
+    async def do(self, subject: Subject) -> Any:
+        """Return the result of any operation or query."""
+        result = await self._submit(subject)
+        if isinstance(result, ClientError):
+            raise result
+        return result
+
+    async def get(self, key: bytes) -> KeyValue | None:
+        """Read a key."""
+        item: KeyValue | None = (await self.do(Get(key))).item
+        return item
+
+    async def below(self, prefix: bytes) -> dict[bytes, KeyValue]:
+        """Return the items whose keys begin with a prefix, by the rest of their keys."""
+        found, start = dict[bytes, KeyValue](), prefix
+        while True:
+            page = await self.do(Range(start, prefix_end(prefix)))
+            found |= {item.key[len(prefix) :]: item for item in page.items}
+            if not page.more:
+                return found
+            start = key_after(page.items[-1].key)
+
+    async def swap(self, key: bytes, old: KeyValue | None, value: bytes) -> bool:
+        """Set a key if it still has the value that was read."""
+        outcome = await self.do(commands.cas(key, None if old is None else old.value, value))
+        return bool(outcome.code == OutcomeCode.OK)
+
+    async def change(self, compares: Sequence[Compare], steps: Sequence[Step]) -> int:
+        """Do up to 1,024 steps at once, if all compares hold. Return the revision after them, else 0.
+
+        It needs a client of one group.
+        """
+        parts = [
+            Txn(then=steps[n : n + OPERATIONS_MAX]) for n in range(0, len(steps), OPERATIONS_MAX)
+        ]
+        try:
+            result = result_of(await self.do(commands.request(Txn(compares, parts))))
+        except RefusedError as error:
+            raise DefiniteError(f"the replicated map refuses the change: {error}") from None
+        return result.revision if result.succeeded else 0

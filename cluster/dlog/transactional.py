@@ -1,0 +1,150 @@
+"""`TransactionalProducer` writes to several logs and commits a consumer's offsets, all or nothing.
+
+with producer.transaction(consumer):
+    for order in orders:
+        producer.send("invoices", order.value)
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterable, Iterator
+from typing import Any
+
+from cluster.client.connections import Endpoints
+from cluster.client.types import ClientError
+from cluster.closing import Closing
+from cluster.dlog.admin import TIMEOUT_S, Admin
+from cluster.dlog.errors import AbortedError, FencedError, LogError
+from cluster.dlog.group_consumer import GroupConsumer
+from cluster.dlog.producer import Producer, Receipt
+from node.dlog.records import Record
+
+
+class TransactionalProducer(Closing):
+    """For one thread. A new producer with the same `name` fences this one, and aborts its transaction."""
+
+    def __init__(
+        self, endpoints: Endpoints, name: str, *, expire_s: float = 10.0, timeout: float = TIMEOUT_S
+    ) -> None:
+        """A transaction is aborted after `expire_s`. If the producer dies, consumers wait so long."""
+        self._admin = Admin(endpoints, timeout)
+        self._run, self._transactions = self._admin.session.run, self._admin.transactions
+        self._name, self._expire_ms = name, round(1000 * expire_s)
+        self._producers: dict[str, Producer] = {}
+        self._number = self._sent = 0
+        self._has_failed = False
+        try:
+            self._holder = self._run(self._transactions.start, name, self._expire_ms)
+        except BaseException:
+            self._admin.close()
+            raise
+
+    def close(self) -> None:
+        """Close the connections."""
+        self._drop_producers()
+        self._admin.close()
+
+    @contextlib.contextmanager
+    def transaction(self, consumer: GroupConsumer | None = None) -> Iterator[None]:
+        """Commit what the block sends, and the `progress` of the consumer. An exception aborts it.
+
+        After `IndefiniteError` it may have committed; after all other errors it has not. After `FencedError`
+        the producer is useless. After any error, the consumer goes back to the committed offsets.
+        """
+        if self._number:
+            raise LogError("a transaction is open already")
+        try:
+            self._begin()
+            yield
+            self._prepare(consumer)
+        except BaseException:
+            if self._number:
+                with contextlib.suppress(ClientError):  # it also expires, or the next one aborts it
+                    self._run(self._transactions.end, self._holder, "abort", self._used())
+            self._fail(consumer)
+            raise
+        try:
+            self._run(self._transactions.end, self._holder, "commit", self._used())
+        except BaseException:
+            self._fail(consumer)
+            raise
+        self._number = 0
+        if consumer is not None:
+            consumer.note_commit(consumer.progress)
+
+    def send(
+        self,
+        log: str,
+        value: bytes | None,
+        key: bytes | None = None,
+        *,
+        partition: int | None = None,
+        **more: Any,
+    ) -> Receipt:
+        """See `Producer.send`."""
+        return self.send_many(log, [Record(value, key, **more)], partition)
+
+    def send_many(
+        self, log: str, records: Iterable[Record], partition: int | None = None
+    ) -> Receipt:
+        """See `Producer.send_many`. Raises `LogError` outside of a transaction."""
+        if not self._number:
+            raise LogError("no transaction is open; use: with producer.transaction()")
+        if log not in self._producers:
+            self._producers[log] = Producer(self._admin.endpoints, log, timeout=self._admin.timeout)
+        producer, records = self._producers[log], list(records)
+        producer.writer.producer, producer.writer.epoch = self._holder
+        producer.writer.transaction = self._number
+        receipt = producer.send_many(records, partition)
+        self._sent += len(records)
+        return receipt
+
+    def _begin(self) -> None:
+        with _aborting():
+            if self._has_failed:  # a new epoch fences the batches that are still on their way
+                self._holder = self._run(
+                    self._transactions.start, self._name, self._expire_ms, self._holder.epoch
+                )
+                self._has_failed = False
+            for producer in self._producers.values():
+                producer.writer.used.clear()
+            self._number = self._run(self._transactions.extend, self._holder)
+
+    def _prepare(self, consumer: GroupConsumer | None) -> None:
+        with _aborting():
+            try:
+                for producer in self._producers.values():
+                    producer.flush()
+            except ClientError:
+                self._run(self._transactions.extend, self._holder)  # it may know the cause
+                raise
+            if sum(producer.acknowledged for producer in self._producers.values()) != self._sent:
+                raise AbortedError("a record of the transaction has failed")
+            if consumer is not None:
+                self._run(self._transactions.extend, self._holder, (), consumer.progress)
+
+    def _used(self) -> list[int]:
+        return [x for producer in self._producers.values() for x in list(producer.writer.used)]
+
+    def _fail(self, consumer: GroupConsumer | None) -> None:
+        self._number, self._has_failed = 0, True
+        self._drop_producers()
+        if consumer is not None:
+            consumer.rewind()
+
+    def _drop_producers(self) -> None:
+        self._sent = 0
+        while self._producers:
+            self._producers.popitem()[1].abandon()
+
+
+@contextlib.contextmanager
+def _aborting() -> Iterator[None]:
+    """Before the decision, every failure is definite: nobody will commit the transaction."""
+    try:
+        yield
+    except (AbortedError, FencedError, LogError):
+        raise
+    except ClientError as error:
+        raise AbortedError(f"the transaction is aborted: {error}") from error

@@ -1,0 +1,276 @@
+"""The coordinator of transactions over logs. It has no process: every client runs it, on keys of group 0.
+
+    ended → open       the producer begins; the transaction gets the next number
+    open → ending      the decision: one write, which also commits the offsets of consumer groups
+    ending → ended     every partition has its marker
+
+If a producer dies, a consumer finds its transaction at the last stable offset, and calls `settle`. That
+writes the marker if the transaction is decided. If it has expired, `settle` decides to abort it first.
+
+A producer begins the next transaction only after all commit markers are durable. So a transaction that is
+still open in a partition, and that the key no longer tells of, was aborted ("presumed abort"). That is why a
+batch which comes late cannot block a partition for ever.
+
+Clocks only decide when a transaction expires. They never decide whether it is atomic.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Collection, Iterable, Sequence
+from typing import Final, Literal, NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from cluster.client.types import ClientError, NoQuorumDefiniteError
+from cluster.dlog.errors import AbortedError, FencedError, LogError
+from cluster.dlog.groups import Groups, Offset, Progress, checked, key_of
+from cluster.dlog.map import Map, decoded
+from cluster.dlog.router import Router
+from node.dlog.copysets import stable_hash
+from node.dlog.messages import Append, Failed
+from node.dlog.producers import Open
+from node.dlog.records import Marker, Origin, Record, pack
+from node.dlog.refusals import Problem
+from node.kv.model import Compare, Delete, Put, Step
+from wal.checksum import crc32c
+
+TIMEOUT_MS_MAX: Final = 15 * 60_000
+"""As in Kafka."""
+OFFSETS_MAX: Final = 500
+"""In one transaction. With a key for each group, that fits into one change of the map."""
+SPARE_BITS: Final = 16
+"""The low bits of a producer id are 0. Kafka's epochs are short, so its gateway puts their high bits there."""
+_KEYS: Final = b"/dlog/transactions/"
+_MARKER: Final = bytes(pack([Record(None, time_ms=1)]))
+"""Its time must not count as that of the newest record."""
+
+
+class Holder(NamedTuple):
+    """The producer that has a transactional id. A higher epoch fences it."""
+
+    producer: int
+    epoch: int
+
+
+class State(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A transactional id, and its newest transaction."""
+
+    name: str = ""
+    epoch: int = 0
+    resumable: int = 0
+    """An older epoch whose holder may start again, because no other producer has replaced it."""
+    timeout_ms: int = 0
+    number: int = 0
+    phase: Literal["open", "ending", "ended"] = "ended"
+    outcome: Marker = ""
+    began_ms: int = 0
+    partitions: tuple[int, ...] = ()
+    """The ids of those that get a marker."""
+    offsets: dict[str, dict[int, Offset]] = {}
+    """By group. They count once the transaction commits."""
+
+
+def producer_of(name: str) -> int:
+    """Return the producer id of a transactional id. Raises `LogError`."""
+    return (stable_hash(checked(name)) % (1 << (62 - SPARE_BITS))) << SPARE_BITS
+
+
+class Transactions:
+    """Any number of clients may run this at the same time. The methods raise `ClientError`."""
+
+    def __init__(self, router: Router, shared: Map, timeout_ns: int) -> None:
+        """A partition has `timeout_ns` to take a marker."""
+        self._router, self._map, self._timeout_ns = router, shared, timeout_ns
+
+    async def states(self) -> list[State]:
+        """Return all transactional ids."""
+        return [decoded(item, State) for item in (await self._map.below(_KEYS)).values()]
+
+    # ---- for the producer -----------------------------------------------------------------
+
+    async def start(self, name: str, timeout_ms: int, epoch: int = 0) -> Holder:
+        """Take a transactional id. This fences its last holder, and aborts its open transaction.
+
+        A holder that starts again gives its `epoch`. Then `FencedError` tells that it was replaced.
+        """
+        if not 0 < timeout_ms <= TIMEOUT_MS_MAX:
+            raise LogError(
+                f"a transaction may take more than 0 and at most {TIMEOUT_MS_MAX // 1000} s"
+            )
+        producer = producer_of(name)
+        while True:
+            revision, old = await self._load(producer)
+            if old.name not in ("", name):
+                raise LogError(f"the id {name} has the same hash as {old.name}; choose another one")
+            if epoch and epoch not in (old.epoch, old.resumable):
+                raise _fenced(name)
+            new = replace(
+                old, name=name, epoch=old.epoch + 1, resumable=epoch, timeout_ms=timeout_ms
+            )
+            if await self._decide(producer, revision, new, "abort"):
+                return Holder(producer, new.epoch)
+
+    async def extend(
+        self, holder: Holder, partitions: Iterable[int] = (), progress: Progress | None = None
+    ) -> int:
+        """Begin a transaction unless one is open. Add partitions or offsets to it, and return its number.
+
+        Raises `FencedError`, `AbortedError`, or its subclass `RebalancedError`.
+        """
+        added = set(partitions)
+        while True:
+            revision, state = await self._own(holder)
+            if state.phase == "ending":
+                await self._finish(holder.producer, revision, state)
+                continue
+            if state.phase == "ended":
+                number, now = state.number + 1, self._map.wall_ms()
+                state = replace(state, number=number, phase="open", outcome="", began_ms=now)
+            state = replace(state, partitions=tuple(sorted({*state.partitions, *added})))
+            if progress is None:
+                if await self._store(holder.producer, revision, state):
+                    return state.number
+            elif await self._stage(holder.producer, revision, state, progress):
+                return state.number
+
+    async def _stage(self, producer: int, revision: int, state: State, progress: Progress) -> bool:
+        group = progress.group
+        offsets = state.offsets | {group: {**state.offsets.get(group, {}), **progress.offsets}}
+        if sum(max(1, len(each)) for each in offsets.values()) > OFFSETS_MAX:
+            raise LogError(f"a transaction commits at most {OFFSETS_MAX} offsets")
+        note = Put(key_of(group, f"staged/{producer}"), msgspec.json.encode([*offsets[group]]))
+        if await self._store(
+            producer, revision, replace(state, offsets=offsets), progress.guards, [note]
+        ):
+            return True
+        if not await self._map.change(progress.guards, []):
+            raise progress.refusal()
+        return False
+
+    async def open_in(self, holder: Holder, partition: int) -> int:
+        """Return the number of the open transaction, if a partition was added to it; else 0."""
+        _, state = await self._own(holder)
+        return state.number if state.phase == "open" and partition in state.partitions else 0
+
+    async def end(self, holder: Holder, outcome: Marker, partitions: Iterable[int] = ()) -> None:
+        """Commit or abort the open transaction. It has written to `partitions`, and to those added before.
+
+        Before a commit, all its records must be acknowledged. The call may be repeated. Raises as `extend`.
+        """
+        added = set(partitions)
+        while True:
+            revision, state = await self._own(holder)
+            if state.phase != "open":
+                if state.outcome != outcome:
+                    raise LogError(f"{state.name} has no open transaction to {outcome}")
+                return
+            state = replace(state, partitions=tuple(sorted({*state.partitions, *added})))
+            if await self._decide(holder.producer, revision, state, outcome):
+                return
+
+    # ---- for consumers --------------------------------------------------------------------
+
+    async def settle(self, partition: int, opened: Open) -> bool:
+        """Write the marker of a transaction that is open in a partition. False if it is not decided yet."""
+        _, state = await self._looked_up(opened.producer)
+        is_newest = state.number == opened.transaction
+        if is_newest and state.phase == "open":
+            return False
+        is_known = is_newest and state.phase == "ending" and partition in state.partitions
+        await self._mark(
+            partition, opened.producer, opened.transaction, state.outcome if is_known else "abort"
+        )
+        return True
+
+    async def stable_offsets(
+        self, group: str, partitions: Collection[int]
+    ) -> dict[int, Offset] | None:
+        """Return the committed offsets of a group. None while a transaction may still change these."""
+        groups = Groups(self._map)
+        for producer in await groups.stagers(group, partitions):
+            if (await self._looked_up(producer))[1].phase == "open":
+                return None
+        return await groups.offsets(group)
+
+    # ---- the steps ------------------------------------------------------------------------
+
+    async def _load(self, producer: int) -> tuple[int, State]:
+        item = await self._map.get(_KEYS + b"%d" % producer)
+        return (item.mod_revision, decoded(item, State)) if item else (0, State())
+
+    async def _current(self, producer: int) -> tuple[int, State]:
+        """Load a state. If its transaction has expired, abort that, and fence the producer."""
+        while True:
+            revision, state = await self._load(producer)
+            if state.phase != "open" or self._map.wall_ms() < state.began_ms + state.timeout_ms:
+                return revision, state
+            fenced = replace(state, epoch=state.epoch + 1, resumable=state.epoch)
+            await self._decide(producer, revision, fenced, "abort")
+
+    async def _looked_up(self, producer: int) -> tuple[int, State]:
+        """As `_current`. For a consumer, a failure only means that it must wait."""
+        try:
+            return await self._current(producer)
+        except LogError:
+            raise
+        except ClientError as error:
+            raise NoQuorumDefiniteError(
+                f"a transaction is open, and its state cannot be read: {error}"
+            ) from error
+
+    async def _own(self, holder: Holder) -> tuple[int, State]:
+        revision, state = await self._current(holder.producer)
+        if holder.epoch == state.epoch:
+            return revision, state
+        if holder.epoch == state.resumable:
+            raise AbortedError(f"the transaction took longer than {state.timeout_ms / 1000:g} s")
+        raise _fenced(state.name)
+
+    async def _store(
+        self,
+        producer: int,
+        revision: int,
+        state: State,
+        guards: Sequence[Compare] = (),
+        steps: Sequence[Step] = (),
+    ) -> int:
+        """Write a state if nobody else has since `revision`. Return its revision, or 0."""
+        key = _KEYS + b"%d" % producer
+        unchanged = Compare(key, "mod_revision", "=", revision)
+        return await self._map.change(
+            [unchanged, *guards], [Put(key, msgspec.json.encode(state)), *steps]
+        )
+
+    async def _decide(self, producer: int, revision: int, state: State, outcome: Marker) -> bool:
+        """Write a state. If its transaction is open, end that in the same write, and send the markers."""
+        steps: list[Step] = []
+        if state.phase == "open":
+            for group, offsets in state.offsets.items():
+                steps.append(Delete(key_of(group, f"staged/{producer}")))
+                steps += Progress(group, None, offsets).puts if outcome == "commit" else ()
+            state = replace(state, phase="ending", outcome=outcome, offsets={})
+        revision = await self._store(producer, revision, state, (), steps)
+        if revision and state.phase == "ending":
+            with contextlib.suppress(ClientError):  # the decision stands; others write the markers
+                await self._finish(producer, revision, state)
+        return revision > 0
+
+    async def _finish(self, producer: int, revision: int, state: State) -> None:
+        marks = (self._mark(x, producer, state.number, state.outcome) for x in state.partitions)
+        await self._map.loop.gather(marks)
+        await self._store(producer, revision, replace(state, phase="ended", partitions=()))
+
+    async def _mark(self, partition: int, producer: int, number: int, marker: Marker) -> None:
+        origin = Origin(producer, transaction=number, marker=marker)
+        request = Append(partition, origin, crc32c(_MARKER), _MARKER)
+        reply = await self._router.ask(request, self._router.loop.now + self._timeout_ns)
+        if isinstance(reply, Failed) and reply.problem is not Problem.REMOVED:
+            raise NoQuorumDefiniteError(
+                f"a partition does not take the marker of a transaction: {reply}"
+            )
+
+
+def _fenced(name: str) -> FencedError:
+    return FencedError(f"another producer has taken the transactional id {name}")

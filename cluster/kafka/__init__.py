@@ -1,0 +1,5 @@
+"""Kafka's API on the distributed log (docs/kafka.md). It needs the extra `kafka`.
+
+`gateway` has the sockets, and `wire` the bytes. `topics`, `records`, `groups` and `transactions` answer the
+requests. Only the members of consumer groups are in the gateway's memory; all else is in the cluster.
+"""

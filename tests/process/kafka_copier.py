@@ -1,0 +1,68 @@
+"""Copies the topic `in` to `out` exactly once, as Kafka's documentation shows it. It runs until it is killed.
+
+python -m tests.process.kafka_copier LIBRARY SERVERS NAME
+"""
+
+from __future__ import annotations
+
+import signal
+import sys
+
+import confluent_kafka as confluent
+import kafka
+
+TIMEOUT_MS = 6_000
+
+
+def with_confluent(servers, name):
+    common = {"bootstrap.servers": servers, "log_level": 2}
+    consumer = confluent.Consumer(
+        common | {"group.id": "copy", "auto.offset.reset": "earliest", "enable.auto.commit": False}
+        | {"session.timeout.ms": TIMEOUT_MS, "heartbeat.interval.ms": 500}
+    )  # fmt: skip
+    producer = confluent.Producer(
+        common | {"transactional.id": name, "transaction.timeout.ms": TIMEOUT_MS}
+    )
+    producer.init_transactions()
+    consumer.subscribe(["in"])
+    while True:
+        # One message at a time: a rebalance inside of `consume` could take the partition of earlier ones.
+        message = consumer.poll(1)
+        if message is None or message.error():
+            continue
+        producer.begin_transaction()
+        producer.produce("out", message.value(), message.value())
+        position = confluent.TopicPartition("in", message.partition(), message.offset() + 1)
+        producer.send_offsets_to_transaction([position], consumer.consumer_group_metadata())
+        producer.commit_transaction()
+        print(flush=True)
+
+
+def with_kafka_python(servers, name):
+    consumer = kafka.KafkaConsumer(
+        "in", bootstrap_servers=servers, group_id="copy", auto_offset_reset="earliest", enable_auto_commit=False,
+        isolation_level="read_committed", session_timeout_ms=TIMEOUT_MS, heartbeat_interval_ms=500,
+    )  # fmt: skip
+    producer = kafka.KafkaProducer(
+        bootstrap_servers=servers, transactional_id=name, transaction_timeout_ms=TIMEOUT_MS
+    )
+    producer.init_transactions()
+    while True:
+        # Version 3.0.13 drops a request if its coordinator refuses the connection, and then waits for ever.
+        signal.alarm(15)
+        if polled := consumer.poll(1_000):
+            producer.begin_transaction()
+            for message in (message for messages in polled.values() for message in messages):
+                producer.send("out", message.value, message.value)
+            offsets = {
+                x: kafka.OffsetAndMetadata(own[-1].offset + 1, "", -1) for x, own in polled.items()
+            }
+            producer.send_offsets_to_transaction(offsets, consumer.group_metadata())
+            producer.commit_transaction()
+            print(flush=True)
+
+
+if __name__ == "__main__":
+    {"confluent-kafka": with_confluent, "kafka-python": with_kafka_python}[sys.argv[1]](
+        *sys.argv[2:]
+    )
