@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import socket
 import struct
 import sys
 import traceback
@@ -45,7 +46,8 @@ CONNECTIONS_MAX: Final = 1_024
 TIMEOUT_S: Final = 3.0
 """For a request to the cluster. After that, the client gets an error, and tries again."""
 
-
+_PRODUCE: Final = struct.pack(">h", p.ProduceRequest.API_KEY)
+_ESTABLISHED: Final = b"\x01"
 _say_once: Final = lru_cache(64)(say)
 """A client may repeat its mistake twenty times a second."""
 
@@ -129,6 +131,12 @@ class Connection:
         return bytes(response.encode(header=True, framed=True))
 
 
+def _has_hung_up(writer: asyncio.StreamWriter) -> bool:
+    """A client that has hung up repeats its requests elsewhere. Only with acks=0 does it rely on old ones."""
+    state = writer.get_extra_info("socket").getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 1)
+    return bool(state != _ESTABLISHED)
+
+
 class _Server:
     """See `cluster.gateway.ports.Server`."""
 
@@ -170,7 +178,9 @@ class _Server:
                             f"a request of {size:,} bytes; at most {REQUEST_BYTES_MAX:,}"
                         )
                     frame = await reader.readexactly(size)
-                    if writer.is_closing():
+                    if writer.is_closing() or (
+                        _has_hung_up(writer) and not frame.startswith(_PRODUCE)
+                    ):
                         break
                     writer.write(
                         await loop.run_in_executor(broker.threads, connection.answer, frame)

@@ -35,7 +35,7 @@ from cluster.kafka.wire import (
 from node.dlog.catalog import LogSpec
 from node.dlog.loop import MS, SECOND
 from node.dlog.messages import Append, Done, Failed
-from node.dlog.records import PAYLOAD_BYTES_MAX, Batch, pack
+from node.dlog.records import PAYLOAD_BYTES_MAX, Batch, Origin, pack
 from node.dlog.refusals import Problem
 from node.limits import MIB
 from wal.checksum import crc32c
@@ -124,6 +124,8 @@ class Records:
     def __init__(self, admin: Admin, topics: Topics) -> None:
         self._admin, self._topics = admin, topics
         self._cursors: dict[tuple[int, bool], _Cursor] = {}
+        self._unanswered: dict[int, Origin] = {}
+        """By partition: the first batch that has not succeeded. Later ones must not overtake it."""
 
     def produce(self, request: Any) -> Fields:
         """Every batch waits for its write quorum, whatever `acks` is."""
@@ -151,7 +153,14 @@ class Records:
             payload = pack(records)
             if len(payload) > PAYLOAD_BYTES_MAX:
                 raise CodeError(errors.MessageSizeTooLargeError)
-            append = Append(partition, origin, crc32c(payload), payload)
+            first = self._unanswered.get(partition, origin)
+            is_next = (first.producer, first.epoch) != (
+                origin.producer,
+                origin.epoch,
+            ) or first.sequence >= origin.sequence
+            if is_next:
+                self._unanswered[partition] = origin
+            append = Append(partition, origin, crc32c(payload), payload, is_next=is_next)
             return self._admin.session.submit(
                 partial(self._append, append, deadline, is_transactional=is_transactional)
             )
@@ -183,6 +192,7 @@ class Records:
                         in_doubt = True
                         request = replace(request, tried_from=router.reached.get(partition, 0))
             if isinstance(reply, Done):
+                self._unanswered.pop(partition, None)
                 return reply.offset
             if isinstance(reply, Failed):
                 if (

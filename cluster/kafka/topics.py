@@ -62,6 +62,8 @@ class Topics:
             self.refresh()
             missing = errors.UnknownTopicOrPartitionError
         except ClientError:
+            if not self.logs:
+                raise  # the connection closes; an empty list of topics would be a lie
             missing = _NO_LEADER
         wants_all = request.topics is None or (request.version == 0 and not request.topics)
         names = [each.name for each in (self.logs if wants_all else request.topics)]

@@ -45,6 +45,8 @@ class Append(Request, frozen=True):
     payload: Any = None
     tried_from: Natural | None = None
     """If an earlier try may be in the log: an offset below which it cannot be."""
+    is_next: bool = False
+    """The sender knows that no earlier batch is on its way. Then an unknown producer may have any sequence."""
 
 
 class Locate(Request, frozen=True):

@@ -84,7 +84,9 @@ class Producers:
         known = self._states.get(origin.producer)
         return known is not None and origin.transaction < known.transaction
 
-    def check(self, origin: Origin, tried_from: int | None = None) -> None:
+    def check(
+        self, origin: Origin, tried_from: int | None = None, *, is_next: bool = False
+    ) -> None:
         """Raise `RefusalError` unless this is the next batch of its producer. See `Append`."""
         if origin.marker:
             return
@@ -98,7 +100,9 @@ class Producers:
                 )
                 raise RefusalError(Problem.NOT_READY, why)
         if known is None:
-            if origin.producer and (origin.sequence or self._may_have_forgotten(tried_from)):
+            if origin.producer and (
+                (origin.sequence and not is_next) or self._may_have_forgotten(tried_from)
+            ):
                 raise RefusalError(Problem.UNKNOWN_PRODUCER)
             return
         if origin.epoch < known.epoch or self.is_past(origin):

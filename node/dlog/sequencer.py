@@ -223,7 +223,7 @@ class Sequencer:
             return Failed(Problem.CLOSED, log=self._known.log)
         if self._known.partition.closed and not (origin.marker or self._accepted.is_open(origin)):
             raise RefusalError(Problem.NOT_READY, "it ends as soon as no transaction is open")
-        self._accepted.check(origin, request.tried_from)
+        self._accepted.check(origin, request.tried_from, is_next=request.is_next)
         flight = _Flight(self._number(request, times), Later())
         self._accepted.add(flight.head)
         self._window.append(flight)

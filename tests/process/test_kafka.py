@@ -14,12 +14,14 @@ import confluent_kafka as confluent
 import pytest
 from confluent_kafka import admin as confluent_admin
 from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer, TopicPartition
+from kafka.protocol.consumer import FetchRequest
+from kafka.protocol.producer import EndTxnRequest
 from kafka.record.default_records import DefaultRecordBatchBuilder
 
 from cluster import GroupConsumer, Record, TransactionalProducer
 from cluster.dlog.errors import LogError
-from cluster.dlog.transactions import Holder
-from cluster.kafka.wire import CodeError, decode_batch, fields_of, holder_of
+from cluster.dlog.transactions import Holder, producer_of
+from cluster.kafka.wire import CodeError, built, decode_batch, fields_of, holder_of
 from dashboard.cli.main import main
 from tests.process.test_dlog import WAIT_S, launched, numbered, read, write
 
@@ -246,3 +248,39 @@ def test_a_batch_is_not_decompressed_beyond_the_limit(codec):
     builder.append(0, 0, None, bytes(6 << 20), [])
     with pytest.raises(CodeError, match="after decompression"):
         decode_batch(bytes(builder.build()))
+
+
+def test_a_producer_goes_on_in_a_topic_that_has_forgotten_it(servers, admin, topic):
+    with KafkaProducer(bootstrap_servers=servers, enable_idempotence=True) as producer:
+        for value in (b"1", b"2"):
+            admin.remove(topic)
+            admin.create(topic)
+            producer.send(topic, value).get(WAIT_S)
+    assert read(admin, topic) == [2]
+
+
+def test_a_request_of_a_closed_connection_does_not_end_a_later_transaction(servers, admin, topic):
+    producer = confluent.Producer({"bootstrap.servers": servers, "transactional.id": topic})
+    producer.init_transactions(WAIT_S)
+    producer.begin_transaction()
+    producer.produce(topic, b"1")
+    producer.flush(WAIT_S)
+    wanted = [{"topic": topic, "partitions": [{"fetch_offset": 1, "partition_max_bytes": 9}]}]
+    fetch = built(
+        FetchRequest, {"max_wait_ms": 500, "min_bytes": 1, "max_bytes": 9, "topics": wanted}
+    )
+    end = built(
+        EndTxnRequest,
+        {"transactional_id": topic, "committed": True, **fields_of(Holder(producer_of(topic), 1))},
+    )
+    host, port = servers.split(",")[0].split(":")
+    with socket.create_connection((host, int(port)), WAIT_S) as connection:
+        for request, version in ((fetch, 4), (end, 0)):
+            request.API_VERSION = version
+            request.with_header()
+            connection.sendall(request.encode(header=True, framed=True))
+        connection.shutdown(socket.SHUT_WR)
+        while connection.recv(1_024):
+            pass
+    producer.abort_transaction(WAIT_S)
+    assert read(admin, topic) == []

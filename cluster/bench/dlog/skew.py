@@ -41,6 +41,8 @@ from wal import SyncPolicy
 Row = dict[str, Any]
 CLIENTS: Final = 4
 PAIRS: Final = 8
+WORK_NS_MAX: Final = 6 * MS
+"""A client works for up to this time between its two reads."""
 _TITLES: Final = {"real": "3 real nodes", "simulated": "3 simulated nodes"}
 
 
@@ -86,18 +88,19 @@ class _Trial:
         while len(self._times_ms) < self._settings.transactions and loop.now < end:
             began, transaction = loop.now, Transaction(shared, timestamps, secrets.randbits(62))
             try:
-                await self._transact(
-                    transaction, chance.randrange(PAIRS), writes=chance.random() < 0.5
-                )
+                await self._transact(transaction, loop, chance)
                 self._times_ms.append((loop.now - began) / MS)
             except AbortedError:
                 self._counts["aborted"] += 1
 
-    async def _transact(self, transaction: Transaction, pair: int, *, writes: bool) -> None:
+    async def _transact(self, transaction: Transaction, loop: Loop, chance: Random) -> None:
+        pair, writes = chance.randrange(PAIRS), chance.random() < 0.5
         keys = [b"%d/%d/%d" % (self._skew_ms, pair, side) for side in range(2)]
         acknowledged = max(self._written[pair], default=0)
         await transaction.begin()
-        low, high = sorted([int(await transaction.get(key) or 0) for key in keys])
+        first = int(await transaction.get(keys[0]) or 0)
+        await loop.sleep(chance.randrange(WORK_NS_MAX))
+        low, high = sorted([first, int(await transaction.get(keys[1]) or 0)])
         for key in keys if writes else ():
             transaction.put(key, b"%d" % (high + 1))
         await transaction.commit()
