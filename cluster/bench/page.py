@@ -47,10 +47,15 @@ class Chart:
         return sorted({place for curve in self.curves.values() for place in curve})
 
     @property
+    def has_zero(self) -> bool:
+        """Whether a value is 0. Then the lowest line stands for 0."""
+        return any(0 in curve.values() for curve in self.curves.values())
+
+    @property
     def decades(self) -> range:
         """The powers of ten that enclose all values: at least two."""
         values = [y for curve in self.curves.values() for y in curve.values() if y > 0] or [1]
-        low = math.floor(math.log10(min(values)))
+        low = math.floor(math.log10(min(values))) - self.has_zero
         return range(low, max(low + 1, math.ceil(math.log10(max(values)))) + 1)
 
     def share(self, value: float) -> float:
@@ -184,7 +189,8 @@ def _chart(chart: Chart) -> str:
     shapes += [label(place, left, _HEIGHT + 16, "middle") for place, left in x.items()]
     for power in chart.decades:
         shapes.append(f'<path class="lane" d="M{_LEFT} {y(10**power)}H{_RIGHT}"/>')
-        shapes.append(label(decade_text(power), _LEFT - 6, y(10**power)))
+        is_zero = chart.has_zero and power == chart.decades[0]
+        shapes.append(label("0" if is_zero else decade_text(power), _LEFT - 6, y(10**power)))
     for (name, curve), colour in zip(chart.curves.items(), _COLOURS, strict=False):
         points = " ".join(f"{x[place]},{y(value)}" for place, value in sorted(curve.items()))
         shapes.append(f'<polyline stroke="{colour}" points="{points}"/>')

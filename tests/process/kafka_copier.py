@@ -24,16 +24,20 @@ def with_confluent(servers, name):
         common | {"transactional.id": name, "transaction.timeout.ms": TIMEOUT_MS}
     )
     producer.init_transactions()
-    consumer.subscribe(["in"])
+    messages: list = []
+    consumer.subscribe(["in"], on_revoke=lambda *_: messages.clear())
     while True:
-        # One message at a time: a rebalance inside of `consume` could take the partition of earlier ones.
-        message = consumer.poll(1)
-        if message is None or message.error():
+        messages.clear()
+        while len(messages) < 50 and (message := consumer.poll(0.01)):
+            messages += [] if message.error() else [message]
+        if not messages:
             continue
         producer.begin_transaction()
-        producer.produce("out", message.value(), message.value())
-        position = confluent.TopicPartition("in", message.partition(), message.offset() + 1)
-        producer.send_offsets_to_transaction([position], consumer.consumer_group_metadata())
+        for message in messages:
+            producer.produce("out", message.value(), message.value())
+        ends = {message.partition(): message.offset() + 1 for message in messages}
+        positions = [confluent.TopicPartition("in", *each) for each in ends.items()]
+        producer.send_offsets_to_transaction(positions, consumer.consumer_group_metadata())
         producer.commit_transaction()
         print(flush=True)
 
