@@ -124,9 +124,11 @@ def test_a_pipeline_loses_nothing_and_repeats_nothing(shaken, library):
     with contextlib.ExitStack() as stack:
         sent = stack.enter_context(ThreadPoolExecutor(1)).submit(produce, library, servers, over)
         copiers = [stack.enter_context(running([*command, "stays"], stdout=subprocess.DEVNULL))]
-        with running([*command, "dies"], stdout=subprocess.PIPE) as doomed:
-            commits = sum(1 for _ in zip(range(5), doomed.stdout, strict=False))
-        assert commits > 0, "it has never had a partition"
+        for _ in range(5):  # it may also end by itself, if the first rebalance aborts its transaction
+            with running([*command, "dies"], stdout=subprocess.PIPE) as doomed:
+                if doomed.stdout.readline():
+                    break
+        assert doomed.returncode == -9, "it was not killed while it had a partition"
 
         def is_copied(_):
             if copiers[-1].poll() is not None:
