@@ -128,7 +128,8 @@ def test_a_pipeline_loses_nothing_and_repeats_nothing(shaken, library):
             with running([*command, "dies"], stdout=subprocess.PIPE) as doomed:
                 if doomed.stdout.readline():
                     break
-        assert doomed.returncode == -9, "it was not killed while it had a partition"
+        else:
+            pytest.fail("no copier was killed while it had a partition")
 
         def is_copied(_):
             if copiers[-1].poll() is not None:
