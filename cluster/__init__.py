@@ -2,7 +2,7 @@
 
     from cluster import AsyncClient, Client, ClusterSpec, LocalCluster, Store
     from cluster import Admin, Consumer, Producer, Record, Replication
-    from cluster import GroupConsumer, Percolator, TransactionalProducer
+    from cluster import GroupConsumer, Percolator, TransactionalProducer, Warehouse
 
 Each is imported when it is first asked for: `raftdeck --help` needs none of them.
 """
@@ -11,6 +11,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
 if TYPE_CHECKING:
+    from cluster.analytics.warehouse import Warehouse
     from cluster.client.api import AsyncClient, Client
     from cluster.dlog.admin import Admin
     from cluster.dlog.aio import AsyncAdmin, AsyncConsumer, AsyncProducer
@@ -42,6 +43,7 @@ __all__ = [
     "Replication",
     "Store",
     "TransactionalProducer",
+    "Warehouse",
 ]
 
 _HOMES: Final = {
@@ -59,6 +61,7 @@ _HOMES: Final = {
     "GroupConsumer": "cluster.dlog.group_consumer",
     "TransactionalProducer": "cluster.dlog.transactional",
     "Percolator": "cluster.percolator.client",
+    "Warehouse": "cluster.analytics.warehouse",
     "Record": "node.dlog.records",
     "Replication": "node.dlog.quorums",
 }

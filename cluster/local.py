@@ -417,6 +417,8 @@ def _start_supervisor(spec: ClusterSpec, lifeline: int | None, program: NodeProg
         require_extra("etcd", "aetcd")
     if spec.kafka:
         require_extra("kafka", "kafka")
+    if spec.has_archiver:
+        require_extra("analytics", "datafusion")
     if spec.engine in DISK_ENGINES:
         require_extra("engines", DISK_ENGINES[spec.engine][2])
     if (found := load_spec(spec.data_dir)) is not None:

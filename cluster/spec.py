@@ -91,6 +91,11 @@ class ClusterSpec(NodeSettings):
         """The APIs of other systems that the cluster serves."""
         return [api for api in APIS if getattr(self, api)]
 
+    @property
+    def has_archiver(self) -> bool:
+        """Whether the supervisor runs an archiver."""
+        return self.archive or self.telemetry
+
     def node_dir(self, node: int) -> Path:
         """Return a node's own data directory."""
         return self.data_dir / f"n{node}"
@@ -194,7 +199,7 @@ def _typed(document: dict[str, Any]) -> dict[str, Any]:
     known = {spec.name for spec in fields(ClusterSpec)} - {"data_dir"}
     if unknown := sorted(document.keys() - known - _IGNORED):
         raise CommandError(Exit.USAGE, f"unknown key {unknown[0]!r}")
-    for name in ("power_loss", *APIS):
+    for name in ("power_loss", "archive", "telemetry", *APIS):
         if type(document.get(name, False)) is not bool:
             raise ValueError(f"{name} is true or false")
     typed = {name: value for name, value in document.items() if name in known}

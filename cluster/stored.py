@@ -32,7 +32,7 @@ from cluster.spec import SPEC_BYTES_MAX, SPEC_FILE
 
 _NODE: Final = re.compile(r"n([1-9][0-9]{0,9})", re.ASCII)
 _MADE: Final = re.compile(
-    r"log-ends|intact|cluster\.key|recording|CLUSTER\.json|supervisor\.log(\.1)?|\..*\.tmp"
+    r"archive|log-ends|intact|cluster\.key|recording|CLUSTER\.json|supervisor\.log(\.1)?|\..*\.tmp"
 )
 """The names that raftdeck creates in a data directory, besides its lock and its nodes' directories."""
 

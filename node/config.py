@@ -134,6 +134,9 @@ class NodeSettings:
     kafka_port: int = _setting(
         9092, "With --kafka: the port of n1; the others follow. 0: any free ports.", "PORT"
     )
+    archive: bool = False
+    telemetry: bool = False
+    """Whether the cluster has an archiver, and whether that also writes telemetry (`cluster.analytics`)."""
     power_loss: bool = False
     """Whether unsynced data stays in the memory of the process, so that a power cut can be simulated
     (`wal.faults.power_loss`).
@@ -158,9 +161,9 @@ class NodeSettings:
         _require_int("history_bytes", self.history_bytes, 0, HISTORY_BYTES_MAX)
         _require_int("etcd_port", self.etcd_port, 0, 65_535 - NODES_MAX)
         _require_int("kafka_port", self.kafka_port, 0, 65_535 - NODES_MAX)
-        if self.kafka and not self.dlog_groups:
+        if (self.kafka or self.archive or self.telemetry) and not self.dlog_groups:
             raise ConfigError(
-                "dlog_groups: Kafka's topics are logs, so they need at least one group"
+                "dlog_groups: Kafka, archive and telemetry need at least one group for logs"
             )
         if self.engine not in ENGINES:
             raise ConfigError(f"engine: {self.engine!r} is not one of {', '.join(ENGINES)}")
@@ -311,6 +314,8 @@ _JSON_TYPES: Final[dict[str, type]] = {
     "compression": str,
     "etcd": bool,
     "kafka": bool,
+    "archive": bool,
+    "telemetry": bool,
     "power_loss": bool,
     "recovery": str,
     "entry_options": dict,

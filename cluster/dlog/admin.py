@@ -79,6 +79,10 @@ class Admin(Closing):
 
     # ---- the catalog ----------------------------------------------------------------------
 
+    def catalog(self) -> Catalog:
+        """Return all logs, and the partitions of removed ones."""
+        return self._catalog()[1]
+
     def logs(self) -> tuple[LogSpec, ...]:
         """Return all logs."""
         return self._catalog()[1].logs
@@ -145,7 +149,7 @@ class Admin(Closing):
         """Wait for the last partitions. They open when their parents have no open transaction."""
         parents = [n for n, x in enumerate(log.partitions) if x.id in log.partitions[-1].parents]
         deadline = self.deadline()
-        while any(x.oldest for x in self._settled(log, parents).values()):
+        while any(x.oldest for x in self.settled(log, parents).values()):
             if time.monotonic_ns() > deadline:
                 raise IndefiniteError(
                     "the new partitions open when no transaction is open in the old ones"
@@ -190,7 +194,7 @@ class Admin(Closing):
     ) -> dict[int, range]:
         """Return the offsets that can be read. With `committed`, they end at the last stable offset."""
         if committed:
-            places = self._settled(self.log(name), partitions)
+            places = self.settled(self.log(name), partitions)
             return {number: range(place.start, place.stable) for number, place in places.items()}
         places = self._places(self.log(name), partitions)
         return {number: range(place.start, place.released) for number, place in places.items()}
@@ -202,11 +206,13 @@ class Admin(Closing):
         found = self._ask(self.log(name), partitions, lambda x: FindTime(x, time_ms), Done)
         return {number: done.offset for number, done in found.items()}
 
-    def trim(self, name: str, partition: int, offset: int) -> int:
-        """Give up the records below an offset. Return the first offset that is left."""
-        return self._ask(self.log(name), [partition], lambda x: Trim(x, offset), Done)[
-            partition
-        ].offset
+    def trim(self, log: str | LogSpec, partition: int, offset: int) -> int:
+        """Give up the records below an offset. Return the first offset that is left.
+
+        With a `LogSpec`, it cannot strike a later log of the same name.
+        """
+        spec = self.log(log) if isinstance(log, str) else log
+        return self._ask(spec, [partition], lambda x: Trim(x, offset), Done)[partition].offset
 
     def seal(
         self, name: str, partitions: Iterable[int] | None = None, *, accept_loss: bool = False
@@ -240,8 +246,8 @@ class Admin(Closing):
     def _places(self, log: LogSpec, numbers: Iterable[int] | None = None) -> dict[int, Place]:
         return self._ask(log, numbers, lambda partition: Locate(partition, None, 100), Place)
 
-    def _settled(self, log: LogSpec, numbers: Iterable[int] | None) -> dict[int, Place]:
-        """As `_places`. But first end the transactions that were open, as far as they are decided."""
+    def settled(self, log: LogSpec, numbers: Iterable[int] | None = None) -> dict[int, Place]:
+        """Return the ends of partitions. First end the transactions that were open, as far as they are decided."""
         places = self._places(log, numbers)
         for number, end in [(number, place.released) for number, place in places.items()]:
             while (oldest := places[number].oldest) and oldest.offset < end:

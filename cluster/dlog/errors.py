@@ -24,6 +24,10 @@ class BehindEndError(LogError):
     """The partition does not have this offset yet."""
 
 
+class QueryError(LogError):
+    """The SQL engine cannot answer the query."""
+
+
 class RefusedError(DefiniteError):
     """A sequencer has refused the request."""
 

@@ -55,11 +55,11 @@ from cluster.recording.schema import RECORDING_DIRECTORY, RunHeader
 from cluster.recording.writer import Recorder
 from cluster.spec import SPEC_BYTES_MAX, ClusterSpec, prepare_data_dir
 from cluster.supervisor.arguments import integer, options, step, text
+from cluster.supervisor.companions import companions_of
 from cluster.supervisor.courses import COURSES
 from cluster.supervisor.damage import put_back
 from cluster.supervisor.events import EventLog
 from cluster.supervisor.faults import Faults
-from cluster.supervisor.gateway import GatewayProcess
 from cluster.supervisor.members import Members
 from cluster.supervisor.observer import Observer
 from cluster.supervisor.operations import Operation, Operations, Wanted
@@ -132,7 +132,7 @@ class Supervisor:
         self._faults = Faults(self._operations, self._members, run_dir, COURSES)
         recorder = _recorder_of(spec)
         self._publisher = Publisher(self._frames, self._observer, self._events, recorder)
-        self._gateways = [GatewayProcess(run_dir, self._events, api) for api in spec.apis]
+        self._companions = companions_of(spec, run_dir, self._events)
         self._poller = zmq.Poller()
         self._watched: set[int] = set()
         self._pending: deque[_Pending] = deque()
@@ -185,8 +185,8 @@ class Supervisor:
 
     def close(self) -> None:
         """Kill nodes that still run after a failure, and close the sockets."""
-        for gateway in self._gateways:
-            gateway.close()
+        for companion in self._companions:
+            companion.close()
         for process in self._processes.values():
             process.kill()
         deadline = time.monotonic() + 5
@@ -223,8 +223,8 @@ class Supervisor:
         if time.monotonic() >= self._next_poll_s:
             if not any(path.exists() for path in self._locks):
                 self._leave("its data directory and its run directory were removed")
-            for gateway in self._gateways:
-                gateway.step()
+            for companion in self._companions:
+                companion.step()
             self._ask()
         self._publish_when_answered()
         self._members.step()

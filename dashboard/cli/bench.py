@@ -51,6 +51,9 @@ BENCHES: Final[Mapping[str, LazyVerb]] = {
         "skew_command",
         "Count the anomalies of transactions if clocks differ.",
     ),
+    "analytics": LazyVerb(
+        "dashboard.cli.bench_dlog", "analytics_command", "Measure SQL over logs."
+    ),
     "ids": LazyVerb(
         "dashboard.cli.bench_dlog", "ids_command", "Measure the sparse counter and Snowflake ids."
     ),

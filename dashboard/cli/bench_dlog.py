@@ -8,6 +8,7 @@ from typing import Any
 
 import click
 
+from cluster.spec import require_extra
 from dashboard.cli.bench import (
     conclude_page,
     data_option,
@@ -153,4 +154,45 @@ def skew_command(
         if quick:
             settings = replace(settings, skews_ms=(0, 10, 100), transactions=300, seconds=1.5)
         report = skew(replace(settings, **only_given(options)), note)
+    return conclude_page(report, list(sections(report)), html, as_json=as_json)
+
+
+@verb(
+    "analytics", example="raftdeck bench analytics --quick\nraftdeck bench analytics --only queries"
+)
+@click.option("--quick", is_flag=True, help="Half a million records and short rounds: two minutes.")
+@click.option(
+    "--only",
+    "parts",
+    multiple=True,
+    type=click.Choice(("queries", "storage", "neighbour", "freshness", "views", "tables")),
+    help="Run only this part.",
+)
+@rounds_option
+@html_option
+@data_option
+@json_option
+def analytics_command(
+    *, quick: bool, html: Path | None, data: Path | None, as_json: bool, **options: Any
+) -> int:
+    """Measure SQL over logs. It takes about ten minutes, and 4 GB of memory.
+
+    \b
+    queries    four queries on 10 million records, beside other engines
+    storage    the size of segments, bloom filters, sorting, time travel
+    neighbour  appends beside a heavy query
+    freshness  the time until SQL sees a record
+    views      a query on a view, and on its log
+    tables     the DLog document's set-ups with 10 nodes
+    """  # noqa: D301 - click needs the character
+    require_extra("analytics", "datafusion")
+    from cluster.bench.analytics.run import Settings, analytics, sections
+
+    with scratch(data) as directory:
+        settings = (
+            Settings(directory, records=500_000, rounds=3, seconds=10)
+            if quick
+            else Settings(directory)
+        )
+        report = analytics(replace(settings, **only_given(options)), note)
     return conclude_page(report, list(sections(report)), html, as_json=as_json)

@@ -11,7 +11,7 @@ import msgspec
 
 from cluster.client.types import ClientError, IndefiniteError, NoQuorumError
 from cluster.dlog.admin import TIMEOUT_S, Admin
-from cluster.dlog.errors import LogError
+from cluster.dlog.errors import LogError, QueryError
 from cluster.exits import CommandError, Exit
 from dashboard.cli.support import (
     attach,
@@ -51,7 +51,7 @@ def open_admin(options: Options) -> Iterator[Admin]:
             yield admin
     except ClientError as error:
         text = str(error).removesuffix("; see: raftdeck status")
-        code = Exit.USAGE if type(error) is LogError else Exit.FAILED
+        code = Exit.USAGE if type(error) in (LogError, QueryError) else Exit.FAILED
         if isinstance(error, NoQuorumError):
             code, text = Exit.NO_QUORUM, why_no_quorum(cluster, text)
         doubt = ["it may have been applied"] if isinstance(error, IndefiniteError) else []

@@ -34,6 +34,13 @@ VERBS: Final[dict[str, LazyVerb]] = {
     ),
     "kv": LazyVerb("dashboard.cli.kv", "kv", "Read and write keys."),
     "dlog": LazyVerb("dashboard.cli.dlog", "dlog", "Write and read distributed logs."),
+    "sql": LazyVerb("dashboard.cli.analytics", "sql", "Query logs with SQL."),
+    "archive": LazyVerb(
+        "dashboard.cli.analytics", "archive_group", "Move the records of logs into Parquet files."
+    ),
+    "view": LazyVerb(
+        "dashboard.cli.analytics", "view_group", "Keep windows and joins of logs up to date."
+    ),
     "endpoints": LazyVerb(
         "dashboard.cli.etcd", "endpoints", "Print the addresses for etcd's or Kafka's clients."
     ),

@@ -252,6 +252,10 @@ def _warn(lost: LostCluster) -> None:
     )
     if any(lost.spec.data_dir.glob("n*/dlog")):
         note("ALL records of the distributed logs are LOST too. The logs come back empty.\n")
+    if any(lost.spec.data_dir.glob("archive/*.parquet")):
+        note(
+            "The archive stays with the old data. Copy its Parquet files before you remove that.\n"
+        )
 
 
 def _ask() -> None:

@@ -75,6 +75,16 @@ _POLICY: Final[tuple[str, ...]] = ("segment_bytes", "fill_step_bytes", "prepare"
     default=None,
     help="Serve Kafka's API on 127.0.0.1, to every user of this machine. [--no-kafka]",
 )
+@click.option(
+    "--archive/--no-archive",
+    default=None,
+    help="Run an archiver, for `raftdeck archive` and `raftdeck view`. [--no-archive]",
+)
+@click.option(
+    "--telemetry/--no-telemetry",
+    default=None,
+    help="Also write metrics, events and traces to the log `telemetry`. [--no-telemetry]",
+)
 @node_options
 @click.option(
     "--power-loss/--no-power-loss",

@@ -110,8 +110,9 @@ def question_rows(question: Question, width: int) -> tuple[Row, ...]:
 def palette_rows(palette: PaletteView, width: int, height: int) -> tuple[Row, ...]:
     """Return the palette's box: the typed text, and the matching entries."""
     inner, room = width - 2, height - 3
+    typed = palette.typed[-max(1, inner - len(palette.title) - 3) :]  # the cursor stays in sight
     rows: list[Row] = [
-        fit([(f" {palette.title} ", "dim"), (palette.typed, "strong"), ("█", "cursor")], inner)
+        fit([(f" {palette.title} ", "dim"), (typed, "strong"), ("█", "cursor")], inner)
     ]
     first = first_shown(palette.chosen, len(palette.entries), room)
     for place in range(first, min(len(palette.entries), first + room)):

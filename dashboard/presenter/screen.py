@@ -40,6 +40,7 @@ from dashboard.presenter.overlay import (
     palette_rows,
     question_rows,
 )
+from dashboard.presenter.sql import Answer, sql_page
 from dashboard.presenter.text import Row, ascii_row, cut, fit, plain, width_of
 from dashboard.presenter.view import TABS, Picture, Size, View
 from dashboard.screen.keys import Key
@@ -78,6 +79,7 @@ class Beside(NamedTuple):
     choices: Sequence[Choice] = ()
     node_files: NodeFiles | None = None
     sight: WalSight | None = None
+    answer: Answer | None = None
     chord: ChordView | None = None
     question: Question | None = None
     palette: PaletteView | None = None
@@ -202,6 +204,8 @@ def _page_rows(picture: Picture, view: View, size: Size, beside: Beside) -> tupl
         return map_page(picture, view, size)
     if view.page == "dlog":
         return dlog_page(picture, view, size)
+    if view.page == "sql":
+        return sql_page(view, size, beside.answer)
     return help_rows(beside.help_keys, beside.choices, size, view.scroll)
 
 

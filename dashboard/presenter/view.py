@@ -11,8 +11,22 @@ from dashboard.presenter.history import History
 from dashboard.presenter.text import first_shown
 
 Mode = Literal["live", "held", "replay"]
-Page = Literal["main", "node", "link", "wal", "groups", "keys", "dlog", "help"]
-PAGES: Final[tuple[Page, ...]] = ("main", "node", "link", "wal", "groups", "keys", "dlog", "help")
+Page = Literal["main", "node", "link", "wal", "groups", "keys", "dlog", "sql", "help"]
+PAGES: Final[tuple[Page, ...]] = (
+    "main",
+    "node",
+    "link",
+    "wal",
+    "groups",
+    "keys",
+    "dlog",
+    "sql",
+    "help",
+)
+FIRST_QUERY: Final = (
+    "SELECT node, count(role) AS answers, max(term) AS term, max(fsync_ms) AS fsync_ms FROM telemetry"
+    " WHERE kind = 'metric' AND time > now() - INTERVAL '1 minute' GROUP BY node ORDER BY node"
+)
 TABS: Final = ("logs", "links", "charts", "events")
 """The panes in the lower part of a small screen, one at a time."""
 
@@ -87,6 +101,7 @@ class View:
     """The number of the selected event while the list of events is open."""
     demo: bool = False
     notice: str = ""
+    query: str = FIRST_QUERY
     speed: float = 0.0
     """Speed of a replay; 0 is paused."""
 

@@ -27,6 +27,7 @@ from dashboard.screen.controller import Controller
 from dashboard.screen.svg import svg_of
 from dashboard.screen.themes import THEMES
 from dashboard.sources.node_files import Microscope, read_node_files
+from dashboard.sources.queries import Queries
 from dashboard.widgets.canvas import Canvas
 
 TICK_S: Final = 0.1
@@ -68,6 +69,7 @@ class DeckApp(App[int]):
         self._reader: ThreadPoolExecutor | None = None
         self._reading: Future[NodeFiles | WalSight] | None = None
         self._microscope: Microscope | None = None
+        self._queries = None if look.data_dir is None else Queries(look.data_dir)
         self._on_close = on_close
 
     # ---- life ------------------------------------------------------------------------------
@@ -109,6 +111,8 @@ class DeckApp(App[int]):
         """Stop reading."""
         if self._reader is not None:
             self._reader.shutdown(wait=False, cancel_futures=True)
+        if self._queries is not None:
+            self._queries.close()
         if self._on_close is not None:
             self._on_close()
 
@@ -120,6 +124,13 @@ class DeckApp(App[int]):
         changed = self.controller.collect()
         if self._ticks % READ_EVERY == 0 or self._reading is not None:
             changed = self._read() or changed
+        view = self.controller.view
+        if self._queries is not None and (view.page, view.mode) == ("sql", "live"):
+            before, self.controller.answer = (
+                self.controller.answer,
+                self._queries.answer(view.query),
+            )
+            changed |= before is not self.controller.answer
         if changed or self._ticks % 10 == 0:
             self.paint()
 

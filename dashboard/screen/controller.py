@@ -17,6 +17,7 @@ from dashboard.presenter.microscope import WalSight
 from dashboard.presenter.node_detail import NodeFiles
 from dashboard.presenter.overlay import PaletteView, Question
 from dashboard.presenter.screen import Beside
+from dashboard.presenter.sql import Answer
 from dashboard.presenter.view import TABS, Page, Picture, UndoStep, View
 from dashboard.screen.chord import action_for, choices_for, chord_view
 from dashboard.screen.event_list import EventList
@@ -51,6 +52,7 @@ class Controller(TimeTravel):
         self.view = replace(self.view, readonly=runner is None)
         self.node_files: NodeFiles | None = None
         self.sight: WalSight | None = None
+        self.answer: Answer | None = None
         self.requests: list[str] = []
         """What only the app can do: "leave", "screenshot", "theme", "redraw"."""
         self.actions = tuple(action for action in actions if not action.arguments)
@@ -121,6 +123,7 @@ class Controller(TimeTravel):
             choices=choices_for(self._keyed) if "act" in self.features else (),
             node_files=self.node_files,
             sight=self.sight,
+            answer=self.answer,
             chord=chord,
             question=None if self._question is None else self._question[0],
             palette=None if self._prompt is None else self._prompt.view,
@@ -298,6 +301,12 @@ class Controller(TimeTravel):
     def _do_dlog(self) -> None:
         self._page("main" if self.view.page == "dlog" else "dlog")
 
+    def _do_sql(self) -> None:
+        self._page("main" if self.view.page == "sql" else "sql")
+
+    def _do_query(self) -> None:
+        self._prompt = Prompt(PaletteView("SQL (ctrl+u clears)", self.view.query))
+
     def _do_previous_peer(self) -> None:
         self._turn_peer(-1)
 
@@ -429,6 +438,9 @@ class Controller(TimeTravel):
         )
 
     def _entered(self, palette: PaletteView, prompt: Prompt) -> None:
+        if prompt.filtering and self.view.page == "sql":
+            self.view = replace(self.view, query=palette.typed.strip() or self.view.query, scroll=0)
+            return
         if prompt.filtering:
             self.view = replace(self.view, filter=palette.typed.strip())
             return

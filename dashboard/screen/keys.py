@@ -12,7 +12,9 @@ from typing import Final
 
 from dashboard.presenter.view import Page
 
-EVERYWHERE: Final = frozenset({"main", "node", "link", "wal", "groups", "keys", "dlog", "help"})
+EVERYWHERE: Final = frozenset(
+    {"main", "node", "link", "wal", "groups", "keys", "dlog", "sql", "help"}
+)
 _NODES: Final = frozenset({"main", "node", "link", "wal"})
 
 
@@ -47,17 +49,25 @@ KEYS: Final = (
     Key(("left",), "←", "previous_peer", "the other end of the link", frozenset({"link"})),
     Key(("right",), "→", "next_peer", "the other end of the link", frozenset({"link"})),
     Key(("w",), "w", "wal", "WAL microscope of the selected node", _NODES),
-    Key(("pageup",), "pgup", "page_up", "scroll up", frozenset({"main", "node", "wal", "dlog"})),
+    Key(
+        ("pageup",),
+        "pgup",
+        "page_up",
+        "scroll up",
+        frozenset({"main", "node", "wal", "dlog", "sql"}),
+    ),
     Key(
         ("pagedown",),
         "pgdn",
         "page_down",
         "scroll down",
-        frozenset({"main", "node", "wal", "dlog"}),
+        frozenset({"main", "node", "wal", "dlog", "sql"}),
     ),
     Key(("t",), "t", "groups", "table of groups", frozenset({"main", "groups"})),
     Key(("d",), "d", "keys", "keys, watchers, leases, engine", frozenset({"main", "keys"})),
     Key(("D",), "D", "dlog", "distributed logs: partitions, copysets", frozenset({"main", "dlog"})),
+    Key(("Q",), "Q", "sql", "SQL over logs and telemetry", frozenset({"main", "sql"})),
+    Key(("enter",), "enter", "query", "change the query", frozenset({"sql"})),
     Key(("comma",), ",", "previous_group", "previous group"),
     Key(("full_stop",), ".", "next_group", "next group"),
     Key(

@@ -56,7 +56,7 @@ ALL = list(commands(raftdeck))
 
 def test_the_table_of_verbs_is_the_documented_one():
     documented = (
-        ["demo", "dash", "up", "down", "ls", "rm", "status", "node", "disk", "net", "clock", "file", "faults", "test", "leader", "kv", "dlog", "endpoints", "ledger", "snapshot", "recover", "load", "sim", "bench", "claims", "check", "logs", "replay", "export", "mark", "runs", "wal", "doctor", "config"]
+        ["demo", "dash", "up", "down", "ls", "rm", "status", "node", "disk", "net", "clock", "file", "faults", "test", "leader", "kv", "dlog", "sql", "archive", "view", "endpoints", "ledger", "snapshot", "recover", "load", "sim", "bench", "claims", "check", "logs", "replay", "export", "mark", "runs", "wal", "doctor", "config"]
     )  # fmt: skip
     assert list(VERBS) == documented
     kv = {path[2] for path, _ in ALL if path[:2] == ("raftdeck", "kv") and len(path) == 3}
@@ -88,11 +88,14 @@ def test_data_verbs_have_json_and_cluster_verbs_have_cluster():
         assert "--debug" in options
         if path[1] in {"wal", "bench"} or path[-1] == "lab":
             continue  # a log needs no cluster; a bench makes clusters of its own
-        assert ("--json" in options) == (path[-1] not in without_json or path[1] == "kv"), path
+        has_data = path[-1] not in without_json and path[1:] != ("archive", "run")
+        assert ("--json" in options) == (has_data or path[1] == "kv"), path
         if path[1:] == ("snapshot", "status"):
             continue  # it looks at a file
         wanted = path[-1] not in without_cluster and path[1] not in of_runs
-        assert ("--cluster" in options) == (wanted or path[1] in ("kv", "dlog")), path
+        assert ("--cluster" in options) == (
+            wanted or path[1] in ("kv", "dlog", "archive", "view")
+        ), path
 
 
 def test_a_child_finds_these_packages_and_not_those_of_another_checkout():

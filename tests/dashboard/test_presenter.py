@@ -114,6 +114,7 @@ TITLES = {
     "groups": "GROUPS ",
     "keys": "KEYS ",
     "dlog": "DLOG",
+    "sql": "SQL",
     "help": "HELP",
 }
 

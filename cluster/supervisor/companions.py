@@ -1,4 +1,4 @@
-"""The process of a gateway (`cluster.gateway`). Its output goes into the supervisor's log."""
+"""The processes beside the nodes: gateways and the archiver. Their output goes into the supervisor's log."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import time
 from pathlib import Path
 from typing import Final
 
-from cluster.gateway.endpoints import Api
+from cluster.spec import ClusterSpec
 from cluster.supervisor.events import EventLog
 from cluster.supervisor.processes import module_environment
 
@@ -17,17 +17,24 @@ RESTART_S: Final = 2.0
 """Least time between two starts."""
 
 
-class GatewayProcess:
-    """Keeps one gateway running."""
+def companions_of(spec: ClusterSpec, run_dir: Path, events: EventLog) -> list[Companion]:
+    """Return the processes that a cluster shall have."""
+    modules = {f"the {api} gateway": f"cluster.{api}.gateway" for api in spec.apis}
+    modules |= {"the archiver": "cluster.analytics.main"} if spec.has_archiver else {}
+    return [Companion(run_dir, events, name, module) for name, module in modules.items()]
 
-    def __init__(self, run_dir: Path, events: EventLog, api: Api) -> None:
-        self._arguments = ["-P", "-m", f"cluster.{api}.gateway", str(run_dir), str(os.getpid())]
-        self._events, self._api = events, api
+
+class Companion:
+    """Keeps one process running."""
+
+    def __init__(self, run_dir: Path, events: EventLog, name: str, module: str) -> None:
+        self._arguments = ["-P", "-m", module, str(run_dir), str(os.getpid())]
+        self._events, self._name = events, name
         self._process: subprocess.Popen[bytes] | None = None
         self._start_at = 0.0
 
     def step(self) -> None:
-        """Start the gateway if it does not run."""
+        """Start the process if it does not run."""
         if self._process is not None and (code := self._process.poll()) is not None:
             self._process = None
             self._tell(f"ended with {code}, and starts again; see supervisor.log")
@@ -42,10 +49,10 @@ class GatewayProcess:
                 self._tell(f"cannot start: {error.strerror}")
 
     def close(self) -> None:
-        """End the gateway."""
+        """End the process."""
         if self._process is not None:
             self._process.kill()
             self._process.wait()
 
     def _tell(self, text: str) -> None:
-        self._events.add("gateway", f"the {self._api} gateway {text}", cause="system")
+        self._events.add("gateway", f"{self._name} {text}", cause="system")

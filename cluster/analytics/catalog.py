@@ -1,0 +1,186 @@
+"""What group 0 stores about the archive. This module needs no Arrow.
+
+    /archive/C/owner                    its revision fences an archiver that has been replaced
+    /archive/C/tables/L                 the settings of the log whose first partition has the id L
+    /archive/C/segments/L/P/START       one Parquet file of partition P
+    /archive/C/views/NAME               a view
+
+C is the id of the cluster. A restored cluster has another one: its logs begin again, and so must their archive.
+A file counts only while it is listed. The segments of a partition follow each other without gaps.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Sequence
+from itertools import pairwise
+from typing import Final, Literal, TypeVar, get_args
+
+import msgspec
+
+from cluster.client.types import DefiniteError, prefix_end
+from cluster.dlog.admin import Admin
+from cluster.dlog.errors import LogError
+from cluster.dlog.map import decoded
+from node.dlog.catalog import LogSpec
+from node.kv.model import Compare, Delete, Put, Step
+
+T = TypeVar("T")
+Kind = Literal["int", "float", "text", "bool"]
+KINDS: Final[tuple[Kind, ...]] = get_args(Kind)
+Columns = dict[str, Kind]
+DIRECTORY: Final = "archive"
+"""In the data directory of the cluster."""
+FIXED: Final = ("partition", "offset", "time", "appended", "key", "value")
+HIDDEN: Final = ("_key", "_value", "_headers", "_schema", "_epoch")
+"""With these, a segment has all that its records had. The first two have the bytes that are not UTF-8."""
+COLUMNS_MAX: Final = 64
+
+
+class ReplacedError(DefiniteError):
+    """Another archiver has taken over."""
+
+
+class Table(msgspec.Struct, frozen=True):
+    """How a log is archived."""
+
+    log: str
+    columns: Columns | None = None
+    """The fields of JSON values that become columns. None: the archiver takes those of the first records."""
+    bloom: tuple[str, ...] = ()
+    """The columns with a bloom filter, besides `key`."""
+    sort_by: tuple[str, ...] = ()
+    search: bool = False
+    """Whether each segment has a full-text index."""
+    trim: bool = True
+    """Whether the nodes give up what is archived."""
+    segment_s: float = 10.0
+    """After this time, the records that have come form a segment."""
+
+
+class Segment(msgspec.Struct, frozen=True):
+    """The committed records of one partition with start ≤ offset < end."""
+
+    partition: int
+    start: int
+    end: int
+    file: str
+    rows: int
+    size: int
+    crc: int
+    """CRC-32C of the file. The engines do not check Parquet's own checksums."""
+    memory: int
+    """Bytes of its rows in Arrow."""
+    sorted_by: tuple[str, ...] = ()
+    is_indexed: bool = False
+
+
+class View(msgspec.Struct, frozen=True):
+    """A query that runs for ever, and writes its results to the log `name`."""
+
+    name: str
+    kind: Literal["tumble", "slide", "session", "join"]
+    logs: tuple[str, ...]
+    size_ms: int
+    """The length of a window, the gap that ends a session, or the most by which joined times differ."""
+    step_ms: int = 0
+    """With "slide": from the start of one window to that of the next."""
+    keys: tuple[str, ...] = ()
+    aggregates: tuple[tuple[str, str], ...] = ()
+    """Function and column."""
+    lateness_ms: int = 0
+    ids: tuple[int, ...] = ()
+    """`id_of` its own log, its state log, and each of `logs`."""
+
+    @property
+    def state_log(self) -> str:
+        """The log that has its position, and its open windows."""
+        return f"{self.name}.state"
+
+
+def id_of(log: LogSpec) -> int:
+    """Return what tells a log from an earlier one with the same name."""
+    return log.partitions[0].id
+
+
+class Catalog:
+    """The methods raise `ClientError`."""
+
+    def __init__(self, admin: Admin) -> None:
+        self._run, self._map = admin.session.run, admin.session.map_of(admin.map)
+        root = f"/archive/{admin.endpoints.cluster_id.hex()}/".encode()
+        self._owner, self._tables = root + b"owner", root + b"tables/"
+        self._segments, self._views = root + b"segments/", root + b"views/"
+        self._guards: list[Compare] = []
+
+    def _below(self, prefix: bytes, kind: type[T]) -> dict[bytes, T]:
+        return {
+            key: decoded(item, kind) for key, item in self._run(self._map.below, prefix).items()
+        }
+
+    def _change(self, steps: Sequence[Step], compares: Sequence[Compare] = ()) -> bool:
+        return self._run(self._map.change, [*self._guards, *compares], steps) > 0
+
+    def take_over(self) -> None:
+        """Become the archiver. From now on, no write of an earlier one has an effect, however late it is."""
+        revision = self._run(self._map.change, [], [Put(self._owner)])
+        self._guards = [Compare(self._owner, "mod_revision", "=", revision)]
+
+    def tables(self) -> dict[int, Table]:
+        """Return the archived logs, by `id_of`."""
+        return {int(key): table for key, table in self._below(self._tables, Table).items()}
+
+    def put_table(self, log: int, old: Table | None, new: Table) -> bool:
+        """Change the settings of a log, if they still are the `old` ones."""
+        key = self._tables + b"%d" % log
+        item = self._run(self._map.get, key)
+        if (item and decoded(item, Table)) != old:
+            return False
+        same = Compare(key, "mod_revision", "=", item.mod_revision if item else 0)
+        return self._change([Put(key, msgspec.json.encode(new))], [same])
+
+    def drop_table(self, log: int) -> None:
+        """Forget a table with its segments."""
+        prefix = self._segments + b"%d/" % log
+        self._change([Delete(self._tables + b"%d" % log), Delete(prefix, prefix_end(prefix))])
+
+    def segments(self, log: int) -> defaultdict[int, list[Segment]]:
+        """Return the segments of each partition, in order."""
+        for _ in range(5):  # a long list comes in pages, and a merge may fall between two of them
+            found = defaultdict[int, list[Segment]](list)
+            for segment in self._below(self._segments + b"%d/" % log, Segment).values():
+                found[segment.partition].append(segment)
+            if all(x.end == y.start for own in found.values() for x, y in pairwise(own)):
+                return found
+        raise LogError(
+            f"somebody has deleted a key below {self._segments.decode()}{log}; put it back"
+        )
+
+    def put_segment(self, log: int, new: Segment, replaced: Sequence[Segment] = ()) -> None:
+        """List a file, in place of some others. Only the archiver does that. Raises `ReplacedError`."""
+        new_key, *old_keys = (
+            self._segments + b"%d/%04d/%020d" % (log, x.partition, x.start)
+            for x in (new, *replaced)
+        )
+        steps: list[Step] = [
+            Put(new_key, msgspec.json.encode(new)),
+            *(Delete(x) for x in old_keys if x != new_key),
+        ]
+        if not self._change(steps):
+            raise ReplacedError("another archiver has taken over")
+
+    def views(self) -> list[View]:
+        """Return all views."""
+        return list(self._below(self._views, View).values())
+
+    def put_view(self, view: View) -> None:
+        """Add a view."""
+        key = self._views + view.name.encode()
+        if not self._change(
+            [Put(key, msgspec.json.encode(view))], [Compare(key, "version", "=", 0)]
+        ):
+            raise LogError(f"the view {view.name} exists already")
+
+    def drop_view(self, name: str) -> None:
+        """Forget a view."""
+        self._change([Delete(self._views + name.encode())])

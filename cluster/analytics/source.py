@@ -1,0 +1,152 @@
+"""The rows of one log: its segments, and behind them the *tail* that only the nodes have.
+
+The archiver lists a segment before the nodes trim its records. So a reader that finds the tail trimmed only
+has to look at the list again. It then has each record exactly once.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Final
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from cluster.analytics.catalog import Catalog, Columns, Segment, id_of
+from cluster.analytics.rows import SAMPLE, base_rows, columns_in, schema_of, with_columns
+from cluster.analytics.segments import read_segment
+from cluster.dlog.admin import Admin
+from cluster.dlog.errors import LogError, TrimmedError
+from cluster.dlog.reader import Reader
+from node.dlog.catalog import LogSpec
+from node.dlog.messages import Place
+from node.dlog.records import Batch
+from node.limits import MIB
+
+STEP_BYTES: Final = 8 * MIB
+TAIL_BYTES_MAX: Final = 2_048 * MIB
+"""A query holds the tail of a log in memory."""
+
+
+def read_log(admin: Admin, log: LogSpec, number: int, span: range) -> tuple[pa.Table, int]:
+    """Read the first committed records of a span from the nodes. Also return the offset after them.
+
+    Raises `ClientError`. The span must end at a last stable offset.
+    """
+    reader = Reader(admin.session.router, log, number, span.start, admin.transactions)
+
+    async def read() -> list[Batch]:
+        batches: list[Batch] = []
+        size = 0
+        while reader.offset < span.stop and size < STEP_BYTES:
+            more = [x for x in await reader.read(admin.deadline()) if x.head.offset < span.stop]
+            size += sum(each.head.size for each in more)
+            batches += more
+        return batches
+
+    return base_rows(admin.session.run(read), number, span.start), min(reader.offset, span.stop)
+
+
+def first_columns(admin: Admin, log: LogSpec) -> Columns | None:
+    """Choose columns by the first records that the nodes have. None if there is none."""
+    spans = {number: range(x.start, x.stable) for number, x in admin.settled(log).items()}
+    first = [read_log(admin, log, n, span[:SAMPLE])[0] for n, span in spans.items() if span]
+    return columns_in(first) if any(map(len, first)) else None
+
+
+class Source:
+    """For one thread. It keeps the tail between two looks. The methods raise `ClientError`."""
+
+    def __init__(self, admin: Admin, directory: Path, log: LogSpec) -> None:
+        self.log = log
+        self.segments = defaultdict[int, list[Segment]](list)
+        self.places: dict[int, Place] = {}
+        """What the nodes have of each partition."""
+        self._admin, self._catalog, self._directory = admin, Catalog(admin), directory
+        self._tails = defaultdict[int, list[pa.Table]](list)
+        self._read_to: dict[int, int] = {}
+        self._guessed: Columns | None = None
+        """The columns while the log is not archived. None: they must be chosen again."""
+
+    def look(self) -> None:
+        """Learn the ends of the partitions, and after that the segments."""
+        log = self._admin.log(self.log.name)
+        if id_of(log) != id_of(self.log):
+            raise LogError(f"the log {log.name} was removed and created again")
+        self.log, self.places = log, self._admin.settled(log)
+        self.segments = self._catalog.segments(id_of(log))
+
+    def first_offset(self, number: int) -> int:
+        """Return where the archive of a partition begins, or else where the nodes begin."""
+        own = self.segments[number]
+        return own[0].start if own else self.places[number].start
+
+    def tail(self) -> pa.Table:
+        """Look, and return the committed rows behind the segments."""
+        while True:
+            self.look()
+            try:
+                for number in self.places:
+                    self._follow(number)
+                break
+            except TrimmedError:
+                continue
+        table = self._catalog.tables().get(id_of(self.log))
+        columns = table.columns if table else None
+        if columns is None:
+            if self._guessed is None:
+                own = (parts for parts in self._tails.values() if parts)
+                self._guessed = columns_in(
+                    pa.concat_tables(x.select(["value"]) for x in parts) for parts in own
+                )
+            columns = self._guessed
+        everything = [schema_of(columns).empty_table()]
+        for parts in self._tails.values():
+            parts[:] = [with_columns(part, columns) for part in parts]
+            everything += parts
+        return pa.concat_tables(everything)
+
+    def _follow(self, number: int) -> None:
+        place, archived = self.places[number], self.segments[number]
+        start = max(place.start, archived[-1].end if archived else 0)
+        parts = self._tails[number] = [*_from(self._tails[number], start)]
+        while (offset := max(start, self._read_to.get(number, 0))) < place.stable:
+            rows, self._read_to[number] = read_log(
+                self._admin, self.log, number, range(offset, place.stable)
+            )
+            if len(rows):
+                self._guessed = self._guessed if sum(map(len, parts)) >= SAMPLE else None
+                parts.append(rows)
+            if sum(part.nbytes for own in self._tails.values() for part in own) > TAIL_BYTES_MAX:
+                name = self.log.name
+                raise LogError(
+                    f"{name} has over 2 GiB that are not archived; see: raftdeck archive add {name}"
+                )
+
+    def read(self, number: int, offset: int, rows_max: int) -> tuple[pa.Table, int]:
+        """Return the next rows of a partition, as of the last `look`, and the offset after them.
+
+        They have only the fixed columns for sure. Raises `TrimmedError` or OSError if that look is outdated.
+        """
+        for segment in self.segments[number]:
+            if offset < segment.end:
+                start = max(offset, segment.start)
+                span = range(start, min(segment.end, start + rows_max))
+                return read_segment(self._directory / segment.file, span), span.stop
+        start, stop = max(offset, self.places[number].start), self.places[number].stable
+        rows, end = read_log(self._admin, self.log, number, range(start, max(start, stop)))
+        return (
+            (rows, end)
+            if len(rows) <= rows_max
+            else (rows[:rows_max], rows["offset"][rows_max].as_py())
+        )
+
+
+def _from(parts: Iterable[pa.Table], start: int) -> Iterable[pa.Table]:
+    for part in parts:
+        if part["offset"][0].as_py() >= start:
+            yield part
+        elif part["offset"][-1].as_py() >= start:
+            yield part.filter(pc.field("offset") >= start)

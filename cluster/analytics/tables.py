@@ -1,0 +1,48 @@
+"""Changes how a log is archived."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from msgspec.structs import replace
+
+from cluster.analytics.catalog import COLUMNS_MAX, FIXED, Catalog, Columns, Table, id_of
+from cluster.analytics.rows import is_free
+from cluster.analytics.source import first_columns
+from cluster.dlog.admin import Admin
+from cluster.dlog.errors import LogError
+
+
+def archive(admin: Admin, name: str, columns: Columns | None = None, **settings: Any) -> Table:
+    """Begin to archive a log, or change its settings: the fields of `Table`. Raises `ClientError`.
+
+    `columns` are added to those of the first records. They cannot change later.
+    """
+    log, catalog = admin.log(name), Catalog(admin)
+    if log.compact:
+        raise LogError(f"{name} is compacted. An archive would keep what compaction removes")
+    if any(view.state_log == name for view in catalog.views()):
+        raise LogError(f"{name} is the state of a view, which needs it on the nodes")
+    if wrong := [column for column in columns or () if not is_free(column)]:
+        raise LogError(
+            f"{wrong[0]!r} cannot be a column: the name is taken, begins with _, or has odd signs"
+        )
+    while True:
+        old = catalog.tables().get(id_of(log))
+        table = replace(old or Table(name), **settings)
+        if table.columns is None:
+            found = first_columns(admin, log)
+            if columns or found is not None:
+                chosen = list(((found or {}) | (columns or {})).items())
+                table = replace(table, columns=dict(chosen[-COLUMNS_MAX:]))
+        elif columns and not columns.items() <= table.columns.items():
+            raise LogError(
+                f"the columns of {name} cannot change any more; `value` still has all fields"
+            )
+        known = [*FIXED, *(table.columns or ())]
+        if unknown := [column for column in (*table.bloom, *table.sort_by) if column not in known]:
+            raise LogError(f"{name} has no column {unknown[0]}; it has: {', '.join(known)}")
+        if any((table.columns or {}).get(column) == "bool" for column in table.bloom):
+            raise LogError("a column of the type bool cannot have a bloom filter")
+        if catalog.put_table(id_of(log), old, table):
+            return table

@@ -1,0 +1,213 @@
+"""Materialised views: an operator of `windows` whose results are a log.
+
+One transaction writes the new results to the log NAME, and the operator's state with its offsets to
+NAME.state. So after any crash, each result is there exactly once.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from pathlib import Path
+from typing import Final
+
+import msgspec
+import pyarrow as pa
+from msgspec.structs import replace
+
+from cluster.analytics.catalog import Catalog, View, id_of
+from cluster.analytics.rows import fields_of
+from cluster.analytics.source import Source
+from cluster.analytics.windows import FUNCTIONS, Operator, Result, State
+from cluster.client.types import ClientError
+from cluster.closing import Closing
+from cluster.dlog.admin import Admin
+from cluster.dlog.changes import LogExistsError, NoSuchLogError
+from cluster.dlog.consumer import Consumer
+from cluster.dlog.errors import LogError, TrimmedError
+from cluster.dlog.transactional import TransactionalProducer
+from node.dlog.records import RECORD_BYTES_MAX, Record
+from node.limits import MIB
+from node.raft.types import FOREVER
+
+STEP_ROWS: Final = 50_000
+"""Records of all partitions between two transactions."""
+STATE_BYTES_MAX: Final = 32 * MIB
+"""Each transaction writes the whole state."""
+RESULTS_MAX: Final = 1_000_000
+"""Of one step. Only a join can have so many."""
+OVERLAP_MAX: Final = 100
+"""Sliding windows that have the same record."""
+_RESULT_BYTES_MAX: Final = RECORD_BYTES_MAX - 100
+_PART_BYTES: Final = MIB
+_FIRST: Final = b"state"
+"""The key of the first part of a state."""
+
+
+def create_view(admin: Admin, view: View) -> View:
+    """Check a view, create its logs, and list it. Return it with its `ids`. Raises `ClientError`."""
+    sources = [admin.log(name) for name in view.logs]
+    if wrong := [function for function, _ in view.aggregates if function not in FUNCTIONS]:
+        raise LogError(f"there is no function {wrong[0]}; there are: {', '.join(FUNCTIONS)}")
+    if view.kind == "join" and (not view.keys or view.aggregates):
+        raise LogError("a join needs the columns that must be equal, and has no aggregates")
+    if view.size_ms < 1 or (
+        view.kind == "slide" and not 0 < view.step_ms <= view.size_ms <= OVERLAP_MAX * view.step_ms
+    ):
+        raise LogError(
+            f"a window must last at least 1 ms. A sliding one lasts 1 to {OVERLAP_MAX} steps"
+        )
+    if taken := {view.name, view.state_log} & {log.name for log in admin.logs()}:
+        raise LogExistsError(f"the log {min(taken)} exists already")
+    state = admin.create(view.state_log)
+    view = replace(view, ids=tuple(map(id_of, (admin.create(view.name), state, *sources))))
+    Catalog(admin).put_view(view)
+    return view
+
+
+def drop_view(admin: Admin, name: str) -> None:
+    """Remove a view with its logs. Raises `ClientError`."""
+    catalog = Catalog(admin)
+    view = next((each for each in catalog.views() if each.name == name), None)
+    if view is None:
+        raise NoSuchLogError(f"there is no view {name!r}; see: raftdeck view ls")
+    catalog.drop_view(name)
+    for log in (view.name, view.state_log):
+        with contextlib.suppress(NoSuchLogError):
+            admin.remove(log)
+
+
+def state_of(admin: Admin, view: View) -> State:
+    """Read the newest committed state. Raises `ClientError`."""
+    parts: list[bytes] = []
+    with Consumer(admin.endpoints, view.state_log, follow=False, timeout=admin.timeout) as consumer:
+        while not consumer.has_ended:
+            with contextlib.suppress(TrimmedError):
+                for entry in consumer.poll():
+                    parts = [*(() if entry.key == _FIRST else parts), entry.value or b""]
+    if not parts and not admin.offsets(view.state_log)[0].start:
+        return State([{} for _ in view.logs], [{} for _ in view.logs])
+    try:
+        return msgspec.json.decode(b"".join(parts), type=State)
+    except msgspec.DecodeError as error:
+        raise LogError(
+            f"somebody has changed {view.state_log} ({error}); create the view again"
+        ) from None
+
+
+class Runner(Closing):
+    """Keeps one view up to date. After any error, make a new one: it continues at the committed state."""
+
+    def __init__(self, admin: Admin, directory: Path, view: View) -> None:
+        self._admin, self._view = admin, view
+        _, self._state_log, *sources = logs = [
+            *map(admin.log, (view.name, view.state_log, *view.logs))
+        ]
+        if tuple(map(id_of, logs)) != view.ids:
+            raise LogError("one of its logs was removed and created again; create the view again")
+        self._sources = [Source(admin, directory, log) for log in sources]
+        # This first: it aborts the transaction of an earlier runner, so that the state is the last word.
+        self._producer = TransactionalProducer(
+            admin.endpoints, f"view {view.name[:200]}", expire_s=60, timeout=admin.timeout
+        )
+        try:
+            self._state = state_of(admin, view)
+        except ClientError:
+            self.close()
+            raise
+        self._operator = Operator(view, self._state)
+
+    def close(self) -> None:
+        """Close the connections."""
+        self._producer.close()
+
+    def step(self) -> bool:
+        """Process some records, and commit. Tell whether more are waiting. Raises `ClientError`, OSError."""
+        state, results = self._state, list[Result]()
+        for source in self._sources:
+            source.look()
+        if not (behind := self._behind()):
+            return False
+        # Only the partitions with the oldest records read on. So the others do not fill the state.
+        oldest = min(state.newest[side].get(number, 0) for side, number in behind)
+        chosen = [
+            (side, n)
+            for side, n in behind
+            if state.newest[side].get(n, 0)
+            <= max(oldest, state.watermark) + self._view.lateness_ms + self._view.size_ms
+        ]
+        for side, number in chosen:
+            offsets, source = state.offsets[side], self._sources[side]
+            state.missed += max(0, source.first_offset(number) - offsets.get(number, FOREVER))
+            rows, offsets[number] = source.read(
+                number, offsets.get(number, 0), 1 + STEP_ROWS // len(chosen)
+            )
+            self._take(side, number, rows, results)
+        # A partition that is read to its end does not hold the watermark back. An open transaction does.
+        waiting = [
+            (side, n)
+            for side, x in enumerate(self._sources)
+            for n, place in x.places.items()
+            if place.oldest
+        ]
+        times = [state.newest[side].get(number, 0) for side, number in (*self._behind(), *waiting)]
+        newest = (
+            min(times)
+            if times
+            else max((x for own in state.newest for x in own.values()), default=0)
+        )
+        results += self._operator.advance(newest - self._view.lateness_ms)
+        self._commit(results)
+        return bool(self._behind())
+
+    def _behind(self) -> list[tuple[int, int]]:
+        return [
+            (side, number)
+            for side, source in enumerate(self._sources)
+            for number, place in source.places.items()
+            if self._state.offsets[side].get(number, 0) < place.stable
+        ]
+
+    def _take(self, side: int, number: int, rows: pa.Table, results: list[Result]) -> None:
+        state, times = self._state, rows["time"].cast(pa.int64()).to_pylist()
+        for time_ms, key, value in zip(
+            times, rows["key"].to_pylist(), rows["value"].to_pylist(), strict=True
+        ):
+            if time_ms < state.watermark:
+                state.late += 1
+            else:
+                results += self._operator.add(side, time_ms, fields_of(value) | {"key": key})
+            if len(results) > RESULTS_MAX:
+                raise LogError(
+                    "the join has too many results; choose more columns or a shorter time"
+                )
+        state.newest[side][number] = max([state.newest[side].get(number, 0), *times])
+
+    def _commit(self, results: list[Result]) -> None:
+        records = [
+            x
+            for x in map(_record_of, results)
+            if len(x.value or b"") + len(x.key or b"") < _RESULT_BYTES_MAX
+        ]
+        self._state.missed += len(results) - len(records)
+        view, encoded = self._view, msgspec.json.encode(self._state)
+        if len(encoded) > STATE_BYTES_MAX:
+            raise LogError(
+                f"its open windows take over {STATE_BYTES_MAX // MIB} MiB; choose fewer keys or a shorter time"
+            )
+        parts = [
+            Record(encoded[at : at + _PART_BYTES], None if at else _FIRST)
+            for at in range(0, len(encoded), _PART_BYTES)
+        ]
+        with self._producer.transaction():
+            self._producer.send_many(view.name, records)
+            first = self._producer.send_many(view.state_log, parts).result()
+        self._admin.trim(self._state_log, 0, first.offset)
+
+
+def _record_of(result: Result) -> Record:
+    """A field `key` becomes the key of the record, because a table has that column anyway."""
+    time_ms, fields = result
+    key = fields.pop("key", None)
+    return Record(
+        msgspec.json.encode(fields), None if key is None else key.encode(), max(1, time_ms)
+    )

@@ -1,0 +1,247 @@
+"""`Warehouse` answers SQL with DataFusion, and gives logs to Polars. Each log is a table: segments and tail.
+
+with Warehouse(cluster) as warehouse:
+    print(warehouse.sql("SELECT key, count(*) FROM orders GROUP BY key"))
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shutil
+import tempfile
+from collections.abc import Iterator, Sequence
+from datetime import datetime
+from pathlib import Path
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+import datafusion
+import psutil
+import pyarrow as pa
+import pyarrow.compute as pc
+import tantivy
+
+from cluster.analytics.catalog import DIRECTORY, HIDDEN, Segment, id_of
+from cluster.analytics.clauses import Use, uses_in
+from cluster.analytics.segments import build_index, crc_of, open_index, read_segment, search
+from cluster.analytics.source import Source
+from cluster.closing import Closing
+from cluster.dlog.admin import TIMEOUT_S, Admin
+from cluster.dlog.errors import QueryError
+from cluster.local import LocalCluster
+from node.dlog.catalog import LogSpec
+
+if TYPE_CHECKING:
+    import polars
+
+NICE: Final = 10
+"""A thread then gets a tenth of the time that a node gets. With 19, a busy machine would starve it."""
+_PINS: Final = ".query-"
+
+
+class _Pinned(NamedTuple):
+    """One log at one moment. The archiver may replace segments, so `directory` has hard links to them."""
+
+    directory: Path
+    segments: list[Segment]
+    tail: pa.Table
+
+
+def remove_stale_pins(directory: Path) -> None:
+    """Delete the links of queries whose process has died."""
+    for path in directory.glob(f"{_PINS}*"):
+        pid = path.name.removeprefix(_PINS).partition("-")[0]
+        if pid.isdigit() and not psutil.pid_exists(int(pid)):
+            shutil.rmtree(path, ignore_errors=True)
+
+
+def step_back() -> None:
+    """Lower the priority of all threads of this process, for good."""
+    for thread in psutil.Process().threads():
+        with contextlib.suppress(OSError):  # it has ended, or its priority is lower already
+            os.setpriority(
+                os.PRIO_PROCESS, thread.id, max(NICE, os.getpriority(os.PRIO_PROCESS, thread.id))
+            )
+
+
+def engine(threads: int | None = None) -> datafusion.SessionContext:
+    """Return DataFusion. With a quarter of the machine's memory in use, it spills to disk."""
+    config = datafusion.SessionConfig().with_target_partitions(
+        threads or len(os.sched_getaffinity(0))
+    )
+    config = config.set("datafusion.execution.parquet.schema_force_view_types", "false")
+    runtime = datafusion.RuntimeEnvBuilder().with_disk_manager_os()
+    runtime = runtime.with_fair_spill_pool(psutil.virtual_memory().total // 4)
+    return datafusion.SessionContext(config, runtime).enable_url_table()
+
+
+class Warehouse(Closing):
+    """For one thread. A query sees all records that were committed before it began.
+
+    The methods raise `QueryError`, another `ClientError`, or OSError.
+    """
+
+    def __init__(
+        self, cluster: LocalCluster, *, threads: int | None = None, timeout: float = TIMEOUT_S
+    ) -> None:
+        """A query runs on so many `threads`; by default on all cores."""
+        self._directory, self._threads = cluster.spec.data_dir / DIRECTORY, threads
+        self._admin = Admin(cluster.endpoints(), timeout)
+        self._sources: dict[str, Source] = {}
+        self._intact: set[str] = set()
+        """The segments whose checksums were right."""
+        self._frames = contextlib.ExitStack()
+
+    def close(self) -> None:
+        """Close the connections. Frames of Polars cannot be collected after this."""
+        self._frames.close()
+        self._admin.close()
+
+    def logs(self) -> list[str]:
+        """Return the names of the tables."""
+        return [log.name for log in self._admin.logs()]
+
+    def sql(self, query: str) -> pa.Table:
+        """Return the whole result of a query."""
+        with self.stream(query) as batches:
+            return batches.read_all()
+
+    @contextlib.contextmanager
+    def stream(self, query: str) -> Iterator[pa.RecordBatchReader]:
+        """Yield the result of a query in parts. A query can read files, but it cannot write any."""
+        logs = {log.name: log for log in self._admin.logs()}
+        query, uses = uses_in(query, logs)
+        context = engine(self._threads)
+        with contextlib.ExitStack() as stack:
+            pinned = {
+                name: self._pin(logs[name], stack) for name in {use.log for use in uses.values()}
+            }
+            for name, use in uses.items():
+                context.register_view(f'"{name}"', self._table(context, pinned[use.log], use))
+            reading = (
+                datafusion.SQLOptions()
+                .with_allow_ddl(False)
+                .with_allow_dml(False)
+                .with_allow_statements(False)
+            )
+            with _as_query_error(logs):
+                frame = context.sql_with_options(query, reading)
+                schema, parts = frame.schema(), frame.execute_stream()
+
+            def batches() -> Iterator[pa.RecordBatch]:
+                with _as_query_error(logs):
+                    for part in parts:
+                        yield part.to_pyarrow().cast(schema)
+
+            yield pa.RecordBatchReader.from_batches(schema, batches())
+
+    def frame(self, log: str) -> polars.LazyFrame:
+        """Return a log as it is now, for Polars. It also has the hidden columns."""
+        import polars
+
+        pinned = self._pin(self._admin.log(log), self._frames)
+        files = [pinned.directory / segment.file for segment in pinned.segments]
+        parts = [polars.scan_parquet(files, glob=False)] if files else []
+        return polars.concat([*parts, polars.DataFrame(pinned.tail).lazy()])
+
+    def _pin(self, log: LogSpec, stack: contextlib.ExitStack) -> _Pinned:
+        source = self._sources.get(log.name)
+        if source is None or id_of(source.log) != id_of(log):
+            source = self._sources[log.name] = Source(self._admin, self._directory, log)
+        missing = None
+        while True:
+            tail = source.tail()
+            segments = [
+                segment for own in source.segments.values() for segment in own if segment.rows
+            ]
+            if not segments:
+                return _Pinned(self._directory, [], tail)
+            pins = Path(
+                stack.enter_context(
+                    tempfile.TemporaryDirectory("", f"{_PINS}{os.getpid()}-", self._directory)
+                )
+            )
+            try:
+                for segment in segments:
+                    (pins / segment.file).hardlink_to(self._directory / segment.file)
+            except FileNotFoundError as error:
+                if error.filename == missing:  # it is still listed, so no merge has replaced it
+                    raise QueryError(f"the segment {missing} is missing; put it back") from None
+                missing = error.filename
+            else:
+                self._check(pins, segments)
+                return _Pinned(pins, segments, tail)
+
+    def _check(self, pins: Path, segments: list[Segment]) -> None:
+        for segment in segments:
+            if segment.file not in self._intact and crc_of(pins / segment.file) != segment.crc:
+                path = self._directory / segment.file
+                raise QueryError(f"the segment {path} is damaged; put a good copy back")
+            self._intact.add(segment.file)
+
+    def _table(
+        self, context: datafusion.SessionContext, pinned: _Pinned, use: Use
+    ) -> datafusion.DataFrame:
+        frame = (
+            context.from_arrow(pinned.tail)
+            if len(pinned.tail)
+            else _empty(context, pinned.tail.schema)
+        )
+        if pinned.segments:
+            frame = context.read_parquet(
+                f"{pinned.directory.as_uri()}/", schema=pinned.tail.schema
+            ).union(frame)
+        if use.until is not None:
+            frame = frame.filter(datafusion.col("appended") <= _literal(use.until, pinned.tail))
+        if use.offset is not None:
+            frame = frame.filter(datafusion.col("offset") <= use.offset)
+        if use.words is not None:
+            hits = self._hits(pinned, use.words)
+            found = context.from_arrow(hits) if len(hits) else _empty(context, hits.schema)
+            frame = frame.join(
+                found, left_on=["partition", "offset"], right_on=hits.column_names, how="semi"
+            )
+        return frame.select(
+            *(datafusion.col(f'"{x}"') for x in pinned.tail.column_names if x not in HIDDEN)
+        )
+
+    def _hits(self, pinned: _Pinned, words: str) -> pa.Table:
+        """Search each segment. Where there is no index, make one in memory."""
+        found = [
+            (x.partition, search(self._index_of(x, pinned.directory), words))
+            for x in pinned.segments
+        ]
+        for number in pc.unique(pinned.tail["partition"]).to_pylist():
+            rows = pinned.tail.filter(pc.field("partition") == number)
+            found.append((number, search(build_index(rows), words)))
+        partitions = [number for number, offsets in found for _ in offsets]
+        offsets = [offset for _, own in found for offset in own]
+        return pa.table(
+            {"_p": pa.array(partitions, pa.int32()), "_o": pa.array(offsets, pa.int64())}
+        )
+
+    def _index_of(self, segment: Segment, pins: Path) -> tantivy.Index:
+        if segment.is_indexed:
+            with contextlib.suppress(ValueError):  # a merge has just deleted it
+                return open_index(self._directory / segment.file)
+        return build_index(read_segment(pins / segment.file))
+
+
+def _literal(moment: datetime, table: pa.Table) -> datafusion.Expr:
+    return datafusion.lit(pa.scalar(moment, table.schema.field("appended").type))
+
+
+def _empty(context: datafusion.SessionContext, schema: pa.Schema) -> datafusion.DataFrame:
+    return context.create_dataframe([[pa.RecordBatch.from_pylist([], schema)]])
+
+
+@contextlib.contextmanager
+def _as_query_error(logs: Sequence[str] | dict[str, LogSpec]) -> Iterator[None]:
+    try:
+        yield
+    except Exception as error:  # DataFusion raises plain exceptions
+        text = str(error).removeprefix("DataFusion error: ").replace("datafusion.public.", "")
+        if "table" in text and "not found" in text:
+            names = ", ".join(x if x.islower() and x.isidentifier() else f'"{x}"' for x in logs)
+            text += f"; the logs are: {names or 'none'}"
+        raise QueryError(text) from None

@@ -1,0 +1,134 @@
+"""The streaming operators that the engines lack: windows, and a join of two logs. They do no I/O.
+
+Time is the time of the records. The *watermark* is the promise that no older record will follow. A result
+leaves when the watermark has passed it, and never changes. The caller drops records below the watermark.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Any, Final
+
+import msgspec
+
+from cluster.analytics.catalog import View
+
+Fields = dict[str, Any]
+Result = tuple[int, Fields]
+"""The time and the value of a record of the view."""
+FUNCTIONS: Final = ("sum", "min", "max", "avg")
+_NUMBER_MAX: Final = 1e100
+"""A larger number counts as NULL, so that no sum overflows."""
+_MERGES: Final[dict[str, Callable[[Any, Any], Any]]] = {"min": min, "max": max}
+
+
+class Window(msgspec.Struct, array_like=True):
+    """The records of one key with start ≤ time < end. For each aggregate: how many numbers, and their result."""
+
+    start: int
+    end: int
+    rows: int = 0
+    totals: list[tuple[int, int | float]] = []
+
+
+class State(msgspec.Struct):
+    """All that a view must remember. Keys are the JSON text of the key columns."""
+
+    offsets: list[dict[int, int]]
+    """For each of its logs: the next offset of each partition."""
+    newest: list[dict[int, int]]
+    """Likewise: the highest time."""
+    watermark: int = 0
+    late: int = 0
+    """How many records were dropped, because they were below the watermark."""
+    missed: int = 0
+    """How many offsets were trimmed before the view could read them, and results too large for a record."""
+    windows: dict[str, list[Window]] = {}
+    waiting: dict[str, list[tuple[int, int, Fields]]] = {}
+    """For a join: side, time and fields of the records that may still find a partner."""
+
+
+class Operator:
+    """Runs one view on its state."""
+
+    def __init__(self, view: View, state: State) -> None:
+        self._view, self._state = view, state
+
+    def add(self, side: int, time_ms: int, fields: Fields) -> Iterator[Result]:
+        """Take a record of the view's log number `side`. Only a join has results at once."""
+        view, values = self._view, [fields.get(name) for name in self._view.keys]
+        key = msgspec.json.encode(values).decode()
+        if view.kind == "join":
+            if None not in values:  # as in SQL, NULL equals nothing
+                yield from self._join(key, side, time_ms, fields)
+            return
+        numbers: list[Any] = [fields.get(column) for _, column in view.aggregates]
+        totals = [
+            (1, x) if type(x) in (int, float) and abs(x) < _NUMBER_MAX else (0, 0) for x in numbers
+        ]
+        windows = self._state.windows.setdefault(key, [])
+        if view.kind == "session":
+            new = Window(time_ms, time_ms + view.size_ms, 1, totals)
+            for old in [x for x in windows if x.start < new.end and new.start < x.end]:
+                windows.remove(old)
+                self._merge(new, old)
+            windows.append(new)
+            return
+        step = view.step_ms or view.size_ms
+        for start in range(time_ms - time_ms % step, time_ms - view.size_ms, -step):
+            new = Window(start, start + view.size_ms, 1, list(totals))
+            if known := next((x for x in reversed(windows) if x.start == start), None):
+                self._merge(known, new)
+            else:
+                windows.append(new)
+
+    def _merge(self, window: Window, other: Window) -> None:
+        window.start, window.end = min(window.start, other.start), max(window.end, other.end)
+        window.rows += other.rows
+        for at, (count, value) in enumerate(other.totals):
+            before, total = window.totals[at]
+            if count and before:
+                merge = _MERGES.get(self._view.aggregates[at][0])
+                window.totals[at] = before + count, merge(total, value) if merge else total + value
+            elif count:
+                window.totals[at] = count, value
+
+    def _join(self, key: str, side: int, time_ms: int, fields: Fields) -> Iterator[Result]:
+        waiting = self._state.waiting.setdefault(key, [])
+        for other_side, other_ms, other in waiting:
+            if other_side != side and abs(other_ms - time_ms) <= self._view.size_ms:
+                left, right = (other, fields) if side else (fields, other)
+                renamed = {
+                    f"right_{x}" if x in left else x: y
+                    for x, y in right.items()
+                    if x not in self._view.keys
+                }
+                yield max(time_ms, other_ms), left | renamed
+        waiting.append((side, time_ms, fields))
+
+    def advance(self, watermark: int) -> list[Result]:
+        """Raise the watermark. Return the windows that it closes, and forget what is no longer needed."""
+        state, closed = self._state, []
+        if watermark <= state.watermark:
+            return []
+        state.watermark = watermark
+        for key, windows in state.windows.items():
+            closed += [self._result(key, window) for window in windows if window.end <= watermark]
+            windows[:] = [window for window in windows if window.end > watermark]
+        for waiting in state.waiting.values():
+            waiting[:] = [each for each in waiting if each[1] + self._view.size_ms >= watermark]
+        state.windows = {key: own for key, own in state.windows.items() if own}
+        state.waiting = {key: own for key, own in state.waiting.items() if own}
+        return sorted(closed, key=lambda result: result[0])
+
+    def _result(self, key: str, window: Window) -> Result:
+        fields = {"start_ms": window.start, "end_ms": window.end}
+        fields |= zip(self._view.keys, msgspec.json.decode(key), strict=True)
+        result: Fields = {**fields, "count": window.rows}
+        for (function, column), (count, total) in zip(
+            self._view.aggregates, window.totals, strict=True
+        ):
+            result[f"{function}_{column}"] = (
+                (total / count if function == "avg" else total) if count else None
+            )
+        return window.start, result

@@ -1,0 +1,92 @@
+"""The results of queries as text: for the dashboard's SQL page, and for `raftdeck sql`."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from datetime import datetime
+from decimal import Decimal
+from typing import Final, NamedTuple
+
+from cluster.view.signs import UNKNOWN
+from cluster.view.tables import aligned
+from dashboard.presenter.text import Row, box, clip, one_cell
+from dashboard.presenter.view import Size, View
+
+CELL_MAX: Final = 60
+_EIGHTHS: Final = " ▏▎▍▌▋▊▉"
+Rows = Sequence[Sequence[object]]
+
+
+class Answer(NamedTuple):
+    """What a query has returned, or its `problem`."""
+
+    query: str
+    columns: Sequence[str] = ()
+    rows: Rows = ()
+    seconds: float = 0.0
+    problem: str = ""
+
+
+def _is_number(value: object) -> bool:
+    return isinstance(value, int | float | Decimal) and not isinstance(value, bool)
+
+
+def cell(value: object) -> str:
+    """Return a value as one line. Small floats have six digits, and times are UTC."""
+    if value is None:
+        return UNKNOWN
+    if isinstance(value, float):
+        return f"{value:.15g}" if abs(value) >= 1e3 else f"{value:g}"
+    if isinstance(value, datetime):
+        return value.replace(tzinfo=None).isoformat(" ", "milliseconds")
+    return "".join(x if x.isprintable() else " " for x in str(value))
+
+
+def table_lines(columns: Sequence[str], rows: Rows, cell_max: int | None = CELL_MAX) -> list[str]:
+    """Return a table with a header. Longer cells than `cell_max` are cut."""
+    numeric = (x for at, x in enumerate(columns) if any(_is_number(row[at]) for row in rows))
+    cells = [[clip(cell(x), cell_max) if cell_max else cell(x) for x in row] for row in rows]
+    return aligned(columns, cells, frozenset(numeric)).split("\n")
+
+
+def chart_lines(columns: Sequence[str], rows: Rows, width: int) -> list[str]:
+    """Return the table, with a bar for the last column. Without numbers above 0 there are no bars."""
+    lines = table_lines(columns, rows, 30)
+    sizes = [float(str(row[-1])) if _is_number(row[-1]) else 0.0 for row in rows]
+    sizes = [size if math.isfinite(size) else 0.0 for size in sizes]
+    left = max(map(len, lines))
+    room, most = max(10, width - left - 2), max(sizes, default=0.0)
+    for at, size in enumerate(sizes, 1):
+        if size > 0:
+            whole, rest = divmod(round(8 * room * size / most), 8)
+            lines[at] = f"{lines[at]:<{left}}  {'█' * whole}{_EIGHTHS[rest]}".rstrip()
+    return lines
+
+
+def sql_page(view: View, size: Size, answer: Answer | None) -> tuple[Row, ...]:
+    """Return a box of exactly `size`: the query, and its newest result."""
+    inner = max(1, size.width - 4)
+
+    def wrapped(text: str, style: str) -> list[Row]:
+        return [
+            ((f" {one_cell(text[at : at + inner])}", style),) for at in range(0, len(text), inner)
+        ]
+
+    rows, words = [*wrapped(view.query, "key"), ()], ""
+    if view.mode != "live":
+        rows += wrapped("Queries run only while the view is live.", "dim")
+    elif answer is None or answer.query != view.query:
+        rows += wrapped("running …", "dim")
+    elif answer.problem:
+        rows += wrapped(answer.problem, "bad")
+    else:
+        room = max(1, size.height - len(rows) - 3)
+        first = max(0, min(view.scroll, len(answer.rows) - room))
+        head, *lines = chart_lines(answer.columns, answer.rows, inner)
+        rows += [
+            ((f" {one_cell(head)}", "dim"),),
+            *(((f" {one_cell(x)}", "text"),) for x in lines[first : first + room]),
+        ]
+        words = f"  {len(answer.rows):,} row{'s' * (len(answer.rows) != 1)} in {1e3 * answer.seconds:,.0f} ms"
+    return box([("SQL", "title"), (words, "dim")], rows, *size, "enter: change the query")

@@ -1,0 +1,92 @@
+"""Runs the query of the dashboard's SQL page again and again, in a thread that ends with the process."""
+
+from __future__ import annotations
+
+import threading
+import time
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+from cluster.client.types import ClientError
+from cluster.exits import CommandError
+from cluster.local import LocalCluster
+from cluster.spec import require_extra
+from dashboard.presenter.sql import Answer
+
+if TYPE_CHECKING:
+    from cluster.analytics.warehouse import Warehouse
+
+EVERY_S: Final = 1.0
+ROWS_MAX: Final = 1_000
+_TIMEOUT_S: Final = 2.0
+
+
+class Queries:
+    """The screen's thread calls `answer`."""
+
+    def __init__(self, data_dir: Path) -> None:
+        self._data_dir = data_dir
+        self._warehouse: Warehouse | None = None
+        self._thread: threading.Thread | None = None
+        self._newest: Answer | None = None
+        self._due = 0.0
+
+    def answer(self, query: str) -> Answer | None:
+        """Return the newest answer at once. Start the query if it is new, or due again."""
+        is_new = self._newest is None or self._newest.query != query
+        if (is_new or time.monotonic() >= self._due) and not (
+            self._thread and self._thread.is_alive()
+        ):
+            self._thread = threading.Thread(
+                target=self._run, args=(query,), name="sql", daemon=True
+            )
+            self._thread.start()
+        return self._newest
+
+    def close(self) -> None:
+        """Disconnect. A query that still runs is left alone."""
+        if self._thread is not None:
+            self._thread.join(0.2)
+        if self._warehouse is not None and not (self._thread and self._thread.is_alive()):
+            self._warehouse.close()
+
+    def _run(self, query: str) -> None:
+        try:
+            warehouse, began = self._connected(), time.monotonic()
+            columns, rows = first_rows(warehouse, query, ROWS_MAX)
+            self._newest = Answer(query, columns, rows[:ROWS_MAX], time.monotonic() - began)
+        except (ClientError, CommandError, OSError) as error:
+            self._newest = Answer(query, problem=str(error))
+        self._due = time.monotonic() + EVERY_S
+
+    def _connected(self) -> Warehouse:
+        if self._warehouse is None:
+            require_extra("analytics", "datafusion")
+            from cluster.analytics.warehouse import Warehouse
+
+            with LocalCluster.attach(str(self._data_dir)) as cluster:
+                self._warehouse = Warehouse(cluster, threads=1, timeout=_TIMEOUT_S)
+        return self._warehouse
+
+
+def first_rows(
+    warehouse: Warehouse, query: str, count: int
+) -> tuple[list[str], list[tuple[object, ...]]]:
+    """Return the columns of a result, and its rows: one more than `count` if it has more."""
+    rows: list[tuple[object, ...]] = []
+    with warehouse.stream(query) as batches:
+        for batch in batches:
+            rows += zip(
+                *(values_of(x) for x in batch[: count + 1 - len(rows)].columns), strict=True
+            )
+            if len(rows) > count:
+                break
+        return batches.schema.names, rows
+
+
+def values_of(column: Any) -> list[object]:
+    """Return an Arrow array as Python values. What Python has no type for becomes text."""
+    try:
+        return list(column.to_pylist())
+    except (ValueError, OverflowError):  # nanoseconds, or a year beyond 9999
+        return list(column.cast("string").to_pylist())

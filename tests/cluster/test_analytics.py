@@ -1,0 +1,141 @@
+"""The parts of the analytics that need no cluster: columns, our clauses, and the streaming operators."""
+
+from __future__ import annotations
+
+import json
+from collections import defaultdict
+
+import msgspec
+import pyarrow as pa
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from cluster.analytics import rows
+from cluster.analytics.catalog import Columns, View
+from cluster.analytics.clauses import Use, moment_of, uses_in
+from cluster.analytics.windows import Operator, Result, State
+from dashboard.presenter.sql import chart_lines
+from node.dlog.records import Batch, Head, Origin, Record, Totals, pack
+
+COLUMNS: Columns = {"n": "int", "x": "float", "s": "text", "b": "bool"}
+
+
+def table_of(*values):
+    head = Head(0, 1, 0, len(values), (1,), 0, Totals(0, 7, 7), Origin(), 0, 0)
+    return rows.with_columns(
+        rows.base_rows([Batch(head, pack([*map(Record, values)]))], 0), COLUMNS
+    )
+
+
+@pytest.mark.parametrize(
+    "odd",
+    [
+        None, b"", b"\xff", b"[1]", b"7", b'{"n": "text"}', b'{"n": 1.5}', b'{"n": 9}{"n": 9}', b'{"n": 9,}',
+        b'{"n": 99999999999999999999}', b'{"x": NaN}', b'{"s": "\\ud800"}', b'{"n": true}', b'{"b": 1}', b'{"x": 1e999}',
+    ],
+)  # fmt: skip
+def test_an_odd_value_has_no_fields_and_disturbs_no_other_row(odd):
+    table = table_of(b'{"n": 1, "x": 2}', odd, b'{"s": "a", "b": true}')
+    assert [[*row.values()] for row in table.select([*COLUMNS]).to_pylist()] == [
+        [1, 2.0, None, None],
+        [None] * 4,
+        [None, None, "a", True],
+    ]
+    stored = table["value"].cast(pa.binary())[1].as_py()
+    assert (table["_value"][1].as_py() if stored is None else stored) == odd
+
+
+def test_columns_come_from_the_first_records():
+    table = table_of(
+        b'{"a": 1, "b": 1, "key": 1, "c": [1], "_d": 1}', b'{"a": 1.5, "b": 9007199254740993}'
+    )
+    assert rows.columns_in([table]) == {"a": "float", "b": "int"}
+
+
+@pytest.mark.parametrize(
+    ("query", "rewritten", "uses"),
+    [
+        ("FROM Log, 'log AS OF OFFSET 1' -- other", None, [Use("log")]),
+        ("FROM log as of offset 7 WHERE", 'FROM "log@0" AS "log" WHERE', [Use("log", offset=7)]),
+        ("FROM log MATCHING 'it''s' x", 'FROM "log@0" x', [Use("log", words="it's")]),
+        (
+            "FROM \"a-B\" AS OF '2026-12-24' MATCHING 'x' AS y",
+            'FROM "a-B@0" AS y',
+            [Use("a-B", moment_of("2026-12-24T01:00+01:00"), words="x")],
+        ),
+    ],
+)
+def test_our_clauses_become_tables(query, rewritten, uses):
+    text, tables = uses_in(query, ["log", "other", "a-B"])
+    assert (text, [*tables.values()]) == (rewritten or query, uses)
+
+
+def test_a_chart_has_a_bar_for_each_positive_number():
+    lines = chart_lines(["a", "n"], [("x", 20), ("y", 10), ("z", None)], 27)
+    assert [line.count("█") for line in lines] == [0, 20, 10, 0]
+
+
+RECORDS = st.lists(
+    st.tuples(
+        st.integers(0, 1), st.integers(0, 60), st.sampled_from("ab"), st.none() | st.integers(-5, 5)
+    ),
+    max_size=30,
+)
+
+
+def streamed(view, records):
+    """Feed the records with a lateness of 25. The state goes through JSON each time, as after a crash."""
+    state, results, taken = State([], []), list[Result](), []
+    for side, time, key, n in records:
+        operator = Operator(view, state)
+        if time >= state.watermark:
+            taken.append((side, time, key, n))
+            results += operator.add(side, time, {"k": key, "n": n})
+        results += operator.advance(time - 25)
+        state = msgspec.json.decode(msgspec.json.encode(state), type=State)
+    results += Operator(view, state).advance(1_000)
+    assert not state.windows | state.waiting
+    return sorted(json.dumps([*fields.values()]) for _, fields in results), taken
+
+
+@settings(max_examples=40)
+@given(RECORDS)
+@pytest.mark.parametrize(("kind", "step"), [("tumble", 0), ("slide", 4), ("session", 0)])
+def test_windows_equal_a_count_over_all_records(kind, step, records):
+    view = View("v", kind, ("log",), 10, step, ("k",), (("sum", "n"), ("min", "n"), ("avg", "n")))
+    results, taken = streamed(view, records)
+    windows = defaultdict(list)
+    for _, time, key, n in taken:
+        spans = [(x, x + 10) for x in range(-20, 61, step or 10) if x <= time < x + 10]
+        if kind == "session":
+            times, low, high = sorted(x[1] for x in taken if x[2] == key), time, time
+            for other in times:
+                high = other if high < other < high + 10 else high
+            for other in reversed(times):
+                low = other if low - 10 < other < low else low
+            spans = [(low, high + 10)]
+        for span in spans:
+            windows[*span, key].append(n)
+    expected = []
+    for name, own in windows.items():
+        ns = [n for n in own if n is not None]
+        expected.append(
+            json.dumps(
+                [*name, len(own), *((sum(ns), min(ns), sum(ns) / len(ns)) if ns else 3 * [None])]
+            )
+        )
+    assert results == sorted(expected)
+
+
+@settings(max_examples=40)
+@given(RECORDS)
+def test_a_join_has_each_pair_once(records):
+    results, taken = streamed(View("v", "join", ("l", "r"), 10, keys=("k",)), records)
+    pairs = (
+        (x, y)
+        for x in taken
+        for y in taken
+        if (x[0], y[0], x[2]) == (0, 1, y[2]) and abs(x[1] - y[1]) <= 10
+    )
+    assert results == sorted(json.dumps([x[2], x[3], y[3]]) for x, y in pairs)
