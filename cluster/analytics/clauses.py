@@ -49,7 +49,9 @@ def uses_in(query: str, logs: Collection[str]) -> tuple[str, dict[str, Use]]:
                 tables[name] = Use(name)
             return match[0]
         if name not in logs:
-            raise LogError(f"there is no log {name!r}; see: raftdeck dlog ls")
+            raise LogError(
+                f"there is no log {name!r}; AS OF and MATCHING follow its name, before any alias"
+            )
         own = f"{name}@{len(tables)}"
         tables[own] = _use(name, match["clauses"])
         return f'"{own}"' if _ALIAS.match(query, match.end()) else f'"{own}" AS "{name}"'

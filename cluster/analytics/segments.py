@@ -179,7 +179,7 @@ def _unescaped(value: str) -> str:
 def search(index: tantivy.Index, words: str) -> list[int]:
     """Return the offsets of all records that match a query. Raises `LogError`."""
     try:
-        query = index.parse_query(words, ["value"], conjunction_by_default=True)
+        query = index.parse_query(words.replace(":", " "), ["value"], conjunction_by_default=True)
     except ValueError as error:
         raise LogError(f"MATCHING {words!r}: {error}") from None
     searcher = index.searcher()

@@ -127,6 +127,8 @@ class Warehouse(Closing):
             with _as_query_error(logs):
                 frame = context.sql_with_options(query, reading)
                 schema, parts = frame.schema(), frame.execute_stream()
+            if not schema.names:
+                raise QueryError("the query has no columns; begin it with SELECT")
 
             def batches() -> Iterator[pa.RecordBatch]:
                 with _as_query_error(logs):
@@ -243,5 +245,5 @@ def _as_query_error(logs: Sequence[str] | dict[str, LogSpec]) -> Iterator[None]:
         text = str(error).removeprefix("DataFusion error: ").replace("datafusion.public.", "")
         if "table" in text and "not found" in text:
             names = ", ".join(x if x.islower() and x.isidentifier() else f'"{x}"' for x in logs)
-            text += f"; the logs are: {names or 'none'}"
+            text += f". No log and no file has this name; the logs are: {names or 'none'}"
         raise QueryError(text) from None

@@ -6,6 +6,7 @@ import contextlib
 import os
 import re
 import shutil
+import signal
 import sys
 import threading
 import time
@@ -80,6 +81,7 @@ def sql(query: str | None, form: str | None, output: Path | None, **options: Any
 
     Each log is a table. It has the columns partition, offset, time, appended, key and value, and one for each
     field of JSON values. After a second, a query lowers its priority, so that appends come first.
+    --timeout is for the answers of nodes; Ctrl-C ends a long query.
 
     Without QUERY it reads queries that end with a semicolon. There, \\d lists the tables.
     """  # noqa: D301 - the user types one backslash
@@ -87,6 +89,9 @@ def sql(query: str | None, form: str | None, output: Path | None, **options: Any
     form = "json" if options["as_json"] else form or (suffix if suffix in _FORMATS else "table")
     if (form == "parquet" and output is None) or (output and query is None):
         raise click.UsageError("parquet needs --output, and --output needs a QUERY")
+    for number in (signal.SIGTERM, signal.SIGHUP):  # Python's handlers would wait for the engine
+        if signal.getsignal(number) is not signal.SIG_IGN:
+            signal.signal(number, signal.SIG_DFL)
     with _admin(options):
         from cluster.analytics.warehouse import Warehouse
 
@@ -99,6 +104,7 @@ def sql(query: str | None, form: str | None, output: Path | None, **options: Any
                 _answer(warehouse, query, form, sys.stdout.buffer)
             else:
                 _answer_to_file(warehouse, query, form, output)
+                note(f"wrote {output}")
 
 
 def _answer_to_file(warehouse: Warehouse, query: str, form: str, path: Path) -> None:
@@ -176,13 +182,13 @@ def _prompt(warehouse: Warehouse, form: str) -> None:
     if is_person:
         import readline  # noqa: F401 - it gives `input` its editing and history
 
-        note(
-            "end a query with ; and leave with Ctrl-D. \\d lists the tables, and \\d NAME the columns"
-        )
+        note("end a query with ; and leave with Ctrl-D")
+        note("\\d lists the tables, and \\d NAME the columns")
     while True:
         try:
             lines.append(input(("   > " if lines else "sql> ") if is_person else ""))
-            text = "\n".join(lines).strip()
+            text = re.sub(r";\s*--[^'\n]*\Z", ";", "\n".join(lines).strip())
+            text = "\\d" if text.lower().rstrip(";") in ("help", "show tables") else text
             if text in ("\\q", "exit", "quit"):
                 return
             if not text or text.startswith("\\") or text.endswith(";"):
@@ -236,7 +242,7 @@ def _names(text: str | None) -> tuple[str, ...] | None:
 
 
 def _words(table: Table) -> str:
-    words = ["trims the log" if table.trim else "does not trim"]
+    words = ["trims the log" if table.trim else "does not trim", f"every {table.segment_s:g} s"]
     words += [f"sorted by {','.join(table.sort_by)}"] if table.sort_by else []
     words += [f"bloom filters on {','.join(table.bloom)}"] if table.bloom else []
     return "; ".join([*words, "full-text index"] if table.search else words)
@@ -369,7 +375,6 @@ raftdeck view create paid --from orders --join payments --by id --within 10s"""
 @click.option(
     "--from",
     "source",
-    required=True,
     metavar="LOG",
     help="The log to read, from its first record on.",
 )
@@ -410,7 +415,7 @@ raftdeck view create paid --from orders --join payments --by id --within 10s"""
 )
 @common
 def create(
-    name: str, source: str, join: str | None, aggregates: Sequence[str], **options: Any
+    name: str, source: str | None, join: str | None, aggregates: Sequence[str], **options: Any
 ) -> None:
     """Create a view: a log of results that grows.
 
@@ -425,6 +430,8 @@ def create(
         raise click.UsageError(
             "give --window (perhaps with --every), or --session, or --join with --within"
         )
+    if source is None:
+        raise click.UsageError("give the log to read with --from")
     parsed = [re.fullmatch(r"(\w+)\((\w+)\)", text.replace(" ", "")) for text in aggregates]
     if not all(parsed):
         raise click.UsageError(
@@ -440,9 +447,14 @@ def create(
         _names(options["by"]) or (), tuple((x[1].lower(), x[2]) for x in parsed if x), options["lateness"],
     )  # fmt: skip
     with _admin(options) as admin:
+        from cluster.analytics.source import first_columns
         from cluster.analytics.views import create_view
 
         view = create_view(admin, view)
+        known = first_columns(admin, admin.log(source))
+    used = {*view.keys, *(column for _, column in view.aggregates)} - {"key"}
+    if known is not None and (unknown := sorted(used - known.keys())):
+        note(f"warning: the first records of {source} have no field {', '.join(unknown)}")
     show(options, f"created the view {name}", view=view)
     _warn(options)
 
@@ -466,7 +478,7 @@ def list_views(**options: Any) -> int:
                 "kind": view.kind,
                 "from": ",".join(view.logs),
             }
-            if not names.issuperset({view.state_log, *view.logs}):
+            if not names.issuperset({view.name, view.state_log, *view.logs}):
                 rows.append(row | dict.fromkeys(("behind", "late", "missed", "watermark"), "–"))
                 continue
             state = state_of(admin, view)

@@ -226,7 +226,7 @@ def consume(
                 note(str(error))
                 code = Exit.FAILED if isinstance(error, DataLossError) else code
         if left and not options["uncommitted"]:
-            _note_open(admin, name, partitions)
+            _note_hidden(admin, name, partitions)
     return code
 
 
@@ -238,9 +238,13 @@ def _print(lines: bytes) -> None:
     sys.stdout.buffer.flush()
 
 
-def _note_open(admin: Admin, name: str, partitions: Sequence[int]) -> None:
+def _note_hidden(admin: Admin, name: str, partitions: Sequence[int]) -> None:
     with contextlib.suppress(ClientError):  # the records are printed already
         for number, report in admin.describe(name, partitions or None).items():
+            if report.now.released and report.now.start == report.now.released:
+                note(
+                    f"partition {number}: all records are trimmed; if they are archived, see: raftdeck sql"
+                )
             if report.now.unstable:
                 note(
                     f"partition {number}: {report.now.unstable:,} offsets wait for an open transaction; --uncommitted shows them"

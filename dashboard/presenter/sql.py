@@ -52,7 +52,8 @@ def table_lines(columns: Sequence[str], rows: Rows, cell_max: int | None = CELL_
 
 def chart_lines(columns: Sequence[str], rows: Rows, width: int) -> list[str]:
     """Return the table, with a bar for the last column. Without numbers above 0 there are no bars."""
-    lines = table_lines(columns, rows, 30)
+    has_bars = any(_is_number(row[-1]) for row in rows)
+    lines = table_lines(columns, rows, 30 if has_bars else width)
     sizes = [float(str(row[-1])) if _is_number(row[-1]) else 0.0 for row in rows]
     sizes = [size if math.isfinite(size) else 0.0 for size in sizes]
     left = max(map(len, lines))
@@ -79,7 +80,7 @@ def sql_page(view: View, size: Size, answer: Answer | None) -> tuple[Row, ...]:
     elif answer is None or answer.query != view.query:
         rows += wrapped("running …", "dim")
     elif answer.problem:
-        rows += wrapped(answer.problem, "bad")
+        rows += wrapped(cell(answer.problem), "bad")
     else:
         room = max(1, size.height - len(rows) - 3)
         first = max(0, min(view.scroll, len(answer.rows) - room))

@@ -32,6 +32,8 @@ class Prompt:
         typed = view.typed
         if key == "backspace":
             typed = typed[:-1]
+        elif key == "ctrl+w":
+            typed = typed.rstrip().rpartition(" ")[0]
         elif key == "ctrl+u":
             typed = ""
         elif character is not None and character.isprintable():

@@ -59,7 +59,7 @@ def test_every_key_is_pressed_and_the_screen_follows(make_rig):
     rig = make_rig("frozen", groups=2)
     keys = [
         "question_mark", "escape", "j", "down", "k", "up", "l", "enter", "pagedown", "pageup",
-        "escape", "o", "right", "left", "escape", "w", "j", "k", "escape", "d", "d", "D", "D", "t", "j", "enter",
+        "escape", "o", "right", "left", "escape", "w", "j", "k", "escape", "d", "d", "D", "D", "Q", "enter", "escape", "Q", "t", "j", "enter",
         "comma", "full_stop", "tab", "tab", "tab", "tab", "z", "z", "slash", "n", "3", "enter",
         "escape", "colon", "h", "e", "l", "p", "escape", "space", "left_square_bracket",
         "right_square_bracket", "left_curly_bracket", "right_curly_bracket", "minus", "equals_sign",

@@ -124,7 +124,9 @@ def test_a_pipeline_loses_nothing_and_repeats_nothing(shaken, library):
     with contextlib.ExitStack() as stack:
         sent = stack.enter_context(ThreadPoolExecutor(1)).submit(produce, library, servers, over)
         copiers = [stack.enter_context(running([*command, "stays"], stdout=subprocess.DEVNULL))]
-        for _ in range(5):  # it may also end by itself, if the first rebalance aborts its transaction
+        for _ in range(
+            5
+        ):  # it may also end by itself, if the first rebalance aborts its transaction
             with running([*command, "dies"], stdout=subprocess.PIPE) as doomed:
                 if doomed.stdout.readline():
                     break
