@@ -34,8 +34,6 @@ from node.dlog.catalog import LogSpec
 if TYPE_CHECKING:
     import polars
 
-NICE: Final = 10
-"""A thread then gets a tenth of the time that a node gets. With 19, a busy machine would starve it."""
 _PINS: Final = ".query-"
 
 
@@ -56,12 +54,14 @@ def remove_stale_pins(directory: Path) -> None:
 
 
 def step_back() -> None:
-    """Lower the priority of all threads of this process, for good."""
+    """From now on, let this process run only when a core is idle. A higher `nice` alone was not enough."""
     for thread in psutil.Process().threads():
-        with contextlib.suppress(OSError):  # it has ended, or its priority is lower already
-            os.setpriority(
-                os.PRIO_PROCESS, thread.id, max(NICE, os.getpriority(os.PRIO_PROCESS, thread.id))
-            )
+        with contextlib.suppress(OSError):  # it has ended
+            os.sched_setscheduler(thread.id, os.SCHED_IDLE, os.sched_param(0))
+    # With "autogroups", Linux first divides the time between sessions, whatever their threads' priorities.
+    if os.getsid(0) == os.getpid():
+        with contextlib.suppress(OSError):
+            Path("/proc/self/autogroup").write_text("19")
 
 
 def engine(threads: int | None = None) -> datafusion.SessionContext:

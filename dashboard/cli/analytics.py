@@ -36,12 +36,14 @@ from dashboard.cli.support import (
 )
 from dashboard.presenter.sql import CELL_MAX, chart_lines, table_lines
 from dashboard.sources.queries import first_rows, values_of
+from node.lifeline import die_with_parent
 
 if TYPE_CHECKING:
     from cluster.analytics.warehouse import Warehouse
 
 TABLE_ROWS_MAX: Final = 1_000
 _SHORT_S: Final = 1.0
+"""CPU time. A short query keeps its priority, because a busy machine would starve it."""
 _FORMATS: Final = ("table", "csv", "json", "parquet", "chart")
 _UNITS: Final = {"ms": 1, "s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
 _SQL_EXAMPLES: Final = """raftdeck sql "SELECT key, count(*) FROM orders GROUP BY key" --format chart
@@ -80,7 +82,7 @@ def sql(query: str | None, form: str | None, output: Path | None, **options: Any
     """Query logs with SQL (docs/analytics.md).
 
     Each log is a table. It has the columns partition, offset, time, appended, key and value, and one for each
-    field of JSON values. After a second, a query lowers its priority, so that appends come first.
+    field of JSON values. After a second of CPU time, a query uses only idle cores, so that appends come first.
     --timeout is for the answers of nodes; Ctrl-C ends a long query.
 
     Without QUERY it reads queries that end with a semicolon. There, \\d lists the tables.
@@ -92,6 +94,8 @@ def sql(query: str | None, form: str | None, output: Path | None, **options: Any
     for number in (signal.SIGTERM, signal.SIGHUP):  # Python's handlers would wait for the engine
         if signal.getsignal(number) is not signal.SIG_IGN:
             signal.signal(number, signal.SIG_DFL)
+    if query is not None:
+        _go_on_in_new_session()
     with _admin(options):
         from cluster.analytics.warehouse import Warehouse
 
@@ -105,6 +109,19 @@ def sql(query: str | None, form: str | None, output: Path | None, **options: Any
             else:
                 _answer_to_file(warehouse, query, form, output)
                 note(f"wrote {output}")
+
+
+def _go_on_in_new_session() -> None:
+    """Return in a child, so that `step_back` can lower its session. The parent waits, and ends as the child."""
+    parent = os.getpid()
+    if not (child := os.fork()):
+        os.setsid()
+        if not die_with_parent(parent):
+            os._exit(Exit.FAILED)
+        return
+    signal.signal(signal.SIGINT, lambda number, _: os.kill(child, number))
+    code = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
+    os._exit(code if code >= 0 else 128 - code)
 
 
 def _answer_to_file(warehouse: Warehouse, query: str, form: str, path: Path) -> None:
@@ -128,12 +145,18 @@ def _answer_to_file(warehouse: Warehouse, query: str, form: str, path: Path) -> 
 def _answer(warehouse: Warehouse, query: str, form: str, file: Any) -> None:
     from cluster.analytics.warehouse import step_back
 
-    timer = threading.Timer(_SHORT_S, step_back)
-    timer.start()
+    ended, limit = threading.Event(), time.process_time() + _SHORT_S
+
+    def watch() -> None:
+        while not ended.wait(0.1):
+            if time.process_time() > limit:
+                step_back()
+
+    threading.Thread(target=watch, daemon=True).start()
     try:
         _write(warehouse, query, form, file)
     finally:
-        timer.cancel()
+        ended.set()
 
 
 def _write(warehouse: Warehouse, query: str, form: str, file: Any) -> None:
