@@ -175,7 +175,7 @@ def skew_command(
 def analytics_command(
     *, quick: bool, html: Path | None, data: Path | None, as_json: bool, **options: Any
 ) -> int:
-    """Measure SQL over logs. It takes about ten minutes, and 4 GB of memory.
+    """Measure SQL over logs. It takes about five minutes, and 4 GB of memory.
 
     \b
     queries    four queries on 10 million records, beside other engines
