@@ -135,25 +135,31 @@ def little(stage: Stage) -> None:
 def _waited(place: Path, writers: int) -> tuple[float, float, float]:
     """Return writes per second, mean wait in seconds, and syncs per second."""
     waits: list[float] = []
+    spans: list[float] = []
+    # On a busy machine threads take long to start and to end. That time has fewer writers, so it does not count.
+    ready = threading.Barrier(writers)
     with DurableKV(OsFilesystem(), str(place)) as kv:
         kv.put(b"first", b"")
         before = kv.log.stats().syncs
-        began = time.perf_counter()
 
         def write(number: int) -> None:
-            turn = 0
+            ready.wait()
+            began, turn = time.perf_counter(), 0
             while not turn or time.perf_counter() - began < SECONDS:
                 turn += 1
                 asked = time.perf_counter()
                 kv.put(b"%d" % number, b"%d" % turn * 100)
                 waits.append(time.perf_counter() - asked)
+            spans.append(time.perf_counter() - began)
 
-        threads = [threading.Thread(target=write, args=(number,)) for number in range(writers)]
+        threads = [
+            threading.Thread(target=write, args=(number,), daemon=True) for number in range(writers)
+        ]
         for thread in threads:
             thread.start()
         for thread in threads:
             thread.join()
-        spent = time.perf_counter() - began
+        spent = sum(spans) / writers
         syncs = max(1, kv.log.stats().syncs - before) / spent
     return len(waits) / spent, sum(waits) / len(waits), syncs
 
