@@ -27,6 +27,8 @@ def with_confluent(servers, name):
     messages: list = []
     consumer.subscribe(["in"], on_revoke=lambda *_: messages.clear())
     while True:
+        # librdkafka can wait for ever in send_offsets_to_transaction after its coordinator has died.
+        signal.alarm(15)
         messages.clear()
         while len(messages) < 50 and (message := consumer.poll(0.01)):
             messages += [] if message.error() else [message]
