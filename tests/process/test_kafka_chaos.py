@@ -6,7 +6,6 @@ kcat ends if all brokers are down. So its gateway stays.
 from __future__ import annotations
 
 import contextlib
-import gc
 import subprocess
 import sys
 import threading
@@ -116,8 +115,6 @@ def consume(library, servers, time_ms, count):
         return [int(message.value()) for message in consumer.consume(count, WAIT_S)]
 
 
-# kafka-python does not close the socket of a refused connection.
-@pytest.mark.filterwarnings(r"ignore:unclosed <socket.*laddr=\('0.0.0.0':ResourceWarning")
 @pytest.mark.parametrize("library", ["confluent-kafka", "kafka-python"])
 def test_a_pipeline_loses_nothing_and_repeats_nothing(shaken, library):
     """Two copiers share a group. One is killed. The other one starts again if its library gives up."""
@@ -147,7 +144,6 @@ def test_a_pipeline_loses_nothing_and_repeats_nothing(shaken, library):
     numbers = list(range(sent.result()))
     assert sorted(read(admin, "in")) == sorted(read(admin, "out")) == numbers
     assert sorted(consume(library, servers, began_ms, len(numbers))) == numbers
-    gc.collect()  # while the filter above applies
     print(f"{library}: {len(numbers)} records; the copier started {len(copiers)} times")
 
 
