@@ -110,9 +110,6 @@ class Step(_Table, frozen=True):
     expect: str = ""
     optional: bool = False
     """Whether other faults may keep this one from striking."""
-    show: str = ""
-    """In a lesson: a demonstration that the lesson's program has. `using` are its arguments."""
-    using: dict[str, Any] = {}
     then: str = ""
     """What the presenter says afterwards."""
 

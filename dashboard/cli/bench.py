@@ -526,14 +526,14 @@ def _conclude(report: BenchReport, rows: str, *, as_json: bool) -> int:
 
 
 @contextlib.contextmanager
-def scratch(data: Path | None) -> Iterator[Path]:
+def scratch(data: Path | None, purpose: str = "bench") -> Iterator[Path]:
     """Give a new directory below `data` (or the state directory); it is gone afterwards."""
     from cluster.paths import default_data_dir
 
     parent = (data or default_data_dir("x").parent.parent).absolute()
     try:
         parent.mkdir(parents=True, exist_ok=True)
-        directory = Path(tempfile.mkdtemp(prefix="bench-", dir=parent))
+        directory = Path(tempfile.mkdtemp(prefix=f"{purpose}-", dir=parent))
     except OSError as error:
         raise CommandError(
             Exit.UNFIT, f"{parent}: {error.strerror}; give --data another directory"
@@ -541,7 +541,7 @@ def scratch(data: Path | None) -> Iterator[Path]:
     try:
         yield directory
     except KeyboardInterrupt:
-        note("interrupted: there is no report")
+        note("interrupted: there is no report" if purpose == "bench" else "\ninterrupted")
         raise
     finally:
         shutil.rmtree(directory, ignore_errors=True)

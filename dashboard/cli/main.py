@@ -14,6 +14,9 @@ VERBS: Final[dict[str, LazyVerb]] = {
     "demo": LazyVerb(
         "dashboard.cli.demo", "demo", "Break a cluster on purpose; show that it loses nothing."
     ),
+    "lesson": LazyVerb(
+        "dashboard.cli.lesson", "lesson_command", "Take a course: predict, and then measure."
+    ),
     "dash": LazyVerb("dashboard.cli.dash", "dash", "Open the dashboard of a running cluster."),
     "up": LazyVerb("dashboard.cli.up", "up", "Start a cluster."),
     "down": LazyVerb("dashboard.cli.up", "down", "Stop a cluster; its data stays."),

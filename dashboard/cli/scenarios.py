@@ -152,8 +152,6 @@ def _chosen(name: str, given: dict[str, Any], cluster: LocalCluster | None) -> l
     chosen = []
     traffic = {key: given[key] for key in ("kind", "rate", "concurrency") if given[key] is not None}
     for found in map(load, names() if name == "all" else [name]):
-        if any(step.show for step in found.step):
-            raise CommandError(Exit.USAGE, f"{name}: `show` is for lessons; see: scripts/workshop")
         shape = replace(
             found.cluster,
             nodes=given["size"] or found.cluster.nodes,

@@ -6,26 +6,32 @@ from collections.abc import Sequence
 
 from cluster.view.narrator import clock_text
 from cluster.view.signs import FAULTS, event_sign
-from dashboard.presenter.text import Row, Span, fit, spread
-from dashboard.presenter.view import Picture, View
+from dashboard.presenter.text import Row, Span, clip, fit, spread
+from dashboard.presenter.view import SLIDE_LINES, Picture, View
 from dashboard.screen.keys import Key
 
 FOOTER_ORDER = (
-    "help", "palette", "chord", "undo", "tour_next", "tour_pause", "open", "wal", "link", "groups",
+    "slide_next", "slide_back", "help", "palette", "chord", "undo", "tour_next", "tour_pause", "open", "wal", "link", "groups",
     "hold", "live", "tab", "event_back", "screenshot", "leave",
 )  # fmt: skip
 WORDS = {
     "help": "help", "palette": "commands", "chord": "FAULT", "undo": "undo", "open": "node",
     "wal": "WAL", "link": "links", "groups": "groups", "hold": "hold", "live": "live",
     "tab": "pane", "screenshot": "svg", "leave": "quit", "tour_next": "next", "tour_pause": "pause",
-    "event_back": "event", "back": "back",
+    "event_back": "event", "back": "back", "slide_next": "next", "slide_back": "back",
 }  # fmt: skip
 
 
-def caption_row(view: View, width: int) -> Row:
-    """Return the line that explains what happens. A notice comes first."""
-    words = view.notice or view.caption
-    return fit([(" ", "caption"), (words, "caption")], width, "caption")
+def caption_rows(view: View, width: int) -> tuple[Row, ...]:
+    """Return the line that explains what happens, or the slide of a lesson. A notice comes first."""
+    slide = view.slide
+    words = [(f" {view.notice or (slide.title if slide else view.caption)}", "caption")]
+    if slide is None:
+        return (fit(words, width, "caption"),)
+    hint = [(f" {clip(slide.hint, width // 3)} ", "caption")]
+    lines = [*slide.lines, *[("", "text")] * (SLIDE_LINES - len(slide.lines))]
+    body = (fit([(f" {text}", style)], width) for text, style in lines)
+    return (spread(words, hint, width, "caption"), *body)
 
 
 def timeline_row(picture: Picture, view: View, width: int) -> Row:

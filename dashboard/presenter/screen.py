@@ -5,7 +5,7 @@
     logs      links            side by side from 100 columns; below, one of four (tab)
     charts
     events
-    caption   1 row with a tour or a notice
+    caption   1 row with a tour or a notice; 7 with a lesson
     timeline  1 row
     footer    1 row
 
@@ -22,7 +22,7 @@ from dashboard.presenter.charts import chart_rows
 from dashboard.presenter.dlog import dlog_page
 from dashboard.presenter.etcd import map_page
 from dashboard.presenter.events import event_rows
-from dashboard.presenter.footer import caption_row, footer_row, timeline_row
+from dashboard.presenter.footer import caption_rows, footer_row, timeline_row
 from dashboard.presenter.groups import group_page
 from dashboard.presenter.header import header_rows
 from dashboard.presenter.links import link_page, link_rows
@@ -42,7 +42,7 @@ from dashboard.presenter.overlay import (
 )
 from dashboard.presenter.sql import Answer, sql_page
 from dashboard.presenter.text import Row, ascii_row, cut, fit, plain, width_of
-from dashboard.presenter.view import TABS, Picture, Size, View
+from dashboard.presenter.view import SLIDE_LINES, TABS, Picture, Size, View
 from dashboard.screen.keys import Key
 
 WIDE: Final = 100
@@ -93,10 +93,10 @@ def layout(view: View, nodes: int, size: Size) -> dict[str, Place]:
     places["header"] = Place(0, 0, width, header)
     bottom = height
     for name in ("footer", "timeline", "caption"):
-        wanted = name != "caption" or bool(view.caption or view.notice or view.demo)
-        if wanted and bottom - 1 > header + 2:
-            bottom -= 1
-            places[name] = Place(0, bottom, width, 1)
+        wanted = 1 if name != "caption" else _caption_height(view)
+        if (rows := min(wanted, bottom - header - 3)) > 0:
+            bottom -= rows
+            places[name] = Place(0, bottom, width, rows)
     body = Place(0, header, width, bottom - header)
     if view.page != "main":
         places["page"] = body
@@ -116,6 +116,12 @@ def layout(view: View, nodes: int, size: Size) -> dict[str, Place]:
         return places
     places.update(_lower(view, nodes, rest, wide=wide))
     return places
+
+
+def _caption_height(view: View) -> int:
+    if view.slide is not None:
+        return 1 + SLIDE_LINES
+    return int(bool(view.caption or view.notice or view.demo))
 
 
 def _lower(view: View, nodes: int, rest: Place, *, wide: bool) -> dict[str, Place]:
@@ -171,7 +177,7 @@ _PAINTERS: Final[dict[str, Painter]] = {
     "links": link_rows,
     "charts": chart_rows,
     "events": event_rows,
-    "caption": lambda _, view, size: (caption_row(view, size.width),),
+    "caption": lambda _, view, size: caption_rows(view, size.width),
     "timeline": lambda picture, view, size: (timeline_row(picture, view, size.width),),
 }
 

@@ -29,6 +29,8 @@ FIRST_QUERY: Final = (
 )
 TABS: Final = ("logs", "links", "charts", "events")
 """The panes in the lower part of a small screen, one at a time."""
+SLIDE_LINES: Final = 6
+"""With these and a title, a screen of 24 rows still shows five nodes."""
 
 
 class Size(NamedTuple):
@@ -54,6 +56,14 @@ class Verdict:
 
     text: str
     style: str = "text"
+
+
+class Slide(NamedTuple):
+    """The caption of presenter mode. Each of at most `SLIDE_LINES` lines has a text and a style."""
+
+    title: str
+    hint: str
+    lines: tuple[tuple[str, str], ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,6 +105,7 @@ class View:
     zoomed: bool = False
     readonly: bool = False
     caption: str = ""
+    slide: Slide | None = None
     scroll: int = 0
     filter: str = ""
     chosen: int | None = None

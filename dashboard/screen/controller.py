@@ -25,7 +25,7 @@ from dashboard.screen.keys import KEYS, Key, key_for, keys_on
 from dashboard.screen.palette import entries_for
 from dashboard.screen.prompt import Prompt
 from dashboard.screen.time_travel import TimeTravel
-from dashboard.screen.tour import Tour
+from dashboard.screen.tour import Slides, Tour
 from dashboard.screen.undo import Runner, UndoList
 from dashboard.sources.source import FrameSource
 from dashboard.sources.timeline import Timeline
@@ -43,6 +43,7 @@ class Controller(TimeTravel):
         *,
         runner: Runner | None = None,
         tour: Tour | None = None,
+        slides: Slides | None = None,
         actions: Sequence[Action] = ACTIONS,
         leave_question: str = "",
     ) -> None:
@@ -62,6 +63,7 @@ class Controller(TimeTravel):
         self._clock_ms = clock_ms
         self._undo = UndoList(runner) if runner is not None else None
         self._tour = tour
+        self._slides = slides
         self._leave_question = leave_question
         self._notice_until_ms = 0
         self._chord_open = False
@@ -84,6 +86,7 @@ class Controller(TimeTravel):
         found = {
             "act": self._undo is not None and self.view.mode != "replay",
             "demo": self._tour is not None,
+            "lesson": self._slides is not None,
             "replay": self.view.mode == "replay",
         }
         return frozenset(name for name, there in found.items() if there)
@@ -142,6 +145,9 @@ class Controller(TimeTravel):
         changed = self._expire_notice() or changed
         if self._tour is not None and self._tour.caption != self.view.caption:
             self.view = replace(self.view, caption=self._tour.caption)
+            changed = True
+        if self._slides is not None and (slide := self._slides.slide) != self.view.slide:
+            self.view = replace(self.view, slide=slide)
             changed = True
         if self.view.mode == "replay":
             return self._play() or changed
@@ -476,6 +482,21 @@ class Controller(TimeTravel):
         if self._tour is not None:
             self._tour.pause()
 
+    def _do_slide_next(self) -> None:
+        self._turn_slide(1)
+
+    def _do_slide_back(self) -> None:
+        self._turn_slide(-1)
+
+    def _turn_slide(self, step: int) -> None:
+        assert self._slides is not None
+        moment = self._slides.turn(step)
+        self.view = replace(self.view, slide=self._slides.slide, notice="")
+        if moment is None:
+            self._do_live()
+        else:
+            self._hold_at(moment)
+
     def _do_theme(self) -> None:
         self.requests.append("theme")
 
@@ -489,5 +510,7 @@ class Controller(TimeTravel):
         if not self._leave_question:
             self.requests.append("leave")
             return
-        question = Question("end the demo and its cluster?", self._leave_question)
+        question = Question(
+            f"end the {'lesson' if self._slides else 'demo'} and its cluster?", self._leave_question
+        )
         self._question = (question, lambda: self.requests.append("leave"))

@@ -28,7 +28,8 @@ class Key:
     help: str
     pages: frozenset[str] = EVERYWHERE
     when: str = ""
-    """"act": only if faults are allowed. "demo": only with a tour. "replay": only in recordings."""
+    """"act": only if faults are allowed. "demo": only with a tour. "lesson": only in presenter mode.
+    "replay": only in recordings."""
     section: str = "look"
 
 
@@ -116,6 +117,8 @@ KEYS: Final = (
     Key(("u",), "u", "undo", "undo the last reversible one", when="act", section="faults"),
     Key(("n",), "n", "tour_next", "tour: the next step now", when="demo", section="tour"),
     Key(("p",), "p", "tour_pause", "tour: pause, and go on", when="demo", section="tour"),
+    Key(("n",), "n", "slide_next", "lesson: the next slide", when="lesson", section="tour"),
+    Key(("b",), "b", "slide_back", "lesson: the slide before", when="lesson", section="tour"),
     Key(("T", "upper_t"), "T", "theme", "dark, light", section="screen"),
     Key(("S", "upper_s"), "S", "screenshot", "write the screen to an SVG file", section="screen"),
     Key(("ctrl+l",), "^L", "redraw", "paint the whole screen again", section="screen"),

@@ -1,10 +1,10 @@
-"""What the controller needs to know about a tour. `dashboard.screen.tour_player` plays one."""
+"""What the controller needs to know about a tour (`tour_player.py`) or a lesson (`slide_show.py`)."""
 
 from __future__ import annotations
 
 from typing import Protocol
 
-from dashboard.presenter.view import Verdict
+from dashboard.presenter.view import Slide, Verdict
 
 
 class Tour(Protocol):
@@ -26,3 +26,14 @@ class Tour(Protocol):
 
     def take_over(self) -> None:
         """Pause, because the user causes a fault."""
+
+
+class Slides(Protocol):
+    """A lesson in presenter mode. Every method returns at once."""
+
+    @property
+    def slide(self) -> Slide:
+        """The slide at the cursor."""
+
+    def turn(self, step: int) -> int | None:
+        """Go one slide on (1) or back (-1). Return its moment in Unix ms; None: the present."""

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from scripts._workshop_steps import kill_writer
-from scripts.durable_kv import DurableKV
+from dashboard.course.durable_kv import DurableKV
+from dashboard.course.log_experiments import kill_writer
 from tests.wal.support import ROOT, SMALL, cut_power
 from wal import OsFilesystem
 from wal.faults.memory_disk import MemoryDisk
@@ -47,7 +47,7 @@ def test_a_store_that_acknowledges_too_early_loses_keys_and_the_check_sees_it(
         acknowledged = kill_writer(store, 1_500, ["--unsafe"])
         there = found(store, acknowledged)
     answer = subprocess.run(
-        [sys.executable, "-m", "scripts.durable_kv", "check", str(tmp_path / str(lives)),
+        [sys.executable, "-m", "dashboard.course.durable_kv", "check", str(tmp_path / str(lives)),
          str(acknowledged)],
         cwd=ROOT, capture_output=True, text=True, check=False, timeout=60,
     )  # fmt: skip
@@ -100,7 +100,7 @@ def test_a_power_cut_keeps_what_was_acknowledged(seed: int) -> None:
 def test_the_log_is_rewritten_when_it_is_much_larger_than_the_store(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("scripts.durable_kv.LOG_BYTES_MIN", 100_000)
+    monkeypatch.setattr("dashboard.course.durable_kv.LOG_BYTES_MIN", 100_000)
     fs = MemoryDisk()
     with DurableKV(fs, "/store", SMALL) as store:
         for number in range(1_000):

@@ -12,10 +12,10 @@ entries. A crash during this is harmless, because every replay gives the same st
 
 From the command line:
 
-    python -m scripts.durable_kv put ./store greeting hello
-    python -m scripts.durable_kv get ./store greeting
-    python -m scripts.durable_kv write ./store        # until it is killed; prints acknowledged numbers
-    python -m scripts.durable_kv check ./store 1234   # are all keys up to 1234 there?
+    python -m dashboard.course.durable_kv put ./store greeting hello
+    python -m dashboard.course.durable_kv get ./store greeting
+    python -m dashboard.course.durable_kv write ./store        # until it is killed; prints acknowledged numbers
+    python -m dashboard.course.durable_kv check ./store 1234   # are all keys up to 1234 there?
 
 An entry is: u8 operation (1 put, 2 delete) · u32 key length · key · value. All operations of one
 call are one batch, so a crash keeps all or none of them.
@@ -258,7 +258,7 @@ def write_command(directory: str, *, unsafe: bool) -> None:
                 kept.clear()
         else:
             store.put(key, value)
-        print(number, flush=True)
+        click.echo(number)
 
 
 @main.command("check")
@@ -280,5 +280,5 @@ if __name__ == "__main__":
     try:
         main()
     except WalError as error:
-        print(f"Error: {error}", file=sys.stderr)
+        click.echo(f"Error: {error}", err=True)
         sys.exit(1)

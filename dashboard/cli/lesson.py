@@ -1,0 +1,209 @@
+"""`raftdeck lesson`: a course on live systems."""
+
+from __future__ import annotations
+
+import contextlib
+import importlib.metadata
+import re
+import signal
+import sys
+from collections.abc import Iterator, Sequence
+from dataclasses import asdict
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from cluster.exits import CommandError, Exit
+from dashboard.cli.support import json_option, note, print_json, verb
+
+if TYPE_CHECKING:
+    from dashboard.course.lab import Lab
+    from dashboard.course.lesson import Lesson
+    from dashboard.course.player import Answer
+    from dashboard.course.terminal import Learner
+
+
+def _complete(_context: click.Context, _parameter: click.Parameter, begun: str) -> list[str]:
+    from dashboard.course.lesson import course
+
+    return [name for name in course() if name.startswith(begun)]
+
+
+@verb(
+    "lesson",
+    example="raftdeck lesson\nraftdeck lesson group-commit\nraftdeck lesson losing-a-leader --present\n"
+    "raftdeck lesson group-commit --print > mine.toml   # edit it, then: raftdeck lesson mine.toml",
+)
+@click.argument("name", required=False, metavar="[NAME|NUMBER|FILE|all]", shell_complete=_complete)
+@click.option("--list", "listing", is_flag=True, help="List the lessons.")
+@click.option("--print", "printing", is_flag=True, help="Print the file of the lesson.")
+@click.option("--auto", is_flag=True, help="Do not ask and do not wait. Without NAME: all lessons.")
+@click.option("--present", is_flag=True, help="Show the lesson on the dashboard, as captions.")
+@click.option("--light", is_flag=True, help="With --present: start with the light theme.")
+@click.option(
+    "--data", type=click.Path(file_okay=False, path_type=Path), metavar="DIR",
+    help="Directory for temporary files, on the disk to be measured. [the state directory]",
+)  # fmt: skip
+@json_option
+def lesson_command(name: str | None, data: Path | None, **flags: bool) -> int:
+    """Take a lesson: predict what will happen, and then measure it on this machine.
+
+    Without NAME, you choose from the course. A lesson starts its own cluster, and removes it at the end.
+    A FILE can run any command of raftdeck, so read a stranger's file first.
+
+    Exits with 1 if an experiment does not give what its lesson expects. Your predictions do not count.
+    """
+    from dashboard.course.lesson import course, find, load
+    from dashboard.course.terminal import Learner, LeftError
+
+    if sum(flags[one] for one in ("listing", "printing", "auto", "present")) > 1:
+        raise CommandError(Exit.USAGE, "give only one of --list, --print, --auto and --present")
+    if flags["printing"] or flags["present"]:
+        if name in (None, "all") or flags["as_json"]:
+            raise CommandError(Exit.USAGE, "this needs the NAME of one lesson, and no --json")
+        if flags["present"]:
+            return _present(load(find(name)), data, light=flags["light"])
+        click.echo(find(name).read_bytes(), nl=False)
+        return Exit.HELD
+    waits = sys.stdin.isatty() and sys.stdout.isatty() and not (flags["auto"] or flags["as_json"])
+    lessons = [
+        load(path) for path in (course().values() if name in (None, "all") else [find(name)])
+    ]
+    if flags["listing"] or (name is None and not waits and not flags["auto"]):
+        _list(lessons, as_json=flags["as_json"])
+        return Exit.HELD
+    learner, taken = Learner(waits=waits), dict[str, list["Answer"]]()
+    with (
+        contextlib.suppress(LeftError),
+        contextlib.redirect_stdout(sys.stderr if flags["as_json"] else sys.stdout),
+    ):
+        for lesson in _chosen(lessons, learner) if name is None and waits else lessons:
+            _take(lesson, learner, data, taken.setdefault(lesson.name, []))
+    if flags["as_json"]:
+        answers = {key: [asdict(answer) for answer in found] for key, found in taken.items()}
+        print_json({"schema": "raftdeck.lesson/1", "lessons": answers})
+    return _judge([answer for found in taken.values() for answer in found])
+
+
+def _list(lessons: Sequence[Lesson], *, as_json: bool) -> None:
+    from dashboard.course.lesson import course
+
+    numbers = {name: number for number, name in enumerate(course(), 1)}
+    if as_json:
+        keys = ("name", "title", "minutes", "needs")
+        rows = [{key: getattr(lesson, key) for key in keys} for lesson in lessons]
+        print_json({"schema": "raftdeck.lessons/1", "lessons": rows})
+        return
+    for lesson in lessons:
+        mark = "*" if lesson.cluster else " "
+        number = numbers.get(lesson.name, "")
+        click.echo(f"{number:>2}  {lesson.name:<20}{mark} {lesson.minutes} min  {lesson.title}")
+    note("* has a cluster, so --present can show it on the dashboard")
+
+
+def _chosen(lessons: Sequence[Lesson], learner: Learner) -> Iterator[Lesson]:
+    """Yield the lessons that the learner chooses. The one after the last is the default."""
+    from dashboard.course.lesson import find, load
+
+    _list(lessons, as_json=False)
+    names, following = [lesson.name for lesson in lessons], 0
+    while following < len(lessons):
+        typed = learner.read(
+            f"Enter: {following + 1} {names[following]} · NUMBER · l: list · q: quit> "
+        )
+        if typed == "l":
+            _list(lessons, as_json=False)
+            continue
+        try:
+            lesson = load(find(typed)) if typed else lessons[following]
+            _require(lesson)
+        except CommandError as error:
+            note(f"Error: {error}")
+            continue
+        click.echo()
+        yield lesson
+        following = names.index(lesson.name) + 1 if lesson.name in names else following
+
+
+def _take(lesson: Lesson, learner: Learner, data: Path | None, answers: list[Answer]) -> None:
+    from dashboard.course.player import play
+
+    learner.say(lesson.title, "heading")
+    learner.progress("starting a cluster …" if lesson.cluster else "")
+    with _lab(lesson, data) as lab:
+        if lesson.cluster is not None:
+            learner.say(
+                f"A cluster of {lesson.cluster.nodes} nodes runs, and one client writes to it all the"
+                f" time. To watch it in another terminal:\n\n    raftdeck dash {lab.name}"
+            )
+        for answer in play(lesson, lab, learner):
+            answers.append(answer)
+        learner.exercise(lab)
+
+
+def _present(lesson: Lesson, data: Path | None, *, light: bool) -> int:
+    from dashboard.cli.dash import look_of, require_terminal, run_app, wall_clock_ms
+    from dashboard.screen.controller import Controller
+    from dashboard.screen.runner import LiveRunner
+    from dashboard.screen.slide_show import SlideShow
+    from dashboard.sources.live import LiveSource
+
+    if lesson.cluster is None:
+        why = f"{lesson.name} has no cluster that the dashboard could show; leave out --present"
+        raise CommandError(Exit.USAGE, why)
+    require_terminal(f"raftdeck lesson {lesson.name} --auto")
+    note(f"starting {lesson.cluster.nodes} nodes")
+    with (
+        _lab(lesson, data) as lab,
+        contextlib.closing(LiveSource(lab.cluster.run_dir)) as frames,
+        contextlib.closing(LiveRunner(lab.cluster.run_dir)) as runner,
+    ):
+        data_dir = lab.cluster.spec.data_dir
+        look = look_of(ascii_only=False, light=light, hz=None, data_dir=data_dir)
+        with SlideShow(lesson, lab) as slides:
+            question = "its nodes end, and their data is removed"
+            controller = Controller(
+                frames, wall_clock_ms, runner=runner, slides=slides, leave_question=question
+            )
+            code = run_app(controller, look)
+    if slides.error is not None:
+        raise slides.error
+    return code or _judge(slides.answers)
+
+
+@contextlib.contextmanager
+def _lab(lesson: Lesson, data: Path | None) -> Iterator[Lab]:
+    """Give a lab that is gone afterwards, also if the terminal is closed."""
+    from cluster.bench.report import machine
+    from dashboard.cli.bench import scratch
+    from dashboard.course.lab import Lab
+
+    _require(lesson)
+    before = signal.signal(signal.SIGHUP, signal.default_int_handler)
+    try:
+        with scratch(data, "lesson") as directory, Lab(directory, lesson.cluster) as lab:
+            if machine(directory)["file_system"] in ("tmpfs", "ramfs"):
+                note(
+                    f"{directory.parent}: in memory, where fsync costs nothing; --data names a disk"
+                )
+            yield lab
+    finally:
+        signal.signal(signal.SIGHUP, before)
+
+
+def _require(lesson: Lesson) -> None:
+    """Check that the packages of the lesson's extras are installed."""
+    for line in importlib.metadata.requires("raftdeck") or ():
+        package, _, marker = line.partition(";")
+        for extra in lesson.needs:
+            if marker.replace('"', "'").strip() == f"extra == '{extra}'":
+                try:
+                    importlib.metadata.distribution(re.split(r"[^\w.-]", package)[0])
+                except importlib.metadata.PackageNotFoundError:
+                    why = f"{lesson.name} needs the extra [{extra}]: pip install '.[{extra}]'"
+                    raise CommandError(Exit.UNFIT, why) from None
+
+
+def _judge(answers: Sequence[Answer]) -> int:
+    return Exit.HELD if all(answer.is_expected for answer in answers) else Exit.FAILED

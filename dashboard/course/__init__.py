@@ -1,0 +1,1 @@
+"""The course: lessons as data, the experiments that they run, and their player (docs/lessons.md)."""

@@ -1,0 +1,209 @@
+"""The experiments that a lesson can name in `show`, because no single command does them.
+
+An experiment gets the lab and the values of `using`, and yields the lines that the learner sees. Those about
+one log are in `log_experiments.py`.
+"""
+
+from __future__ import annotations
+
+import heapq
+import inspect
+import json
+import random
+import shutil
+import statistics
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import closing
+from itertools import pairwise
+from pathlib import Path
+from typing import Annotated, Any, Final, Literal, get_type_hints
+
+import msgspec
+from msgspec import Meta
+
+from cluster.client.types import LEASE, LINEARIZABLE, ClientError
+from cluster.exits import CommandError, Exit
+from cluster.local import LocalCluster
+from cluster.view.frames import ClusterFrame
+from dashboard.course import log_experiments
+from dashboard.course.lab import PATIENCE_S, SOURCE, Lab
+from node.dlog.ids import Snowflake, SparseCounter, document_id
+from node.raft.types import NodeId
+
+OUTAGE_S: Final = 5.0
+"""How long `outage` waits for a write: more than eight election timeouts."""
+HOURS_PER_YEAR: Final = 8_766
+
+
+def outage(lab: Lab, fault: str) -> Iterator[str]:
+    """Run a command, and show how long the lab's writer had to wait."""
+    lab.writer.wait(OUTAGE_S)
+    before = lab.cluster.frame().leader()
+    lab.writer.take_longest_s()
+    yield f"$ raftdeck {fault}"
+    yield lab.must(fault).partition("\n")[0]
+    if not lab.writer.wait(OUTAGE_S):
+        yield f"writes have stopped: none was acknowledged in {OUTAGE_S:.0f} s"
+        return
+    yield f"writes go on; the slowest one took {lab.writer.take_longest_s() * 1e3:,.0f} ms"
+    after = lab.cluster.wait_for("leader=1", PATIENCE_S).leader()
+    yield f"n{after} {'still leads' if after == before else 'leads now'}"
+
+
+def stopped_clock(lab: Lab) -> Iterator[str]:
+    """Stop the leader's clock, cut it off, and read by its lease. Commands would be too slow for this."""
+    cluster = lab.cluster
+    with cluster.client() as client:
+        client.put(b"colour", b"green", PATIENCE_S)
+        (old,) = cluster.clock.drift("leader", speed=0, seconds=2 * PATIENCE_S).nodes
+        client.get(b"colour", PATIENCE_S)
+        cluster.net.isolate(old, seconds=2 * PATIENCE_S)
+        yield f"the colour is green; the clock of n{old} stands, and n{old} is cut off"
+        client.put(b"colour", b"yellow", PATIENCE_S)
+        yield "a new leader has acknowledged: the colour is yellow"
+        for name, mode in (("by its lease", LEASE), ("after asking a majority", LINEARIZABLE)):
+            try:
+                item = client.get(b"colour", 1, mode=mode, node=NodeId(old)).item
+                yield f"n{old} answers {name}: {item.value.decode() if item else '–'}"
+            except ClientError:
+                yield f"n{old} answers {name}: nothing"
+
+
+def elections(lab: Lab, rounds: Annotated[int, Meta(ge=1, le=100)]) -> Iterator[str]:
+    """Freeze the leader again and again. Count the terms in which nobody won."""
+    failed, times = zip(*(_election(lab.cluster) for _ in range(rounds)), strict=True)
+    yield "terms without a winner, for each election: " + " ".join(map(str, failed))
+    yield f"{sum(map(bool, failed))} of {rounds} elections had a split vote"
+    yield f"without a leader: median {statistics.median(times):.2f} s, longest {max(times):.2f} s"
+
+
+def _election(cluster: LocalCluster) -> tuple[int, float]:
+    """Cause one election. Return the number of terms without a winner, and its seconds."""
+    old, term = _leadership(cluster.wait_for("leader=1,healthy=all", PATIENCE_S))
+    cluster.node.pause(old, seconds=2 * PATIENCE_S)
+    began = time.monotonic()
+    frame = cluster.wait_for(lambda now: now.leader() not in (None, old), PATIENCE_S, "no leader")
+    seconds = time.monotonic() - began
+    cluster.node.resume(old)
+    return _leadership(frame)[1] - term - 1, seconds
+
+
+def _leadership(frame: ClusterFrame) -> tuple[int, int]:
+    """Return the leader and its term."""
+    leader = frame.leader()
+    assert leader is not None
+    state = frame.node(leader).group(0)
+    assert state is not None
+    return leader, state.term
+
+
+def disk_failures(
+    _lab: Lab,
+    disks: Annotated[int, Meta(ge=1, le=1_000_000)],
+    life_years: Annotated[float, Meta(ge=0.1, le=1_000)],
+) -> Iterator[str]:
+    """Draw a random life for each disk, replace those that fail, and count the failures of a year."""
+    draws, per_hour = random.Random(), 1 / (life_years * HOURS_PER_YEAR)
+    ends = sorted(draws.expovariate(per_hour) for _ in range(disks))
+    failures = 0
+    while ends[0] < HOURS_PER_YEAR:
+        heapq.heapreplace(ends, ends[0] + draws.expovariate(per_hour))
+        failures += 1
+    yield f"one simulated year: {failures:,} of {disks:,} disks failed and were replaced"
+    yield f"simulated: a failure every {HOURS_PER_YEAR / max(1, failures):,.1f} hours"
+    yield f"Little's law: W / L = {1 / per_hour:,.0f} hours / {disks:,} = {1 / per_hour / disks:,.1f} hours"
+
+
+def logs_and_cluster(lab: Lab) -> Iterator[str]:
+    """Run the bench of the throughput paper, and show a short table."""
+    line = "bench smr-vs-wal --nodes 3,5 --rounds 3 --seconds 0.2"
+    yield f"$ raftdeck {line}"
+    rows = [
+        row
+        for row in json.loads(lab.must(f"{line} --json"))["rows"]
+        if row["section"] == "measured"
+    ]
+    yield "MB/s of the user    entry  logs, added up  Raft, one by one  Raft, groups"
+    for row in sorted(rows, key=lambda row: row["value_bytes"]):
+        logs, single, grouped = (row[name]["mb_per_s"] for name in ("logs", "per_entry", "grouped"))
+        size = f"{row['value_bytes']:,} B"
+        yield f"{row['nodes']} nodes   {size:>15}  {logs:>14,.1f}  {single:>16,.2f}  {grouped:>12,.1f}"
+    large = max(rows, key=lambda row: (row["value_bytes"], row["nodes"]))
+    logs, grouped = large["logs"]["mb_per_s"], large["grouped"]["mb_per_s"]
+    yield f"last row: the logs are {logs / grouped:.1f} times as fast as Raft with groups"
+    yield f"the disk gets {logs:,.0f} MB/s from the logs, and {grouped * large['nodes']:,.0f} MB/s from Raft"
+
+
+def ids(
+    lab: Lab,
+    generator: Literal["document", "durable time"],
+    back_ms: Annotated[int, Meta(ge=0, le=1_000)],
+) -> Iterator[str]:
+    """Make 4,096 ids in each of 10 ms. Restart with a clock that is behind, and do that again."""
+    place, made, now_ms = lab.place(), list[int](), time.time_ns() // 1_000_000
+    for _ in range(2):
+        with closing(SparseCounter(place)) as counter:
+            snowflake = Snowflake(1, counter, lambda: now_ms)  # noqa: B023  # it must see the clock move
+            for _ in range(10):
+                now_ms += 1
+                made += (
+                    document_id(1, counter, now_ms)
+                    if generator == "document"
+                    else snowflake.take().start
+                    for _ in range(4_096)
+                )
+        now_ms -= back_ms
+    twice = sum(count > 1 for count in Counter(made).values())
+    falls = sum(later < earlier for earlier, later in pairwise(made))
+    yield f"{len(made):,} ids were made, and {twice:,} of them twice"
+    yield f"ids that are smaller than the one before: {falls:,}"
+
+
+def copy_source(lab: Lab) -> Iterator[str]:
+    """Copy raftdeck into the lab. All later commands of the lesson run this copy."""
+    root = Path(__file__).resolve().parents[2]
+    for package in ("wal", "node", "cluster", "dashboard"):
+        shutil.copytree(root / package, lab.directory / SOURCE / package, dirs_exist_ok=True)
+    yield f"raftdeck was copied to {lab.directory / SOURCE}"
+
+
+def edit(lab: Lab, file: str, old: str, new: str) -> Iterator[str]:
+    """Replace a text in a file of the lab."""
+    path = (lab.directory / file).resolve()
+    content = path.read_bytes() if path.is_relative_to(lab.directory.resolve()) else b""
+    if old.encode() not in content:
+        raise CommandError(Exit.FAILED, f"the lab has no file {file} with the text {old!r}")
+    path.write_bytes(content.replace(old.encode(), new.encode(), 1))
+    yield from (f"{file}:", f"- {old}", f"+ {new}")
+
+
+Experiment = Callable[..., Iterator[str]]
+_WITH_CLUSTER: Final[tuple[Experiment, ...]] = (outage, stopped_clock, elections)
+_OTHERS: Final[tuple[Experiment, ...]] = (disk_failures, logs_and_cluster, ids, copy_source, edit)
+EXPERIMENTS: Final[Mapping[str, Experiment]] = {
+    one.__name__: one for one in (*log_experiments.EXPERIMENTS, *_WITH_CLUSTER, *_OTHERS)
+}
+
+
+def check_call(name: str, using: Mapping[str, Any], *, has_cluster: bool) -> None:
+    """Check `show` and `using` of a step. Raises ValueError."""
+    experiment = EXPERIMENTS.get(name)
+    if experiment is None:
+        raise ValueError(f"show: valid are {', '.join(EXPERIMENTS)}")
+    if experiment in _WITH_CLUSTER and not has_cluster:
+        raise ValueError(f"{name} needs a table [cluster]")
+    types = get_type_hints(experiment, include_extras=True)
+    try:
+        inspect.signature(experiment).bind(None, **using)
+        for key, value in using.items():
+            msgspec.convert(value, types[key])
+    except (TypeError, msgspec.ValidationError) as error:
+        takes = ", ".join(key for key in types if key not in ("lab", "_lab", "return")) or "nothing"
+        raise ValueError(f"using: {error}; {name} takes: {takes}") from None
+
+
+def call(name: str, lab: Lab, using: Mapping[str, Any]) -> Iterator[str]:
+    """Run an experiment whose call was checked."""
+    return EXPERIMENTS[name](lab, **using)

@@ -1,0 +1,207 @@
+"""Where the experiments of a lesson run: a directory, the real `raftdeck`, and perhaps a cluster."""
+
+from __future__ import annotations
+
+import contextlib
+import glob
+import secrets
+import shlex
+import signal
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Generator, Iterator
+from pathlib import Path
+from typing import Annotated, Final
+
+from msgspec import Meta, Struct
+from msgspec.structs import asdict
+
+from cluster.client.api import Client
+from cluster.client.types import ClientError
+from cluster.closing import Closing
+from cluster.exits import CommandError, Exit
+from cluster.local import LocalCluster
+from cluster.spec import ClusterSpec
+from cluster.supervisor.processes import module_environment
+from node.config import NODES_MAX
+
+PATIENCE_S: Final = 30.0
+"""How long the lab waits for something that must happen. It is no measure of speed."""
+SOURCE: Final = "source"
+"""If the lab has a directory of this name, commands run the copy of raftdeck that is in it."""
+KEYS: Final = 1_000
+PAUSE_S: Final = 0.01
+"""The writer reuses its keys and pauses after each write, so that a lesson can stay open for hours."""
+
+
+class Shape(Struct, frozen=True, forbid_unknown_fields=True):
+    """The `[cluster]` of a lesson. The timeouts are long, so that a busy laptop causes no elections of its own."""
+
+    nodes: Annotated[int, Meta(ge=1, le=NODES_MAX)] = 5
+    engine: str = "memory"
+    power_loss: bool = False
+    election_ms_min: int = 300
+    election_ms_max: int = 600
+
+
+class Writer(Closing):
+    """One client that writes all the time, from a thread of its own. It repeats a write until it succeeds."""
+
+    def __init__(self, client: Client) -> None:
+        self.acked = 0
+        self._client = client
+        self._changed = threading.Condition()
+        self._closing = threading.Event()
+        self._longest_s = 0.0
+        self._thread = threading.Thread(target=self._write, name="writer", daemon=True)
+        self._thread.start()
+
+    def close(self) -> None:
+        """Stop writing."""
+        self._closing.set()
+        self._thread.join()
+
+    def wait(self, seconds: float) -> bool:
+        """Wait until a write that begins after this call is acknowledged. False if the time is over."""
+        with self._changed:
+            wanted = self.acked + 2
+            return self._changed.wait_for(lambda: self.acked >= wanted, seconds)
+
+    def take_longest_s(self) -> float:
+        """Return the longest time that a write took since the last call."""
+        with self._changed:
+            longest_s, self._longest_s = self._longest_s, 0.0
+        return longest_s
+
+    def count_lost(self) -> tuple[int, int]:
+        """Read every key back. Return how many miss their last acknowledged value, and how many there are."""
+        acked, lost = self.acked, 0
+        numbers = range(max(0, acked - KEYS), acked)
+        for number in numbers:
+            item = self._client.get(_key(number), PATIENCE_S).item
+            lost += item is None or not item.value.isdigit() or int(item.value) < number
+        return lost, len(numbers)
+
+    def _write(self) -> None:
+        began = 0.0
+        while not self._closing.wait(PAUSE_S):
+            began = began or time.monotonic()
+            with contextlib.suppress(ClientError):  # there is no leader now; try again
+                self._client.put(_key(self.acked), b"%d" % self.acked, 1.0)
+                with self._changed:
+                    self._longest_s = max(self._longest_s, time.monotonic() - began)
+                    self.acked, began = self.acked + 1, 0.0
+                    self._changed.notify_all()
+
+
+def _key(number: int) -> bytes:
+    return b"writer/%d" % (number % KEYS)
+
+
+class Lab(Closing):
+    """For one thread; only `interrupt` may come from another one. The cluster ends with this process."""
+
+    def __init__(self, directory: Path, shape: Shape | None = None) -> None:
+        """Start the cluster, if there is a `shape`. Raises `CommandError`."""
+        self.directory = directory
+        self.name = f"lesson-{secrets.token_hex(2)}"
+        self._places = 0
+        self._child: subprocess.Popen[str] | None = None
+        self._is_interrupted = False
+        with contextlib.ExitStack() as opening:
+            if shape is not None:
+                spec = ClusterSpec(self.name, directory / "cluster", **asdict(shape))
+                self.cluster = opening.enter_context(LocalCluster.launch(spec))
+                self.cluster.wait_ready(PATIENCE_S)
+                client = opening.enter_context(self.cluster.client())
+                self.writer = opening.enter_context(Writer(client))
+            self._open = opening.pop_all()
+
+    def close(self) -> None:
+        """End the writer and the cluster."""
+        self._open.close()
+
+    def place(self) -> Path:
+        """Return the path for a new directory."""
+        self._places += 1
+        return self.directory / f"{self._places:03d}"
+
+    def interrupt(self) -> None:
+        """End the command that runs now, and refuse further ones."""
+        self._is_interrupted = True
+        if (child := self._child) is not None:
+            child.terminate()
+
+    def run(self, line: str) -> Generator[str, None, int]:
+        """Run a command of `raftdeck`, and yield the lines of its output and errors. Return its exit code."""
+        with self._started(line, subprocess.PIPE) as child:
+            assert child.stdout is not None
+            for text in child.stdout:
+                yield text.rstrip().replace(f"{self.directory}/", "")
+            return child.wait()
+
+    def must(self, line: str) -> str:
+        """Run a command that must succeed, and return its output. Raises `CommandError`."""
+        with self._started(line, subprocess.PIPE, errors=subprocess.PIPE) as child:
+            output, errors = child.communicate()
+        if child.returncode:
+            raise failure(line, child.returncode, errors.strip().rpartition("\n")[2])
+        return output
+
+    def hand_over(self, line: str) -> int:
+        """Run a command that the learner has typed, on the terminal. Ctrl-C ends only this command."""
+        with self._started(line, None, errors=None) as child:
+            while child.returncode is None:
+                with contextlib.suppress(KeyboardInterrupt):  # the child got it too
+                    child.wait()
+        return child.returncode
+
+    @contextlib.contextmanager
+    def _started(
+        self, line: str, output: int | None, errors: int | None = subprocess.STDOUT
+    ) -> Iterator[subprocess.Popen[str]]:
+        """Start a command. It knows only this lab's cluster, and a bench writes into this lab."""
+        words = [
+            found
+            for word in shlex.split(line.removeprefix("raftdeck "))
+            for found in ("*" in word and self._matching(word)) or [word]
+        ]
+        environment = module_environment([self.directory / SOURCE]) | {
+            "RAFTDECK_CLUSTER": self.name,
+            "XDG_STATE_HOME": str(self.directory),
+        }
+        with subprocess.Popen(
+            [sys.executable, "-P", "-m", "dashboard.cli.main", *words],
+            cwd=self.directory, env=environment, text=True, errors="replace",
+            stdin=None if output is None else subprocess.DEVNULL, stdout=output, stderr=errors,
+        ) as child:  # fmt: skip
+            self._child = child
+            try:
+                if self._is_interrupted:
+                    raise KeyboardInterrupt
+                yield child
+            finally:
+                self._child = None
+                _end(child)
+
+    def _matching(self, pattern: str) -> list[str]:
+
+        return sorted(glob.glob(pattern, root_dir=self.directory))
+
+
+def failure(line: str, code: int, said: str = "") -> CommandError:
+    """Return the error for a command that had to succeed."""
+    exit_code = Exit(code) if code in list(Exit) else Exit.FAILED
+    why = f": {said.removeprefix('Error: ')}" if said else ""
+    return CommandError(exit_code, f"`raftdeck {line}` ended with exit code {code}{why}")
+
+
+def _end(child: subprocess.Popen[str]) -> None:
+    """Let a command that still runs clean up. After a Ctrl-C it does so already."""
+    for number, seconds in ((0, 1.0), (signal.SIGTERM, PATIENCE_S), (signal.SIGKILL, None)):
+        child.send_signal(number)
+        with contextlib.suppress(subprocess.TimeoutExpired):  # try the next signal
+            child.wait(seconds)
+            return

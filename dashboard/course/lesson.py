@@ -1,0 +1,149 @@
+"""The format of a lesson: a TOML file with texts, questions and experiments.
+
+    [[step]]
+    ask = "Two of five nodes are dead. Can the cluster write?"
+    do = ["node kill minority", "kv put colour red"]
+    answers = { yes = '^[0-9]+$', no = "exit code 6" }
+
+The answer to a question is never in the file. The player reads it from the output that the learner has just
+seen. docs/how-to/add-a-lesson.md explains every key.
+"""
+
+from __future__ import annotations
+
+import difflib
+import re
+import shlex
+import tomllib
+from pathlib import Path
+from typing import Annotated, Any, Final
+
+import msgspec
+from msgspec import Meta, Struct
+
+from cluster.exits import CommandError, Exit
+from dashboard.course.experiments import check_call
+from dashboard.course.lab import Shape
+from node.config import ENGINES
+
+LESSONS: Final = Path(__file__).parent / "lessons"
+"""A file is named `NN-name.toml`. The number is its place in the course."""
+FILE_BYTES_MAX: Final = 1 << 20
+
+
+class Step(Struct, frozen=True, forbid_unknown_fields=True):
+    """`[[step]]`. The order is: `say`, `ask`, `do`, `show`, the measured answer, `then`."""
+
+    say: str = ""
+    ask: str = ""
+    do: tuple[str, ...] = ()
+    """Commands of `raftdeck`. Only the last one of a step with `ask` may fail."""
+    only: str = ""
+    """If it is set, the learner sees only the lines of `do` in which this pattern is found."""
+    show: str = ""
+    """The name of an experiment (`dashboard.course.experiments`). `using` are its arguments."""
+    using: dict[str, Any] = {}
+    number: str = ""
+    """For a question about a number: a pattern whose one group finds it in the output."""
+    unit: str = ""
+    answers: dict[str, str] = {}
+    """For a question with choices: each choice, and the pattern that the output has if it is right."""
+    expect: str = ""
+    """The choice that `then` explains. If another one is measured, the lesson says so and fails."""
+    then: str = ""
+
+    def measured(self, output: str) -> str | None:
+        """Return the answer that the output gives: a choice, or a number as it is printed."""
+        if self.number:
+            found = re.search(self.number, output, re.MULTILINE)
+            return found[1] if found and number_of(found[1] or "") is not None else None
+        fitting = (
+            choice
+            for choice, pattern in self.answers.items()
+            if re.search(pattern, output, re.MULTILINE)
+        )
+        return next(fitting, None)
+
+
+class Lesson(Struct, frozen=True, forbid_unknown_fields=True):
+    """A whole file. `needs` are extras of the package. Without `[cluster]`, no cluster is started."""
+
+    title: str
+    production: str
+    exercise: str
+    step: Annotated[tuple[Step, ...], Meta(min_length=1)]
+    name: str = ""
+    minutes: Annotated[int, Meta(ge=1)] = 3
+    needs: tuple[str, ...] = ()
+    cluster: Shape | None = None
+
+
+def number_of(text: str) -> float | None:
+    """Read a number such as "1,500", "0.3" or "20k". None if it is no finite number from 0 upwards."""
+    found = re.fullmatch(r"(\d{1,3}(?:,\d{3})+|\d{1,15}|(?=\.))(\.\d+)?([kM]?)", text.strip())
+    if found is None:
+        return None
+    factor = {"": 1, "k": 1e3, "M": 1e6}[found[3]]
+    return float(found[1].replace(",", "") + (found[2] or "")) * factor
+
+
+def course() -> dict[str, Path]:
+    """Return the files of the lessons that come with raftdeck, by name, in the order of the course."""
+    return {path.stem.partition("-")[2]: path for path in sorted(LESSONS.glob("*.toml"))}
+
+
+def find(where: str) -> Path:
+    """Return the file for a name, a number in the course, or a path. Raises `CommandError` (usage)."""
+    known = course()
+    numbered = {str(number): path for number, path in enumerate(known.values(), 1)}
+    path = known.get(where) or numbered.get(where) or Path(where)
+    if not path.is_file():
+        near = [name for name in known if where in name] or difflib.get_close_matches(where, known)
+        hint = f" (did you mean {near[0]!r}?)" if near else ""
+        raise CommandError(
+            Exit.USAGE, f"{where}: no such lesson or file{hint}; see: raftdeck lesson --list"
+        )
+    return path
+
+
+def load(path: Path) -> Lesson:
+    """Read and check a lesson. Raises `CommandError` (usage)."""
+    name = path.stem.partition("-")[2] if path.parent == LESSONS else path.stem
+    try:
+        if path.stat().st_size > FILE_BYTES_MAX:
+            raise ValueError("this file is too large for a lesson")
+        document = tomllib.loads(path.read_text(encoding="utf-8-sig"))
+        lesson = msgspec.convert(document | {"name": name}, Lesson)
+        _check(lesson)
+    except (OSError, ValueError, RecursionError, msgspec.ValidationError) as error:
+        why = re.sub(r"\$\.step\[(\d+)\]\.?", lambda at: f"step {int(at[1]) + 1} ", str(error))
+        why = why.replace("$.", "").replace("`", "").strip()
+        raise CommandError(Exit.USAGE, f"{path}: {why}") from None
+    return lesson
+
+
+def _check(lesson: Lesson) -> None:
+    if lesson.cluster is not None and lesson.cluster.engine not in ENGINES:
+        raise ValueError(f"engine: valid are {', '.join(ENGINES)}")
+    for number, step in enumerate(lesson.step, 1):
+        try:
+            _check_step(step, lesson)
+        except (ValueError, re.error) as error:
+            raise ValueError(f"step {number}: {error}") from None
+
+
+def _check_step(step: Step, lesson: Lesson) -> None:
+    for pattern in (step.only, *step.answers.values()):
+        re.compile(pattern)
+    if not all(shlex.split(line) for line in step.do):
+        raise ValueError("`do` has an empty command")
+    if step.show or step.using:
+        check_call(step.show, step.using, has_cluster=lesson.cluster is not None)
+    if bool(step.ask) != bool(step.number) + bool(step.answers):
+        raise ValueError("`ask` needs either `number` or `answers`, and they need `ask`")
+    if step.ask and not (step.do or step.show):
+        raise ValueError("`ask` needs `do` or `show`, because the answer must be measured")
+    if step.number and re.compile(step.number).groups != 1:
+        raise ValueError("`number` needs exactly one group in parentheses")
+    if step.expect and step.expect not in step.answers:
+        raise ValueError("`expect` must be one of `answers`")

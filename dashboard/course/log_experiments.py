@@ -1,0 +1,261 @@
+"""The experiments about one write-ahead log, on the disk of the lab: the BookKeeper workshop, measured."""
+
+from __future__ import annotations
+
+import ctypes
+import mmap
+import shutil
+import signal
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Annotated, Final
+
+from msgspec import Meta
+
+from cluster.exits import CommandError, Exit
+from cluster.supervisor.processes import module_environment
+from dashboard.course.durable_kv import DurableKV
+from dashboard.course.lab import Lab
+from wal import Log, LogIdentity, OpenOptions, OsFilesystem, SyncPolicy, batch_record
+from wal.policy import TUNING, policy_of_text
+from wal.segment import offset_of_position
+from wal.tools.follow import newest
+
+RECORD_BYTES: Final = 1024
+BATCH: Final = 100
+"""The workshop writes records of 1 KiB, a hundred at a time."""
+ROUNDS: Final = 3
+"""Measurements take turns, because other programs may use the disk at the same time."""
+SECONDS: Final = 0.6
+"""How long writers write to measure a rate."""
+SEGMENT_BYTES: Final = 16 << 20
+RECYCLED_BYTES: Final = 4 << 20
+"""Recycled segments are small, because the measurement must first fill and release a few of them."""
+OWNER: Final = LogIdentity(b"workshop-of-logs", 1)
+BAR: Final = 8
+
+Policies = Annotated[dict[str, str], Meta(min_length=1, max_length=20)]
+"""The name of each row, and its policy as `raftdeck up --wal` takes it."""
+
+
+# ---- a store that must not forget --------------------------------------------------------------
+
+
+def store(lab: Lab) -> Iterator[str]:
+    """Write three times to a store, show its log, and open it again."""
+    place = lab.place()
+    with DurableKV(OsFilesystem(), str(place)) as kv:
+        kv.put(b"greeting", b"hello")
+        kv.put_many({b"a": b"1", b"b": b"2"})
+        kv.delete(b"a")
+    yield f"{'byte':>6}  {'frame':<10}  {'entries':>7}  {'bytes':>5}"
+    for sight in newest(OsFilesystem(), str(place), 8):
+        header = sight.header
+        assert header is not None, "written a moment ago"
+        byte = offset_of_position(sight.position)
+        yield f"{byte:>6}  {header.kind.name:<10}  {header.count or '–':>7}  {sight.size:>5}"
+    with DurableKV(OsFilesystem(), str(place)) as kv:
+        keys = b", ".join(sorted(kv.items())).decode()
+        yield f"opened again: {kv.replayed} operations replayed; the keys are: {keys}"
+
+
+def crash(lab: Lab, first: Annotated[str, Meta(pattern="^(log|answer)$")]) -> Iterator[str]:
+    """Kill a writer three times, and count the acknowledged keys that are lost."""
+    lost = 0
+    for _ in range(3):
+        place = lab.place()
+        acknowledged = kill_writer(place, 1_500, ["--unsafe"] if first == "answer" else [])
+        with DurableKV(OsFilesystem(), str(place)) as kv:
+            found = sum(kv.get(b"key %d" % n) is not None for n in range(1, acknowledged + 1))
+        lost += acknowledged - found
+        yield f"kill -9: {acknowledged:>6,} keys acknowledged, {found:>6,} found"
+    yield f"lost: {lost:,}"
+
+
+def kill_writer(place: Path, after: int, options: Sequence[str] = ()) -> int:
+    """Kill the writer once it has acknowledged `after` keys. Return the last number it printed."""
+    command = [sys.executable, "-P", "-m", DurableKV.__module__, "write", str(place), *options]
+    last = 0
+    with subprocess.Popen(
+        command, env=module_environment(), stdout=subprocess.PIPE, text=True, start_new_session=True
+    ) as writer:
+        assert writer.stdout is not None
+        try:
+            for line in writer.stdout:
+                if (last := int(line)) >= after:
+                    break
+        finally:
+            writer.kill()
+        rest = writer.stdout.read().split()
+    if writer.returncode != -signal.SIGKILL:
+        raise CommandError(Exit.UNFIT, f"the writer ended by itself, with {writer.returncode}")
+    return int(rest[-2]) if len(rest) > 1 else last  # the last line may be cut
+
+
+# ---- writers that wait -------------------------------------------------------------------------
+
+
+def little(lab: Lab) -> Iterator[str]:
+    """Measure L, λ and W."""
+    found: dict[int, list[tuple[float, float, float]]] = {n: [] for n in (1, 2, 4, 8, 16)}
+    for _ in range(ROUNDS):
+        for writers, turns in found.items():
+            turns.append(_waited(lab.place(), writers, None))
+    yield f"{'writers (L)':>11}  {'writes/s (λ)':>12}  {'each waits (W)':>14}  {'λ × W':>6}  syncs/s"
+    for writers, turns in found.items():
+        rate, wait_s, syncs = sorted(turns)[len(turns) // 2]
+        yield (
+            f"{writers:>11}  {rate:>12,.0f}  {wait_s * 1e3:>11.2f} ms  {rate * wait_s:>6.1f}"
+            f"  {syncs:>7,.0f}"
+        )
+
+
+def tuning(lab: Lab) -> Iterator[str]:
+    """Measure the settings of the workshop's tuning guide with eight writers."""
+    yield f"{'':<16}  {'batch':>6}  {'timer':>7}  {'writes/s':>8}  {'each waits':>10}"
+    rates = {}
+    for name in ("natural", *TUNING):
+        policy = policy_of_text(name)
+        rates[name], wait_s, _ = _waited(lab.place(), 8, policy)
+        timer = f"{policy.gather_us / 1e3:.0f} ms" if policy.gather_us else "–"
+        yield (
+            f"{name:<16}  {policy.gather_records or '–':>6}  {timer:>7}  {rates[name]:>8,.0f}"
+            f"  {wait_s * 1e3:>7.1f} ms"
+        )
+    yield f"the most writes per second: {max(rates, key=rates.__getitem__)}"
+
+
+def _waited(place: Path, writers: int, policy: SyncPolicy | None) -> tuple[float, float, float]:
+    """Return writes per second, mean wait in seconds, and syncs per second."""
+    waits: list[float] = []
+    # On a busy machine threads take long to start and to end. That time has fewer writers, so it does not count.
+    ready = threading.Barrier(writers)
+
+    def write(number: int) -> float:
+        ready.wait()
+        began = now = time.perf_counter()
+        while now - began < SECONDS:
+            kv.put(b"%d" % number, b"x" * RECORD_BYTES)
+            asked, now = now, time.perf_counter()
+            waits.append(now - asked)
+        return now - began
+
+    with DurableKV(OsFilesystem(), str(place), policy) as kv, ThreadPoolExecutor(writers) as pool:
+        kv.put(b"first", b"")
+        before = kv.log.stats().syncs
+        spent = sum(pool.map(write, range(writers))) / writers
+        syncs = kv.log.stats().syncs - before
+    shutil.rmtree(place)
+    return len(waits) / spent, sum(waits) / len(waits), syncs / spent
+
+
+# ---- one optimisation at a time ----------------------------------------------------------------
+
+
+@dataclass(frozen=True, slots=True, order=True)
+class Trial:
+    """One measurement. `rate` is records per second; `calls` are system calls."""
+
+    rate: float
+    syncs: int
+    calls: int
+    cached_bytes: int
+
+
+def compare(
+    lab: Lab, rows: Policies, records: Annotated[int, Meta(ge=1, le=100_000)] = 1_000
+) -> Iterator[str]:
+    """Measure policies in turns. Show the median, the range, and the ratio to the first row."""
+    found: dict[str, list[Trial]] = {name: [] for name in rows}
+    for _ in range(ROUNDS):
+        for name, trials in found.items():
+            trials.append(trial(lab.place(), rows[name], records))
+    medians = [sorted(trials)[len(trials) // 2] for trials in found.values()]
+    width = max(map(len, rows))
+    yield f"{'':<{width}}  records/s  {'slowest–fastest':>15}  syncs  calls  {'factor':>6}"
+    for (name, trials), median in zip(found.items(), medians, strict=True):
+        spread = f"{min(trials).rate:,.0f}–{max(trials).rate:,.0f}"
+        bar = "█" * max(1, round(BAR * median.rate / max(medians).rate))
+        yield (
+            f"{name:<{width}}  {median.rate:>9,.0f}  {spread:>15}  {median.syncs:>5}"
+            f"  {median.calls:>5}  {median.rate / medians[0].rate:>6.1f}  {bar}"
+        )
+
+
+def cache(lab: Lab, rows: Policies) -> Iterator[str]:
+    """Write 64 MiB with each policy, and ask the kernel how much of it is in the page cache."""
+    width = max(map(len, rows))
+    for name, text in rows.items():
+        found = trial(lab.place(), text, (64 << 20) // RECORD_BYTES)
+        yield f"{name:<{width}}  {found.cached_bytes / 2**20:>5.1f} MiB in the cache  {found.rate:>9,.0f} records/s"
+
+
+def trial(place: Path, policy_text: str, records: int) -> Trial:
+    """Write records, a hundred at a time, and wait until each hundred is acknowledged."""
+    try:
+        policy = policy_of_text(policy_text, SyncPolicy(segment_bytes=SEGMENT_BYTES))
+    except ValueError as error:
+        raise CommandError(Exit.USAGE, f"policy {policy_text!r}: {error}") from None
+    if policy.prepare == "recycle":
+        policy = replace(policy, segment_bytes=RECYCLED_BYTES, fill_step_bytes=RECYCLED_BYTES // 4)
+    fs = OsFilesystem()
+    log, _ = Log.open(fs, str(place), OWNER, OpenOptions(policy, clock=time.monotonic_ns))
+    try:
+        index = _warm(log, policy)
+        syncs, calls, began = log.stats().syncs, fs.calls.total, time.perf_counter()
+        _write(log, index, records)
+        rate = records / (time.perf_counter() - began)
+        cached = sum(map(_cached_bytes, place.glob("*.wal")))
+        return Trial(rate, log.stats().syncs - syncs, fs.calls.total - calls, cached)
+    finally:
+        log.abort()
+        shutil.rmtree(place, ignore_errors=True)
+
+
+def _warm(log: Log, policy: SyncPolicy) -> int:
+    """Begin the first segment. With recycling, also release some segments, so that there are old files."""
+    _write(log, 1, BATCH)
+    index = 1 + BATCH
+    if policy.prepare == "recycle":
+        while log.head_number < 4:
+            log.append([batch_record(0, 1, index, [bytes(RECYCLED_BYTES // 4)])]).wait()
+            index += 1
+        log.release(0, index - 1, 1)
+        _write(log, index, 1)  # waits until the files have been released
+        index += 1
+    return index
+
+
+def _write(log: Log, index: int, count: int) -> None:
+    body = b"x" * RECORD_BYTES
+    for start in range(index, index + count, BATCH):
+        some = range(start, min(start + BATCH, index + count))
+        log.append([batch_record(0, 1, number, [body]) for number in some]).wait()
+
+
+def _cached_bytes(path: Path) -> int:
+    """Return how much of a file is in the page cache (mincore)."""
+    if not (size := path.stat().st_size):
+        return 0
+    pages = (ctypes.c_ubyte * -(-size // mmap.PAGESIZE))()
+    with path.open("rb") as file, mmap.mmap(file.fileno(), size, access=mmap.ACCESS_COPY) as mapped:
+        address = ctypes.c_void_p(ctypes.addressof(ctypes.c_char.from_buffer(mapped)))
+        if ctypes.CDLL(None, use_errno=True).mincore(address, ctypes.c_size_t(size), pages):
+            raise OSError(ctypes.get_errno(), "mincore failed", str(path))
+    return sum(page & 1 for page in pages) * mmap.PAGESIZE
+
+
+EXPERIMENTS: Final[tuple[Callable[..., Iterator[str]], ...]] = (
+    store,
+    crash,
+    little,
+    tuning,
+    compare,
+    cache,
+)

@@ -1,0 +1,161 @@
+"""Plays a lesson for an audience: a learner at a terminal, or a room in front of the dashboard."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Generator, Iterator
+from dataclasses import dataclass
+from typing import Final, Literal, Protocol
+
+from cluster.client.types import ClientError
+from cluster.exits import CommandError, Exit
+from dashboard.course.experiments import call
+from dashboard.course.lab import PATIENCE_S, Lab, failure
+from dashboard.course.lesson import Lesson, Step, number_of
+from wal import WalError
+
+CLOSE: Final = 1.5
+"""A predicted number is close if it is wrong by less than this factor."""
+_ANSWERS: Final = (Exit.FAILED, Exit.UNKNOWN, Exit.NO_QUORUM)
+"""These exit codes say something about the system. The others say that the command could not run."""
+
+Tone = Literal["text", "heading", "question", "answer", "warning"]
+
+
+class Audience(Protocol):
+    """A method that waits for a person raises KeyboardInterrupt if the person leaves."""
+
+    def say(self, text: str, tone: Tone = "text") -> None:
+        """Show paragraphs. Their line breaks mean nothing."""
+
+    def show(self, line: str) -> None:
+        """Show one line of an experiment's output."""
+
+    def progress(self, line: str) -> None:
+        """Show a line only until the next one comes."""
+
+    def predict(self, step: Step) -> str | None:
+        """Show the question, and wait for a choice or a number. None: there is no prediction."""
+
+    def pause(self) -> None:
+        """Wait until the person wants to go on."""
+
+
+@dataclass(frozen=True, slots=True)
+class Answer:
+    """One question as it went. `measured` is None if the output had no answer."""
+
+    question: str
+    unit: str
+    predicted: str | None
+    measured: str | None
+    is_expected: bool
+
+    def __str__(self) -> str:
+        unit = f" {self.unit}".rstrip()
+        measured = f"Measured: {self.measured}{unit}." if self.measured else "Measured: –."
+        if self.predicted is None:
+            return measured
+        return f"You predicted: {self.predicted}{unit}. {measured} {self._comparison()}".strip()
+
+    def _comparison(self) -> str:
+        if self.measured is None:
+            return ""
+        guess, truth = number_of(self.predicted or ""), number_of(self.measured)
+        if self.predicted == self.measured or (guess is not None and guess == truth):
+            return "Right."
+        if not guess or not truth:
+            return ""
+        factor = max(guess / truth, truth / guess)
+        direction = "high" if guess > truth else "low"
+        return "Close." if factor < CLOSE else f"You were {factor:,.1f} times too {direction}."
+
+
+def play(lesson: Lesson, lab: Lab, audience: Audience) -> Iterator[Answer]:
+    """Play a lesson up to the text of its exercise, and yield each answer. Raises `CommandError`."""
+    try:
+        for step in lesson.step:
+            yield from _step(step, lab, audience)
+            audience.pause()
+        if lesson.cluster is not None:
+            _read_back(lab, audience)
+    except (OSError, WalError, ClientError) as error:
+        why = f"the lesson {lesson.name} cannot go on: {error}; see: raftdeck doctor"
+        raise CommandError(Exit.UNFIT, why) from None
+    audience.say("What production systems do", "heading")
+    audience.say(lesson.production)
+    audience.pause()
+    audience.say("Exercise", "heading")
+    audience.say(lesson.exercise)
+
+
+def _step(step: Step, lab: Lab, audience: Audience) -> Iterator[Answer]:
+    audience.say(step.say)
+    predicted = audience.predict(step) if step.ask else None
+    seen = []
+    for line in _output(step, lab, audience):
+        audience.show(line)
+        seen.append(line)
+    if step.ask:
+        measured = step.measured("\n".join(line for line in seen if not line.startswith("$ ")))
+        is_expected = measured is not None and step.expect in ("", measured)
+        answer = Answer(" ".join(step.ask.split()), step.unit, predicted, measured, is_expected)
+        audience.say(str(answer), "answer")
+        yield answer
+        if not is_expected:
+            wanted = f'expects "{step.expect}"' if step.expect else "finds no answer in the output"
+            why = "Another fault or a very busy machine can cause that. Try the lesson again."
+            audience.say(f"The lesson {wanted}. {why}", "warning")
+            return
+    audience.say(step.then)
+
+
+def _output(step: Step, lab: Lab, audience: Audience) -> Iterator[str]:
+    for number, line in enumerate(step.do, 1):
+        yield f"$ raftdeck {line}"
+        code, last = yield from _filtered(lab.run(line), step.only, audience)
+        is_answer = step.ask and number == len(step.do) and not step.show
+        if code and (not is_answer or code not in _ANSWERS):
+            raise failure(line, code, last)
+        if code and step.answers:
+            yield f"(exit code {code})"
+    if step.show:
+        audience.progress("measuring …")
+        yield from call(step.show, lab, step.using)
+
+
+def _filtered(
+    lines: Generator[str, None, int], only: str, audience: Audience
+) -> Generator[str, None, tuple[int, str]]:
+    """Yield the lines that the learner shall see. Return the exit code and the last line."""
+    last = ""
+    try:
+        while True:
+            last = next(lines)
+            if re.search(only, last):
+                yield last
+            else:
+                audience.progress(last)
+    except StopIteration as end:
+        return end.value, last
+    finally:
+        lines.close()
+
+
+def _read_back(lab: Lab, audience: Audience) -> None:
+    """End all faults, and check that the cluster has what it acknowledged to the lab's writer."""
+    cluster = lab.cluster
+    audience.progress("ending all faults, and reading back …")
+    cluster.node.heal("all")
+    if not all(part.process.state.alive for part in cluster.frame().nodes):
+        cluster.node.start("down")
+    cluster.wait_for("healthy=all", PATIENCE_S)
+    lost, keys = lab.writer.count_lost()
+    if lost:
+        raise CommandError(
+            Exit.FAILED, f"{lost} of {keys} keys do not have their last acknowledged value"
+        )
+    audience.say(
+        f"All faults have ended. The client that wrote during this lesson has read its {keys:,} keys"
+        " back. Each one has the last value that was acknowledged."
+    )

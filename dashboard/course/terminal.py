@@ -1,0 +1,151 @@
+"""The audience of one learner at a terminal. Without a terminal it only prints."""
+
+from __future__ import annotations
+
+import contextlib
+import shutil
+import sys
+import textwrap
+from collections.abc import Iterator
+from typing import Final
+
+import click
+
+from dashboard.course.lab import Lab
+from dashboard.course.lesson import Step, number_of
+from dashboard.course.player import Tone
+
+WIDTH_MAX: Final = 96
+_STYLES: Final[dict[Tone, dict[str, object]]] = {
+    "text": {},
+    "heading": {"bold": True, "underline": True},
+    "question": {"bold": True},
+    "answer": {"bold": True, "fg": "cyan"},
+    "warning": {"bold": True, "fg": "yellow"},
+}
+
+
+def paragraphs(text: str, width: int) -> Iterator[list[str]]:
+    """Yield the lines of each paragraph. A paragraph that is indented keeps its lines: it has commands."""
+    for part in filter(str.strip, text.strip("\n").split("\n\n")):
+        if part.startswith("  "):
+            yield [row for line in part.splitlines() for row in folded(line, width)]
+        else:
+            yield textwrap.wrap(" ".join(part.split()), width, break_on_hyphens=False)
+
+
+def folded(line: str, width: int) -> list[str]:
+    """Return a line of output as rows of this width."""
+    return textwrap.wrap(line, width, subsequent_indent="    ", break_on_hyphens=False) or [""]
+
+
+def choices(step: Step) -> str:
+    """Say what a prediction looks like."""
+    if step.number:
+        return f"a number of {step.unit}" if step.unit else "a number"
+    return "   ".join(f"[{number}] {choice}" for number, choice in enumerate(step.answers, 1))
+
+
+def prediction_of(typed: str, step: Step) -> str | None:
+    """Return the number or the choice that a learner means; None if that is not clear."""
+    if step.number:
+        typed = typed.removesuffix(step.unit).strip()
+        return None if number_of(typed) is None else typed
+    numbered = {str(number): choice for number, choice in enumerate(step.answers, 1)}
+    begun = [choice for choice in step.answers if choice.lower().startswith(typed.lower())]
+    if typed in step.answers:
+        return typed
+    return numbered.get(typed) or (begun[0] if len(begun) == 1 else None)
+
+
+class LeftError(Exception):
+    """The learner has typed `q`."""
+
+
+class Learner:
+    """See `dashboard.course.player.Audience`. If `waits` is false, nobody is asked."""
+
+    def __init__(self, *, waits: bool) -> None:
+        self._waits = waits
+        self._is_in_output = False
+        self._has_progress = False
+        if waits:
+            with contextlib.suppress(ImportError):  # then the arrow keys do not edit the line
+                import readline  # noqa: F401  # importing it changes `input`
+
+    @property
+    def _width(self) -> int:
+        return max(40, min(WIDTH_MAX, shutil.get_terminal_size((81, 24)).columns - 1))
+
+    def say(self, text: str, tone: Tone = "text") -> None:
+        """Print paragraphs."""
+        for lines in paragraphs(text, self._width):
+            self._end_output()
+            click.secho("\n".join(lines) + "\n", **_STYLES[tone])  # type: ignore[arg-type]  # a table of options
+
+    def show(self, line: str) -> None:
+        """Print a line of output."""
+        self.progress("")
+        self._is_in_output = True
+        click.secho("\n".join(folded(line, self._width + 1)), bold=line.startswith("$ ") or None)
+
+    def progress(self, line: str) -> None:
+        """Replace the line of progress, if a terminal shows it."""
+        if sys.stderr.isatty() and (line or self._has_progress):
+            click.echo(f"\r\x1b[K{click.style(line[: self._width], dim=True)}", nl=False, err=True)
+            self._has_progress = bool(line)
+
+    def predict(self, step: Step) -> str | None:
+        """Ask until the prediction is clear. An empty line is no prediction."""
+        self.say(step.ask, "question")
+        if not self._waits:
+            return None
+        click.echo(
+            "\n".join(
+                folded(f"Type {choices(step)}" if step.number else choices(step), self._width)
+            )
+        )
+        while typed := self.read("your prediction> "):
+            if (predicted := prediction_of(typed, step)) is not None:
+                click.echo()
+                return predicted
+            wanted = "a number such as 250, 0.5 or 20k" if step.number else "the number of a choice"
+            click.echo(f"Type {wanted}. Only Enter: no prediction. q: quit.")
+        click.echo()
+        return None
+
+    def pause(self) -> None:
+        """Wait for Enter."""
+        self._end_output()
+        if self._waits:
+            self.read("Enter: go on · q: quit> ")
+            click.echo("\x1b[A\x1b[K", nl=False)
+
+    def exercise(self, lab: Lab) -> None:
+        """Run the commands that the learner types, until an empty line."""
+        if not self._waits:
+            return
+        self.say("Type commands of raftdeck here; --help lists them. Only Enter ends the lesson.")
+        while line := self.read("raftdeck> "):
+            try:
+                lab.hand_over(line)
+            except ValueError as error:  # a quotation mark is missing
+                click.echo(f"Error: {error}", err=True)
+        click.echo()
+
+    def read(self, prompt: str) -> str:
+        """Return a typed line. Raises `LeftError`."""
+        try:
+            typed = input(prompt).strip()
+        except EOFError:
+            click.echo()
+            raise LeftError from None
+        if typed in ("q", "quit", "exit"):
+            raise LeftError
+        return typed
+
+    def _end_output(self) -> None:
+        self.progress("")
+        if self._is_in_output:
+            click.echo()
+        self._is_in_output = False

@@ -1,0 +1,135 @@
+"""Presenter mode: a lesson as captions below the live dashboard.
+
+A thread plays the lesson and fills slides. It waits wherever a learner would press Enter. The screen's thread
+moves through the slides. A cluster cannot go back, so an earlier slide shows the dashboard as it was then.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import shutil
+import threading
+import time
+from dataclasses import dataclass, field
+from typing import Final
+
+from cluster.closing import Closing
+from cluster.exits import CommandError
+from dashboard.course.lab import Lab
+from dashboard.course.lesson import Lesson, Step
+from dashboard.course.player import Answer, Tone, play
+from dashboard.course.terminal import choices, folded, paragraphs
+from dashboard.presenter.view import SLIDE_LINES, Slide
+
+WIDTH_MAX: Final = 118
+_STYLES: Final[dict[Tone, str]] = {
+    "text": "text", "heading": "title", "question": "warn", "answer": "leader", "warning": "bad",
+}  # fmt: skip
+
+
+@dataclass(slots=True)
+class _Page:
+    lines: list[tuple[str, str]] = field(default_factory=list)
+    left_ms: int | None = None
+    """When the presenter first went on from this page."""
+
+
+class SlideShow(Closing):
+    """A `dashboard.screen.tour.Slides` for the screen, and an `Audience` for the lesson."""
+
+    def __init__(self, lesson: Lesson, lab: Lab) -> None:
+        """Begin to play. From now on, only the thread of the show uses `lab`."""
+        self.answers: list[Answer] = []
+        self.error: CommandError | None = None
+        self._lesson, self._lab = lesson, lab
+        self._width = max(40, min(WIDTH_MAX, shutil.get_terminal_size().columns - 2))
+        self._changed = threading.Condition()
+        self._pages = [_Page()]
+        self._at = 0
+        self._state = "working"
+        """working, waiting (for the presenter), over, or closing."""
+        self._progress = ""
+        self._thread = threading.Thread(target=self._work, name="lesson", daemon=True)
+        self._thread.start()
+
+    def close(self) -> None:
+        """End the lesson now."""
+        with self._changed:
+            self._state = "closing"
+            self._changed.notify_all()
+        self._lab.interrupt()
+        self._thread.join()
+
+    # ---- the screen's side -----------------------------------------------------------------
+
+    @property
+    def slide(self) -> Slide:
+        """The slide at the cursor."""
+        with self._changed:
+            hints = {"working": self._progress or "working …", "waiting": "n: next"}
+            is_last = self._at == len(self._pages) - 1
+            hint = hints.get(self._state, "the end") if is_last else "n: next"
+            page = self._pages[self._at]
+            return Slide(f"{self._lesson.title} · {self._at + 1}", hint, tuple(page.lines))
+
+    def turn(self, step: int) -> int | None:
+        """See `Slides.turn`."""
+        with self._changed:
+            if step > 0 and self._at == len(self._pages) - 1 and self._state == "waiting":
+                self._pages.append(_Page())
+                self._state, self._progress = "working", ""
+                self._changed.notify_all()
+            page = self._pages[self._at]
+            if step > 0 and self._at < len(self._pages) - 1 and page.left_ms is None:
+                page.left_ms = time.time_ns() // 1_000_000
+            self._at = max(0, min(self._at + step, len(self._pages) - 1))
+            return self._pages[self._at].left_ms
+
+    # ---- the lesson's side -----------------------------------------------------------------
+
+    def say(self, text: str, tone: Tone = "text") -> None:
+        """Add paragraphs. Each begins a new slide if it does not fit."""
+        for lines in paragraphs(text, self._width):
+            self._add(lines, _STYLES[tone], room=SLIDE_LINES if tone == "heading" else len(lines))
+
+    def show(self, line: str) -> None:
+        """Add a line of output."""
+        self._add(folded(line, self._width), "strong" if line.startswith("$ ") else "dim")
+
+    def progress(self, line: str) -> None:
+        """Show a line in the title."""
+        self._progress = line
+
+    def predict(self, step: Step) -> None:
+        """Show the question, and let the room discuss it."""
+        self.say(step.ask + ("" if step.number else f"\n\n  {choices(step)}"), "question")
+        self.pause()
+
+    def pause(self) -> None:
+        """Wait until the presenter goes on from the last slide."""
+        with self._changed:
+            if self._state == "working":
+                self._state = "waiting"
+            self._changed.wait_for(lambda: self._state != "waiting")
+            if self._state == "closing":
+                raise KeyboardInterrupt
+
+    def _add(self, lines: list[str], style: str, room: int = 1) -> None:
+        with self._changed:
+            for number, line in enumerate(lines):
+                used = len(self._pages[-1].lines)
+                if used and used + (1 if number else room) > SLIDE_LINES:
+                    self._pages.append(_Page())
+                self._pages[-1].lines.append((line, style))
+
+    def _work(self) -> None:
+        try:
+            with contextlib.suppress(KeyboardInterrupt):  # the presenter has left
+                for answer in play(self._lesson, self._lab, self):
+                    self.answers.append(answer)
+        except CommandError as error:
+            if self._state != "closing":
+                self.error = error
+                self.say(f"The lesson ends here: {error}", "warning")
+        finally:
+            self._state = "over"

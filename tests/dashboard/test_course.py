@@ -1,0 +1,174 @@
+"""The format of lessons, the player, and the slides of presenter mode. No cluster runs here."""
+
+from __future__ import annotations
+
+import importlib.metadata
+import threading
+from pathlib import Path
+
+import pytest
+
+from cluster.exits import CommandError, Exit
+from dashboard.cli.main import main
+from dashboard.course import experiments, log_experiments
+from dashboard.course.lab import Lab
+from dashboard.course.lesson import Lesson, Step, course, find, load, number_of
+from dashboard.course.player import Answer
+from dashboard.course.terminal import prediction_of
+from dashboard.presenter.view import SLIDE_LINES
+from dashboard.screen.slide_show import SlideShow
+
+HEAD = 'title = "T"\nproduction = "P"\nexercise = "E"\n[[step]]\n'
+STORE = 'ask = "Q?"\nshow = "store"\nthen = "the explanation"\n'
+
+
+def lesson_file(tmp_path: Path, step: str) -> str:
+    path = tmp_path / "mine.toml"
+    path.write_text(HEAD + step)
+    return str(path)
+
+
+def test_every_lesson_of_the_course_is_valid_asks_something_and_fits_the_list(capsys) -> None:
+    lessons = [load(path) for path in course().values()]
+    assert all(any(step.ask for step in lesson.step) for lesson in lessons)
+    used = {step.show for lesson in lessons for step in lesson.step}
+    assert used >= set(experiments.EXPERIMENTS), "an experiment without a lesson can go"
+    assert main(["lesson", "--list"]) == 0
+    lines = capsys.readouterr().out.splitlines()
+    assert len(lines) == len(lessons)
+    assert max(map(len, lines)) < 80
+
+
+def test_every_edit_of_the_source_finds_its_line() -> None:
+    root = Path(experiments.__file__).parents[2]
+    edit = next(step.using for step in load(find("bug-hunt")).step if step.show == "edit")
+    assert edit["old"] in (root / edit["file"].removeprefix("source/")).read_text()
+
+
+@pytest.mark.parametrize(
+    ("step", "words"),
+    [
+        ('asc = "Q?"', "unknown field asc - at step 1"),
+        ('ask = "Q?"\ndo = ["ls"]', "step 1: ask needs either number or answers"),
+        ("ask = 'Q?'\nnumber = '(1)'", "the answer must be measured"),
+        ("ask = 'Q?'\ndo = ['ls']\nnumber = '1'", "exactly one group"),
+        ("ask = 'Q?'\ndo = ['ls']\nanswers = { a = '(' }", "step 1: missing )"),
+        ("ask = 'Q?'\ndo = ['ls']\nanswers = { a = 'a' }\nexpect = 'b'", "expect must be one of"),
+        ('do = ["kv put \'a"]', "No closing quotation"),
+        ('show = "nothing"', "show: valid are store"),
+        ('show = "outage"\nusing = { fault = "x" }', "needs a table [cluster]"),
+        ('show = "compare"', "compare takes: rows, records"),
+        ('show = "crash"\nusing = { first = 1 }', "using: Expected"),
+    ],
+)
+def test_a_wrong_lesson_is_refused_with_the_place(tmp_path: Path, step: str, words: str) -> None:
+    with pytest.raises(CommandError) as caught:
+        load(Path(lesson_file(tmp_path, step)))
+    assert caught.value.exit_code is Exit.USAGE
+    assert words in str(caught.value)
+
+
+def test_a_lesson_is_found_by_name_or_number_and_a_wrong_name_gets_a_hint() -> None:
+    assert find("1") == find("write-ahead-log")
+    with pytest.raises(CommandError, match="did you mean 'losing-the-quorum'"):
+        find("quorum")
+
+
+def test_a_prediction_is_a_number_or_a_choice() -> None:
+    assert [number_of(text) for text in ("1,500", ".5", "20k", "1,5", "nan", "-1", "")] == [
+        1500, 0.5, 20_000, None, None, None, None,
+    ]  # fmt: skip
+    assert prediction_of("250 ms", Step(number="(.)", unit="ms")) == "250"
+    step = Step(answers={"yes": "", "yellow": "", "no": ""})
+    assert [prediction_of(text, step) for text in ("2", "N", "ye", "yes", "4")] == [
+        "yellow", "no", None, "yes", None,
+    ]  # fmt: skip
+
+
+@pytest.mark.parametrize(
+    ("predicted", "measured", "end"),
+    [
+        ("1k", "1,000", "Measured: 1,000 ms. Right."),
+        ("120", "100", "Close."),
+        ("10", "100", "You were 10.0 times too low."),
+        ("0", "100", "Measured: 100 ms."),
+        ("5", None, "Measured: –."),
+    ],
+)
+def test_the_measured_answer_stands_beside_the_prediction(predicted, measured, end) -> None:
+    text = str(Answer("Q?", "ms", predicted, measured, is_expected=True))
+    assert text.startswith(f"You predicted: {predicted} ms.")
+    assert text.endswith(end)
+
+
+@pytest.mark.parametrize(
+    ("question", "code"),
+    [
+        ("answers = { a = 'keys are: a', b = 'keys are: b' }\nexpect = 'b'", 0),
+        ("answers = { a = 'keys are: a', b = 'keys are: b' }\nexpect = 'a'", 1),
+        ("number = '(9) lives'", 1),
+    ],
+)
+def test_a_result_that_the_lesson_does_not_expect_fails_and_is_not_explained(
+    tmp_path: Path, capsys, question: str, code: int
+) -> None:
+    data = tmp_path / "data"
+    assert main(["lesson", lesson_file(tmp_path, STORE + question), "--data", str(data)]) == code
+    assert ("the explanation" in capsys.readouterr().out) == (code == 0)
+    assert list(data.iterdir()) == []
+
+
+def test_a_missing_extra_is_named_before_the_lesson_begins(monkeypatch, capsys) -> None:
+    def missing(name: str):
+        if name == "lmdb":
+            raise importlib.metadata.PackageNotFoundError(name)
+        return real(name)
+
+    real = importlib.metadata.distribution
+    monkeypatch.setattr(importlib.metadata, "distribution", missing)
+    assert main(["lesson", "write-amplification"]) == Exit.UNFIT
+    assert "needs the extra [engines]" in capsys.readouterr().err
+
+
+def test_an_edit_cannot_leave_the_lab(tmp_path: Path) -> None:
+    (tmp_path / "outside").write_text("old")
+    (tmp_path / "lab").mkdir()
+    with pytest.raises(CommandError), Lab(tmp_path / "lab") as lab:
+        list(experiments.edit(lab, "../outside", "old", "new"))
+    assert (tmp_path / "outside").read_text() == "old"
+
+
+def test_the_naive_log_syncs_each_record_and_a_group_once(tmp_path: Path) -> None:
+    policies = ("naive", "naive,commit=group", "naive,commit=buffered,driver=thread")
+    assert [log_experiments.trial(tmp_path / "log", one, 100).syncs for one in policies] == [
+        100, 1, 0,
+    ]  # fmt: skip
+
+
+def await_hint(show: SlideShow, hint: str) -> None:
+    for _ in range(6_000):
+        if show.slide.hint == hint:
+            return
+        threading.Event().wait(0.01)
+    raise AssertionError(show.slide)
+
+
+def test_slides_wait_for_the_presenter_and_an_earlier_one_has_its_moment(tmp_path: Path) -> None:
+    long = Step(say="\n\n".join(f"line {n}" for n in range(SLIDE_LINES + 1)))
+    question = Step(ask="How many?", show="store", number=r"(\d) operations")
+    with Lab(tmp_path) as lab, SlideShow(Lesson("T", "P", "E", (long, question)), lab) as show:
+        await_hint(show, "n: next")
+        assert len(show.slide.lines) == SLIDE_LINES
+        assert show.turn(1) is None
+        await_hint(show, "n: next")
+        assert list(show.slide.lines) == [(f"line {SLIDE_LINES}", "text")]
+        moment = show.turn(-1)
+        assert moment is not None
+        assert show.turn(-1) == moment, "there is no slide before the first"
+        assert show.turn(1) is None
+        show.turn(1)
+        await_hint(show, "n: next")
+        assert show.slide.lines[0][0] == "How many?"
+        assert list(tmp_path.iterdir()) == [], "the experiment waits for the room's prediction"
+    assert show.error is None
+    assert show.answers == []

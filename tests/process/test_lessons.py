@@ -1,0 +1,173 @@
+"""`raftdeck lesson`: every lesson runs to its end, for a learner, without one, and on the dashboard."""
+
+from __future__ import annotations
+
+import json
+import re
+import sys
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from cluster.exits import CommandError, Exit
+from cluster.paths import list_runs
+from dashboard.cli.main import main
+from dashboard.course.lab import Lab, Shape
+from dashboard.course.lesson import Lesson, Step, course, load
+from dashboard.course.player import play
+from dashboard.course.terminal import Learner
+from tests.process.terminal import Terminal
+from tests.wal.support import ROOT
+
+pytestmark = pytest.mark.process
+
+LESSONS = {name: load(path) for name, path in course().items()}
+SMALL = """
+title = "Small"
+production = "Others do the same."
+exercise = "Try it."
+[cluster]
+nodes = 1
+[[step]]
+say = "First words."
+ask = "Is it red?"
+do = ["kv put colour red", "kv get colour"]
+answers = { yes = '^red', no = 'exit code' }
+"""
+
+
+@pytest.fixture
+def data(tmp_path: Path) -> Iterator[Path]:
+    """The directory of a lesson. However the lesson ends, it must leave no file and no cluster."""
+    yield tmp_path / "data"
+    assert list((tmp_path / "data").iterdir()) == []
+    assert [run.name for run in list_runs() if run.alive] == []
+
+
+def on_terminal(data: Path, *arguments: str) -> closing[Terminal]:
+    command = [sys.executable, "-m", "dashboard.cli.main", "lesson", *arguments]
+    return closing(Terminal([*command, "--data", str(data)], size=(80, 24)))
+
+
+def small(tmp_path: Path, text: str = SMALL) -> str:
+    (tmp_path / "small.toml").write_text(text)
+    return str(tmp_path / "small.toml")
+
+
+def test_a_learner_predicts_sees_the_answer_and_types_commands(tmp_path: Path, data: Path) -> None:
+    with on_terminal(data, small(tmp_path)) as terminal:
+        for wanted, typed in [
+            (r"your prediction>", "perhaps"),
+            (r"Type the number of a choice", "2"),
+            (r"You predicted: no\. Measured: yes\.[\s\S]*go on", ""),
+            (r"Others do the same[\s\S]*go on", ""),
+            (r"raftdeck>", "kv get colour"),
+            (r"> kv get colour *\nred *\nraftdeck>", ""),
+        ]:
+            terminal.await_text(wanted)
+            terminal.press(typed + "\n")
+        assert terminal.ends() == 0
+
+
+@pytest.mark.long("lessons")
+@pytest.mark.parametrize("name", LESSONS)
+def test_a_lesson_runs_to_its_end_and_measures_every_answer(name: str, data: Path, capsys) -> None:
+    code = main(["lesson", name, "--json", "--data", str(data)])
+    output = capsys.readouterr()
+    assert code == 0, output.err
+    answers = json.loads(output.out)["lessons"][name]
+    assert len(answers) == sum(bool(step.ask) for step in LESSONS[name].step)
+    assert all(answer["measured"] for answer in answers)
+    assert "\nExercise\n" in output.err
+    if name == "littles-law":
+        assert float(answers[0]["measured"]) == pytest.approx(16, rel=0.35), "L = λ × W"
+
+
+@pytest.mark.long("lessons")
+@pytest.mark.parametrize("name", [name for name, one in LESSONS.items() if one.cluster])
+def test_a_presenter_goes_through_a_lesson_and_back(name: str, data: Path) -> None:
+    with on_terminal(data, name, "--present") as terminal:
+        for number in range(1, 100):
+            if terminal.await_text(rf"· {number} .*(n: next|the end) *\n", 300)[1] == "the end":
+                break
+            terminal.press("n")
+        terminal.press("b")
+        terminal.await_text(r"HELD")
+        terminal.press("n")
+        terminal.await_text(r"the end[\s\S]*LIVE")
+        terminal.press("qy")
+        assert terminal.ends() == 0, terminal.said
+
+
+@pytest.mark.long("lessons")
+@pytest.mark.parametrize(
+    "lesson",
+    [one for one in LESSONS.values() if "\n    " in one.exercise],
+    ids=lambda one: one.name,
+)
+def test_the_commands_of_an_exercise_can_run(lesson: Lesson, tmp_path: Path) -> None:
+    """An exercise may ask for a refusal or a lost quorum, but not for a command that does not exist."""
+    with Lab(tmp_path, lesson.cluster) as lab:
+        for step in lesson.step if lesson.name == "write-amplification" else ():
+            for line in step.do[:1] if step.show else ():
+                lab.must(line)
+        for line in re.findall(r"^    (?!dash)(.*)", lesson.exercise, re.MULTILINE):
+            try:
+                lab.must(line)
+            except CommandError as error:
+                if error.exit_code not in (Exit.FAILED, Exit.UNKNOWN, Exit.NO_QUORUM):
+                    raise
+
+
+@pytest.mark.long("lessons")
+def test_the_example_of_the_guide_is_a_lesson(tmp_path: Path, data: Path) -> None:
+    page = (ROOT / "docs" / "how-to" / "add-a-lesson.md").read_text()
+    example = page.partition("```toml\n")[2].partition("```")[0]
+    assert main(["lesson", small(tmp_path, example), "--data", str(data)]) == 0
+
+
+@pytest.mark.long("lessons")
+def test_the_script_starts_the_course_and_the_next_lesson_is_the_default(data: Path) -> None:
+    command = [str(ROOT / "scripts" / "workshop"), "--data", str(data)]
+    with closing(Terminal(command, size=(80, 30))) as terminal:
+        for wanted, typed in [
+            (r"Enter: 1 write-ahead-log", "nothing"),
+            (r"no such lesson", "buffered-writes"),
+            (r"your prediction>", "50"),
+            (r"You predicted: 50 times\. Measured: [\s\S]*go on", ""),
+            (r"Kafka does not sync[\s\S]*go on", ""),
+            (r"raftdeck>", ""),
+            (r"Enter: 4 group-commit", "q"),
+        ]:
+            terminal.await_text(wanted)
+            terminal.press(typed + "\n")
+        assert terminal.ends() == 0
+
+
+@pytest.mark.long("lessons")
+@pytest.mark.parametrize("end", ["ctrl-c", "hang up", "presenter quits"])
+def test_a_lesson_that_ends_in_an_experiment_leaves_nothing(tmp_path, data, end: str) -> None:
+    path = small(tmp_path, SMALL + '[[step]]\ndo = ["load --seconds 600"]\n')
+    is_presented = end == "presenter quits"
+    with on_terminal(data, path, *(["--present"] if is_presented else ["--auto"])) as terminal:
+        for number in (1, 2) if is_presented else ():
+            terminal.await_text(rf"· {number} .*n: next")
+            terminal.press("n")
+        terminal.await_text(r"raftdeck load")
+        if end == "hang up":
+            terminal.hang_up()
+            assert terminal.process.wait(60) == Exit.INTERRUPTED
+        else:
+            terminal.press("qy" if is_presented else "\x03")
+            assert terminal.ends() == (0 if is_presented else Exit.INTERRUPTED)
+
+
+@pytest.mark.long("lessons")
+def test_a_lost_key_of_the_writer_fails_the_lesson(tmp_path: Path) -> None:
+    lesson = Lesson("T", "P", "E", (Step(do=("kv del writer/0",)),), cluster=Shape(nodes=1))
+    with Lab(tmp_path, lesson.cluster) as lab:
+        assert lab.writer.wait(30)
+        with pytest.raises(CommandError, match=r"1 of \d+ keys do not have their last"):
+            list(play(lesson, lab, Learner(waits=False)))
