@@ -33,7 +33,7 @@ import msgspec
 from cluster.actions import ActionResult
 from cluster.control import REQUEST_TIMEOUT_S, Control, FrameStream
 from cluster.exits import CommandError, Exit, exit_of_node
-from cluster.gateway.endpoints import HOST, Api, Published
+from cluster.gateway.endpoints import HOST, WHOLE_CLUSTER, Api, Published
 from cluster.paths import (
     FileLock,
     Holder,
@@ -289,6 +289,8 @@ class LocalCluster:
 
         for api in self.spec.apis:
             self.api_endpoints(api, timeout_s)
+        if self.spec.metrics:
+            self.metrics_url(timeout_s)
         return self.wait_for(ready, timeout_s, "the nodes have not elected a leader")
 
     def _not_ready(self, ended: list[NodeFrame], nodes: int) -> CommandError:
@@ -389,6 +391,23 @@ class LocalCluster:
             node: f"{HOST}:{port}" for node, port in Published.read(self.run_dir, api).ports.items()
         }
 
+    def metrics_url(self, timeout_s: float = READY_TIMEOUT_S) -> str:
+        """Return the address of the metrics for Prometheus. Raises `CommandError`."""
+        host, _ = self.spec.metrics_address
+
+        def has_port(_: ClusterFrame) -> bool:
+            published = Published.read(self.run_dir, "metrics")
+            if published.problem:
+                raise CommandError(
+                    Exit.UNFIT, f"{published.problem}; choose another --metrics, or 0"
+                )
+            return bool(published.ports)
+
+        self.wait_for(has_port, timeout_s, "the exporter has not started; see supervisor.log")
+        return (
+            f"http://{host}:{Published.read(self.run_dir, 'metrics').ports[WHOLE_CLUSTER]}/metrics"
+        )
+
     def client(self) -> Client:
         """Return a new client of this cluster. The caller closes it."""
         from cluster.client.api import Client
@@ -417,6 +436,8 @@ def _start_supervisor(spec: ClusterSpec, lifeline: int | None, program: NodeProg
         require_extra("etcd", "aetcd")
     if spec.kafka:
         require_extra("kafka", "kafka")
+    if spec.metrics:
+        require_extra("metrics", "prometheus_client")
     if spec.has_archiver:
         require_extra("analytics", "datafusion")
     if spec.engine in DISK_ENGINES:

@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from cluster.exits import CommandError, Exit
-from cluster.gateway.endpoints import APIS, Api
+from cluster.gateway.endpoints import APIS, HOST, Api
 from cluster.paths import check_name
 from node.config import NODES_MAX, ConfigError, NodeConfig, NodeSettings, policy_from
 from node.identity import write_atomically
@@ -38,6 +38,7 @@ _IGNORED: Final = frozenset({"entry_module", "entry_paths", "entry_options"})
 """Earlier versions stored a module here, which was run as a node. It is never run now."""
 _FIXED: Final = ("cluster_id", "name", "nodes", "groups", "dlog_groups", "engine")
 _OWN_FILES: Final = frozenset({"LOCK", "supervisor.log", "supervisor.log.1"})
+_ADDRESS = re.compile(r"(?:([A-Za-z0-9.-]{1,253}):)?([0-9]{1,9})")
 _LEFTOVER = re.compile(r"\.CLUSTER\.json\.[0-9]+\.tmp")
 """A launcher that was killed while it wrote the first `CLUSTER.json` leaves this file."""
 
@@ -62,6 +63,8 @@ class ClusterSpec(NodeSettings):
     """Maximum time for a clean stop. Then the node is killed."""
     recording_bytes: int = 64 << 20
     """Maximum size of the recording in the data directory (`cluster.recording.writer`); 0: none."""
+    metrics: str = ""
+    """Where the cluster serves metrics for Prometheus: "PORT" or "HOST:PORT"; "": nowhere."""
 
     def __post_init__(self) -> None:
         """Check every field. The first wrong one raises `CommandError` (usage)."""
@@ -69,6 +72,8 @@ class ClusterSpec(NodeSettings):
         _require("nodes", self.nodes, 1, NODES_MAX)
         _require("stop_timeout_ms", self.stop_timeout_ms, 1, STOP_TIMEOUT_MS_MAX)
         _require("recording_bytes", self.recording_bytes, 0, RECORDING_BYTES_MAX)
+        if self.metrics != "":
+            _require("metrics: port", self.metrics_address[1], 0, 65_535)
         # Processes with another working directory use it, and get it as JSON.
         object.__setattr__(self, "data_dir", Path(self.data_dir).absolute())
         try:
@@ -95,6 +100,14 @@ class ClusterSpec(NodeSettings):
     def has_archiver(self) -> bool:
         """Whether the supervisor runs an archiver."""
         return self.archive or self.telemetry
+
+    @property
+    def metrics_address(self) -> tuple[str, int]:
+        """Host and port of `metrics`. Port 0 is any free port."""
+        found = _ADDRESS.fullmatch(self.metrics)
+        if found is None:
+            raise CommandError(Exit.USAGE, f"metrics: {self.metrics!r} is not PORT or HOST:PORT")
+        return found[1] or HOST, int(found[2])
 
     def node_dir(self, node: int) -> Path:
         """Return a node's own data directory."""

@@ -75,6 +75,7 @@ class JobRunner:
         self.entries = 0
         self.frames = 0
         self.jobs = 0
+        self.sync_ns = 0
         self.sync_entries = [0] * BUCKETS
         """Syncs by the number of entries that they made durable. Bucket n counts numbers below 2^n."""
         self.sync_latency_us = [0] * BUCKETS
@@ -109,6 +110,7 @@ class JobRunner:
         self.entries += entries
         if syncs:
             self.syncs += syncs
+            self.sync_ns += elapsed_ns
             self.times.recent.append(elapsed_ns)
             self.sync_entries[bucket_of(entries)] += 1
             self.sync_latency_us[bucket_of(elapsed_ns // 1_000)] += 1

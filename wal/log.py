@@ -114,6 +114,8 @@ class LogStats(msgspec.Struct, frozen=True):
     durable: int
     sync_p50_ns: int
     sync_p99_ns: int
+    sync_ns: int
+    """The sum of all times in `sync_latency_us`."""
     disk_full: bool
     segments_released: int
     segments_recycled: int
@@ -342,6 +344,7 @@ class Log:
             durable=head.durable,
             sync_p50_ns=half,
             sync_p99_ns=most,
+            sync_ns=runner.sync_ns,
             disk_full=self.disk_full,
             segments_released=committer.segments_released,
             segments_recycled=committer.segments_recycled,

@@ -57,6 +57,7 @@ def new_cluster(old: ClusterSpec, name: str, data_dir: Path, nodes: int) -> Clus
     """Return the settings of a cluster that gets the state of `old`. Its id and its nodes are new."""
     return replace(
         old,
+        metrics="",  # a file from somebody else must not open a port to the network
         name=name,
         data_dir=data_dir,
         nodes=nodes,

@@ -1,4 +1,4 @@
-"""`RUN_DIR/etcd.json` and `kafka.json`: a gateway tells its ports in this file."""
+"""`RUN_DIR/etcd.json`, `kafka.json` and `metrics.json`: a gateway tells its ports in this file."""
 
 from __future__ import annotations
 
@@ -10,6 +10,8 @@ import msgspec
 HOST: Final = "127.0.0.1"
 Api = Literal["etcd", "kafka"]
 APIS: Final[tuple[Api, ...]] = get_args(Api)
+WHOLE_CLUSTER: Final = 0
+"""In place of a node: the exporter of metrics has one port for all nodes."""
 
 
 class Published(msgspec.Struct):
@@ -19,14 +21,14 @@ class Published(msgspec.Struct):
     problem: str = ""
 
     @classmethod
-    def read(cls, run_dir: Path, api: Api) -> Published:
+    def read(cls, run_dir: Path, api: Api | Literal["metrics"]) -> Published:
         """Return the content of the file. It has no ports until the gateway has started."""
         try:
             return msgspec.json.decode((run_dir / f"{api}.json").read_bytes(), type=cls)
         except FileNotFoundError:
             return cls()
 
-    def write(self, run_dir: Path, api: Api) -> None:
+    def write(self, run_dir: Path, api: Api | Literal["metrics"]) -> None:
         """Replace the file."""
         new = run_dir / f"{api}.json.new"
         new.write_bytes(msgspec.json.encode(self))

@@ -1,4 +1,7 @@
-"""The processes beside the nodes: gateways and the archiver. Their output goes into the supervisor's log."""
+"""The processes beside the nodes: gateways, the archiver, and the exporter of metrics.
+
+Their output goes into the supervisor's log.
+"""
 
 from __future__ import annotations
 
@@ -21,6 +24,7 @@ def companions_of(spec: ClusterSpec, run_dir: Path, events: EventLog) -> list[Co
     """Return the processes that a cluster shall have."""
     modules = {f"the {api} gateway": f"cluster.{api}.gateway" for api in spec.apis}
     modules |= {"the archiver": "cluster.analytics.main"} if spec.has_archiver else {}
+    modules |= {"the exporter": "cluster.metrics.exporter"} if spec.metrics else {}
     return [Companion(run_dir, events, name, module) for name, module in modules.items()]
 
 

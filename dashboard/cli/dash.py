@@ -70,7 +70,7 @@ def dash(
     from dashboard.sources.live import LiveSource
 
     run_dir = find_run_dir(name or cluster)
-    data_dir = _data_dir(run_dir)
+    data_dir = data_dir_of(run_dir)
     source = LiveSource(run_dir)
     runner = None if readonly else LiveRunner(run_dir)
     try:
@@ -99,7 +99,7 @@ def _replay(run: str, look: Look) -> int:
         source.close()
 
 
-def _data_dir(run_dir: Path) -> Path | None:
+def data_dir_of(run_dir: Path) -> Path | None:
     """Return where a cluster's data is: its lock says so, even if its supervisor hangs."""
     from cluster.paths import FileLock
 

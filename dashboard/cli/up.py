@@ -41,6 +41,7 @@ _POLICY: Final[tuple[str, ...]] = ("segment_bytes", "fill_step_bytes", "prepare"
     "raftdeck up --data ./deck --groups 4   # Ctrl-C ends it, its data stays\n"
     "raftdeck up --etcd --engine lmdb        # then: etcdctl put colour blue\n"
     "raftdeck up --kafka                     # then: kcat -b 127.0.0.1 -L\n"
+    "raftdeck up --metrics 9464              # then: curl 127.0.0.1:9464/metrics\n"
     "raftdeck up --wal low_latency,io=direct\n"
     "raftdeck up --power-loss --detach       # then: raftdeck disk powercut all",
 )
@@ -85,6 +86,12 @@ _POLICY: Final[tuple[str, ...]] = ("segment_bytes", "fill_step_bytes", "prepare"
     default=None,
     help="Also write metrics, events and traces to the log `telemetry`. [--no-telemetry]",
 )
+@click.option(
+    "--metrics",
+    metavar="[HOST:]PORT",
+    help="Serve metrics for Prometheus, to everybody who reaches HOST (127.0.0.1 if you give none)."
+    " 0: any free port. [off]",
+)
 @node_options
 @click.option(
     "--power-loss/--no-power-loss",
@@ -107,6 +114,8 @@ def up(
         note(f"removed the run directory of cluster {name!r}, whose supervisor died")
     if record is not None:
         settings["recording_bytes"] = RECORDING_BYTES if record else 0
+    if settings["metrics"] == "off":
+        settings["metrics"] = ""
     spec = chosen_spec({name: value for name, value in settings.items() if value is not None})
     if spec.wal.commit == "buffered":
         note("buffered logs: what is acknowledged outlives a killed process, not a power cut")
@@ -180,6 +189,7 @@ def _announce(cluster: LocalCluster, frame: ClusterFrame, ready_s: float, *, as_
             "supervisor_pid": cluster.supervisor_pid,
             "run_dir": str(cluster.run_dir),
             "data_dir": str(spec.data_dir),
+            "metrics": cluster.metrics_url() if spec.metrics else None,
         }
         print_json(document)
         return
@@ -188,6 +198,8 @@ def _announce(cluster: LocalCluster, frame: ClusterFrame, ready_s: float, *, as_
     click.echo(f"cluster {spec.name}: {count} nodes up, n{leader} leads, ready in {ready_s:.2f} s")
     for api in spec.apis:
         click.echo(f"{api}: {','.join(cluster.api_endpoints(api).values())}")
+    if spec.metrics:
+        click.echo(f"metrics: {cluster.metrics_url()}")
     click.echo(f"data: {spec.data_dir}")
 
 

@@ -6,7 +6,7 @@ It gets keys (`press`) and time (`collect`). `picture`, `view` and `beside` are 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -55,6 +55,8 @@ class Controller(TimeTravel):
         self.answer: Answer | None = None
         self.requests: list[str] = []
         """What only the app can do: "leave", "screenshot", "theme", "redraw"."""
+        self.closed: Mapping[str, str] = {}
+        """Commands that this dashboard refuses, with the reason."""
         self.actions = tuple(action for action in actions if not action.arguments)
         self._keyed = tuple(action for action in actions if action.key)
         self.time = Timeline(source)
@@ -118,8 +120,8 @@ class Controller(TimeTravel):
         if self._chord_open and frame is not None:
             chord = chord_view(frame, self.view.selected, self.view.group, self._keyed)
         return Beside(
-            keys=tuple(keys_on(self.view.page, self.features)),
-            help_keys=tuple(keys_on(self.view.helped, self.features)),
+            keys=self._offered(self.view.page),
+            help_keys=self._offered(self.view.helped),
             choices=choices_for(self._keyed) if "act" in self.features else (),
             node_files=self.node_files,
             sight=self.sight,
@@ -128,6 +130,9 @@ class Controller(TimeTravel):
             question=None if self._question is None else self._question[0],
             palette=None if self._prompt is None else self._prompt.view,
         )
+
+    def _offered(self, page: Page) -> tuple[Key, ...]:
+        return tuple(key for key in keys_on(page, self.features) if key.command not in self.closed)
 
     @property
     def leader(self) -> int | None:
@@ -207,6 +212,9 @@ class Controller(TimeTravel):
 
     def run(self, key: Key) -> None:
         """Run the command of a key in the table."""
+        if key.command in self.closed:
+            self.say(self.closed[key.command])
+            return
         getattr(self, f"_do_{key.command}")()
         if self.frame is not None:  # the command may have moved to a time with other members
             self._greet(self.frame)

@@ -349,6 +349,7 @@ class Core(Follower):
         assert self._hard_state_is_durable(), "the own vote is durable first"
         self.role = Role.LEADER
         self.leader = self.config.node
+        self.leaders_seen += 1
         self.leadership = Leadership(
             self.config,
             self.term,

@@ -63,6 +63,8 @@ class Voter(ABC):
         """Why we lost the last leader that we followed, or were."""
         self.durable_hard_state = hard_state
         self.elections_started = 0
+        self.leaders_seen = 0
+        """How often we learned of a new leader, or became one."""
         self.quiescent = False
         """Whether the group is idle: no timer runs, and nothing is sent (see `quiescence`)."""
         self.timeouts = timeouts_in_force(config, 0)
@@ -130,6 +132,8 @@ class Voter(ABC):
         """Become a follower or candidate. A leader must resign before."""
         if leader == NO_NODE:
             self._lose_leader(Reason.LATER_TERM, now)  # unless the caller has noted a better reason
+        elif leader != self.leader:
+            self.leaders_seen += 1
         self.role = role
         self.leader = leader
         self.quiescent = False

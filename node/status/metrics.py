@@ -32,6 +32,8 @@ class MetricSpec:
     field: str
     labels: tuple[str, ...] = ("node",)
     etcd_name: str | None = None
+    unknown: int | None = None
+    """The value that means "not known". `samples` leaves it out."""
 
 
 _GROUP: Final = ("node", "group")
@@ -44,7 +46,7 @@ CATALOGUE: Final[tuple[MetricSpec, ...]] = (
         "process_uptime_ns", "gauge", "Time since the process started.", "node", "uptime_ns"
     ),
     MetricSpec(
-        "node_incarnation", "gauge", "Draws apart two lives of a node.", "node", "incarnation"
+        "node_incarnation", "gauge", "A number that differs between two processes of a node.", "node", "incarnation"
     ),
     MetricSpec(
         "loop_lag_p99_ns", "gauge", "Lateness of the turn loop, recent turns.", "node",
@@ -59,11 +61,11 @@ CATALOGUE: Final[tuple[MetricSpec, ...]] = (
         "loop_stalls_total", "counter", "Turns late, or long, by over half an election timeout.",
         "node", "stalls",
     ),
-    MetricSpec("loop_stall_longest_ns", "gauge", "The longest of them.", "node", "stall_longest_ns"),
+    MetricSpec("loop_stall_longest_ns", "gauge", "The longest stall of the turn loop.", "node", "stall_longest_ns"),
     MetricSpec("clock_offset_ns", "gauge", "How far faults have put the clock ahead.", "node", "clock_offset_ns"),
     MetricSpec("snapshots_taken_total", "counter", "Snapshots written, of all groups.", "node", "snapshots_taken"),
     MetricSpec("snapshots_failed_total", "counter", "Snapshots that failed; the node's log says why.", "node", "snapshots_failed"),
-    MetricSpec("raft_term", "gauge", "Current term.", "group", "term", _GROUP, "etcd_debugging_server_raft_term"),
+    MetricSpec("raft_term", "gauge", "Current term.", "group", "term", _GROUP),
     MetricSpec("raft_vote_node", "gauge", "Node voted for in this term, 0 = none.", "group", "vote", _GROUP),
     MetricSpec("raft_leader_node", "gauge", "Leader known to the node, 0 = none.", "group", "leader", _GROUP),
     MetricSpec("raft_last_index", "gauge", "Last index in the log, durable or not.", "group", "last", _GROUP),
@@ -77,27 +79,32 @@ CATALOGUE: Final[tuple[MetricSpec, ...]] = (
     ),
     MetricSpec("raft_durable_index", "gauge", "Last index durable on this node.", "group", "durable", _GROUP),
     MetricSpec("raft_elections_total", "counter", "Elections this node started.", "group", "elections", _GROUP),
+    MetricSpec(
+        "raft_leaders_seen_total", "counter", "Times that the node learned of a new leader, or became one.",
+        "group", "leaders_seen", _GROUP, "etcd_server_leader_changes_seen_total",
+    ),
     MetricSpec("snapshot_fetched_bytes", "gauge", "How much of another node's snapshot has arrived.", "node", "fetch_bytes"),
-    MetricSpec("snapshot_fetch_size_bytes", "gauge", "Size of that snapshot; 0 while none is fetched.", "node", "fetch_size"),
+    MetricSpec("snapshot_fetch_size_bytes", "gauge", "Size of the snapshot that the node fetches; 0 while it fetches none.", "node", "fetch_size"),
     MetricSpec("raft_voters_settled_bool", "gauge", "1 on a leader whose members are committed.", "group", "settled", _GROUP),
     MetricSpec("raft_quiescent_bool", "gauge", "1 while the group is quiescent.", "group", "quiescent", _GROUP),
     MetricSpec("raft_shared_stalls_total", "counter", "Stalls of this leader's disk that the others shared.", "group", "shared_stalls", _GROUP),
     MetricSpec("raft_log_start_index", "gauge", "Index up to which a snapshot stands for the log.", "group", "start", _GROUP),
-    MetricSpec("raft_timer_left_ns", "gauge", "Time until an election, or a leader's heartbeat; -1 while quiescent.", "group", "timer_ns", _GROUP),
+    MetricSpec("raft_timer_left_ns", "gauge", "Time until an election, or a leader's heartbeat. A quiescent group has none.", "group", "timer_ns", _GROUP, unknown=-1),
     MetricSpec("raft_transfer_node", "gauge", "Node that this leader hands over to, 0 = none.", "group", "transfer", _GROUP),
     MetricSpec("raft_lost_leader_node", "gauge", "Leader that the node lost last, 0 = none.", "group", "lost_leader", _GROUP),
-    MetricSpec("raft_lost_at_ns", "gauge", "Uptime at which the node noticed that.", "group", "lost_at_ns", _GROUP),
-    MetricSpec("raft_lost_after_ns", "gauge", "How long that leader had been silent or unable to lead.", "group", "lost_after_ns", _GROUP),
-    MetricSpec("raft_led_at_ns", "gauge", "Uptime at which the node took the lead; -1 if it does not lead.", "group", "led_at_ns", _GROUP),
-    MetricSpec("link_silence_ns", "gauge", "Time since anything was heard of the peer; -1 never.", "link", "heard_ago_ns", _LINK),
-    MetricSpec("link_round_trip_ns", "gauge", "Newest round trip to the peer, its turn included; -1 unknown.", "link", "rtt_ns", _LINK),
+    MetricSpec("raft_lost_at_ns", "gauge", "Uptime at which the node lost its last leader, or else started.", "group", "lost_at_ns", _GROUP),
+    MetricSpec("raft_lost_after_ns", "gauge", "How long the lost leader had been silent or unable to lead.", "group", "lost_after_ns", _GROUP, unknown=0),
+    MetricSpec("raft_led_at_ns", "gauge", "Uptime at which the node took the lead (leader only).", "group", "led_at_ns", _GROUP, unknown=-1),
+    MetricSpec("link_silence_ns", "gauge", "Time since anything was heard of the peer.", "link", "heard_ago_ns", _LINK, unknown=-1),
+    MetricSpec("link_round_trip_ns", "gauge", "Newest round trip to the peer, its turn included.", "link", "rtt_ns", _LINK, unknown=-1),
     MetricSpec("raft_peer_match_index", "gauge", "Last index known durable on the peer (leader only).", "peer", "match", _PEER),
     MetricSpec("raft_peer_next_index", "gauge", "Next index to send to the peer (leader only).", "peer", "next", _PEER),
     MetricSpec("wal_fsyncs_total", "counter", "Data syncs of the log.", "wal", "fsyncs"),
     MetricSpec("wal_entries_total", "counter", "Entries made durable.", "wal", "entries"),
     MetricSpec("wal_written_bytes_total", "counter", "Bytes written to the log.", "wal", "bytes_written"),
-    MetricSpec("wal_fsync_latency_p50_ns", "gauge", "Median time of a recent write and sync.", "wal", "fsync_p50_ns"),
-    MetricSpec("wal_fsync_latency_p99_ns", "gauge", "99th percentile of the same.", "wal", "fsync_p99_ns"),
+    MetricSpec("wal_fsync_latency_p50_ns", "gauge", "Median time of a recent write and sync.", "wal", "fsync_p50_ns", unknown=0),
+    MetricSpec("wal_fsync_latency_p99_ns", "gauge", "99th percentile of the time of a recent write and sync.", "wal", "fsync_p99_ns", unknown=0),
+    MetricSpec("wal_fsync_ns_total", "counter", "Time spent on writes with their syncs.", "wal", "fsync_ns"),
     MetricSpec("wal_queued_bytes", "gauge", "Bytes submitted and not yet durable.", "wal", "queued_bytes"),
     MetricSpec("wal_segments_count", "gauge", "Segments in use.", "wal", "segments"),
     MetricSpec("wal_spare_segments_count", "gauge", "Recycled files that wait for use.", "wal", "spares"),
@@ -105,29 +112,29 @@ CATALOGUE: Final[tuple[MetricSpec, ...]] = (
     MetricSpec("wal_disk_full_bool", "gauge", "1 while the disk refuses new space.", "wal", "disk_full"),
     MetricSpec("wal_recycled_segments_total", "counter", "Segments that overwrote a file that an earlier one had left.", "wal", "recycled"),
     MetricSpec("wal_head_index", "gauge", "Where the next frame goes: segment << 32 | offset.", "wal", "head_position"),
-    MetricSpec("wal_durable_index", "gauge", "Up to where the log is durable, likewise.", "wal", "durable_position"),
+    MetricSpec("wal_durable_index", "gauge", "Up to where the log is durable: segment << 32 | offset.", "wal", "durable_position"),
     MetricSpec("wal_released_segments_total", "counter", "Segments that no group needed any more.", "wal", "released"),
     MetricSpec("wal_copied_bytes_total", "counter", "Bytes of live batches appended again, to free old segments.", "wal", "bytes_copied"),
     MetricSpec("wal_recovered_frames_count", "gauge", "Frames that recovery read at this start.", "wal", "recovered_frames"),
     MetricSpec("wal_recovery_ns", "gauge", "Time that recovery took at this start.", "wal", "recovery_ns"),
     MetricSpec("wal_torn_tail_bytes", "gauge", "Bytes of torn tail that recovery cut at this start.", "wal", "torn_tail_bytes"),
     MetricSpec("compression_batches_total", "counter", "Batches that this leader compressed.", "compression", "batches"),
-    MetricSpec("compression_skipped_batches_total", "counter", "Batches that it stored plain: they would not shrink.", "compression", "skipped"),
+    MetricSpec("compression_skipped_batches_total", "counter", "Batches that this leader stored plain: they would not shrink.", "compression", "skipped"),
     MetricSpec("compression_plain_bytes_total", "counter", "Bytes of the compressed batches before.", "compression", "bytes_in"),
     MetricSpec("compression_stored_bytes_total", "counter", "Bytes of the same batches as stored.", "compression", "bytes_out"),
     MetricSpec("compression_shrink_ns_total", "counter", "Time spent on compressing, in vain included.", "compression", "compress_ns"),
     MetricSpec("compression_restore_ns_total", "counter", "Time spent on decompressing what is applied.", "compression", "decompress_ns"),
     MetricSpec("map_keys_count", "gauge", "Keys, of all groups.", "map", "keys", etcd_name="etcd_debugging_mvcc_keys_total"),
     MetricSpec("map_revision_index", "gauge", "Revision of group 0.", "map", "revision", etcd_name="etcd_debugging_mvcc_current_revision"),
-    MetricSpec("map_oldest_index", "gauge", "Its oldest revision that can be read or watched.", "map", "oldest", etcd_name="etcd_debugging_mvcc_compact_revision"),
-    MetricSpec("map_size_bytes", "gauge", "Size of their keys and values.", "map", "item_bytes"),
+    MetricSpec("map_oldest_index", "gauge", "Oldest revision of group 0 that can be read or watched.", "map", "oldest", etcd_name="etcd_debugging_mvcc_compact_revision"),
+    MetricSpec("map_size_bytes", "gauge", "Size of all keys and values.", "map", "item_bytes"),
     MetricSpec("map_leases_count", "gauge", "Leases that have not ended.", "map", "leases"),
     MetricSpec("map_watchers_count", "gauge", "Watchers that this node serves.", "map", "watchers", etcd_name="etcd_debugging_mvcc_watcher_total"),
     MetricSpec("engine_user_bytes_total", "counter", "Bytes of the records that the engine got.", "map", "user_bytes"),
     MetricSpec("engine_written_bytes_total", "counter", "Bytes that the engine gave to the kernel.", "map", "written_bytes"),
     MetricSpec("wal_faults_count", "gauge", "Disk faults that stand on purpose.", "wal", "faults"),
     MetricSpec("wal_fault_bites_total", "counter", "Operations that a disk fault of ours hit.", "wal", "fault_bites"),
-    MetricSpec("wal_fault_bit_at_ns", "gauge", "Uptime at which one last did; -1 never.", "wal", "fault_bit_ns"),
+    MetricSpec("wal_fault_bit_at_ns", "gauge", "Uptime at which a disk fault last hit an operation.", "wal", "fault_bit_ns", unknown=-1),
     MetricSpec("wal_unsynced_bytes", "gauge", "Bytes that a power cut would take; 0 outside power-loss mode.", "wal", "unsynced_bytes"),
     MetricSpec("lane_received_bytes_total", "counter", "Bytes received on a lane.", "lane", "bytes_in", _LANE),
     MetricSpec("lane_sent_bytes_total", "counter", "Bytes sent on a lane.", "lane", "bytes_out", _LANE),
@@ -216,6 +223,7 @@ class GroupSnapshot:
     lost_leader: int = 0
     lost_at_ns: int = 0
     lost_after_ns: int = 0
+    leaders_seen: int = 0
     peers: tuple[PeerSnapshot, ...] = ()
 
 
@@ -255,6 +263,8 @@ class WalSnapshot:
     unsynced_bytes: int = 0
     stalled_ns: int = 0
     """How long entries have waited for the disk, without any progress."""
+    fsync_ns: int = 0
+    """The sum of all times in `sync_latency_us`."""
 
     @property
     def entries_per_fsync(self) -> float | None:
@@ -398,10 +408,11 @@ Sample = tuple[MetricSpec, dict[str, str], int | float]
 
 
 def samples(snapshot: NodeSnapshot) -> Iterator[Sample]:
-    """Yield every metric of a snapshot, for exporters."""
+    """Yield every metric of a snapshot whose value is known, for exporters."""
     for spec in CATALOGUE:
         for labels, part in _parts(snapshot, spec.section):
-            yield spec, {"node": f"n{snapshot.node}"} | labels, getattr(part, spec.field)
+            if (value := getattr(part, spec.field)) != spec.unknown:
+                yield spec, {"node": f"n{snapshot.node}"} | labels, value
 
 
 def _parts(snapshot: NodeSnapshot, section: Section) -> Iterator[tuple[dict[str, str], object]]:

@@ -138,6 +138,7 @@ def group_row(group: GroupRuntime, now: int, started_ns: int = 0) -> GroupSnapsh
         lost_leader=cause.leader,
         lost_at_ns=max(0, cause.at - started_ns),
         lost_after_ns=cause.after_ns,
+        leaders_seen=core.leaders_seen,
         peers=tuple(
             PeerSnapshot(peer, progress.match, progress.next, progress.state.value)
             for peer, progress in (leadership.progress.items() if leadership else ())
@@ -158,6 +159,7 @@ def wal_snapshot(store: WalStore, source: StatusSource | None = None) -> WalSnap
         bytes_written=stats.bytes_written,
         fsync_p50_ns=stats.sync_p50_ns,
         fsync_p99_ns=stats.sync_p99_ns,
+        fsync_ns=stats.sync_ns,
         queued_bytes=stats.queued_bytes,
         segments=stats.segments,
         spares=stats.spares,

@@ -122,7 +122,9 @@ def test_names_end_in_their_unit():
 
 def test_samples_carry_the_labels_that_were_declared():
     seen = list(samples(SNAPSHOT))
-    assert {spec.name for spec, _, _ in seen} == {spec.name for spec in CATALOGUE}
+    absent = {spec.name for spec in CATALOGUE} - {spec.name for spec, _, _ in seen}
+    assert "raft_led_at_ns" in absent  # it is -1
+    assert all(metric(name).unknown is not None for name in absent)
     for spec, labels, _ in seen:
         assert tuple(labels) == spec.labels
     values = {spec.name: value for spec, _, value in seen}

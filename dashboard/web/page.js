@@ -1,0 +1,6 @@
+// Tells textual.js where the websocket is, and lets keys work without a click.
+addEventListener("DOMContentLoaded", () => {
+  const terminal = document.querySelector(".textual-terminal");
+  terminal.dataset.sessionWebsocketUrl = `ws://${location.host}${location.pathname}ws`;
+});
+addEventListener("load", () => setTimeout(() => document.querySelector("textarea").focus()));

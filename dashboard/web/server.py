@@ -1,0 +1,163 @@
+"""The web server of `raftdeck serve`: textual-serve with a guard in front (docs/browser.md).
+
+textual-serve gives us the terminal for the browser, and carries bytes between a websocket and a process. It
+checks nobody, so `_guard` checks every request. The token is the first part of every path, and is not a
+cookie: a browser would send a cookie to every other port of this machine too.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import re
+import secrets
+import shlex
+import signal
+import socket
+import sys
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+from aiohttp import WSCloseCode, web
+from aiohttp.typedefs import Handler
+from textual_serve.app_service import AppService
+from textual_serve.server import Server
+
+from cluster.supervisor.processes import module_environment
+
+LOOPBACK: Final = re.compile(r"(127\.0\.0\.1|localhost|\[::1\])(:[0-9]+)?")
+"""Valid values of the header Host. Any port is valid, because an ssh tunnel may use another one."""
+HEADERS: Final = {
+    "Content-Security-Policy": "default-src 'self'; style-src 'self' 'unsafe-inline';"
+    " img-src data:; frame-ancestors 'none'",
+    "Referrer-Policy": "no-referrer",
+    "X-Content-Type-Options": "nosniff",
+}
+"""The page loads nothing from elsewhere, no other page can frame it, and no link passes the token on."""
+COLUMNS_MAX, ROWS_MAX = 500, 200
+"""A 4K screen with small letters. The size comes from the visitor, and each cell costs memory."""
+MESSAGE_BYTES_MAX: Final = 4_096
+"""A message from the browser holds a key, a size, or pasted text."""
+STOP_S: Final = 3.0
+"""How long the process of a closed tab may take to end. Then the server kills it."""
+
+
+class _Tab(AppService):
+    """The process behind one tab."""
+
+    def _build_environment(self, width: int = 80, height: int = 24) -> dict[str, str]:
+        environment = super()._build_environment(width, height)
+        environment["PYTHONPATH"] = module_environment().get("PYTHONPATH", "")
+        environment.pop("NO_COLOR", None)  # it describes the terminal of the server
+        return environment | {"TEXTUAL_FPS": "20"}  # not 60: the picture changes ten times a second
+
+    async def set_terminal_size(self, width: int, height: int) -> None:
+        await super().set_terminal_size(*_bounded(width, height))
+
+    async def on_data(self, payload: bytes) -> None:
+        with contextlib.suppress(ConnectionError):  # the tab has closed, and `stop` follows
+            await super().on_data(payload)
+
+    async def stop(self) -> None:
+        if self._process is None:
+            return
+        with contextlib.suppress(TimeoutError):  # it hangs
+            await asyncio.wait_for(super().stop(), STOP_S)
+        with contextlib.suppress(ProcessLookupError):  # it has ended by itself
+            self._process.kill()
+        await self._process.communicate()
+
+
+def _bounded(width: int | str, height: int | str) -> tuple[int, int]:
+    return max(1, min(int(width), COLUMNS_MAX)), max(1, min(int(height), ROWS_MAX))
+
+
+class DeckServer(Server):
+    """Serves the dashboard of one cluster to those who know the token."""
+
+    def __init__(self, run_dir: Path, mode: str, tabs_max: int) -> None:
+        """`mode` is an argument of `dashboard.web.tab`."""
+        program = [sys.executable, "-P", "-m", "dashboard.web.tab"]
+        super().__init__("exec " + shlex.join([*program, str(run_dir), str(os.getpid()), mode]))
+        self._token = secrets.token_urlsafe(24)
+        self._tabs_max = tabs_max
+        self._sockets: set[web.WebSocketResponse] = set()
+
+    async def run(self, listener: socket.socket, announce: Callable[[str], None]) -> None:
+        """Serve until SIGINT, SIGTERM or SIGHUP, and then close all tabs. `announce` gets the address."""
+        app = web.Application(middlewares=[self._guard])
+        app.router.add_get(f"/{self._token}/", self._page)
+        app.router.add_get(f"/{self._token}/page.js", self._page)
+        app.router.add_get(f"/{self._token}", self._to_page)
+        app.router.add_get(f"/{self._token}/ws", self.handle_websocket)
+        app.router.add_static(f"/{self._token}/static", self.statics_path)
+        app.on_shutdown.append(self.on_shutdown)
+        ended = asyncio.Event()
+        for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+            asyncio.get_running_loop().add_signal_handler(number, ended.set)
+        runner = web.AppRunner(app, access_log=None, shutdown_timeout=2 * STOP_S)
+        await runner.setup()
+        try:
+            await web.SockSite(runner, listener).start()
+            announce("http://{}:{}/{}/".format(*listener.getsockname(), self._token))
+            await ended.wait()
+        finally:
+            await runner.cleanup()
+
+    async def on_shutdown(self, app: web.Application) -> None:
+        """Close all tabs."""
+        await asyncio.gather(*(websocket.close() for websocket in self._sockets))
+
+    @web.middleware
+    async def _guard(self, request: web.Request, handler: Handler) -> web.StreamResponse:
+        """Refuse a request unless its Host, its Origin and its token are right."""
+        host = request.headers.get("Host", "")
+        if not LOOPBACK.fullmatch(host):  # a foreign name that points here: DNS rebinding
+            raise web.HTTPForbidden(text="wrong Host: use 127.0.0.1 or localhost\n")
+        # A browser sends Origin with every websocket, but not when the user opens a page.
+        own = f"http://{host}"
+        if request.headers.get("Origin", None if "Upgrade" in request.headers else own) != own:
+            raise web.HTTPForbidden(text="wrong Origin: only raftdeck's own page may connect\n")
+        token = request.raw_path.removeprefix("/").partition("/")[0].encode(errors="replace")
+        if not secrets.compare_digest(token, self._token.encode()):
+            raise web.HTTPForbidden(
+                text="wrong token: open the address that raftdeck serve printed\n"
+            )
+        return await handler(request)
+
+    async def _page(self, request: web.Request) -> web.FileResponse:
+        name = request.url.name or "page.html"
+        return web.FileResponse(Path(__file__).with_name(name), headers=HEADERS)
+
+    async def _to_page(self, request: web.Request) -> web.Response:
+        raise web.HTTPFound(f"/{self._token}/")
+
+    async def handle_websocket(self, request: web.Request) -> web.WebSocketResponse:
+        """Run a dashboard for as long as the tab is open."""
+        websocket = web.WebSocketResponse(heartbeat=15, max_msg_size=MESSAGE_BYTES_MAX)
+        await websocket.prepare(request)
+        if len(self._sockets) >= self._tabs_max:
+            text = f"Too many tabs are open (--tabs {self._tabs_max}). Close one, and reload this page."
+            await websocket.send_bytes(text.encode())
+            await websocket.close(code=WSCloseCode.TRY_AGAIN_LATER)
+            return websocket
+        tab = _Tab(
+            self.command,
+            write_bytes=websocket.send_bytes,
+            write_str=websocket.send_str,
+            close=websocket.close,  # type: ignore[arg-type]  # nobody uses its result
+            download_manager=self.download_manager,
+        )
+        self._sockets.add(websocket)
+        try:
+            query = request.query
+            await tab.start(*_bounded(query.get("width", 80), query.get("height", 24)))
+            await self._process_messages(websocket, tab)
+        except (ArithmeticError, AssertionError, LookupError, TypeError, ValueError):
+            await websocket.close(code=WSCloseCode.UNSUPPORTED_DATA)  # our page did not send that
+        finally:
+            await tab.stop()
+            self._sockets.discard(websocket)
+        return websocket

@@ -1,0 +1,52 @@
+"""The dashboard of one browser tab. It attaches to a cluster, and never starts one.
+
+    python -P -m dashboard.web.tab RUN_DIR SERVER_PID read-only|faults
+
+This file alone decides what a visitor can do. The browser sends nothing but keys, clicks and its size.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import sys
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+from dashboard.cli.dash import data_dir_of, look_of, wall_clock_ms
+from dashboard.screen.app import DeckApp
+from dashboard.screen.controller import Controller
+from dashboard.screen.runner import LiveRunner
+from dashboard.sources.live import LiveSource
+from node.lifeline import die_with_parent
+
+ALWAYS_CLOSED: Final = {
+    "sql": "no SQL in a browser: a query can read any file of the host",
+    "screenshot": "no screenshot from a browser: it would write a file on the host",
+}
+"""Commands of `dashboard.screen.keys` that no tab runs, with the reason."""
+READ_ONLY_CLOSED: Final = ALWAYS_CLOSED | {
+    "wal": "read-only: the WAL microscope reads files of the host; it needs serve --allow-faults"
+}
+
+
+def show(run_dir: Path, mode: str) -> None:
+    """Run the dashboard until the tab closes.
+
+    A read-only tab gets no runner, so it cannot send the supervisor a fault or a mark. It also gets no data
+    directory, so its pages cannot read the files of nodes.
+    """
+    with contextlib.ExitStack() as stack:
+        source = stack.enter_context(contextlib.closing(LiveSource(run_dir)))
+        look = look_of(ascii_only=False, light=False, hz=None, data_dir=None)
+        runner, closed = None, READ_ONLY_CLOSED
+        if mode == "faults":
+            runner = stack.enter_context(contextlib.closing(LiveRunner(run_dir)))
+            look, closed = replace(look, data_dir=data_dir_of(run_dir)), ALWAYS_CLOSED
+        controller = Controller(source, wall_clock_ms, runner=runner)
+        controller.closed = closed
+        DeckApp(controller, look).run()
+
+
+if __name__ == "__main__" and die_with_parent(int(sys.argv[2])):
+    show(Path(sys.argv[1]), sys.argv[3])
