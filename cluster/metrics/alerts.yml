@@ -41,6 +41,19 @@ groups:
         annotations:
           summary: "{{ $labels.node }} of {{ $labels.instance }} runs, but cannot work: {{ $labels.reason }}."
 
+      - alert: RaftdeckNodeCutOff
+        expr: >-
+          max without (group) (
+            raftdeck_node_healthy == 0
+            and ignoring (node) raftdeck_group_has_leader == 1
+            and ignoring (group) raftdeck_node_up == 1
+            unless ignoring (reason) raftdeck_node_obstacle
+          )
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.node }} of {{ $labels.instance }} runs, but does not follow the leader."
+
       - alert: RaftdeckLeadersChangeOften
         expr: max without (node) (increase(raftdeck_raft_leaders_seen_total[5m])) > 4
         labels: {severity: warning}

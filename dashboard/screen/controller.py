@@ -206,7 +206,7 @@ class Controller(TimeTravel):
             why = (
                 "in a recording nothing can be changed"
                 if self.view.mode == "replay"
-                else "--readonly"
+                else "this dashboard is read-only"
             )
             self.say(f"no faults from here: {why}")
 
@@ -396,7 +396,7 @@ class Controller(TimeTravel):
     def act(self, action: Action, selector: str, cause: str, *, undoing: bool = False) -> None:
         """Run a verb now. The events show `cause`."""
         if self._undo is None:
-            self.say("no faults from here: --readonly")
+            self.say("no faults from here: this dashboard is read-only")
             return
         if self._tour is not None:
             self._tour.take_over()

@@ -166,7 +166,9 @@ class TimeTravel(ABC):
             return
         self.time.mark(text)
         why = {"replay": "a recording is not written to", "held": "this is the past"}
-        self.say(f"{text!r} is kept until you leave: {why.get(self.view.mode, '--readonly')}")
+        self.say(
+            f"{text!r} is kept until you leave: {why.get(self.view.mode, 'this dashboard is read-only')}"
+        )
 
     def _do_mark_back(self) -> None:
         self._jump(-1, frozenset({MARK}))

@@ -2,5 +2,6 @@
 addEventListener("DOMContentLoaded", () => {
   const terminal = document.querySelector(".textual-terminal");
   terminal.dataset.sessionWebsocketUrl = `ws://${location.host}${location.pathname}ws`;
+  const focus = () => terminal.querySelector("textarea").focus();
+  new MutationObserver(focus).observe(terminal, { attributeFilter: ["class"] }); // it has connected
 });
-addEventListener("load", () => setTimeout(() => document.querySelector("textarea").focus()));

@@ -148,7 +148,7 @@ def test_readonly_has_no_chord_and_says_so(make_rig):
     assert rig.controller.view.readonly
     rig.press("x")
     assert rig.controller.beside.chord is None
-    assert "--readonly" in rig.controller.view.notice
+    assert "read-only" in rig.controller.view.notice
     assert "chord" not in [key.command for key in rig.controller.beside.keys]
     rig.press(":", *"kill")
     assert rig.controller.beside.palette.entries == ()
@@ -471,7 +471,7 @@ def test_a_mark_is_put_into_the_recording_of_a_living_cluster(rig):
     ("options", "keys", "why"),
     [
         ({"kind": "replay", "runner": False}, ("right_curly_bracket",), "is not written to"),
-        ({"runner": False}, (), "--readonly"),
+        ({"runner": False}, (), "read-only"),
         ({}, ("left_curly_bracket",), "this is the past"),
     ],
 )
