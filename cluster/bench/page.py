@@ -128,19 +128,26 @@ def _text_tables(section: Section, width: int) -> Iterator[str]:
 
 def as_html(report: BenchReport, sections: Sequence[Section]) -> str:
     """Return a page that needs no other file. Ratios with limits come first."""
-    limits = [(x.name, x.value, x.goal_text, x.verdict) for x in report.ratios if x.goal_text]
+    limits = [
+        (x.name, x.value, x.goal_text if x.at_most else f"≥ {x.goal_text}", x.verdict)
+        for x in report.ratios
+        if x.goal_text
+    ]
     others = [(x.name, x.value) for x in report.ratios if not x.goal_text]
     ordered = (
         [Section("Limits", (), ("NAME", "VALUE", "LIMIT", "VERDICT"), limits)] if limits else []
     )
     ordered += sections
     ordered += [Section("Further figures", (), ("NAME", "VALUE"), others)] if others else []
+    facts = {"commit": report.commit, **report.machine}
+    machine = [(name.replace("_", " "), str(value)) for name, value in facts.items()]
+    ordered.append(Section("Where this was measured", (), ("NAME", "VALUE"), machine))
     body = "\n".join(part for section in ordered for part in _section(section))
     return f"""<!doctype html>
 <html lang="en"><head><meta charset="utf-8"><title>raftdeck bench {report.bench}</title>
 <meta name="viewport" content="width=device-width, initial-scale=1">
 <style>{STYLE}{_STYLE}</style></head><body>
-<h1>raftdeck bench {report.bench}</h1><p class="soft">{escape(report.machine_line())}</p>
+<h1>raftdeck bench {report.bench}</h1>
 {body}
 </body></html>
 """

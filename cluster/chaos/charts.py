@@ -168,7 +168,7 @@ class Charts:
     def _svg(self, shapes: Sequence[str], height: int) -> str:
         step = _round_step(self._seconds / 12)
         axis = [
-            f'<text class="soft" text-anchor="middle" x="{self._x(n * step)}" y="{height + 16}">'
+            f'<text class="soft" text-anchor="middle" x="{self._x(n * step)}" y="{height + 20}">'
             f"{n * step:g} s</text>"
             for n in range(int(self._seconds / step) + 1)
         ]

@@ -165,7 +165,7 @@ def _charts(result: Result) -> str:
         outcomes = {"first": "ok", "second": "failed or in conflict", "third": "outcome unknown"}
         parts += [_titled("Operations", outcomes), charts.rate()]
     if any(sample.memory_mb for sample in result.evidence.samples):
-        processes = {"first": "the node that has most", "second": "supervisor"}
+        processes = {"first": "the highest of all nodes", "second": "supervisor"}
         parts += [_titled("Memory", processes), charts.resource("memory_mb", " MB")]
         parts += [_titled("File descriptors", processes), charts.resource("descriptors", "")]
     return "".join(parts)
@@ -180,8 +180,9 @@ def _faults(result: Result) -> str:
     at, rows = result.evidence.at, []
     for fault in result.evidence.faults.values():
         end = "the end" if fault.ended_unix_ms is None else f"{at(fault.ended_unix_ms):.1f} s"
-        text = re.sub(r" --for \S+", "", fault.text)  # the first column has its true length
-        rows.append((f"{at(fault.began_unix_ms):.1f} to {end}", escape(text), escape(fault.proof)))
+        rows.append(
+            (f"{at(fault.began_unix_ms):.1f} to {end}", _cell(fault.text), escape(fault.proof))
+        )
     return f"<h2>Faults and their proofs</h2>{_table(rows)}" if rows else ""
 
 
@@ -189,11 +190,16 @@ def _story(result: Result) -> str:
     evidence = result.evidence
     steps = [(f"{at:.1f} s", escape(text)) for at, text in evidence.story]
     events = [
-        (f"{evidence.at(e.unix_ms):.2f} s", escape(e.text + (f" → {e.effect}" if e.effect else "")))
+        (f"{evidence.at(e.unix_ms):.2f} s", _cell(e.text + (f" → {e.effect}" if e.effect else "")))
         for e in evidence.events
     ]
     parts = {"Steps": steps, "Events": events}
     return "".join(f"<h2>{title}</h2>{_table(rows)}" for title, rows in parts.items() if rows)
+
+
+def _cell(text: str) -> str:
+    """Return a text as HTML. A fault's `--for` is only an upper bound; the table has its true times."""
+    return escape(re.sub(r" --for \S+", "", text))
 
 
 def _table(rows: Sequence[Iterable[str]]) -> str:

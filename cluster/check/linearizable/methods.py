@@ -207,7 +207,7 @@ def _reason(stuck: Stuck | None) -> str:
     if stuck is None or not stuck.next:
         return "no order explains it"
     op, why = stuck.next[0]
-    return f"every order ends; the longest after {len(stuck.prefix)} operations, where {op} {why}"
+    return f"no order explains every answer; the longest has {len(stuck.prefix)} operations, and then {op} {why}"
 
 
 # ---- words ---------------------------------------------------------------------------------------

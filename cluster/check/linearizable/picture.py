@@ -25,6 +25,8 @@ _COLUMN_MAX: Final = 56
 _LETTER: Final = 7.3
 _LANE: Final = 46
 _LEFT: Final = 92
+_RIGHT: Final = 80
+"""Room for the text of the last bars."""
 _TOP: Final = 14
 _LABEL_MAX: Final = 40
 
@@ -97,8 +99,8 @@ def draw_window(example: Counterexample) -> str:
 <p class="soft"><span class="key" style="background:var(--placed);border-color:var(--placed-edge)">
 </span>in the longest order, by number<span class="key"
 style="background:var(--bad);border-color:var(--bad-edge)"></span>cannot follow<span class="key"
-style="background:var(--other);border-color:var(--other-edge)"></span>not in the order; a
-dashed end: no answer. Time runs to the right, one column per event.</p>
+style="background:var(--other);border-color:var(--other-edge)"></span>not in the order;
+dashed: the client got no answer. Time runs to the right, one column per event.</p>
 <div class="card">{_svg(bars, lanes, columns)}</div>
 {_table(example)}
 """
@@ -135,21 +137,21 @@ def _bars(
     """Place the operations: lanes by process, columns by event."""
     ends = [op.ret for op in shown if op.ret != NEVER]
     columns = {rank: n for n, rank in enumerate(sorted({op.call for op in shown} | set(ends)))}
-    lanes: dict[object, int] = {}
+    processes = sorted({str(op.process) for op in shown}, key=lambda name: (len(name), name))
     blocking = _blocking(example)
     bars = []
     for op in shown:
-        lane = lanes.setdefault(op.process, len(lanes))
+        lane = processes.index(str(op.process))
         is_open = op.ret == NEVER
         end = len(columns) if is_open else columns[op.ret]
         place = places.get(op.number)
         bars.append(_Bar(op, lane, columns[op.call], end, is_open, place, op.number in blocking))
-    return bars, [str(process) for process in lanes], len(columns) + 1
+    return bars, processes, len(columns) + 1
 
 
 def _svg(bars: Sequence[_Bar], lanes: Sequence[str], columns: int) -> str:
-    column = min(_COLUMN_MAX, max(_COLUMN_MIN, (_WIDTH - _LEFT) // columns))
-    width, height = _LEFT + columns * column + 20, _TOP * 2 + len(lanes) * _LANE
+    column = min(_COLUMN_MAX, max(_COLUMN_MIN, (_WIDTH - _LEFT - _RIGHT) // columns))
+    width, height = _LEFT + columns * column + _RIGHT, _TOP * 2 + len(lanes) * _LANE
     parts = [f'<svg width="{width}" height="{height}" role="img" aria-label="operations in time">']
     for lane, process in enumerate(lanes):
         y = _TOP + lane * _LANE + _LANE / 2
@@ -157,7 +159,8 @@ def _svg(bars: Sequence[_Bar], lanes: Sequence[str], columns: int) -> str:
         parts.append(f'<text class="soft" x="4" y="{y + 4}">process {escape(process[:9])}</text>')
     for number, bar in enumerate(bars):
         following = [other.start for other in bars[number + 1 :] if other.lane == bar.lane]
-        room = ((following[0] if following else columns) - bar.start) * column
+        end = following[0] * column if following else columns * column + _RIGHT
+        room = end - bar.start * column
         parts.append(_bar(bar, column, room))
     parts.append("</svg>")
     return "\n".join(parts)
