@@ -15,7 +15,6 @@ VERBS: Final[dict[str, LazyVerb]] = {
         "dashboard.cli.demo", "demo", "Break a cluster on purpose; show that it loses nothing."
     ),
     "dash": LazyVerb("dashboard.cli.dash", "dash", "Open the dashboard of a running cluster."),
-    "serve": LazyVerb("dashboard.cli.serve", "serve", "Show the dashboard in a browser."),
     "up": LazyVerb("dashboard.cli.up", "up", "Start a cluster."),
     "down": LazyVerb("dashboard.cli.up", "down", "Stop a cluster; its data stays."),
     "ls": LazyVerb("dashboard.cli.stored", "ls", "List clusters."),
@@ -45,6 +44,7 @@ VERBS: Final[dict[str, LazyVerb]] = {
     "endpoints": LazyVerb(
         "dashboard.cli.etcd", "endpoints", "Print the addresses for etcd's or Kafka's clients."
     ),
+    "serve": LazyVerb("dashboard.cli.serve", "serve", "Show the dashboard in a browser."),
     "metrics": LazyVerb(
         "dashboard.cli.metrics", "metrics", "Print metrics in Prometheus's format."
     ),
