@@ -29,7 +29,7 @@ HOST: Final = "127.0.0.1"
     "--tabs", type=click.IntRange(1, 64), default=8, metavar="N",
     help="Most tabs at one time. Each one is a process. [8]",
 )  # fmt: skip
-def serve(cluster: str | None, port: int, allow_faults: bool, tabs: int) -> int:
+def serve(cluster: str | None, port: int, allow_faults: bool, tabs: int) -> None:
     """Show the dashboard of a running cluster in a browser, until Ctrl-C.
 
     The printed address holds a secret token, and works only on this machine or through an ssh tunnel.
@@ -58,4 +58,4 @@ def serve(cluster: str | None, port: int, allow_faults: bool, tabs: int) -> int:
     server = DeckServer(run_dir, "faults" if allow_faults else "read-only", tabs)
     with listener:
         asyncio.run(server.run(listener, announce))
-    return Exit.INTERRUPTED
+    raise KeyboardInterrupt  # only a signal ends the server
