@@ -47,6 +47,10 @@ VERBS: Final[dict[str, LazyVerb]] = {
     "endpoints": LazyVerb(
         "dashboard.cli.etcd", "endpoints", "Print the addresses for etcd's or Kafka's clients."
     ),
+    "serve": LazyVerb("dashboard.cli.serve", "serve", "Show the dashboard in a browser."),
+    "metrics": LazyVerb(
+        "dashboard.cli.metrics", "metrics", "Print metrics in Prometheus's format."
+    ),
     "ledger": LazyVerb(
         "dashboard.cli.ledger", "ledger", "Prove what the ledger holds, or check it."
     ),
