@@ -139,7 +139,7 @@ def _amount_option(name: str, least: float, most: float, text: str) -> Callable[
     return click.option(name, type=float, callback=check, metavar="X", help=text)
 
 
-def _new_file(_ctx: click.Context, _param: click.Parameter, path: Path | None) -> Path | None:
+def new_file(_ctx: click.Context, _param: click.Parameter, path: Path | None) -> Path | None:
     """Refuse a file that cannot be written, before minutes are spent."""
     if path is not None and not (path.parent.is_dir() and os.access(path.parent, os.W_OK)):
         raise click.BadParameter(f"{path}: its directory does not exist, or is not writable")
@@ -152,7 +152,7 @@ def only_given(options: Mapping[str, Any]) -> dict[str, Any]:
 
 
 html_option: Final = click.option(
-    "--html", type=click.Path(path_type=Path, dir_okay=False, writable=True), callback=_new_file,
+    "--html", type=click.Path(path_type=Path, dir_okay=False, writable=True), callback=new_file,
     help="Also write a report with charts to this file.",
 )  # fmt: skip
 rounds_option: Final = click.option(
@@ -418,7 +418,7 @@ def _policies(
 @click.option(
     "--svg",
     type=click.Path(path_type=Path, dir_okay=False, writable=True),
-    callback=_new_file,
+    callback=new_file,
     help="Write the charts to this file.",
 )
 @data_option

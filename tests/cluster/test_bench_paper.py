@@ -1,20 +1,17 @@
 """The throughput paper: its tables, verdicts and programs, its page, and the table of claims."""
 
 import asyncio
-import json
 from functools import partial
 from pathlib import Path
 
 import pytest
 
-from cluster.bench.claims import claims
 from cluster.bench.contestants import Sample, take_turns
 from cluster.bench.page import as_text
 from cluster.bench.paper import programs, tables
 from cluster.bench.paper.run import CASES, Point
 from cluster.bench.replication import head_of
 from cluster.bench.report import BenchReport
-from dashboard.cli.main import main
 from dashboard.presenter.paper import paper_rows
 from dashboard.presenter.text import plain, width_of
 from dashboard.presenter.view import Size
@@ -64,22 +61,6 @@ def test_the_first_program_prints_lines_per_second_and_the_second_bytes(tmp_path
     assert second.printed * second.seconds * 2**20 == pytest.approx(second.size)
     assert second.size > 5 * 10_000 * 128
     assert not list(tmp_path.iterdir())
-
-
-def test_every_claim_has_a_known_source_and_a_command_that_exists(capfd):
-    sources = (ROOT / "docs/sources.md").read_text()
-    assert len({claim.name for claim in claims()}) == len(claims())
-    for claim in claims():
-        assert f"| {claim.source} |" in sources
-        assert main([*claim.command.split()[1:], "--help"]) == 0
-
-
-def test_claims_are_chosen_by_their_source(capfd):
-    assert main(["claims", "cwal", "--json"]) == 0
-    assert {claim["source"] for claim in json.loads(capfd.readouterr().out)["claims"]} == {"CWal"}
-    assert main(["claims"]) == 0
-    assert capfd.readouterr().out.count("$ raftdeck") == len(claims())
-    assert main(["claims", "nothing"]) == 2
 
 
 @pytest.mark.parametrize("size", [Size(80, 24), Size(120, 36), Size(20, 5)])

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from itertools import pairwise
 from typing import Any, Final
 
-from cluster.bench.claims import claims
+from cluster.bench.claims import table
 from cluster.bench.contestants import size_text
 from cluster.bench.page import Chart, Section
 from cluster.bench.replication_page import Rows, notes_of
@@ -85,7 +85,7 @@ def verdicts(rows: Rows) -> list[dict[str, Any]]:
     """Return a row for each sentence of the conclusion; none if only one number of nodes was measured."""
     if not rows or FEWEST not in rows[-1]:
         return []
-    sentences = {claim.name: claim.sentence for claim in claims()}
+    sentences = {claim.name: claim.sentence for claim in table().claim}
     return [
         {"section": "conclusion", "claim": name, "sentence": sentences[name], "verdict": verdict, "reason": reason}
         for name, verdict, reason in _judged(_by_size(rows))
@@ -146,7 +146,7 @@ def sections(report: BenchReport) -> list[Section]:
     found += [
         Section(
             f"Conclusion, sentence {number}: {row['verdict']}",
-            [f'"{row["sentence"]}"', row["reason"]],
+            [row["sentence"], row["reason"]],
         )
         for number, row in enumerate(report.section("conclusion"), 1)
     ]

@@ -1,0 +1,116 @@
+"""`raftdeck claims --run`: runs each command of claims.toml once, and keeps the rows that it prints."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any, Final
+
+from cluster.bench.claims import Measurement, Run, Verdict, judge, table
+from cluster.bench.report import machine
+from cluster.exits import CommandError, Exit
+from cluster.supervisor.processes import module_environment
+
+PROGRAM: Final = (sys.executable, "-P", "-m", "dashboard.cli.main")
+COMMAND_S_MAX: Final = 3_600.0
+"""The longest command takes ten minutes on a quiet machine."""
+CLEAN_UP_S_MAX: Final = 60.0
+
+
+@dataclass(frozen=True, slots=True)
+class Runner:
+    """Runs commands in `directory`. `commit` is taken once, because writing results changes a checkout."""
+
+    directory: Path
+    commit: str | None
+    quick: bool
+    say: Callable[[str], None]
+    program: Sequence[str] = PROGRAM
+
+    def measure(self, run: Run) -> Measurement:
+        """Run a command, without its optional flags if the machine lacks something. Raises `CommandError`."""
+        words = run.command.split()[1:] + (run.quick.split() if self.quick else [])
+        if run.optional:
+            try:
+                return self._measure(words + run.optional.split())
+            except CommandError as error:
+                if error.exit_code is not Exit.UNFIT:
+                    raise
+        return self._measure(words)
+
+    def _measure(self, words: list[str]) -> Measurement:
+        command = " ".join(("raftdeck", *words))
+        self.say(f"  $ {command}")
+        facts, began = machine(self.directory), time.monotonic()
+        where = [] if words[0] == "test" else ["--data", str(self.directory)]
+        code, output, last_line = self._call([*words, *where, "--json"])
+        try:
+            document = json.loads(output)
+        except ValueError:
+            text = f"`{command}` ended with code {code}, and printed no result. {last_line}"
+            raise CommandError(Exit.UNFIT if code == Exit.UNFIT else Exit.UNKNOWN, text) from None
+        if document.get("verdict") == "unknown":
+            raise CommandError(Exit.UNKNOWN, f"`{command}` could not judge its run; run it again.")
+        load = facts.pop("load_before"), round(os.getloadavg()[0], 2)
+        today, seconds = datetime.now(UTC).date().isoformat(), round(time.monotonic() - began, 1)
+        return Measurement(command, today, self.commit, seconds, load, facts, rows_of(document))
+
+    def _call(self, words: list[str]) -> tuple[int, bytes, str]:
+        """Return the exit code, the output, and the last line of the progress."""
+        with tempfile.TemporaryFile(dir=self.directory) as output:
+            # With its own process group, the child gets one signal at a Ctrl-C: ours.
+            child = subprocess.Popen(
+                [*self.program, *words], cwd=self.directory, env=module_environment(),
+                stdin=subprocess.DEVNULL, stdout=output, stderr=subprocess.PIPE, process_group=0,
+            )  # fmt: skip
+            timer, line = threading.Timer(COMMAND_S_MAX, _end, [child]), ""
+            assert child.stderr is not None
+            try:
+                timer.start()
+                for raw in child.stderr:
+                    line = raw.decode(errors="replace").strip()
+                    self.say(f"    {line}")
+                child.wait()
+            finally:
+                timer.cancel()
+                _end(child)
+                child.stderr.close()
+            output.seek(0)
+            return child.returncode, output.read(), line
+
+
+def _end(child: subprocess.Popen[bytes]) -> None:
+    """Let a command stop its nodes and remove its files. Kill it if that takes too long."""
+    child.terminate()
+    try:
+        child.wait(CLEAN_UP_S_MAX)
+    except subprocess.TimeoutExpired:
+        child.kill()
+        child.wait()
+
+
+def rows_of(document: dict[str, Any]) -> list[dict[str, Any]]:
+    """Return the rows that rules can ask for: a bench's rows, ratios and settings, or a scenario's run."""
+    if "runs" in document:
+        return [{k: v for k, v in run.items() if k != "report"} for run in document["runs"]]
+    return [*document["rows"], *document["ratios"], {"section": "machine", **document["machine"]}]
+
+
+def lost_claims(name: str, old: Measurement, new: Measurement) -> list[str]:
+    """Return the claims of a run that have a verdict with the old measurement, and none with the new one."""
+    return [
+        claim.name
+        for claim in table().claim
+        if claim.run == name
+        and judge(claim, new).verdict is Verdict.NOT_MEASURED
+        and judge(claim, old).verdict is not Verdict.NOT_MEASURED
+    ]
