@@ -12,18 +12,13 @@ import msgspec
 
 from cluster.bench.claims import Claim, Finding, Measurement, Verdict
 
-REGENERATE: Final = (
-    "raftdeck claims --run --quick --out cluster/bench/claims.json --markdown docs/claims.md"
-)
-_INTRODUCTION: Final = f"""\
+_INTRODUCTION: Final = """\
 # The claims of the source documents
 
 raftdeck was built from [five documents](sources.md). This page gives a verdict on each of their claims, tables and
 graphs. `raftdeck claims` writes it, so do not edit it.
 
-    raftdeck claims dlog                            the verdicts that come with raftdeck, on one document
-    raftdeck claims --run --quick --out mine.json   measures everything on your machine
-    raftdeck claims --results mine.json             shows these results again
+    raftdeck claims dlog    # the verdicts that come with raftdeck, on one document
 
 | verdict | meaning |
 |---|---|
@@ -39,17 +34,19 @@ of ten large hosts. Text in “quotation marks” is the document's own.
 
 ## Measure again
 
-`--run` needs the extras `engines` and `analytics`, and 30 GB of free disk space. Some rows also need peers:
+    raftdeck claims --run --quick --out mine.json    # not tested: it takes minutes
+    raftdeck claims --results mine.json              # not tested: it needs the line above
 
-    pip install '.[engines,analytics,peers]'
-    apt install nats-server golang-go golang-github-dgraph-io-badger-dev golang-github-coreos-bbolt-dev
+`--run` needs the extras `engines` and `analytics`, and 30 GB of free disk space. The row on ClickHouse needs the extra
+`peers`. Five rows on BadgerDB need Debian's packages `golang-go`, `golang-github-dgraph-io-badger-dev` and
+`golang-github-coreos-bbolt-dev`. Without `--quick`, the stores and tables are larger, and there are more rounds.
 
 `--out` saves after each command. It keeps an earlier result, and says so, if the new run fails or fills fewer rows.
 In a checkout, the first command below renews the results that come with raftdeck, and this page. After a change to a
 rule, the second one is enough.
 
-    {REGENERATE}
-    raftdeck claims --markdown docs/claims.md
+    raftdeck claims --run --quick --out cluster/bench/claims.json --markdown docs/claims.md  # not tested: minutes
+    raftdeck claims --markdown docs/claims.md  # not tested: it changes the checkout
 """
 
 

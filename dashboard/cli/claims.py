@@ -27,9 +27,9 @@ _FILE = click.Path(path_type=Path, dir_okay=False)
     "raftdeck claims --run --quick --out mine.json\nraftdeck claims --results mine.json dlog --json",
 )
 @click.argument("source", default="", metavar="[SOURCE]")
-@click.option("--run", is_flag=True, help="Measure on this machine: about half an hour.")
+@click.option("--run", is_flag=True, help="Measure on this machine. Stop other work first.")
 @click.option(
-    "--quick", is_flag=True, help="With --run: smaller and fewer rounds, under ten minutes."
+    "--quick", is_flag=True, help="With --run: less data and fewer rounds, at most 20 minutes."
 )
 @click.option(
     "--out", type=_FILE, callback=new_file, help="With --run: add the results to this file."
