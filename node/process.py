@@ -144,9 +144,9 @@ class NodeProcess:
             for lane in LANES:
                 self._lanes[lane] = self._bind(lane)
                 opening.callback(self._unbind, lane)
-            opening.callback(self._guard_lanes().close)
             self._transport = self._make_transport(opening)
             opening.callback(self._transport.close)
+            opening.callback(self._guard_lanes().close)  # it must end while the sockets are open
             self._clock = self._transport.faulty.rules
             """Raft's clock, which a fault may change. Everything else uses the machine's."""
             self._clients = ClientLane(self._lanes["client"], config.cluster_id_bytes)
