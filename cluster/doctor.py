@@ -12,7 +12,6 @@ import json
 import os
 import platform
 import select
-import signal
 import statistics
 import subprocess
 import sys
@@ -32,6 +31,7 @@ from cluster.paths import (
     run_dir_of,
     run_root,
 )
+from cluster.pidfd import pidfd_open, pidfd_send_signal
 from cluster.supervisor.processes import module_environment
 
 DOCTOR_SCHEMA: Final = "raftdeck.doctor/1"
@@ -159,9 +159,9 @@ def _ipc(name: str, _: Path) -> Finding:
 
 
 def _pidfd(name: str, _: Path) -> Finding:
-    descriptor = os.pidfd_open(os.getpid())
+    descriptor = pidfd_open(os.getpid())
     try:
-        signal.pidfd_send_signal(descriptor, 0)  # signal 0 only checks, and sends nothing
+        pidfd_send_signal(descriptor, 0)  # signal 0 only checks, and sends nothing
     finally:
         os.close(descriptor)
     return Finding(name, "fit", "pidfd_open and pidfd_send_signal work")

@@ -46,6 +46,7 @@ from cluster.paths import (
     remove_leftover,
     run_dir_of,
 )
+from cluster.pidfd import pidfd_open, pidfd_send_signal
 from cluster.spec import SPEC_FILE, ClusterSpec, load_spec, require_extra
 from cluster.stored import how_to_begin
 from cluster.supervisor.processes import NodeProgram, module_environment
@@ -114,7 +115,7 @@ def end_cluster_of(data_dir: Path) -> Holder | None:
     if holder is None:
         return None
     try:
-        pidfd = os.pidfd_open(holder.pid)
+        pidfd = pidfd_open(holder.pid)
     except ProcessLookupError:
         return None
     try:
@@ -130,7 +131,7 @@ def end_cluster_of(data_dir: Path) -> Holder | None:
 def _end(pidfd: int, name: str) -> None:
     """Ask a supervisor to end, and wait until it has."""
     try:
-        signal.pidfd_send_signal(pidfd, signal.SIGTERM)
+        pidfd_send_signal(pidfd, signal.SIGTERM)
     except ProcessLookupError:
         raise CommandError(Exit.NO_CLUSTER, f"{name} is down already") from None
     if not select.select([pidfd], [], [], DOWN_TIMEOUT_S)[0]:
@@ -153,7 +154,7 @@ class LocalCluster:
         with contextlib.ExitStack() as opening:
             self._control = opening.enter_context(Control(run_dir))
             self.supervisor_pid: int = self._control.request("hello")["pid"]
-            self._pidfd = os.pidfd_open(self.supervisor_pid)
+            self._pidfd = pidfd_open(self.supervisor_pid)
             opening.callback(os.close, self._pidfd)
             document = self._control.request("spec")
             self._spec = ClusterSpec.from_json(document["json"], Path(document["data_dir"]))

@@ -34,6 +34,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Literal
 
+from cluster.pidfd import pidfd_open, pidfd_send_signal
 from cluster.supervisor.nodelog import NodeLog
 from cluster.view.frames import Cause, ProcessState, ProcessTruth
 from node.config import EntryOption
@@ -211,7 +212,7 @@ class NodeProcess:
         finally:
             os.close(output)
             os.close(read_end)
-        self._pidfd = os.pidfd_open(self._popen.pid)
+        self._pidfd = pidfd_open(self._popen.pid)
         self._lifeline = write_end
         self._begin_life()
 
@@ -301,7 +302,7 @@ class NodeProcess:
         if self._popen is None:
             return
         try:
-            signal.pidfd_send_signal(self._pidfd, number)
+            pidfd_send_signal(self._pidfd, number)
         except ProcessLookupError:
             return  # the process has just ended; its pidfd is readable, and `reap` will tell how
 

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from cluster.exits import CommandError, Exit
+from cluster.pidfd import pidfd_open
 from dashboard.cli.support import (
     attach,
     cluster_option,
@@ -220,7 +221,7 @@ def _watch(cluster: LocalCluster) -> None:
     import os
 
     note("Ctrl-C ends the cluster; its data stays.")
-    pidfd = os.pidfd_open(cluster.supervisor_pid)
+    pidfd = pidfd_open(cluster.supervisor_pid)
     try:
         seen = 0
         ended = False

@@ -19,6 +19,7 @@ from pathlib import Path
 
 import pytest
 
+from cluster.pidfd import pidfd_open
 from cluster.supervisor.processes import module_environment
 from node.config import LANES
 from node.exits import NodeExit
@@ -115,7 +116,7 @@ def under_a_foster_parent(hand: Hand, lifeline: int) -> tuple[subprocess.Popen[s
         )
     assert parent.stdout is not None
     pid = int(parent.stdout.readline())
-    return parent, pid, os.pidfd_open(pid)
+    return parent, pid, pidfd_open(pid)
 
 
 @pytest.mark.parametrize("frozen", [False, True], ids=["running", "frozen"])
