@@ -208,7 +208,8 @@ def _stamp() -> str:
     package = repr((project["build-system"], project["project"], project["tool"]["hatch"]))
     digest = hashlib.sha256()
     recipe = (LOCK.read_bytes(), Path(__file__).read_bytes(), package.encode())
-    for part in (*recipe, answer.stdout, str(ROOT).encode()):
+    copied = [path.read_bytes() for path in sorted(ROOT.glob("dashboard/entry/*.py"))]
+    for part in (*recipe, *copied, answer.stdout, str(ROOT).encode()):
         digest.update(part + b"\0")
     return digest.hexdigest() + "\n"
 

@@ -56,7 +56,10 @@ def checks() -> Iterator[tuple[str, str]]:
         if failure:
             return
         wheel = next(home.glob("*.whl"))
-        yield "the wheel holds the four packages and nothing else", _foreign_contents(wheel)
+        yield (
+            "the wheel holds only the four packages and the entry points",
+            _foreign_contents(wheel),
+        )
         environment = home / "venv"
         failure = _install(wheel, environment)
         yield "install it into a clean environment", failure
@@ -69,7 +72,7 @@ def _foreign_contents(wheel: Path) -> str:
         names = archive.namelist()
     tops = {name.split("/")[0] for name in names}
     metadata = {top for top in tops if top.endswith(".dist-info")}
-    if tops - metadata != set(PACKAGES):
+    if tops - metadata != {*PACKAGES, "raftdeck_entry"}:
         return f"top-level names are {sorted(tops - metadata)}"
     missing = [name for name in PACKAGES if f"{name}/py.typed" not in names]
     return f"no py.typed in {missing}" if missing else ""

@@ -3,11 +3,27 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 
 from cluster.exits import Exit
 from dashboard.cli.support import json_option, note, print_json, setting_option, verb
+from dashboard.entry.names import REMEDY, shared
+
+if TYPE_CHECKING:
+    from cluster.doctor import Finding
+
+
+def findings_for(data_dir: Path) -> list[Finding]:
+    """Check this machine, and whether other distributions use the names of raftdeck's packages."""
+    from cluster.doctor import Finding, examine
+
+    if problems := shared():
+        names = Finding("package names", "unusual", "; ".join(problems), REMEDY)
+    else:
+        names = Finding("package names", "fit", "no other distribution uses them")
+    return [*examine(data_dir), names]
 
 
 @verb("doctor", example="raftdeck doctor\nraftdeck doctor --data /mnt/fast --json")
@@ -16,12 +32,12 @@ from dashboard.cli.support import json_option, note, print_json, setting_option,
 @click.pass_context
 def doctor(ctx: click.Context, /, data: str | None, as_json: bool) -> None:
     """Check whether this machine can run clusters, and measure its disk. Exits with 4 if not."""
-    from cluster.doctor import document, examine
+    from cluster.doctor import document
     from cluster.paths import default_data_dir
     from cluster.view.tables import aligned
 
     data_dir = Path(data).expanduser().absolute() if data else default_data_dir("deck")
-    findings = examine(data_dir)
+    findings = findings_for(data_dir)
     answer = document(findings)
     if as_json:
         print_json(answer)

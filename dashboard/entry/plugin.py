@@ -5,6 +5,7 @@
             cluster.net.isolate("leader")
 
 pytest loads this module in every run, so it imports nothing of raftdeck before a test asks for the fixture.
+A project with its own module `cluster` can run all tests that do not ask for it.
 """
 
 from __future__ import annotations
@@ -14,6 +15,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
+
+from .names import REMEDY, hidden, shared
 
 if TYPE_CHECKING:
     from cluster.chaos.deck import Deck
@@ -29,6 +32,9 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 @pytest.fixture
 def raftdeck(request: pytest.FixtureRequest, tmp_path: Path) -> Deck:
     """Start real clusters that a test can break: `raftdeck.cluster(5)`, `.etcd(3)`, `.kafka(3)`, `.play(FILE)`."""
+    if problems := hidden() or shared():
+        text = f"the fixture `raftdeck` cannot work here: {'; '.join(problems)}; {REMEDY}"
+        pytest.fail(text, pytrace=False)
     from cluster.chaos.deck import Deck
 
     seed, out = (request.config.getoption(f"--raftdeck-{name}") for name in ("seed", "out"))
