@@ -85,6 +85,10 @@ VERBS: Final[dict[str, LazyVerb]] = {
         "dashboard.cli.doctor", "doctor", "Check whether this machine can run clusters."
     ),
     "config": LazyVerb("dashboard.cli.config", "config", "Show settings and where they come from."),
+    "bundle": LazyVerb("dashboard.cli.bundle", "bundle", "Write one archive for a bug report."),
+    "completion": LazyVerb(
+        "dashboard.cli.completion", "completion", "Print the Tab completion for bash, zsh or fish."
+    ),
 }
 
 

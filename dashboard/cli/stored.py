@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from dashboard.cli import offers
 from dashboard.cli.support import confirm_removal, json_option, note, print_json, verb, yes_option
 
 if TYPE_CHECKING:
@@ -73,7 +74,9 @@ def _described(found: StoredCluster) -> dict[str, Any]:
 
 
 @verb("rm", example="raftdeck rm deck\nraftdeck rm demo-0102-030405 ./deck --yes")
-@click.argument("clusters", nargs=-1, required=True, metavar="NAME|DIR…")
+@click.argument(
+    "clusters", nargs=-1, required=True, metavar="NAME|DIR…", shell_complete=offers.clusters
+)
 @yes_option
 @json_option
 def rm(clusters: tuple[str, ...], yes: bool, as_json: bool) -> None:

@@ -18,8 +18,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TextIO, TypeVar
 
 import click
+from click.shell_completion import CompletionItem
 
 from cluster.exits import CommandError, Exit
+from dashboard.cli import offers
 from node.assertions import NO_ASSERTIONS
 
 if TYPE_CHECKING:
@@ -71,7 +73,7 @@ class LazyGroup(click.Group):
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Put the default verb in front of the arguments if they name none."""
         is_named = bool(args) and (not args[0].startswith("-") or args[0] in ctx.help_option_names)
-        if self.default is not None and not is_named:
+        if self.default is not None and not is_named and (args or not ctx.resilient_parsing):
             args = [self.default, *args]
         return super().parse_args(ctx, args)
 
@@ -105,12 +107,23 @@ class LazyGroup(click.Group):
         with formatter.section("Verbs"):
             formatter.write_dl(rows)
 
+    def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
+        """Offer the verbs without importing one."""
+        if not self.verbs or incomplete.startswith("-"):
+            return super().shell_complete(ctx, incomplete)
+        helps = {name: command.get_short_help_str(80) for name, command in self.commands.items()}
+        helps |= {name: found.help for name, found in self.verbs.items()}
+        return [
+            CompletionItem(n, help=text) for n, text in helps.items() if n.startswith(incomplete)
+        ]
+
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         """Find a verb; a wrong one names the valid ones."""
         name = args[0]
-        if not name.startswith("-") and name not in self.list_commands(ctx):
+        is_wrong = not name.startswith("-") and name not in self.list_commands(ctx)
+        if is_wrong and not ctx.resilient_parsing:  # Tab prints no errors
             elsewhere = ", ".join(self._deeper(ctx, name))
             valid = f"valid are: {', '.join(self.list_commands(ctx))}"
             found = f"there is: {elsewhere}" if elsewhere else valid
@@ -150,6 +163,8 @@ class Verb(click.Command):
         """Put the file's settings below flags and environment."""
         from dashboard.cli.settings import SETTINGS_BY_NAME
 
+        if extra.get("resilient_parsing"):  # Tab prints no errors
+            return super().make_context(info_name, args, parent, **extra)
         state = parent.find_object(State) if parent is not None else None
         if state is not None and any(p.name in SETTINGS_BY_NAME for p in self.params):
             extra.setdefault("default_map", state.file_settings())
@@ -219,6 +234,7 @@ def setting_option(name: str, *short: str) -> Callable[[_Function], _Function]:
         type=kind,
         metavar=setting.metavar or None,
         envvar=setting.variable,
+        shell_complete=offers.clusters if name in ("cluster", "name") else None,
         help=f"{setting.help} [{setting.default}]",
     )
 

@@ -56,7 +56,7 @@ ALL = list(commands(raftdeck))
 
 def test_the_table_of_verbs_is_the_documented_one():
     documented = (
-        ["demo", "dash", "up", "down", "ls", "rm", "status", "node", "disk", "net", "clock", "file", "faults", "test", "leader", "kv", "dlog", "sql", "archive", "view", "endpoints", "serve", "metrics", "ledger", "snapshot", "recover", "load", "sim", "bench", "claims", "check", "logs", "replay", "export", "mark", "runs", "wal", "doctor", "config"]
+        ["demo", "dash", "up", "down", "ls", "rm", "status", "node", "disk", "net", "clock", "file", "faults", "test", "leader", "kv", "dlog", "sql", "archive", "view", "endpoints", "serve", "metrics", "ledger", "snapshot", "recover", "load", "sim", "bench", "claims", "check", "logs", "replay", "export", "mark", "runs", "wal", "doctor", "config", "bundle", "completion"]
     )  # fmt: skip
     assert list(VERBS) == documented
     kv = {path[2] for path, _ in ALL if path[:2] == ("raftdeck", "kv") and len(path) == 3}
@@ -86,7 +86,7 @@ def test_data_verbs_have_json_and_cluster_verbs_have_cluster():
             continue
         options = {name for parameter in command.params for name in parameter.opts}
         assert "--debug" in options
-        if path[1] in {"wal", "bench"} or path[-1] == "lab":
+        if path[1] in {"wal", "bench"} or path[-1] in {"lab", "completion"}:
             continue  # a log needs no cluster; a bench makes clusters of its own
         has_data = path[-1] not in without_json and path[1:] != ("archive", "run")
         assert ("--json" in options) == (has_data or path[1] == "kv"), path
@@ -120,7 +120,8 @@ def test_help_imports_no_verb_and_nothing_slow():
     assert loaded[0] == "0"
     assert not SLOW & set(loaded)
     assert [name for name in loaded if name.startswith("dashboard.cli.")] == [
-        "dashboard.cli.support"
+        "dashboard.cli.offers",
+        "dashboard.cli.support",
     ]
     assert all(name in answer.stdout for name in VERBS)
 

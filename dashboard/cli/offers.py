@@ -1,0 +1,48 @@
+"""The names that a shell offers on Tab. None of these functions asks a cluster, so Tab never waits."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable
+
+import click
+from click.shell_completion import CompletionItem
+
+from cluster.exits import CommandError
+
+
+def clusters(_: click.Context, __: click.Parameter, begun: str) -> list[CompletionItem]:
+    """Offer the names of running and stopped clusters, or else paths."""
+    from cluster.stored import known_clusters
+
+    try:
+        return _names_or_paths(dict(known_clusters()), begun)
+    except (CommandError, OSError):  # the command itself will explain it
+        return []
+
+
+def scenarios(_: click.Context, __: click.Parameter, begun: str) -> list[CompletionItem]:
+    """Offer the scenarios that come with raftdeck, or else paths."""
+    from cluster.chaos.scenario import names
+
+    return _names_or_paths([*names(), "all"], begun)
+
+
+def selectors(context: click.Context, _: click.Parameter, begun: str) -> list[str]:
+    """Offer the words that select nodes, and the nodes of running clusters, also after a comma."""
+    from cluster.paths import list_runs, nodes_of
+    from cluster.view.selectors import SELECTORS
+
+    try:
+        runs = [run for run in list_runs() if context.params.get("cluster") in (None, run.name)]
+    except (CommandError, OSError):  # the command itself will explain it
+        runs = []
+    nodes = sorted({node for run in runs for node in nodes_of(run.path)})
+    words = [*filter(str.isalpha, SELECTORS), *(f"n{node}" for node in nodes)]
+    before, comma, last = begun.rpartition(",")
+    return [before + comma + word for word in words if word.startswith(last)]
+
+
+def _names_or_paths(names: Iterable[str], begun: str) -> list[CompletionItem]:
+    found = [CompletionItem(name) for name in names if name.startswith(begun)]
+    return found if found and os.sep not in begun else [CompletionItem(begun, type="file")]
