@@ -1,0 +1,187 @@
+"""Writes docs/reference/ from the tables in the code: `.venv/bin/python -m scripts.reference`.
+
+tests/repo/test_docs.py fails if a page differs from what this would write.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from inspect import cleandoc
+from pathlib import Path
+
+import click
+
+from cluster.actions import ACTIONS, ACTIONS_BY_COMMAND, Action
+from cluster.chaos.scenario import load, names
+from cluster.exits import Exit
+from cluster.options import OPTIONS
+from cluster.view.selectors import SELECTORS
+from dashboard.cli.main import raftdeck
+from dashboard.cli.settings import SETTINGS
+from dashboard.screen.keys import EVERYWHERE, KEYS
+from node.exits import NodeExit
+
+DIRECTORY = Path(__file__).resolve().parents[1] / "docs" / "reference"
+COMMAND = ".venv/bin/python -m scripts.reference"
+EXITS = {
+    Exit.HELD: "It worked. What was checked holds.",
+    Exit.FAILED: "It failed, or what was checked does not hold.",
+    Exit.USAGE: "An argument, an option or a file that you gave is wrong.",
+    Exit.UNKNOWN: "There is no verdict: a fault had no effect, for example. This is not a pass.",
+    Exit.UNFIT: "The machine or the installation is not fit, or raftdeck has a bug. Run `raftdeck doctor`.",
+    Exit.NO_CLUSTER: "There is no such cluster, or it does not run.",
+    Exit.NO_QUORUM: "No majority answered in time. The message says whether a write may have happened.",
+    Exit.INTERRUPTED: "Ctrl-C or SIGTERM ended it.",
+}
+NODE_EXITS = {
+    NodeExit.CLEAN: "It was stopped.",
+    NodeExit.USAGE: "Its configuration is wrong.",
+    NodeExit.CORRUPT_LOG: "Its log or its snapshot is damaged.",
+    NodeExit.DATA_DIR_UNUSABLE: "It cannot use its data directory.",
+    NodeExit.POISONED_LOG: "A write or a sync of its log failed.",
+    NodeExit.IN_USE: "Another process uses its directory.",
+    NodeExit.OTHER_FORMAT: "Its files have the format of another version.",
+    NodeExit.FOREIGN_IDENTITY: "Its directory belongs to another node or cluster.",
+}
+
+
+def table(head: Sequence[str], rows: Iterable[Sequence[object]]) -> str:
+    """Return a Markdown table."""
+    lines = [" | ".join(str(cell).replace("|", "\\|") for cell in row) for row in [head, *rows]]
+    lines.insert(1, " | ".join("---" for _ in head))
+    return "\n".join(f"| {line} |" for line in lines)
+
+
+def commands() -> Iterator[str]:
+    """Yield the paragraphs of commands.md."""
+    yield "# Commands"
+    yield "Each verb has `--help`, with examples, and `--debug`, which prints the traceback of an error."
+    root = click.Context(raftdeck, info_name="raftdeck")
+    verbs = raftdeck.list_commands(root)
+    yield " · ".join(f"[{name}](#raftdeck-{name})" for name in verbs)
+    yield from _command(root)
+
+
+def _command(context: click.Context) -> Iterator[str]:
+    command, path = context.command, context.command_path
+    yield f"{'###' if path.count(' ') > 1 else '##'} {path}"
+    yield f"`{' '.join([path, *command.collect_usage_pieces(context)])}`"
+    for paragraph in cleandoc(command.help or "").split("\n\n"):
+        is_table = paragraph.startswith("\b\n")
+        yield f"```text{paragraph[1:]}\n```" if is_table else paragraph
+    options = [each for each in command.params if isinstance(each, click.Option)]
+    records = [each.get_help_record(context) for each in options if each.name != "debug"]
+    if rows := [(f"`{flags}`", text) for flags, text in filter(None, records)]:
+        yield table(["option", "meaning [default]"], rows)
+    if isinstance(command, click.Group):
+        verbs = command.list_commands(context)
+        faults = [name for name in verbs if f"{context.info_name} {name}" in ACTIONS_BY_COMMAND]
+        if faults:
+            yield f"[faults.md](faults.md#{context.info_name}) has: {', '.join(faults)}."
+        for name in (name for name in verbs if name not in faults):
+            verb = command.get_command(context, name)
+            assert verb is not None
+            yield from _command(click.Context(verb, context, name))
+
+
+def faults() -> Iterator[str]:
+    """Yield the paragraphs of faults.md."""
+    yield "# Faults"
+    yield (
+        "A fault is a group, a verb and a selector, as in `raftdeck net delay leader --by 80ms`. It also takes"
+        " `--seed`, `--cluster` and `--json`. [chaos.md](../chaos.md) explains how faults behave."
+    )
+    for group in dict.fromkeys(action.group for action in ACTIONS):
+        yield f"## {group}"
+        rows = [
+            (f"`{action.word}`", action.help, _options(action), action.counts)
+            for action in ACTIONS
+            if action.group == group
+        ]
+        yield table(["verb", "what it does", "options, with defaults", "its proof counts"], rows)
+    yield "## Selectors"
+    yield "Commas join several."
+    yield table(["selector", "nodes"], ((f"`{name}`", text) for name, text in SELECTORS.items()))
+    yield "## Options"
+    yield table(
+        ["option", "meaning", "values"],
+        (
+            (f"`{o.flag}`", o.help, " to ".join(map(o.show, o.limits)) if any(o.limits) else ", ".join(o.words))
+            for o in OPTIONS.values()
+        ),
+    )  # fmt: skip
+
+
+def _options(action: Action) -> str:
+    return " ".join(
+        f"`{OPTIONS[name].flag}{'' if default is None else ' ' + OPTIONS[name].show(default)}`"
+        for name, default in action.options.items()
+    )
+
+
+def scenarios() -> Iterator[str]:
+    """Yield the paragraphs of scenarios.md."""
+    yield "# Scenarios"
+    yield "`raftdeck test NAME` runs one. [chaos.md](../chaos.md#writing-a-scenario) explains their files."
+    rows = [
+        (f"`{one.name}`", one.title, one.cluster.nodes, f"{one.seconds:g}", one.workload.kind, one.source)
+        for one in map(load, names())
+    ]  # fmt: skip
+    yield table(["name", "what happens", "nodes", "seconds", "workload", "source"], rows)
+
+
+def settings() -> Iterator[str]:
+    """Yield the paragraphs of settings.md."""
+    yield "# Settings"
+    yield (
+        "A flag wins over a variable, and a variable over `~/.config/raftdeck/config.toml`. A key in that file is"
+        " the flag without its first two dashes. `raftdeck config show` says where each value comes from."
+    )
+    rows = [
+        (f"`{one.flag}`", f"`{one.variable}`", one.help, ", ".join(one.choices) or one.metavar, one.default)
+        for one in SETTINGS
+    ]  # fmt: skip
+    yield table(["flag", "variable", "meaning", "values", "default"], rows)
+
+
+def keys() -> Iterator[str]:
+    """Yield the paragraphs of keys.md."""
+    yield "# Keys of the dashboard"
+    yield "`?` shows the keys of the page that you are on. [dashboard.md](../dashboard.md) explains the pages."
+    for section in dict.fromkeys(key.section for key in KEYS):
+        yield f"## {section.capitalize()}"
+        rows = [
+            (f"`{key.label}`", key.help, "all" if key.pages == EVERYWHERE else ", ".join(sorted(key.pages)))
+            for key in KEYS
+            if key.section == section
+        ]  # fmt: skip
+        yield table(["key", "what it does", "pages"], rows)
+    yield "## After x"
+    yield "If two verbs share a key, the state of the selected node decides. `:` has all other verbs."
+    rows = [(f"`{one.key}`", f"`{one.command}`", one.help) for one in ACTIONS if one.key]
+    yield table(["key", "verb", "what it does"], rows)
+
+
+def exit_codes() -> Iterator[str]:
+    """Yield the paragraphs of exit-codes.md."""
+    yield "# Exit codes"
+    yield "## Of raftdeck"
+    yield table(["code", "meaning"], ((code.value, EXITS[code]) for code in Exit))
+    yield "## Of a node"
+    yield "`raftdeck status` shows these, and `raftdeck logs` the node's last words."
+    yield table(["code", "meaning"], ((code.value, NODE_EXITS[code]) for code in NodeExit))
+
+
+def pages() -> dict[str, str]:
+    """Return the text of each page, by the name of its file."""
+    notice = f"<!-- Generated. Change the code, then run: {COMMAND} -->"
+    return {
+        f"{page.__name__.replace('_', '-')}.md": "\n\n".join([notice, *page()]) + "\n"
+        for page in (commands, faults, scenarios, settings, keys, exit_codes)
+    }
+
+
+if __name__ == "__main__":
+    for name, text in pages().items():
+        (DIRECTORY / name).write_text(text, encoding="utf-8")
+        print(f"wrote docs/reference/{name}")

@@ -1,0 +1,192 @@
+"""The README and the pages in docs/, followed word for word, each in a copy of the checkout.
+
+The README is part of the default tests; the other pages are the long suite `docs`.
+docs/how-to/write-a-page.md says what counts as a step, and when an output matches.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from cluster.local import end_cluster_of
+from cluster.paths import list_runs
+from tests.process.terminal import ALTERNATE_ON, ESCAPES, Terminal
+from tests.repo.pages import PAGES, ROOT, Block, Command, name_of, steps_of
+
+PROMPT = "what next?"
+ASKS = "end the demo and its cluster?"
+COMMAND_S_MAX = 900
+MARKS = r"[\^oxr](?: [\^oxr]){4}"
+"""One per node of a cluster of five."""
+OTHER_PROGRAMS = re.compile(r"(?:^|\| )(kcat|etcdctl|sqlite3|curl|promtool) ")
+COPIED = ("cluster", "node", "wal", "dashboard", "scripts", "tests", "docs")
+
+
+def pattern_of(lines: list[str]) -> str:
+    """Return the expression that the whole output has to match."""
+    return "".join("(?:[^\n]*\n)*" if line == "…" else _pattern_of_line(line) for line in lines)
+
+
+def _pattern_of_line(line: str) -> str:
+    any_of = {"…": "[^\n]*", " ": " +", "0": r"[\d,.]*\d", "^ o": MARKS}
+    parts = re.findall(rf"…|{MARKS}| +|[\d,.]*\d|.", line)
+    return (
+        "".join(
+            any_of.get(re.sub(rf"{MARKS}|[\d,.]*\d| +", _kind, part)) or re.escape(part)
+            for part in parts
+        )
+        + "\n"
+    )
+
+
+def _kind(found: re.Match[str]) -> str:
+    return " " if found[0].isspace() else "^ o" if " " in found[0] else "0"
+
+
+class Person:
+    """Somebody at a terminal, who types one command after the other into the same shell."""
+
+    def __init__(self, home: Path) -> None:
+        self.checkout = home / "checkout"
+        self.checkout.mkdir()
+        (self.checkout / ".venv").symlink_to(sys.prefix)
+        for name in COPIED:
+            shutil.copytree(ROOT / name, self.checkout / name)
+        for name in ("README.md", "CHANGELOG.md", "LICENSE", "pyproject.toml"):
+            shutil.copy(ROOT / name, self.checkout)
+        self.terminal = Terminal(
+            ["bash", "--noprofile", "--norc", "-o", "pipefail", "-i"], size=(160, 48), PS1=PROMPT,
+            HOME=str(home), XDG_CONFIG_HOME="", VIRTUAL_ENV_DISABLE_PROMPT="1",
+            PATH=f"{sys.prefix}/bin{os.pathsep}{os.environ['PATH']}", PYTHONPATH=str(self.checkout),
+        )  # fmt: skip
+        self.answer()
+        self.types(f"cd {self.checkout}")
+
+    def answer(self) -> str:
+        """Wait for the prompt, and leave a dashboard on the way; return what came before it."""
+        terminal, end = self.terminal, PROMPT.encode()
+
+        def has_painted() -> bool:
+            return len(ESCAPES.sub(b"", terminal.raw.partition(ALTERNATE_ON)[2])) > 2_000
+
+        terminal.await_that(
+            lambda: terminal.raw.endswith(end) or has_painted(), "the prompt", COMMAND_S_MAX
+        )
+        if not terminal.raw.endswith(end):
+            terminal.press("q")
+            terminal.await_that(
+                lambda: terminal.raw.endswith(end) or ASKS in terminal.text, "the end"
+            )
+            terminal.press("" if terminal.raw.endswith(end) else "y")
+            terminal.await_that(lambda: terminal.raw.endswith(end), "the prompt", COMMAND_S_MAX)
+        text = ESCAPES.sub(b"", terminal.raw.removesuffix(end)).decode(errors="replace")
+        terminal.raw = b""
+        return re.sub(r"[^\n]*\r(?!\n)", "", text.replace("\r\n", "\n"))  # a line that was replaced
+
+    def types(self, line: str) -> str:
+        """Run a command to its end; return what it printed."""
+        self.terminal.press(line + "\n")
+        if "Ctrl-C" in Command(line).comment:
+            self.terminal.await_that(lambda: self.terminal.raw.count(b"\n") > 1, "a first line")
+            self.terminal.press("\x03")
+        return self.answer().partition("\n")[2]
+
+    def runs(self, command: Command) -> None:
+        printed, wanted = self.types(command.line), pattern_of(list(command.output))
+        codes = {0, 130} if "Ctrl-C" in command.comment else {command.exit_code}
+        if command.line.startswith("raftdeck bench ") and "Error:" not in printed:
+            codes |= {1, 3}  # whether a goal holds depends on the machine
+        assert int(self.types("echo $?")) in codes, f"$ {command.line}\n{printed[-4000:]}"
+        assert re.fullmatch(wanted, printed) or not command.output, (
+            f"$ {command.line}\n{printed}\nis not\n{wanted}"
+        )
+
+    def uses(self, block: Block) -> None:
+        path = self.checkout / (block.file or "test_example.py")
+        if block.language == "diff":
+            lines = block.text.splitlines(keepends=True)
+            old, new = ("".join(n[1:] or "\n" for n in lines if n[0] != sign) for sign in "+-")
+            text = path.read_text(encoding="utf-8")
+            assert text.count(old) == 1, f"{block.file} does not have this once:\n{old}"
+            path.write_text(text.replace(old, new), encoding="utf-8")
+            return
+        path.write_text(block.text, encoding="utf-8")
+        if block.file is None:
+            program = "pytest -q -W default" if "def test_" in block.text else "python"
+            self.runs(Command(f"{program} {path.name}"))
+
+    def follows(self, text: str) -> None:
+        for step in steps_of(text):
+            if isinstance(step, Block):
+                self.uses(step)
+            elif step.is_run:
+                for program in OTHER_PROGRAMS.findall(step.bare):
+                    if shutil.which(program) is None:
+                        pytest.skip(f"not installed: {program}")
+                self.runs(step)
+
+
+@pytest.fixture
+def person(home: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Person]:
+    monkeypatch.setenv("XDG_STATE_HOME", str(home / ".local" / "state"))
+    one = Person(home)
+    yield one
+    one.terminal.press("\x03")
+    one.terminal.close()
+    for run in list_runs():
+        if run.alive and run.holder:
+            end_cluster_of(Path(run.holder.data_dir))
+
+
+def has_work(page: Path) -> bool:
+    steps = steps_of(page.read_text(encoding="utf-8"))
+    return any(isinstance(step, Block) or step.is_run for step in steps)
+
+
+def test_every_command_does_what_the_readme_says(person: Person) -> None:
+    assert has_work(PAGES[0])
+    person.follows(PAGES[0].read_text(encoding="utf-8"))
+    person.runs(Command("python test_example.py"))  # the example in Python works a second time
+
+
+@pytest.mark.long("docs")
+@pytest.mark.parametrize("page", [page for page in PAGES[1:] if has_work(page)], ids=name_of)
+def test_every_command_does_what_the_page_says(person: Person, page: Path) -> None:
+    person.follows(page.read_text(encoding="utf-8"))
+
+
+@pytest.mark.long("docs")
+@pytest.mark.parametrize(
+    "page",
+    [
+        "```console\n$ raftdeck status\n```",
+        "```console\n$ echo one\ntwo\n```",
+        "```console\n$ true  # exit code 6\n```",
+        "```python\nimport nothing\n```",
+        "```python\ndef test_it():\n    assert 0\n```",
+        "In `README.md`:\n\n```diff\n no such line\n+new\n```",
+    ],
+)
+def test_a_wrong_page_fails(person: Person, page: str) -> None:
+    with pytest.raises(AssertionError):
+        person.follows(page)
+
+
+def test_a_wrong_output_is_noticed() -> None:
+    wanted = pattern_of(["kill: n5 killed", "…", "  +1.5 x … y"])
+    assert re.fullmatch(wanted, "kill: n3 killed\nmore\n +22.75 x and y\n")
+    assert not re.fullmatch(wanted, "kill: n3 paused\n +22.75 x and y\n")
+    assert not re.fullmatch(wanted, "kill: n3 killed\n")
+
+
+def test_any_node_may_lead() -> None:
+    wanted = pattern_of(["killed o o o o x  not o"])
+    assert re.fullmatch(wanted, "killed x ^ o o o  not o\n")
+    assert not re.fullmatch(wanted, "killed x ^ o o o  not x\n")

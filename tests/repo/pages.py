@@ -1,0 +1,85 @@
+"""Reads the steps of the README and of the pages in docs/. docs/how-to/write-a-page.md has the rules."""
+
+from __future__ import annotations
+
+import re
+import textwrap
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[2]
+PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
+BLOCK = re.compile(
+    r"(?:`(?P<file>[\w./-]+)`:\n\n)?^```(?P<language>\w*)\n(?P<fenced>(?s:.*?))^```"
+    r"|(?<=\n\n)(?P<indented>(?:    .*\n)+)",
+    re.M,
+)
+PROGRAM = re.compile(
+    r"(\w+=\S+ )*(raftdeck |scripts/|(source )?\.venv/|(python|pytest|pipx?|export|curl|sqlite3) )"
+)
+"""An indented block has commands if one of its lines begins like this. Otherwise it is a table or a drawing."""
+ALWAYS_RUN = ("scripts/demo", "scripts/test")
+"""The build machine runs these two itself."""
+
+
+@dataclass(frozen=True)
+class Command:
+    """A line for the shell, and the lines that the page says will follow."""
+
+    line: str
+    output: tuple[str, ...] = ()
+
+    @property
+    def comment(self) -> str:
+        return self.line.partition(" # ")[2]
+
+    @property
+    def bare(self) -> str:
+        return self.line.partition(" # ")[0].strip()
+
+    @property
+    def is_run(self) -> bool:
+        return not re.search(r"not tested: \S", self.comment) and self.bare not in ALWAYS_RUN
+
+    @property
+    def exit_code(self) -> int:
+        found = re.search(r"exit code (\d+)$", self.comment)
+        return int(found[1]) if found else 0
+
+
+@dataclass(frozen=True)
+class Block:
+    """Text that the reader saves as `file`, applies to it (a diff), or runs (Python without a file)."""
+
+    language: str
+    text: str
+    file: str | None
+
+
+def name_of(page: Path) -> str:
+    return str(page.relative_to(ROOT))
+
+
+def steps_of(text: str) -> Iterator[Command | Block]:
+    """Yield what a reader of the page does, in order."""
+    for found in BLOCK.finditer(text):
+        language, body = (
+            found["language"],
+            found["fenced"] or textwrap.dedent(found["indented"] or ""),
+        )
+        lines = body.replace("\\\n", "").splitlines()
+        if language == "console":
+            for part in re.split(r"^\$ ", "\n".join(lines), flags=re.M)[1:]:
+                line, *output = part.splitlines()
+                yield Command(line, tuple(output))
+        elif language in ("sh", "bash") or (not language and any(map(PROGRAM.match, lines))):
+            yield from (Command(line) for line in lines if line and not line.startswith("#"))
+        elif found["file"] or language == "python":
+            yield Block(language, body, found["file"])
+
+
+def commands_of(page: Path) -> list[Command]:
+    return [
+        step for step in steps_of(page.read_text(encoding="utf-8")) if isinstance(step, Command)
+    ]
