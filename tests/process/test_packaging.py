@@ -75,7 +75,8 @@ def installed(request, wheel: Path, tmp_path_factory: pytest.TempPathFactory) ->
     """A new environment with the wheel and no extra."""
     python, place = find_python(request.param), tmp_path_factory.mktemp("venv")
     probe = [*PIP, "--retries", "0", "index", "versions", "click"]
-    if subprocess.run(probe, capture_output=True, check=False).returncode != 0:
+    variables = os.environ | {"PIP_FIND_LINKS": "", "PIP_NO_CACHE_DIR": "1"}
+    if subprocess.run(probe, env=variables, capture_output=True, check=False).returncode != 0:
         pytest.skip("pip reaches no package index")
     run(python, "-m", "venv", "--without-pip", place, cwd=place)
     install(place, wheel)

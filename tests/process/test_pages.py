@@ -23,8 +23,8 @@ from tests.repo.pages import PAGES, ROOT, Block, Command, name_of, steps_of
 PROMPT = "what next?"
 ASKS = "end the demo and its cluster?"
 COMMAND_S_MAX = 900
-MARKS = r"[\^oxr](?: [\^oxr]){4}"
-"""One per node of a cluster of five."""
+MARKS = r"[\^oxrv,?s](?: [\^oxrv,?s]){4}"
+"""One per node of a cluster of five. Any marks match: any node may lead, or be caught in an election."""
 OTHER_PROGRAMS = re.compile(r"(?:^|\| )(kcat|etcdctl|sqlite3|curl|promtool) ")
 COPIED = ("cluster", "node", "wal", "dashboard", "scripts", "tests", "docs")
 
