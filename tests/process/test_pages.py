@@ -21,7 +21,7 @@ from tests.process.terminal import ALTERNATE_ON, ESCAPES, Terminal
 from tests.repo.pages import PAGES, ROOT, Block, Command, name_of, steps_of
 
 PROMPT = "what next?"
-ASKS = "end the demo and its cluster?"
+ASKS = " and its cluster?"
 COMMAND_S_MAX = 900
 MARKS = r"[\^oxrv,?s](?: [\^oxrv,?s]){4}"
 """One per node of a cluster of five. Any marks match: any node may lead, or be caught in an election."""
