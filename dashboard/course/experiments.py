@@ -129,7 +129,7 @@ def logs_and_cluster(lab: Lab) -> Iterator[str]:
     for row in sorted(rows, key=lambda row: row["value_bytes"]):
         logs, single, grouped = (row[name]["mb_per_s"] for name in ("logs", "per_entry", "grouped"))
         size = f"{row['value_bytes']:,} B"
-        yield f"{row['nodes']} nodes   {size:>15}  {logs:>14,.1f}  {single:>16,.2f}  {grouped:>12,.1f}"
+        yield f"{row['nodes']} nodes   {size:>15}  {logs:>14,.1f}  {single:>16,.3f}  {grouped:>12,.1f}"
     large = max(rows, key=lambda row: (row["value_bytes"], row["nodes"]))
     logs, grouped = large["logs"]["mb_per_s"], large["grouped"]["mb_per_s"]
     yield f"last row: the logs are {logs / grouped:.1f} times as fast as Raft with groups"

@@ -22,7 +22,8 @@ from cluster.client.api import Client
 from cluster.client.types import ClientError
 from cluster.closing import Closing
 from cluster.exits import CommandError, Exit
-from cluster.local import LocalCluster
+from cluster.local import LocalCluster, end_cluster_of
+from cluster.paths import list_runs
 from cluster.spec import ClusterSpec
 from cluster.supervisor.processes import module_environment
 from node.config import NODES_MAX
@@ -31,6 +32,9 @@ PATIENCE_S: Final = 30.0
 """How long the lab waits for something that must happen. It is no measure of speed."""
 SOURCE: Final = "source"
 """If the lab has a directory of this name, commands run the copy of raftdeck that is in it."""
+CLUSTER: Final = "cluster"
+COLUMNS: Final = 78
+"""The width of a command's tables. They must also fit on a slide."""
 KEYS: Final = 1_000
 PAUSE_S: Final = 0.01
 """The writer reuses its keys and pauses after each write, so that a lesson can stay open for hours."""
@@ -111,8 +115,9 @@ class Lab(Closing):
         self._child: subprocess.Popen[str] | None = None
         self._is_interrupted = False
         with contextlib.ExitStack() as opening:
+            opening.callback(self._end_clusters)
             if shape is not None:
-                spec = ClusterSpec(self.name, directory / "cluster", **asdict(shape))
+                spec = ClusterSpec(self.name, directory / CLUSTER, **asdict(shape))
                 self.cluster = opening.enter_context(LocalCluster.launch(spec))
                 self.cluster.wait_ready(PATIENCE_S)
                 client = opening.enter_context(self.cluster.client())
@@ -120,8 +125,15 @@ class Lab(Closing):
             self._open = opening.pop_all()
 
     def close(self) -> None:
-        """End the writer and the cluster."""
+        """End the writer and all clusters."""
         self._open.close()
+
+    def _end_clusters(self) -> None:
+        """End the clusters that the learner has started in the lab's directory."""
+        for run in list_runs():
+            if run.holder and Path(run.holder.data_dir).is_relative_to(self.directory):
+                with contextlib.suppress(CommandError):  # it has just ended
+                    end_cluster_of(Path(run.holder.data_dir))
 
     def place(self) -> Path:
         """Return the path for a new directory."""
@@ -162,7 +174,7 @@ class Lab(Closing):
     def _started(
         self, line: str, output: int | None, errors: int | None = subprocess.STDOUT
     ) -> Iterator[subprocess.Popen[str]]:
-        """Start a command. It knows only this lab's cluster, and a bench writes into this lab."""
+        """Start a command. By default it means this lab's cluster, and a bench writes into this lab."""
         words = [
             found
             for word in shlex.split(line.removeprefix("raftdeck "))
@@ -170,8 +182,12 @@ class Lab(Closing):
         ]
         environment = module_environment([self.directory / SOURCE]) | {
             "RAFTDECK_CLUSTER": self.name,
+            "RAFTDECK_NAME": self.name,
+            "RAFTDECK_DATA": str(self.directory / CLUSTER),
             "XDG_STATE_HOME": str(self.directory),
         }
+        if output is not None:
+            environment["COLUMNS"] = str(COLUMNS)
         with subprocess.Popen(
             [sys.executable, "-P", "-m", "dashboard.cli.main", *words],
             cwd=self.directory, env=environment, text=True, errors="replace",

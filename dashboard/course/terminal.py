@@ -42,7 +42,7 @@ def folded(line: str, width: int) -> list[str]:
 def choices(step: Step) -> str:
     """Say what a prediction looks like."""
     if step.number:
-        return f"a number of {step.unit}" if step.unit else "a number"
+        return f"a number ({step.unit})" if step.unit else "a number"
     return "   ".join(f"[{number}] {choice}" for number, choice in enumerate(step.answers, 1))
 
 

@@ -56,7 +56,7 @@ ALL = list(commands(raftdeck))
 
 def test_the_table_of_verbs_is_the_documented_one():
     documented = (
-        ["demo", "dash", "up", "down", "ls", "rm", "status", "node", "disk", "net", "clock", "file", "faults", "test", "leader", "kv", "dlog", "sql", "archive", "view", "endpoints", "serve", "metrics", "ledger", "snapshot", "recover", "load", "sim", "bench", "claims", "check", "logs", "replay", "export", "mark", "runs", "wal", "doctor", "config", "bundle", "completion"]
+        ["demo", "lesson", "dash", "up", "down", "ls", "rm", "status", "node", "disk", "net", "clock", "file", "faults", "test", "leader", "kv", "dlog", "sql", "archive", "view", "endpoints", "serve", "metrics", "ledger", "snapshot", "recover", "load", "sim", "bench", "claims", "check", "logs", "replay", "export", "mark", "runs", "wal", "doctor", "config", "bundle", "completion"]
     )  # fmt: skip
     assert list(VERBS) == documented
     kv = {path[2] for path, _ in ALL if path[:2] == ("raftdeck", "kv") and len(path) == 3}
@@ -79,7 +79,18 @@ def test_every_verb_helps_with_an_example(path, command):
 
 def test_data_verbs_have_json_and_cluster_verbs_have_cluster():
     without_json = {"logs", "path", "export", "dash", "watch", "serve", "metrics"}
-    without_cluster = {"up", "ls", "rm", "doctor", "path", "check", "claims", "restore", "recover"}
+    without_cluster = {
+        "up",
+        "ls",
+        "rm",
+        "doctor",
+        "path",
+        "check",
+        "claims",
+        "lesson",
+        "restore",
+        "recover",
+    }
     of_runs = {"replay", "export", "runs", "sim"}
     for path, command in ALL:
         if isinstance(command, click.Group):
@@ -237,7 +248,7 @@ def test_every_setting_is_an_option_of_a_verb():
 @pytest.mark.parametrize(
     ("arguments", "words"),
     [
-        (["hug"], "no verb 'hug'; valid are: demo, dash, up, down"),
+        (["hug"], "no verb 'hug'; valid are: demo, lesson, dash, up, down"),
         (
             ["node", "hug", "n1"],
             "no verb 'hug'; valid are: kill, stop, start, restart, pause, resume",

@@ -165,6 +165,14 @@ def test_a_lesson_that_ends_in_an_experiment_leaves_nothing(tmp_path, data, end:
 
 
 @pytest.mark.long("lessons")
+def test_a_cluster_that_the_learner_starts_ends_with_the_lesson(tmp_path: Path) -> None:
+    with Lab(tmp_path) as lab:
+        lab.must("up -n 1 --detach")
+        assert [run.name for run in list_runs() if run.alive] == [lab.name]
+    assert [run for run in list_runs() if run.alive] == []
+
+
+@pytest.mark.long("lessons")
 def test_a_lost_key_of_the_writer_fails_the_lesson(tmp_path: Path) -> None:
     lesson = Lesson("T", "P", "E", (Step(do=("kv del writer/0",)),), cluster=Shape(nodes=1))
     with Lab(tmp_path, lesson.cluster) as lab:
