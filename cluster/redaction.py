@@ -29,6 +29,12 @@ _ROOT: Final = Path(__file__).resolve().parents[1]
 _WORD: Final = re.compile(r"\w+")
 _NUMBER: Final = re.compile(r"[cnt]?[0-9]{1,13}(ms|s)?")
 """As n3, 80ms, or a time in ms since 1970, which has 13 digits."""
+_CHAIN: Final = re.compile(r"(?<![\w:.,-])(?!\d{4}-\d\d-\d\d\b)\+?\d+(?:[ -]\d+){2,}")
+"""Three or more numbers in a row, as of a card or a telephone. A date is none."""
+_ASSIGNED: Final = re.compile(r"(?<=\w=)(?!\d{1,13}\b)\S+")
+_ERROR_NAME: Final = re.compile(r"[A-Z][A-Za-z]{0,40}(Error|Exception)")
+_PRIVATE_KEYS: Final = frozenset({"log"})
+"""The user chooses these values: the names of logs."""
 _QUOTED: Final = re.compile(r"""(?<!\w)(?<!File )b?(['"])(?:\\.|(?!\1).)*(?:\1|$)""", re.M)
 """To the end of the line if the quote is not closed. The file of a traceback is left to `_PATH`."""
 _PATH: Final = re.compile(r"""(?:(?<![\w>])/|<HOME>/)[^\s"',;)]+""")
@@ -54,7 +60,10 @@ class Redactor:
     def document(self, value: Any) -> Any:
         """Return a JSON document with every text cleaned. Its keys are raftdeck's own, and stay."""
         if isinstance(value, dict):
-            return {key: self.document(each) for key, each in value.items()}
+            return {
+                key: GONE if key in _PRIVATE_KEYS and isinstance(each, str) else self.document(each)
+                for key, each in value.items()
+            }
         if isinstance(value, list | tuple):
             return [self.document(each) for each in value]
         return self.text(value) if isinstance(value, str) else value
@@ -64,12 +73,15 @@ class Redactor:
             if place != os.sep:  # the home directory of some service accounts
                 text = re.sub(re.escape(place) + r"(?![\w-])", name, text)
         text = _PATH.sub("<PATH>", _QUOTED.sub(GONE, text))
-        return re.sub(r"\S+", self._if_known, text)
+        return re.sub(r"\S+", self._if_known, _CHAIN.sub(GONE, _ASSIGNED.sub(GONE, text)))
 
     def _if_known(self, found: re.Match[str]) -> str:
         """Judge all between two spaces as a whole: the parts of a secret key may look like words."""
         words = _WORD.findall(found[0])
-        is_known = all(word in self._words or _NUMBER.fullmatch(word) for word in words)
+        is_known = all(
+            word in self._words or _NUMBER.fullmatch(word) or _ERROR_NAME.fullmatch(word)
+            for word in words
+        )
         return found[0] if is_known else GONE
 
 

@@ -155,7 +155,10 @@ class ClusterSpec(NodeSettings):
 def require_extra(extra: str, module: str) -> None:
     """Raise `CommandError` (unfit) unless a module of one of raftdeck's extras is installed."""
     if find_spec(module) is None:
-        text = f"{module} is missing; in raftdeck's directory, run: pip install '.[{extra}]' (or pipx install --force)"
+        text = (
+            f"{module} is missing; in raftdeck's directory, run: pip install '.[{extra}]'"
+            f" (if you use pipx: pipx install --force '.[{extra}]')"
+        )
         raise CommandError(Exit.UNFIT, text)
 
 

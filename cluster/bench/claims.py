@@ -117,6 +117,15 @@ def encode_results(runs: Mapping[str, Measurement]) -> bytes:
     return document.replace(b"},{", b"},\n{") + b"\n"  # a line for each row keeps diffs readable
 
 
+def rows_of(document: dict[str, Any]) -> list[dict[str, Any]]:
+    """Return the rows that rules can ask for: those of a bench, a scenario's run, or a lesson's answers."""
+    if "runs" in document:
+        return [{k: v for k, v in run.items() if k != "report"} for run in document["runs"]]
+    if "lessons" in document:
+        return [answer for answers in document["lessons"].values() for answer in answers]
+    return [*document["rows"], *document["ratios"], {"section": "machine", **document["machine"]}]
+
+
 def judge(claim: Claim, measurement: Measurement | None, failure: str = "") -> Finding:
     """Apply the rule of a claim. `failure` tells why there is no measurement."""
     if claim.run and measurement is None:
@@ -128,7 +137,7 @@ def judge(claim: Claim, measurement: Measurement | None, failure: str = "") -> F
             names[name] = _evaluate(expression, names)
         is_reproduced = _evaluate(claim.reproduced or "False", names)
         is_refuted = _evaluate(claim.refuted or "False", names)
-    except (_MissingError, ZeroDivisionError) as error:
+    except (_MissingError, ZeroDivisionError, TypeError) as error:
         reason = f"The run gave no figure: {error}. {table().run[claim.run].peers}"
         return Finding(claim, Verdict.NOT_MEASURED, "", reason.strip(), measurement)
     assert not (is_reproduced and is_refuted), f"both rules of {claim.name} hold"

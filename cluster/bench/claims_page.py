@@ -10,7 +10,9 @@ from typing import Any, Final
 
 import msgspec
 
-from cluster.bench.claims import Claim, Finding, Measurement, Verdict
+from cluster.bench.claims import Claim, Finding, Measurement, Verdict, judge, rows_of, table
+from cluster.bench.page import Section
+from cluster.bench.report import BenchReport
 
 _INTRODUCTION: Final = """\
 # The claims of the source documents
@@ -54,6 +56,19 @@ def tally(found: Sequence[Finding]) -> str:
     """Return the number of rows with each verdict."""
     counts = Counter(finding.verdict for finding in found)
     return ", ".join(f"{counts[verdict]} {verdict}" for verdict in Verdict if counts[verdict])
+
+
+def as_section(run: str, report: BenchReport, needs: str) -> Section:
+    """Judge the claims of a run by a bench's own report. `needs` says what the other claims need."""
+    measurement = Measurement("", "", None, 0, (0, 0), {}, rows_of(report.document()))
+    found = [judge(claim, measurement) for claim in table().claim if claim.run == run]
+    judged = [one for one in found if one.verdict is not Verdict.NOT_MEASURED]
+    texts = [
+        f"{x.verdict.upper()}: {x.claim.sentence} {x.figure} {x.reason}".strip() for x in judged
+    ]
+    if len(judged) < len(found):
+        texts.append(f"This run cannot judge {len(found) - len(judged)} further claims. {needs}")
+    return Section("The paper's claims", texts)
 
 
 def as_text(found: Sequence[Finding], width: int) -> str:

@@ -176,11 +176,11 @@ def _ratios(rows: Sequence[dict[str, Any]]) -> list[Ratio]:
         ),
         judge("mapped_vs_chunks", quotient(cost["read in chunks"], cost["read mapped"]), None),
         judge("sync_cost_here", quotient(cost["sync per entry"], cost["no sync"]), None),
-        judge("sync_cost_in_seed_4", 107_601 / 2_931, None),
+        judge("sync_cost_claimed", 107_601 / 2_931, None),
     ]
 
 
-_COLUMNS: Final = ("", "µs/ENTRY", "SYNCS", "MB/S", "SEED 4, µs/ENTRY")
+_COLUMNS: Final = ("", "µs/ENTRY", "SYNCS", "MB/S", "CLAIMED µs/ENTRY")
 
 
 def table(report: BenchReport) -> str:

@@ -100,7 +100,6 @@ class Player:
             yield from self._until(lambda: False, 0.1)  # an election may be under way
         if step.expect and (problem := (yield from self._expect(step.expect))):
             return Verdict.UNKNOWN if step.expect == "strike" else Verdict.FAIL, problem
-        self._say(step.then)
         return None
 
     def _do(self, step: Step, number: int) -> None:

@@ -110,8 +110,6 @@ class Step(_Table, frozen=True):
     expect: str = ""
     optional: bool = False
     """Whether other faults may keep this one from striking."""
-    then: str = ""
-    """What the presenter says afterwards."""
 
 
 class Scenario(_Table, frozen=True):

@@ -59,7 +59,7 @@ def steps_for(nodes: int) -> tuple[Step, ...]:
     steps = []
     for step in tour.step:
         verb, selector, options = parse_command(step.do)
-        assert not any((options, step.name, step.then)), "the demo would ignore these"
+        assert not any((options, step.name)), "the demo would ignore these"
         halts = step.expect == "no writes"
         steps.append(Step(step.at / tour.seconds, verb.name, selector, step.say, halts))
     return tuple(steps)

@@ -17,6 +17,16 @@ groups:
         annotations:
           summary: "Group {{ $labels.group }} of {{ $labels.instance }} cannot commit writes. Run: raftdeck status"
 
+      - alert: RaftdeckNoProgress
+        # All nodes can look healthy while heartbeats arrive and entries do not.
+        expr: >-
+          max without (node) (raftdeck_raft_last_index) > max without (node) (raftdeck_raft_commit_index)
+          and max without (node) (changes(raftdeck_raft_commit_index[30s])) == 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "Group {{ $labels.group }} of {{ $labels.instance }} has entries that it does not commit."
+
       - alert: RaftdeckNoMargin
         # A group of one or two voters never has a margin.
         expr: >-

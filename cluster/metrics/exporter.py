@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import re
 import sys
 import threading
 from http import HTTPStatus
@@ -35,6 +36,9 @@ ASK_S: Final = 3.0
 """How long the supervisor may take for a frame. Prometheus waits 10 s by default."""
 IDLE_S: Final = 5.0
 """A client that sends or reads nothing for this time loses its connection and its thread."""
+CONNECTIONS_MAX: Final = 128
+"""Each has a thread. Several Prometheus servers with 16 targets each fit."""
+_LOOPBACK: Final = re.compile(r"(127(\.[0-9]+){3}|localhost|\[::1\])(:[0-9]+)?")
 
 Page = tuple[HTTPStatus, str, bytes]
 """Status, type of content, and content."""
@@ -78,6 +82,10 @@ class _Exporter(ThreadingHTTPServer):
     def __init__(self, cluster: LocalCluster, address: tuple[str, int]) -> None:
         super().__init__(address, _Request)
         self._cluster, self._lock = cluster, threading.Lock()
+        self.is_private = self.socket.getsockname()[0].startswith("127.")
+
+    def verify_request(self, request: object, client_address: object) -> bool:
+        return threading.active_count() < CONNECTIONS_MAX
 
     def page(self, path: str, address: str) -> Page:
         try:
@@ -99,7 +107,11 @@ class _Request(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         own = "{}:{}".format(*self.connection.getsockname())
         path = self.path.partition("?")[0]
-        status, kind, content = self.server.page(path, self.headers.get("Host", own))
+        host = self.headers.get("Host", own)
+        if self.server.is_private and not _LOOPBACK.fullmatch(host):  # DNS rebinding
+            self.send_error(HTTPStatus.FORBIDDEN, "wrong Host: use 127.0.0.1 or localhost")
+            return
+        status, kind, content = self.server.page(path, host)
         self.send_response(status)
         self.send_header("Content-Type", kind)
         self.send_header("Content-Length", str(len(content)))

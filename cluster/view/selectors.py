@@ -127,9 +127,9 @@ def _term(
         if group < frame.groups:
             return [_leader(frame, group)], ""
     elif term == "random":
-        return _random(frame, candidates, seed)
+        return _random(frame, candidates, seed, term)
     elif term == "follower":
-        return _random(frame, tuple(_followers(frame)), seed)
+        return _random(frame, tuple(_followers(frame)), seed, term)
     elif term in _SETS:
         found = _SETS[term](frame)
         if not found:
@@ -141,14 +141,14 @@ def _term(
 
 
 def _random(
-    frame: ClusterFrame, candidates: tuple[int, ...] | None, seed: int | None
+    frame: ClusterFrame, candidates: tuple[int, ...] | None, seed: int | None, term: str
 ) -> tuple[list[int], str]:
     pool = sorted(_UP(frame) if candidates is None else candidates)
     if not pool:
-        raise CommandError(Exit.FAILED, "selector 'random': there is no node to draw from")
+        raise CommandError(Exit.FAILED, f"selector {term!r}: there is no node to draw from")
     drawn_from = random.SystemRandom().randrange(1 << 32) if seed is None else seed
     node = random.Random(drawn_from).choice(pool)
-    return [node], f"random picked n{node} (--seed {drawn_from})"
+    return [node], f"{term} picked n{node} (--seed {drawn_from})"
 
 
 def _leader(frame: ClusterFrame, group: int) -> int:

@@ -225,7 +225,7 @@ def replication_command(
 @click.option("--quick", is_flag=True, help="3 and 5 nodes, 3 rounds: under 2 minutes.")
 @click.option("--dash", is_flag=True, help="Draw the curves while they are measured.")
 @click.option("--programs", is_flag=True, help="Only run the paper's two programs: a second.")
-@_numbers_option("--nodes", NODES_MAX, "Cluster sizes; verdicts need two. [3,5,7,9,11]")
+@_numbers_option("--nodes", NODES_MAX, "Cluster sizes; verdicts need 3 and 11. [3,5,7,9,11]")
 @rounds_option
 @_amount_option("--seconds", 0.1, 30, "Length of a turn. [0.4]")
 @html_option
@@ -241,6 +241,7 @@ def paper_command(
     paper's nine tables beside the results, and a verdict on each sentence of its conclusion. It takes
     about 5 minutes, and needs 30 GB of free disk space.
     """
+    from cluster.bench.claims_page import as_section
     from cluster.bench.paper.run import Settings, smr_vs_wal
     from cluster.bench.paper.tables import sections
     from dashboard.cli.dash import look_of, require_terminal
@@ -257,7 +258,11 @@ def paper_command(
             report = PaperApp(look).show(settings, note)
         else:
             report = smr_vs_wal(settings, note)
-    return conclude_page(report, sections(report), html, as_json=as_json)
+    needs = "The paper compares 3 with 11 nodes: add --nodes 3,7,11"
+    is_comparable = (settings.nodes[:1], settings.nodes[-1:]) == ((3,), (11,))
+    judged = report if is_comparable else replace(report, rows=report.section("programs"))
+    found = [*sections(report), as_section("smr-vs-wal", judged, needs)]
+    return conclude_page(report, found, html, as_json=as_json)
 
 
 @verb(
@@ -526,14 +531,14 @@ def _conclude(report: BenchReport, rows: str, *, as_json: bool) -> int:
 
 
 @contextlib.contextmanager
-def scratch(data: Path | None, purpose: str = "bench") -> Iterator[Path]:
+def scratch(data: Path | None) -> Iterator[Path]:
     """Give a new directory below `data` (or the state directory); it is gone afterwards."""
     from cluster.paths import default_data_dir
 
     parent = (data or default_data_dir("x").parent.parent).absolute()
     try:
         parent.mkdir(parents=True, exist_ok=True)
-        directory = Path(tempfile.mkdtemp(prefix=f"{purpose}-", dir=parent))
+        directory = Path(tempfile.mkdtemp(prefix="bench-", dir=parent))
     except OSError as error:
         raise CommandError(
             Exit.UNFIT, f"{parent}: {error.strerror}; give --data another directory"
@@ -541,7 +546,7 @@ def scratch(data: Path | None, purpose: str = "bench") -> Iterator[Path]:
     try:
         yield directory
     except KeyboardInterrupt:
-        note("interrupted: there is no report" if purpose == "bench" else "\ninterrupted")
+        note("interrupted: there is no report")
         raise
     finally:
         shutil.rmtree(directory, ignore_errors=True)

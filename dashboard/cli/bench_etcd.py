@@ -45,6 +45,7 @@ def engines_command(
 
     It takes about 10 minutes. No other program should write to the disk meanwhile.
     """
+    from cluster.bench.claims_page import as_section
     from cluster.bench.engines.run import PEERS, Settings, engines
     from cluster.bench.engines.tables import Tables
 
@@ -52,7 +53,8 @@ def engines_command(
         settings = Settings(directory, 2048, 1) if quick else Settings(directory)
         names = ENGINES + PEERS if peers else ENGINES
         report = engines(replace(settings, names=names, **only_given(options)), note)
-    return conclude_page(report, Tables(report).sections(), html, as_json=as_json)
+    found = [*Tables(report).sections(), as_section("engines", report, "They need --peers.")]
+    return conclude_page(report, found, html, as_json=as_json)
 
 
 @verb(

@@ -16,14 +16,14 @@ from dashboard.cli.support import json_option, note, print_json, verb
 
 if TYPE_CHECKING:
     from cluster.bench.claims import Measurement
-    from cluster.bench.claims_run import Runner
+    from dashboard.cli.claims_run import Runner
 
 _FILE = click.Path(path_type=Path, dir_okay=False)
 
 
 @verb(
     "claims",
-    example="raftdeck claims\nraftdeck claims --run --quick cwal\n"
+    example="raftdeck claims --verdict refuted\nraftdeck claims --run --quick cwal\n"
     "raftdeck claims --run --quick --out mine.json\nraftdeck claims --results mine.json dlog --json",
 )
 @click.argument("source", default="", metavar="[SOURCE]")
@@ -38,6 +38,11 @@ _FILE = click.Path(path_type=Path, dir_okay=False)
 @click.option(
     "--markdown", type=_FILE, callback=new_file, help="Also write all claims to this page."
 )
+@click.option(
+    "--verdict",
+    type=click.Choice(["reproduced", "refuted"]),
+    help="Show only claims with this verdict.",
+)
 @data_option
 @json_option
 def claims_command(
@@ -51,8 +56,8 @@ def claims_command(
     Exit codes: 0 every claim has a verdict, 3 a claim was not measured.
     """
     from cluster.bench import claims, claims_page
-    from cluster.bench.claims_run import Runner
     from cluster.bench.report import commit
+    from dashboard.cli.claims_run import Runner
 
     every = claims.table().claim
     chosen = [claim for claim in every if source.lower() in claim.source.lower()]
@@ -75,11 +80,12 @@ def claims_command(
     else:
         runs = stored = claims.read_results(given["results"] or claims.SHIPPED)
     found = claims.findings(chosen, runs, failures)
+    shown = [finding for finding in found if given["verdict"] in (None, finding.verdict)]
     if as_json:
-        print_json(claims_page.as_document(found))
+        print_json(claims_page.as_document(shown))
     else:
         width = min(110, max(60, shutil.get_terminal_size().columns))
-        click.echo(claims_page.as_text(found, width))
+        click.echo(claims_page.as_text(shown, width))
     if markdown:
         _write(markdown, claims_page.as_markdown(claims.findings(every, stored, {})).encode())
     is_complete = all(finding.verdict is not claims.Verdict.NOT_MEASURED for finding in found)
@@ -91,7 +97,7 @@ def _measure(
 ) -> tuple[dict[str, Measurement], dict[str, str]]:
     """Return the new measurements, and the reasons of the failed ones. Add the good ones to `stored` and `out`."""
     from cluster.bench.claims import encode_results, table
-    from cluster.bench.claims_run import lost_claims
+    from dashboard.cli.claims_run import lost_claims
 
     runs, failures = {}, {}
     for number, name in enumerate(names, 1):

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from cluster.exits import CommandError, Exit
-from dashboard.cli import offers
+from dashboard.cli import completers
 from dashboard.cli.support import cluster_option, note, verb
 
 if TYPE_CHECKING:
@@ -27,10 +27,10 @@ TICKS_FAR: Final = 4
     example="raftdeck dash\nraftdeck dash --cluster t --readonly\nraftdeck dash --ascii --light\n"
     "raftdeck dash --replay deck@1",
 )
-@click.argument("name", required=False, metavar="[CLUSTER]", shell_complete=offers.clusters)
+@click.argument("name", required=False, metavar="[CLUSTER]", shell_complete=completers.clusters)
 @cluster_option
 @click.option(
-    "--replay", metavar="RUN", shell_complete=offers.clusters,
+    "--replay", metavar="RUN", shell_complete=completers.clusters,
     help="Open a recording instead of a running cluster: a cluster's name, NAME@2 for the second of"
     " its runs, a data directory, or one file.",
 )  # fmt: skip

@@ -14,7 +14,7 @@ from typing import IO, TYPE_CHECKING, Any, Final
 import click
 
 from cluster.exits import CommandError, Exit
-from dashboard.cli import offers
+from dashboard.cli import completers
 from dashboard.cli.recordings import RUN_HELP, open_recording
 from dashboard.cli.support import note, verb
 
@@ -34,7 +34,7 @@ PAST_MS: Final = 120_000
     "raftdeck export deck@1 --cast - --size 100x30 --idle-time-limit 2 > film.cast\n"
     "raftdeck export deck --jsonl frames.jsonl",
 )
-@click.argument("run", shell_complete=offers.clusters)
+@click.argument("run", shell_complete=completers.clusters)
 @click.option(
     "--jsonl",
     type=click.Path(path_type=Path),

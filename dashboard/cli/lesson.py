@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-import importlib.metadata
-import re
+import os
 import signal
 import sys
 from collections.abc import Iterator, Sequence
@@ -182,27 +181,24 @@ def _lab(lesson: Lesson, data: Path | None) -> Iterator[Lab]:
     _require(lesson)
     before = signal.signal(signal.SIGHUP, signal.default_int_handler)
     try:
-        with scratch(data, "lesson") as directory, Lab(directory, lesson.cluster) as lab:
+        with scratch(data) as directory, Lab(directory, lesson.cluster) as lab:
             if machine(directory)["file_system"] in ("tmpfs", "ramfs"):
                 note(
                     f"{directory.parent}: in memory, where fsync costs nothing; --data names a disk"
                 )
+            if (load := os.getloadavg()[0]) > 2 * (os.cpu_count() or 1):
+                note(f"this machine is busy (load {load:.0f}): times and speeds will vary a lot")
             yield lab
     finally:
         signal.signal(signal.SIGHUP, before)
 
 
 def _require(lesson: Lesson) -> None:
-    """Check that the packages of the lesson's extras are installed."""
-    for line in importlib.metadata.requires("raftdeck") or ():
-        package, _, marker = line.partition(";")
-        for extra in lesson.needs:
-            if marker.replace('"', "'").strip() == f"extra == '{extra}'":
-                try:
-                    importlib.metadata.distribution(re.split(r"[^\w.-]", package)[0])
-                except importlib.metadata.PackageNotFoundError:
-                    why = f"{lesson.name} needs the extra [{extra}]: pip install '.[{extra}]'"
-                    raise CommandError(Exit.UNFIT, why) from None
+    from cluster.spec import require_extra
+    from dashboard.course.lesson import EXTRAS
+
+    for extra in lesson.needs:
+        require_extra(extra, EXTRAS[extra])
 
 
 def _judge(answers: Sequence[Answer]) -> int:

@@ -10,7 +10,7 @@ from typing import BinaryIO, Final
 import click
 
 from cluster.exits import CommandError, Exit
-from dashboard.cli import offers
+from dashboard.cli import completers
 from dashboard.cli.support import attach, cluster_option, verb
 
 TAIL_BYTES_MAX: Final = 8 << 20
@@ -18,7 +18,7 @@ FOLLOW_S: Final = 0.2
 
 
 @verb("logs", example="raftdeck logs n2 -n 50\nraftdeck logs -f\nraftdeck logs down -n 100")
-@click.argument("selector", default="all", metavar="[NODE]", shell_complete=offers.selectors)
+@click.argument("selector", default="all", metavar="[NODE]", shell_complete=completers.selectors)
 @click.option(
     "-n",
     "--lines",

@@ -13,7 +13,7 @@ from cluster.actions import ACTIONS, ACTIONS_BY_NAME, Action, ActionResult, Grou
 from cluster.options import OPTIONS
 from cluster.view.selectors import describe_selectors
 from cluster.view.tables import headline, obstacles
-from dashboard.cli import offers
+from dashboard.cli import completers
 from dashboard.cli.support import (
     CONTEXT,
     LazyGroup,
@@ -49,7 +49,7 @@ def _command(action: Action) -> Verb:
     """Make the verb of an action."""
     usual: dict[str, Any] = {"default": "all"} if action.word == "heal" else {}
 
-    @click.argument("selector", shell_complete=offers.selectors, **usual)
+    @click.argument("selector", shell_complete=completers.selectors, **usual)
     @click.option("--seed", type=int, metavar="N", help="Seed for every random choice.")
     @cluster_option
     @json_option

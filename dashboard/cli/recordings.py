@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from cluster.exits import CommandError, Exit
-from dashboard.cli import offers
+from dashboard.cli import completers
 from dashboard.cli.support import (
     CONTEXT,
     LazyGroup,
@@ -80,7 +80,7 @@ def open_recording(run: str) -> Recording:
     "replay",
     example="raftdeck replay deck\nraftdeck replay deck@1 --speed 10\nraftdeck replay DIR --json",
 )
-@click.argument("run", shell_complete=offers.clusters)
+@click.argument("run", shell_complete=completers.clusters)
 @click.option(
     "--speed", type=click.FloatRange(0), default=0.0, metavar="X",
     help="1: original speed; 2: twice as fast; 0: without waiting. [0]",
@@ -179,7 +179,7 @@ def _all_runs(cluster: str | None) -> list[tuple[str, Path, RunSummary]]:
 
 
 @verb("ls", example="raftdeck runs ls\nraftdeck runs ls deck --json")
-@click.argument("cluster", shell_complete=offers.clusters, required=False)
+@click.argument("cluster", shell_complete=completers.clusters, required=False)
 @json_option
 def ls(cluster: str | None, as_json: bool) -> None:
     """List the recorded runs of one cluster, or of all clusters."""
@@ -216,7 +216,7 @@ def _moment(unix_ms: int) -> str:
 
 
 @verb("show", example="raftdeck runs show deck\nraftdeck runs show deck@1 --json")
-@click.argument("run", shell_complete=offers.clusters)
+@click.argument("run", shell_complete=completers.clusters)
 @json_option
 def show(run: str, as_json: bool) -> None:
     """Show a recorded run: its duration, its size, and the events by kind."""
@@ -248,7 +248,7 @@ def show(run: str, as_json: bool) -> None:
 
 
 @verb("prune", example="raftdeck runs prune deck\nraftdeck runs prune deck --keep 0")
-@click.argument("cluster", shell_complete=offers.clusters)
+@click.argument("cluster", shell_complete=completers.clusters)
 @click.option(
     "--keep", type=click.IntRange(0), default=1, metavar="N", help="Keep the N newest runs. [1]"
 )

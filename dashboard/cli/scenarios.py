@@ -23,7 +23,7 @@ from cluster.chaos.scenario import (
 )
 from cluster.check.verdict import Verdict
 from cluster.exits import CommandError, Exit
-from dashboard.cli import offers
+from dashboard.cli import completers
 from dashboard.cli.support import attach, json_option, note, print_json, verb
 from node.config import ENGINES, NODES_MAX
 
@@ -38,7 +38,9 @@ if TYPE_CHECKING:
     "raftdeck test all --junit results.xml\nraftdeck test random --seconds 900\n"
     "raftdeck test mine.toml --simulated --repeat 100",
 )
-@click.argument("wanted", nargs=-1, metavar="NAME|FILE|all ...", shell_complete=offers.scenarios)
+@click.argument(
+    "wanted", nargs=-1, metavar="NAME|FILE|all ...", shell_complete=completers.scenarios
+)
 @click.option("--list", "listing", is_flag=True, help="List the scenarios that come with raftdeck.")
 @click.option(
     "--nodes", "-n", "size", type=click.IntRange(1, NODES_MAX), metavar="N", help="Number of nodes."
@@ -83,7 +85,7 @@ if TYPE_CHECKING:
     "-c",
     "running",
     metavar="NAME|DIR",
-    shell_complete=offers.clusters,
+    shell_complete=completers.clusters,
     help="Break this running cluster, and write test keys to it. [a new one]",
 )
 @click.option(

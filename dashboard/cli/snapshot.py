@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from cluster.exits import CommandError, Exit
-from dashboard.cli import offers
+from dashboard.cli import completers
 from dashboard.cli.log_files import WatchedFilesystem
 from dashboard.cli.support import (
     CONTEXT,
@@ -183,7 +183,7 @@ for _verb in (save, restore, status):
 
 
 @verb("recover", example="raftdeck recover deck\nraftdeck recover ./deck -n 3 --yes")
-@click.argument("cluster", metavar="NAME|DIR", shell_complete=offers.clusters)
+@click.argument("cluster", metavar="NAME|DIR", shell_complete=completers.clusters)
 @click.option("-n", "--nodes", type=int, metavar="N", help="Number of nodes. [as many as before]")
 @yes_option
 @json_option

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from dashboard.cli import offers
+from dashboard.cli import completers
 from dashboard.cli.support import confirm_removal, json_option, note, print_json, verb, yes_option
 
 if TYPE_CHECKING:
@@ -75,7 +75,7 @@ def _described(found: StoredCluster) -> dict[str, Any]:
 
 @verb("rm", example="raftdeck rm deck\nraftdeck rm demo-0102-030405 ./deck --yes")
 @click.argument(
-    "clusters", nargs=-1, required=True, metavar="NAME|DIR…", shell_complete=offers.clusters
+    "clusters", nargs=-1, required=True, metavar="NAME|DIR…", shell_complete=completers.clusters
 )
 @yes_option
 @json_option

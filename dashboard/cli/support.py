@@ -21,7 +21,7 @@ import click
 from click.shell_completion import CompletionItem
 
 from cluster.exits import CommandError, Exit
-from dashboard.cli import offers
+from dashboard.cli import completers
 from node.assertions import NO_ASSERTIONS
 
 if TYPE_CHECKING:
@@ -234,7 +234,7 @@ def setting_option(name: str, *short: str) -> Callable[[_Function], _Function]:
         type=kind,
         metavar=setting.metavar or None,
         envvar=setting.variable,
-        shell_complete=offers.clusters if name in ("cluster", "name") else None,
+        shell_complete=completers.clusters if name in ("cluster", "name") else None,
         help=f"{setting.help} [{setting.default}]",
     )
 

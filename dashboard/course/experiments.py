@@ -112,7 +112,8 @@ def disk_failures(
         heapq.heapreplace(ends, ends[0] + draws.expovariate(per_hour))
         failures += 1
     yield f"one simulated year: {failures:,} of {disks:,} disks failed and were replaced"
-    yield f"simulated: a failure every {HOURS_PER_YEAR / max(1, failures):,.1f} hours"
+    if failures:
+        yield f"simulated: a failure every {HOURS_PER_YEAR / failures:,.1f} hours"
     yield f"Little's law: W / L = {1 / per_hour:,.0f} hours / {disks:,} = {1 / per_hour / disks:,.1f} hours"
 
 
@@ -169,12 +170,19 @@ def copy_source(lab: Lab) -> Iterator[str]:
     yield f"raftdeck was copied to {lab.directory / SOURCE}"
 
 
-def edit(lab: Lab, file: str, old: str, new: str) -> Iterator[str]:
+def edit(
+    lab: Lab,
+    file: Annotated[str, Meta(pattern=r"^[^\x00]+$")],
+    old: Annotated[str, Meta(min_length=1)],
+    new: str,
+) -> Iterator[str]:
     """Replace a text in a file of the lab."""
     path = (lab.directory / file).resolve()
-    content = path.read_bytes() if path.is_relative_to(lab.directory.resolve()) else b""
+    if not path.is_relative_to(lab.directory.resolve()):
+        raise CommandError(Exit.USAGE, f"edit: {file} is outside of the lesson's directory")
+    content = path.read_bytes()
     if old.encode() not in content:
-        raise CommandError(Exit.FAILED, f"the lab has no file {file} with the text {old!r}")
+        raise CommandError(Exit.FAILED, f"edit: {file} does not have the text {old!r}")
     path.write_bytes(content.replace(old.encode(), new.encode(), 1))
     yield from (f"{file}:", f"- {old}", f"+ {new}")
 

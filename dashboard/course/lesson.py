@@ -29,6 +29,8 @@ from node.config import ENGINES
 LESSONS: Final = Path(__file__).parent / "lessons"
 """A file is named `NN-name.toml`. The number is its place in the course."""
 FILE_BYTES_MAX: Final = 1 << 20
+EXTRAS: Final = {"engines": "lmdb", "analytics": "datafusion", "compression": "zstandard"}
+"""What a lesson can need, and a module that shows whether it is installed."""
 
 
 class Step(Struct, frozen=True, forbid_unknown_fields=True):
@@ -125,10 +127,12 @@ def load(path: Path) -> Lesson:
 def _check(lesson: Lesson) -> None:
     if lesson.cluster is not None and lesson.cluster.engine not in ENGINES:
         raise ValueError(f"engine: valid are {', '.join(ENGINES)}")
+    if not EXTRAS.keys() >= set(lesson.needs):
+        raise ValueError(f"needs: valid are {', '.join(EXTRAS)}")
     for number, step in enumerate(lesson.step, 1):
         try:
             _check_step(step, lesson)
-        except (ValueError, re.error) as error:
+        except (ValueError, OverflowError, re.error) as error:
             raise ValueError(f"step {number}: {error}") from None
 
 

@@ -186,6 +186,10 @@ def compare(
             f"{name:<{width}}  {median.rate:>9,.0f}  {spread:>15}  {median.syncs:>5}"
             f"  {median.calls:>5}  {median.rate / medians[0].rate:>6.1f}  {bar}"
         )
+    first, *others = found
+    low, high = min(found[first]).rate, max(found[first]).rate
+    if alike := [x for x in others if min(found[x]).rate <= high and low <= max(found[x]).rate]:
+        yield f"the range of {first} overlaps, so this run shows no difference for: {', '.join(alike)}"
 
 
 def cache(lab: Lab, rows: Policies) -> Iterator[str]:

@@ -125,10 +125,10 @@ class Learner:
         """Run the commands that the learner types, until an empty line."""
         if not self._waits:
             return
-        self.say("Type commands of raftdeck here; --help lists them. Only Enter ends the lesson.")
+        self.say("Type commands of raftdeck here; help lists them. Only Enter ends the lesson.")
         while line := self.read("raftdeck> "):
             try:
-                lab.hand_over(line)
+                lab.hand_over("--help" if line == "help" else line)
             except ValueError as error:  # a quotation mark is missing
                 click.echo(f"Error: {error}", err=True)
         click.echo()

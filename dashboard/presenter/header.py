@@ -98,7 +98,10 @@ def _leader(frame: ClusterFrame, picture: Picture, group: int) -> list[Span]:
     leader = frame.leader(group)
     if leader is None:
         since = picture.history.leaderless_before(picture.now_ms + 1, group)
-        age = "" if since is None else f" for {duration(picture.now_ms - since)}"
+        age = ""
+        if since is not None:
+            before = picture.history.between(picture.now_ms - 60_000, since - 1)
+            age = f" for {'' if before else '>'}{duration(picture.now_ms - since)}"
         return [(f"NO LEADER{age}", "bad")]
     state = frame.node(leader).group(group)
     assert state is not None

@@ -344,7 +344,7 @@ def _timer(seen: _Seen) -> Span:
     if state is None or snapshot is None or not seen.part.fresh:
         return UNKNOWN, "dim"
     if state.quiescent:
-        return "rests", "dim"
+        return "quiet", "dim"  # "quiescent" does not fit
     if state.role == "leader":
         return "beats", "dim"
     if state.timer_ns < 0 or snapshot.election_timeout_ns <= 0:

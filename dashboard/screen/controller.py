@@ -56,7 +56,7 @@ class Controller(TimeTravel):
         self.answer: Answer | None = None
         self.requests: list[str] = []
         """What only the app can do: "leave", "screenshot", "theme", "redraw"."""
-        self.closed: Mapping[str, str] = {}
+        self.refused: Mapping[str, str] = {}
         """Commands that this dashboard refuses, with the reason."""
         self.actions = tuple(action for action in actions if not action.arguments)
         self._keyed = tuple(action for action in actions if action.key)
@@ -135,7 +135,7 @@ class Controller(TimeTravel):
         )
 
     def _offered(self, page: Page) -> tuple[Key, ...]:
-        return tuple(key for key in keys_on(page, self.features) if key.command not in self.closed)
+        return tuple(key for key in keys_on(page, self.features) if key.command not in self.refused)
 
     @property
     def leader(self) -> int | None:
@@ -218,8 +218,8 @@ class Controller(TimeTravel):
 
     def run(self, key: Key) -> None:
         """Run the command of a key in the table."""
-        if key.command in self.closed:
-            self.say(self.closed[key.command])
+        if key.command in self.refused:
+            self.say(self.refused[key.command])
             return
         getattr(self, f"_do_{key.command}")()
         if self.frame is not None:  # the command may have moved to a time with other members
@@ -474,7 +474,7 @@ class Controller(TimeTravel):
         if first == "mark" and rest:
             self._mark(rest)
             return
-        if first == "group" and rest.isdigit():
+        if first == "group" and rest.isdecimal():
             self._select_group(int(rest))
             return
         command = name.replace(" ", "_")

@@ -17,12 +17,12 @@ def entries_for(
     """Return (name, explanation) of every match. Verbs apply to `target`, unless another one is typed."""
     found: list[tuple[str, str]] = []
     words = typed.lower().split()
-    if len(words) == 2 and words[0] == "group" and words[1].isdigit():
+    if len(words) == 2 and words[0] == "group" and words[1].isdecimal():
         found.append((f"group {words[1]}", "show this group"))
     if len(words) == 2 and words[0] == "seek" and clock_ms(words[1]) is not None:
         found.append((f"seek {words[1]}", "to this time of the event list's clock"))
     if len(words) > 1 and words[0] == "mark":
-        found.append((typed.strip(), "put this mark here"))
+        found.append((f"mark {typed.split(maxsplit=1)[1].strip()}", "put this mark here"))
     rest = typed.split()[1:]
     if rest and words[0] in get_args(Group):  # as on the command line: net delay n2 --by 80ms
         words, rest = [f"{words[0]}-{words[1]}".removeprefix("node-"), *words[2:]], rest[1:]

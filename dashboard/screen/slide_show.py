@@ -14,7 +14,6 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from cluster.closing import Closing
-from cluster.exits import CommandError
 from dashboard.course.lab import Lab
 from dashboard.course.lesson import Lesson, Step
 from dashboard.course.player import Answer, Tone, play
@@ -40,7 +39,7 @@ class SlideShow(Closing):
     def __init__(self, lesson: Lesson, lab: Lab) -> None:
         """Begin to play. From now on, only the thread of the show uses `lab`."""
         self.answers: list[Answer] = []
-        self.error: CommandError | None = None
+        self.error: Exception | None = None
         self._lesson, self._lab = lesson, lab
         self._width = max(40, min(WIDTH_MAX, shutil.get_terminal_size().columns - 2))
         self._changed = threading.Condition()
@@ -127,7 +126,7 @@ class SlideShow(Closing):
             with contextlib.suppress(KeyboardInterrupt):  # the presenter has left
                 for answer in play(self._lesson, self._lab, self):
                     self.answers.append(answer)
-        except CommandError as error:
+        except Exception as error:  # the screen's thread raises it again
             if self._state != "closing":
                 self.error = error
                 self.say(f"The lesson ends here: {error}", "warning")

@@ -20,12 +20,12 @@ from dashboard.screen.runner import LiveRunner
 from dashboard.sources.live import LiveSource
 from node.lifeline import die_with_parent
 
-ALWAYS_CLOSED: Final = {
+ALWAYS_REFUSED: Final = {
     "sql": "no SQL in a browser: a query can read any file of the host",
     "screenshot": "no screenshot from a browser: it would write a file on the host",
 }
 """Commands of `dashboard.screen.keys` that no tab runs, with the reason."""
-READ_ONLY_CLOSED: Final = ALWAYS_CLOSED | {
+READ_ONLY_REFUSED: Final = ALWAYS_REFUSED | {
     "wal": "read-only: the WAL microscope reads files of the host; it needs serve --allow-faults"
 }
 
@@ -39,12 +39,12 @@ def show(run_dir: Path, mode: str) -> None:
     with contextlib.ExitStack() as stack:
         source = stack.enter_context(contextlib.closing(LiveSource(run_dir)))
         look = look_of(ascii_only=False, light=False, hz=None, data_dir=None)
-        runner, closed = None, READ_ONLY_CLOSED
+        runner, refused = None, READ_ONLY_REFUSED
         if mode == "faults":
             runner = stack.enter_context(contextlib.closing(LiveRunner(run_dir)))
-            look, closed = replace(look, data_dir=data_dir_of(run_dir)), ALWAYS_CLOSED
+            look, refused = replace(look, data_dir=data_dir_of(run_dir)), ALWAYS_REFUSED
         controller = Controller(source, wall_clock_ms, runner=runner)
-        controller.closed = closed
+        controller.refused = refused
         DeckApp(controller, look).run()
 
 

@@ -24,6 +24,15 @@ tests:
           - {labels: '{alertname="RaftdeckNodeDown",node="n3"}', value: 1}
           - {labels: '{alertname="RaftdeckUnreachable"}', value: 1}
 
+  - name: entries are committed for two minutes, and then only appended
+    interval: 15s
+    input_series:
+      - {series: 'raftdeck_raft_last_index{group="0",node="n1"}', values: 2+1x16}
+      - {series: 'raftdeck_raft_commit_index{group="0",node="n1"}', values: 1+1x8 9x8}
+    promql_expr_test:
+      - {eval_time: 2m, expr: ALERTS, exp_samples: []}
+      - {eval_time: 3m30s, expr: *firing, exp_samples: [{labels: '{alertname="RaftdeckNoProgress"}', value: 1}]}
+
   - name: of three nodes that are not healthy, only the one without another reason is cut off
     interval: 1m
     input_series:

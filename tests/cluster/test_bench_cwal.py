@@ -21,9 +21,9 @@ def test_every_variant_is_measured_and_nothing_is_left_behind(tmp_path, monkeypa
     assert all(row["us_per_entry"] > 0 for row in report.rows)
     assert list(tmp_path.iterdir()) == []
     assert json.loads(json.dumps(report.document()))["bench"] == "cwal"
-    assert "SEED 4" in table(report)
+    assert "CLAIMED" in table(report)
     names = {ratio.name: ratio.value for ratio in report.ratios}
-    assert names["sync_cost_in_seed_4"] == 36.7114, "not 35 %: 3,571 % more"
+    assert names["sync_cost_claimed"] == 36.7114, "not 35 %: 3,571 % more"
 
 
 def test_the_help_has_an_example():

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from cluster.bench.claims_page import as_section
 from cluster.bench.contestants import Sample, take_turns
 from cluster.bench.page import as_text
 from cluster.bench.paper import programs, tables
@@ -44,7 +45,15 @@ def rows_with(sums):
     ],
 )
 def test_the_verdicts_follow_the_measurement(sums, held):
-    assert [row["verdict"] == "holds" for row in tables.verdicts(rows_with(sums))[:4]] == held
+    texts = as_section("smr-vs-wal", BenchReport("smr-vs-wal", rows_with(sums), ()), "").paragraphs
+    sentences = (
+        "consistent scalability",
+        "significant performance",
+        "I/O utilization",
+        "steady increase",
+    )
+    found = [next(text for text in texts if sentence in text) for sentence in sentences]
+    assert [text.startswith("REPRODUCED") for text in found] == held
 
 
 def test_nine_tables_have_claimed_beside_measured():

@@ -12,8 +12,8 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.bench.claims import SHIPPED, Run, Verdict, encode_results, judge, read_results, table
-from cluster.bench.claims_run import PROGRAM, Runner, lost_claims
 from cluster.exits import CommandError
+from dashboard.cli.claims_run import PROGRAM, Runner, lost_claims
 from dashboard.cli.main import main
 
 ROOT = Path(__file__).parents[2]
@@ -171,3 +171,10 @@ def test_ctrl_c_ends_the_nodes_and_removes_the_files(tmp_path):
     assert len(family) > 3
     assert not psutil.wait_procs(family, 30)[1]
     assert not list(tmp_path.iterdir())
+
+
+def test_a_verdict_selects_its_rows(capsys):
+    assert main(["claims", "cwal", "--verdict", "refuted"]) == 0
+    output = capsys.readouterr().out
+    assert "\n  refuted " in output
+    assert "reproduced" not in output

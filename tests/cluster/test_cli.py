@@ -131,7 +131,7 @@ def test_help_imports_no_verb_and_nothing_slow():
     assert loaded[0] == "0"
     assert not SLOW & set(loaded)
     assert [name for name in loaded if name.startswith("dashboard.cli.")] == [
-        "dashboard.cli.offers",
+        "dashboard.cli.completers",
         "dashboard.cli.support",
     ]
     assert all(name in answer.stdout for name in VERBS)

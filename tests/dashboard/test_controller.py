@@ -230,6 +230,15 @@ def test_the_palette_seeks_to_a_time_of_the_events_clock(rig):
     assert "no command" in rig.controller.view.notice
 
 
+@pytest.mark.parametrize(
+    ("typed", "words"), [("seek inf", "no command"), ("group ²", "no command"), ("Mark Hi", "")]
+)
+def test_odd_input_in_the_palette_does_not_end_the_dashboard(rig, typed, words):
+    rig.press(":", *typed, "enter")
+    assert words in rig.controller.view.notice
+    assert rig.controller.beside.palette is None
+
+
 def test_a_fault_returns_to_the_present_first(rig):
     rig.press("left_curly_bracket", "x")
     assert rig.controller.view.mode == "live"

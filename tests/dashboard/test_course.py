@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import importlib.metadata
 import threading
 from pathlib import Path
 
@@ -12,7 +11,7 @@ from cluster.exits import CommandError, Exit
 from dashboard.cli.main import main
 from dashboard.course import experiments, log_experiments
 from dashboard.course.lab import Lab
-from dashboard.course.lesson import Lesson, Step, course, find, load, number_of
+from dashboard.course.lesson import EXTRAS, Lesson, Step, course, find, load, number_of
 from dashboard.course.player import Answer
 from dashboard.course.terminal import prediction_of
 from dashboard.presenter.view import SLIDE_LINES
@@ -119,22 +118,17 @@ def test_a_result_that_the_lesson_does_not_expect_fails_and_is_not_explained(
 
 
 def test_a_missing_extra_is_named_before_the_lesson_begins(monkeypatch, capsys) -> None:
-    def missing(name: str):
-        if name == "lmdb":
-            raise importlib.metadata.PackageNotFoundError(name)
-        return real(name)
-
-    real = importlib.metadata.distribution
-    monkeypatch.setattr(importlib.metadata, "distribution", missing)
+    monkeypatch.setitem(EXTRAS, "engines", "no_such_module")
     assert main(["lesson", "write-amplification"]) == Exit.UNFIT
-    assert "needs the extra [engines]" in capsys.readouterr().err
+    assert ".[engines]" in capsys.readouterr().err
 
 
-def test_an_edit_cannot_leave_the_lab(tmp_path: Path) -> None:
+@pytest.mark.parametrize("old", ["old", ""])
+def test_an_edit_cannot_leave_the_lab(tmp_path: Path, old: str) -> None:
     (tmp_path / "outside").write_text("old")
     (tmp_path / "lab").mkdir()
     with pytest.raises(CommandError), Lab(tmp_path / "lab") as lab:
-        list(experiments.edit(lab, "../outside", "old", "new"))
+        list(experiments.edit(lab, "../outside", old, "new"))
     assert (tmp_path / "outside").read_text() == "old"
 
 
@@ -172,3 +166,11 @@ def test_slides_wait_for_the_presenter_and_an_earlier_one_has_its_moment(tmp_pat
         assert list(tmp_path.iterdir()) == [], "the experiment waits for the room's prediction"
     assert show.error is None
     assert show.answers == []
+
+
+def test_a_crash_of_an_experiment_is_no_happy_end(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setitem(experiments.EXPERIMENTS, "store", lambda lab: 1 / 0)
+    lesson = Lesson("T", "P", "E", (Step(show="store"),))
+    with Lab(tmp_path) as lab, SlideShow(lesson, lab) as show:
+        await_hint(show, "the end")
+    assert isinstance(show.error, ZeroDivisionError)

@@ -102,7 +102,7 @@ def test_the_papers_smr_syncs_each_entry_and_group_commit_does_not(home: Path) -
         assert row["per_entry"]["entries_per_fsync"] <= 1.1
         if row["batch"] > 1:
             assert min(row[side]["entries_per_fsync"] for side in ("grouped", "logs")) > 10
-    assert (len(points), len(report.section("conclusion"))) == (2 * 3 * 3, 6)
+    assert len(points) == 2 * 3 * 3
     assert not processes_naming(home)
 
 

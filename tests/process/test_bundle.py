@@ -104,8 +104,20 @@ def redactor() -> Redactor:
         ("the leader's log: 'a \\' value' ends", "the leader's log: […] ends"),
         ('cut "the value of the', "cut […]"),
         ("/srv/deck/n1/wal: and /srv/deck2/n1", "<DATA>/n1/wal: and <PATH>"),
+        ("card 4111 1111 1111 1111, 123-45-6789", "card […], […]"),
+        (
+            "2026-12-25 22:23:19 error: password=secret term=3",
+            "2026-12-25 22:23:19 error: password=[…] term=3",
+        ),
+        ("lmdb.MapFullError: limit reached", "lmdb.MapFullError: limit reached"),
         ("key 秘密 a-b.Zq9x", "key […] […]"),
     ],
 )
 def test_a_text_keeps_only_known_words(redactor: Redactor, text: str, cleaned: str):
     assert redactor.text(text) == cleaned
+
+
+def test_the_name_of_a_log_goes_even_if_it_is_a_common_word(redactor: Redactor):
+    assert redactor.document([{"log": "password"}, {"log": [1, 2]}]) == [
+        {"log": "[…]"}, {"log": [1, 2]},
+    ]  # fmt: skip

@@ -118,3 +118,9 @@ def test_up_fails_if_the_port_is_taken_and_leaves_no_cluster():
     assert done.returncode == 4
     assert "Address already in use; choose another --metrics" in done.stderr
     assert raftdeck("status").returncode == 5
+
+
+def test_a_page_of_another_site_cannot_read_the_metrics_of_the_loopback(cluster):
+    url = cluster.metrics_url()
+    assert get(url)
+    assert not get(urllib.request.Request(url, headers={"Host": "evil.example"}))

@@ -1,10 +1,8 @@
-"""The paper's tables, graphs and sentences beside the measurements."""
+"""The paper's tables and graphs beside the measurements."""
 
 from __future__ import annotations
 
 import tomllib
-from collections.abc import Iterator
-from itertools import combinations
 from pathlib import Path
 from typing import Final
 
@@ -16,8 +14,6 @@ CLAIMED: Final[list[list[list[float]]]] = tomllib.loads(
     Path(__file__).with_name("claimed.toml").read_text(encoding="utf-8")
 )["tables"]
 SAMPLES: Final = 6
-CLEARLY: Final = 1.1
-"""A smaller factor between two engines decides nothing."""
 _PAPER: Final = {"read_ms": "read ms", "write_ms": "write ms", "kernel": "write amplification (kernel)", "memory_mb": "memory MB"}  # fmt: skip
 _COLUMNS: Final = {
     "read_ms": "READ ms", "write_ms": "WRITE ms", "kernel": "WA KERNEL", "device": "WA DEVICE",
@@ -38,9 +34,7 @@ class Tables:
         """Return all of them. Each round fills two of the twelve tables."""
         rounds = max(row["sample"] for row in self._rows)
         tables = [self._table(n) for n in range(len(CLAIMED)) if n % SAMPLES < rounds]
-        rule = f"A verdict needs a factor of {CLEARLY} at five of the six sizes. Our ledger is Python; the other engines are not."
-        verdicts = Section("The paper's sentences", [rule, *self._verdicts()])
-        return [self._overview(), verdicts, self._graphs(), *tables]
+        return [self._overview(), self._graphs(), *tables]
 
     def _value(
         self, name: str, field: str, size: int = SIZES_GB[-1], sample: int = 0
@@ -126,46 +120,3 @@ class Tables:
         columns = ("CASE", "READ ms", "HERE", "WRITE ms", "HERE", "WA", "HERE", "MEMORY MB", "HERE")
         title = f"Table {number + 1}: {theirs} as claimed; HERE: {ours} in round {sample}"
         return Section(title, (), columns, rows)
-
-    def _verdicts(self) -> Iterator[str]:
-        yield self._compared(
-            "Amplification is going down while using Badger DB", "kernel", factor=1
-        )
-        yield self._compared("Read […] latencies are also going down", "read_ms", factor=1)
-        yield self._compared("Write latencies are also going down", "write_ms", factor=1)
-        pairs = zip(sum(CLAIMED[:SAMPLES], []), sum(CLAIMED[SAMPLES:], []), strict=True)  # noqa: RUF017 - 36 rows
-        less = [badger[3] < ledger[3] for ledger, badger in pairs]
-        yield self._compared("The memory usage is going high", "memory_mb", factor=-1) + (
-            f" The paper's own tables say the opposite, in {sum(less)} of {len(less)} rows."
-        )
-        first, last = (
-            self._value("ledger", "kernel", size) or 0 for size in (SIZES_GB[0], SIZES_GB[-1])
-        )
-        yield (
-            '"The values are getting increased while the size of the ETCD data store is growing up":'
-            f" {'HOLDS' if last > CLEARLY * first else 'WRONG'} for the amplification of a ledger. It goes"
-            f" from {figure(first)} to {figure(last)}; table 1 claims 7 to 9.5."
-        )
-        same = [
-            f"{a} and {b}"
-            for (a, one), (b, two) in combinations(enumerate(CLAIMED, 1), 2)
-            if one == two
-        ]
-        yield (
-            f'"Six samples which we have collected": WRONG. Tables {", and ".join(same)} are identical in'
-            " every cell. The paper's programs print a fixed sentence in the place of the amplification."
-        )
-
-    def _compared(self, sentence: str, field: str, *, factor: int) -> str:
-        """Judge a sentence that says Badger's value is lower (`factor` 1) or higher (-1)."""
-        ours, theirs = self._curve("ledger", field), self._curve(self._badger, field)
-        gains = sorted((ours[size] / theirs[size]) ** factor for size in SIZES_GB)
-        verdict = (
-            "HOLDS"
-            if gains[1] > CLEARLY
-            else "WRONG"
-            if gains[-2] < 1 / CLEARLY
-            else "NO CLEAR DIFFERENCE"
-        )
-        ledger, badger = ours[SIZES_GB[-1]], theirs[SIZES_GB[-1]]
-        return f'"{sentence}": {verdict}. {_PAPER[field]}: ledger {figure(ledger)}, {self._badger} {figure(badger)}.'

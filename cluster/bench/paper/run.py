@@ -19,7 +19,7 @@ from cluster.bench.children import running
 from cluster.bench.contestants import Case, OurSide, Sample, Say, Turn, take_turns
 from cluster.bench.paper import programs
 from cluster.bench.paper.logs import Logs
-from cluster.bench.paper.tables import FEWEST, GROUPED, LOGS, NODES, PER_ENTRY, ratios, verdicts
+from cluster.bench.paper.tables import FEWEST, GROUPED, LOGS, NODES, PER_ENTRY, ratios
 from cluster.bench.replication import NODE_BYTES, Row, head_of
 from cluster.bench.report import BenchReport, commit
 from node.limits import KIB, MIB
@@ -61,7 +61,7 @@ def smr_vs_wal(settings: Settings, say: Say, watch: Watch = lambda _: None) -> B
     ):
         measured = [row for n in settings.nodes for row in _measure(settings, n, logs, say, watch)]
         printed = [*programs.smr(directory), *programs.wal(directory)]
-    rows = [*measured, *({"section": "programs"} | asdict(x) for x in printed), *verdicts(measured)]
+    rows = [*measured, *({"section": "programs"} | asdict(x) for x in printed)]
     return BenchReport("smr-vs-wal", rows, ratios(measured), facts, commit())
 
 

@@ -1,12 +1,10 @@
-"""The paper's nine tables beside what was measured, and a verdict on each sentence of its conclusion."""
+"""The paper's nine tables beside what was measured."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
-from itertools import pairwise
+from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
-from cluster.bench.claims import table
 from cluster.bench.contestants import size_text
 from cluster.bench.page import Chart, Section
 from cluster.bench.replication_page import Rows, notes_of
@@ -81,53 +79,8 @@ def _growth(own: Rows) -> float:
     return _speed(own[-1], LOGS) / _speed(own[-1], FEWEST)
 
 
-def verdicts(rows: Rows) -> list[dict[str, Any]]:
-    """Return a row for each sentence of the conclusion; none if only one number of nodes was measured."""
-    if not rows or FEWEST not in rows[-1]:
-        return []
-    sentences = {claim.name: claim.sentence for claim in table().claim}
-    return [
-        {"section": "conclusion", "claim": name, "sentence": sentences[name], "verdict": verdict, "reason": reason}
-        for name, verdict, reason in _judged(_by_size(rows))
-    ]  # fmt: skip
-
-
-def _judged(sizes: Mapping[str, Rows]) -> Iterator[tuple[str, str, str]]:
-    def verdict(*held: bool) -> str:
-        return "holds" if all(held) else "partly" if any(held) else "not reproduced"
-
-    def listed(values: Sequence[float]) -> str:
-        return ", ".join(f"{x:.2f} ({size})" for x, size in zip(values, sizes, strict=True))
-
-    largest, own = list(sizes.items())[-1]
-    few, most = own[0]["nodes"], own[-1]["nodes"]
-    growth = [_growth(each) for each in sizes.values()]
-    text = f"Measured again by turns, the sum of {most} logs over the sum of {few} logs is {listed(growth)}."
-    yield "wal-scales", verdict(*(x > 1 + NOISE for x in growth)), text
-    single = [x * few / most for x in growth]
-    text = f"One log keeps {listed(single)} of its speed. In the paper's own table 4 it keeps 0.34."
-    yield "wal-keeps-speed", verdict(*(x > 1 - NOISE for x in single)), text
-    text = f"With entries of {largest}, the disk gets {growth[-1]:.2f} times as much from {most} logs as from {few}."
-    yield "wal-uses-disk", verdict(growth[-1] > 1 + NOISE), text
-    rises = [[_speed(b, LOGS) > _speed(a, LOGS) for a, b in pairwise(x)] for x in sizes.values()]
-    steady = [all(steps) and x > 1 + NOISE for steps, x in zip(rises, growth, strict=True)]
-    text = f"The sum rose in {sum(map(sum, rises))} of {sum(map(len, rises))} steps to more nodes."
-    yield "wal-rises-steadily", verdict(*steady), text
-    logs, grouped = _speed(own[-1], LOGS), _speed(own[-1], GROUPED)
-    text = (
-        f"The logs do less work. With entries of {largest}, {most} logs store {logs:,.0f} MB/s once. The"
-        f" cluster stores {grouped:,.0f} MB/s {most} times, which is {most * grouped:,.0f} MB/s."
-    )
-    yield "wal-has-advantages", "misleading", text
-    text = (
-        "This needs no measurement. An entry is in one log only, and is lost with its disk. A cluster of"
-        " three or more nodes survives that: raftdeck test amnesia-rejoin wipes one."
-    )
-    yield "wal-is-reliable", "wrong", text
-
-
 def sections(report: BenchReport) -> list[Section]:
-    """Return the tables, the programs and the verdicts."""
+    """Return the tables and the programs."""
     rows = report.section("measured")
     sets = [(place, *each) for place, each in enumerate(_by_size(rows).items())]
     charts = [_chart(*each) for each in sets]
@@ -143,13 +96,6 @@ def sections(report: BenchReport) -> list[Section]:
             Section("The fewest and the most logs by turns, in MB/s", [text], columns, cells)
         )
     found.append(_programs(report.section("programs")))
-    found += [
-        Section(
-            f"Conclusion, sentence {number}: {row['verdict']}",
-            [row["sentence"], row["reason"]],
-        )
-        for number, row in enumerate(report.section("conclusion"), 1)
-    ]
     return found
 
 

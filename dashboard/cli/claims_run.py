@@ -13,9 +13,9 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
-from cluster.bench.claims import Measurement, Run, Verdict, judge, table
+from cluster.bench.claims import Measurement, Run, Verdict, judge, rows_of, table
 from cluster.bench.report import machine
 from cluster.exits import CommandError, Exit
 from cluster.supervisor.processes import module_environment
@@ -96,13 +96,6 @@ def _end(child: subprocess.Popen[bytes]) -> None:
     except subprocess.TimeoutExpired:
         child.kill()
         child.wait()
-
-
-def rows_of(document: dict[str, Any]) -> list[dict[str, Any]]:
-    """Return the rows that rules can ask for: a bench's rows, ratios and settings, or a scenario's run."""
-    if "runs" in document:
-        return [{k: v for k, v in run.items() if k != "report"} for run in document["runs"]]
-    return [*document["rows"], *document["ratios"], {"section": "machine", **document["machine"]}]
 
 
 def lost_claims(name: str, old: Measurement, new: Measurement) -> list[str]:
