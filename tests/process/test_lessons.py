@@ -89,10 +89,10 @@ def test_a_lesson_runs_to_its_end_and_measures_every_answer(name: str, data: Pat
 @pytest.mark.parametrize("name", [name for name, one in LESSONS.items() if one.cluster])
 def test_a_presenter_goes_through_a_lesson_and_back(name: str, data: Path) -> None:
     with on_terminal(data, name, "--present") as terminal:
-        for number in range(1, 100):
-            if terminal.await_text(rf"· {number} .*(n: next|the end) *\n", 300)[1] == "the end":
-                break
+        # A row that is half painted can still have the old hint. The lesson ignores such an early key.
+        while terminal.await_text(r"(n: next|the end) *\n", 300)[1] != "the end":
             terminal.press("n")
+            terminal.pump(1)
         terminal.press("b")
         terminal.await_text(r"HELD")
         terminal.press("n")
