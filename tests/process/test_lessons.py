@@ -158,7 +158,11 @@ def test_a_lesson_that_ends_in_an_experiment_leaves_nothing(tmp_path, data, end:
         terminal.await_text(r"raftdeck load")
         if end == "hang up":
             terminal.hang_up()
-            assert terminal.process.wait(60) == Exit.INTERRUPTED
+            codes = (
+                Exit.INTERRUPTED,
+                Exit.UNFIT,
+            )  # a write to the terminal may fail before the signal comes
+            assert terminal.process.wait(60) in codes
         else:
             terminal.press("qy" if is_presented else "\x03")
             assert terminal.ends() == (0 if is_presented else Exit.INTERRUPTED)
