@@ -48,6 +48,7 @@ _OF_NODE: Final[Mapping[int, Exit]] = {
     NodeExit.CLEAN: Exit.HELD,
     NodeExit.USAGE: Exit.USAGE,
     NodeExit.CORRUPT_LOG: Exit.FAILED,
+    NodeExit.HOST_LOST: Exit.UNFIT,
     NodeExit.DATA_DIR_UNUSABLE: Exit.UNFIT,
     NodeExit.POISONED_LOG: Exit.FAILED,
     NodeExit.IN_USE: Exit.UNFIT,

@@ -433,6 +433,9 @@ def _start_supervisor(spec: ClusterSpec, lifeline: int | None, program: NodeProg
 
     A data directory that holds a cluster keeps its id, so that clients find the same cluster.
     """
+    if spec.on:
+        require_extra("ray", "ray")
+        assert program is None, "a special node runs only on this machine"
     if spec.etcd:
         require_extra("etcd", "aetcd")
     if spec.kafka:
@@ -481,7 +484,7 @@ def _await_report(process: subprocess.Popen[bytes], spec: ClusterSpec, report: i
     with contextlib.suppress(BrokenPipeError), process.stdin:
         process.stdin.write(spec.to_json().encode())
     try:
-        ready = select.select([report], [], [], LAUNCH_TIMEOUT_S)[0]
+        ready = select.select([report], [], [], LAUNCH_TIMEOUT_S * (3 if spec.on else 1))[0]
     except KeyboardInterrupt:
         process.terminate()
         process.wait()

@@ -65,6 +65,10 @@ class ClusterSpec(NodeSettings):
     """Maximum size of the recording in the data directory (`cluster.recording.writer`); 0: none."""
     metrics: str = ""
     """Where the cluster serves metrics for Prometheus: "PORT" or "HOST:PORT"; "": nowhere."""
+    on: str = ""
+    """Where the nodes run: "ray" or "ray://HOST:PORT" (docs/hosts.md); "": on this machine."""
+    is_scratch: bool = False
+    """With `on`: whether the hosts delete the nodes' data when the cluster ends. For tests and benches."""
 
     def __post_init__(self) -> None:
         """Check every field. The first wrong one raises `CommandError` (usage)."""
@@ -74,6 +78,13 @@ class ClusterSpec(NodeSettings):
         _require("recording_bytes", self.recording_bytes, 0, RECORDING_BYTES_MAX)
         if self.metrics != "":
             _require("metrics: port", self.metrics_address[1], 0, 65_535)
+        if self.on != "":
+            check_on(self.on)
+            # Ray's own ports are below 20,000, and Linux gives those from 32,768 to outgoing connections.
+            object.__setattr__(
+                self, "tcp_port", self.tcp_port or 20_000 + secrets.randbelow(12_000)
+            )
+            _require("tcp_port", self.tcp_port, 1, 65_000)
         # Processes with another working directory use it, and get it as JSON.
         object.__setattr__(self, "data_dir", Path(self.data_dir).absolute())
         try:
@@ -108,6 +119,12 @@ class ClusterSpec(NodeSettings):
         if found is None:
             raise CommandError(Exit.USAGE, f"metrics: {self.metrics!r} is not PORT or HOST:PORT")
         return found[1] or HOST, int(found[2])
+
+    def require_local(self, what: str) -> None:
+        """Raise `CommandError` (usage) if the files of the nodes are on other hosts."""
+        if self.on:
+            text = f"{what} needs the files of the nodes, and these are on the hosts of Ray; see docs/hosts.md"
+            raise CommandError(Exit.USAGE, text)
 
     def node_dir(self, node: int) -> Path:
         """Return a node's own data directory."""
@@ -152,6 +169,13 @@ class ClusterSpec(NodeSettings):
             raise CommandError(Exit.USAGE, f"not a cluster's description: {error!r}") from None
 
 
+def check_on(on: object) -> None:
+    """Raise `CommandError` (usage) unless this is a value for `--on`."""
+    if not isinstance(on, str) or not re.fullmatch(r"ray(://[\w.-]+:[0-9]{1,5})?", on):
+        text = f"--on {on!r}: valid are `ray`, and `ray://HOST:10001` for the port of Ray's client server"
+        raise CommandError(Exit.USAGE, text)
+
+
 def require_extra(extra: str, module: str) -> None:
     """Raise `CommandError` (unfit) unless a module of one of raftdeck's extras is installed."""
     if find_spec(module) is None:
@@ -194,6 +218,11 @@ def prepare_data_dir(spec: ClusterSpec) -> ClusterSpec:
                 " give --data an empty directory, or one that raftdeck made",
             )
     else:
+        if bool(found.on) != bool(spec.on):
+            where = "the hosts of Ray; add --on" if found.on else "this machine; leave out --on"
+            raise CommandError(
+                Exit.USAGE, f"data directory {spec.data_dir}: its nodes are on {where}"
+            )
         for name in _FIXED:
             if (there := getattr(found, name)) != getattr(spec, name):
                 raise CommandError(
@@ -215,7 +244,7 @@ def _typed(document: dict[str, Any]) -> dict[str, Any]:
     known = {spec.name for spec in fields(ClusterSpec)} - {"data_dir"}
     if unknown := sorted(document.keys() - known - _IGNORED):
         raise CommandError(Exit.USAGE, f"unknown key {unknown[0]!r}")
-    for name in ("power_loss", "archive", "telemetry", *APIS):
+    for name in ("power_loss", "is_scratch", "archive", "telemetry", *APIS):
         if type(document.get(name, False)) is not bool:
             raise ValueError(f"{name} is true or false")
     typed = {name: value for name, value in document.items() if name in known}

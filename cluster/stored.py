@@ -13,7 +13,7 @@ import os
 import re
 import shlex
 import shutil
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
 
@@ -28,11 +28,11 @@ from cluster.paths import (
     how_to_end,
     list_runs,
 )
-from cluster.spec import SPEC_BYTES_MAX, SPEC_FILE
+from cluster.spec import SPEC_BYTES_MAX, SPEC_FILE, load_spec
 
 _NODE: Final = re.compile(r"n([1-9][0-9]{0,9})", re.ASCII)
 _MADE: Final = re.compile(
-    r"archive|log-ends|intact|cluster\.key|recording|CLUSTER\.json|supervisor\.log(\.1)?|\..*\.tmp"
+    r"archive|log-ends|intact|cluster\.key|hosts\.json|recording|CLUSTER\.json|supervisor\.log(\.1)?|\..*\.tmp"
 )
 """The names that raftdeck creates in a data directory, besides its lock and its nodes' directories."""
 
@@ -58,6 +58,8 @@ class Removed:
     data_dir: Path
     freed_bytes: int
     left: tuple[str, ...]
+    unreached: tuple[str, ...] = ()
+    """Directories on hosts that Ray does not have now."""
 
 
 def known_clusters() -> list[tuple[str, Path]]:
@@ -164,12 +166,24 @@ def remove_data(data_dir: Path) -> Removed:
         try:
             if (holder := holder_of_data(data_dir)) is not None:  # its lock file was removed
                 raise in_use(data_dir, holder)
-            return _remove(data_dir)
+            return _remove_everywhere(data_dir)
         finally:
             lock.release()
             _remove_empty(data_dir)
     except OSError as error:
         raise CommandError(Exit.UNFIT, f"{error.filename or data_dir}: {error.strerror}") from None
+
+
+def _remove_everywhere(data_dir: Path) -> Removed:
+    """Remove the nodes' data from the hosts first, because only the data directory knows where it is."""
+    if not (_document(data_dir) or {}).get("on") or (spec := load_spec(data_dir)) is None:
+        return _remove(data_dir)
+    from cluster.hosts.placement import remove_from_hosts
+
+    freed, lost = remove_from_hosts(spec)
+    here = _remove(data_dir)
+    away = tuple(f"{host}: ~/.local/state/raftdeck/hosted/{spec.cluster_id}" for host in lost)
+    return replace(here, freed_bytes=here.freed_bytes + freed, unreached=away)
 
 
 def _remove(data_dir: Path) -> Removed:

@@ -11,6 +11,8 @@ class NodeExit(IntEnum):
     CLEAN = 0
     USAGE = 64
     CORRUPT_LOG = 65
+    HOST_LOST = 69
+    """No process returns this. The supervisor uses it if a host of Ray does not answer."""
     DATA_DIR_UNUSABLE = 73
     POISONED_LOG = 74
     IN_USE = 75

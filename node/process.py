@@ -410,9 +410,11 @@ class NodeProcess:
             return PeerTransport(self._context, me, routers, config.endpoint)
         tcp = CurveLanes(self._context, config)
         opening.callback(tcp.close)
-        for lane, router in routers.items():
-            tcp.listen(router, lane)
-            opening.callback(router.close, 0)  # first: without the authenticator, any key would do
+        for lane in tcp.lanes:
+            tcp.listen(self._lanes[lane], lane)
+            opening.callback(
+                self._unbind, lane
+            )  # first: without the authenticator, any key would do
         return PeerTransport(self._context, me, routers, tcp.endpoint, credentials=tcp.credentials)
 
     def _open_snapshots(self, opening: contextlib.ExitStack) -> SnapshotStore:

@@ -48,6 +48,7 @@ class _Nodes(Closing):
     """Asks the nodes of a cluster for their snapshots."""
 
     def __init__(self, cluster: LocalCluster, timeout_s: float) -> None:
+        cluster.spec.require_local("snapshot save")
         self._cluster = cluster
         self._timeout_s = timeout_s
         self._deadline = time.monotonic() + timeout_s

@@ -84,6 +84,7 @@ class LostCluster(Closing):
         spec = load_spec(data_dir)
         if spec is None:
             raise CommandError(Exit.USAGE, f"{data_dir}: no cluster here")
+        spec.require_local("recover")
         self.spec = spec
         self._fs = fs or OsFilesystem()
         self._lock = FileLock(data_dir / DATA_LOCK_FILE)

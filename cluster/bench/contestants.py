@@ -165,18 +165,22 @@ def _sample(seen: Mapping[str, Any], used: Counter[str], nodes: int) -> Sample:
     )
 
 
-def bench_spec(nodes: int, directory: Path) -> ClusterSpec:
-    """Return a cluster with the default settings, whose data is below `directory`."""
+def bench_spec(nodes: int, directory: Path, on: str = "") -> ClusterSpec:
+    """Return a cluster with the default settings, whose data is below `directory`, or `on` the hosts of Ray."""
     name = f"bench-{os.getpid()}-{directory.name}"
-    return ClusterSpec(name=name, data_dir=directory / "data", nodes=nodes)
+    return ClusterSpec(
+        name=name, data_dir=directory / "data", nodes=nodes, on=on, is_scratch=bool(on)
+    )
 
 
 class OurSide(Closing):
     """A `LocalCluster` and the process that drives its client."""
 
-    def __init__(self, nodes: int, directory: Path, wal: SyncPolicy | None = None) -> None:
+    def __init__(
+        self, nodes: int, directory: Path, wal: SyncPolicy | None = None, on: str = ""
+    ) -> None:
         directory.mkdir(parents=True)
-        self._spec = replace(bench_spec(nodes, directory), wal=wal or SyncPolicy())
+        self._spec = replace(bench_spec(nodes, directory, on), wal=wal or SyncPolicy())
         self._filled = Case(0, 0, 0)
         with contextlib.ExitStack() as stack:
             stack.callback(shutil.rmtree, directory, ignore_errors=True)
@@ -217,6 +221,12 @@ class OurSide(Closing):
         frame = self._wait_idle()
         parts = sorted(frame.nodes, key=lambda part: part.node != frame.leader())
         pids = [part.process.pid for part in parts if part.process.pid is not None]
+        if self._spec.on:  # the kernels that count for these processes are elsewhere
+            counted = _counters(frame)
+            seen = self._drive(case, seconds, **options)
+            sample = _sample(seen, _counters(self._wait_idle()) - counted, len(pids))
+            unknown = ("written_per_user_byte", "cpu_leader", "cpu_follower", "cpu_client")
+            return replace(sample, **dict.fromkeys(unknown))  # type: ignore[arg-type]  # each may be None
         before = _counters(frame) + _usage(pids, self._driver.pid)
         seen = self._drive(case, seconds, **options)
         after = _counters(self._wait_idle()) + _usage(pids, self._driver.pid)

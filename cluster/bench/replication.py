@@ -32,6 +32,7 @@ from cluster.bench.contestants import (
 )
 from cluster.bench.peers.speed import EtcdSide, SyncObjSide, require_peers
 from cluster.bench.report import BenchReport, Ratio, commit, judge, limit, median, quotient
+from cluster.exits import CommandError, Exit
 from cluster.local import LocalCluster
 from node.limits import KIB, MIB
 from node.storage.compaction import LOG_STATES, LOG_STATES_SMALL
@@ -79,6 +80,8 @@ class Settings:
     seconds: float = 2.0
     """Of one turn. In the matrix it is an eighth of this, and in `written` 30 times this."""
     state_bytes: int = 1_024 * MIB
+    on: str = ""
+    """Where our nodes run (`ClusterSpec.on`). The bare pipe and the client always run here."""
 
     def cases(self, nodes: int) -> list[tuple[Case, str]]:
         """Return what is compared with the bare pipe, each case with its part. Small values come first."""
@@ -99,12 +102,17 @@ def replication(settings: Settings, say: Say) -> BenchReport:
     """Run the bench. CommandError if it cannot be run; every process and file is gone at the end."""
     if "peers" in settings.parts:
         require_peers()
+    if settings.on and not set(settings.parts) <= {"goals", "matrix"}:
+        raise CommandError(Exit.USAGE, "with --on, there are only the parts goals and matrix")
     rows: list[Row] = []
     with running(settings.directory, settings.bytes_wanted(), say) as facts:
         for nodes in filter(settings.cases, settings.nodes):
             rows += _beside_bare_pipe(settings, nodes, say)
         rows += [run(settings, say) for part, run in _OTHER_PARTS.items() if part in settings.parts]
     ratios = [ratio for row in rows for ratio in ratios_of(row)]
+    if settings.on:  # the limits compare two things on one machine
+        ratios = [judge(name, x, None) for row in rows for name, x in _figures(row).items()]
+        facts["nodes_on"] = settings.on
     return BenchReport("replication", rows, ratios, facts, commit())
 
 
@@ -124,7 +132,7 @@ def _beside_bare_pipe(settings: Settings, nodes: int, say: Say) -> Iterator[Row]
     cases = settings.cases(nodes)
     say(f"{nodes} nodes: starting and warming up for {len(cases)} cases")
     with (
-        OurSide(nodes, settings.directory / f"ours-{nodes}") as ours,
+        OurSide(nodes, settings.directory / f"ours-{nodes}", on=settings.on) as ours,
         BareSide(nodes, settings.directory / f"bare-{nodes}") as bare,
     ):
         ours.warm()

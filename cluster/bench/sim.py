@@ -13,7 +13,9 @@ from pathlib import Path
 from typing import Any, Final
 
 from cluster.bench.report import BenchReport, Ratio, commit, judge, machine, median
+from cluster.hosts.connection import RayPool
 from cluster.sim.campaign import Campaign, run_campaign, run_seed
+from cluster.sim.parallel import Task, run_task
 from cluster.sim.plan import Profile
 from cluster.view.tables import aligned
 
@@ -30,25 +32,32 @@ class Settings:
 
     seeds: int = 200
     rounds: int = 5
+    on: str = ""
+    """With Ray, each of its CPUs gets `seeds` in a round. Without, one core of this machine runs them."""
 
 
 def sim(settings: Settings, say: Say) -> BenchReport:
     """Run the bench. A failing seed is counted in its row: `failed`."""
+    pool = RayPool(settings.on) if settings.on else None
+    seeds = settings.seeds * (pool.cpus if pool else 1)
     for profile in PROFILES:
-        _round(profile, 1, _WARM_SEEDS)
+        _round(profile, 1, _WARM_SEEDS, pool)
     samples: dict[Profile, list[dict[str, float]]] = {profile: [] for profile in PROFILES}
     for number in range(settings.rounds):
         for profile in PROFILES:
-            first = 1 + number * settings.seeds
-            samples[profile].append(_round(profile, first, settings.seeds))
+            first = 1 + number * seeds
+            samples[profile].append(_round(profile, first, seeds, pool))
             rate = samples[profile][-1]["seeds_per_cpu_minute"]
             say(f"round {number + 1} of {settings.rounds}, {profile}: {rate:,.0f} seeds a minute")
     rows = [_row(profile, taken) for profile, taken in samples.items()]
     return BenchReport("sim", rows, _ratios(rows), machine(Path.cwd()), commit())
 
 
-def _round(profile: Profile, first: int, seeds: int) -> dict[str, float]:
+def _round(profile: Profile, first: int, seeds: int, pool: RayPool | None) -> dict[str, float]:
     began_s = time.monotonic()
+    if pool is not None:
+        total = run_task(Task(first, seeds, profile), pool, lambda *_: None)
+        return _figures(total, time.monotonic() - began_s)
     numbers = range(first, first + seeds)
     run = run_campaign(numbers, run=lambda seed, build: run_seed(seed, build, profile=profile))
     wall_s = time.monotonic() - began_s

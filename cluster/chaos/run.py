@@ -13,6 +13,7 @@ import time
 import zlib
 from collections.abc import Callable, Hashable
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
@@ -60,16 +61,17 @@ def run_scenario(
     *,
     cluster: LocalCluster | None = None,
     program: NodeProgram | None = None,
+    on: str = "",
 ) -> Result:
     """Play a scenario, write its report into `directory`, and return the verdicts.
 
-    Without a `cluster` it starts one, whose nodes may be another `program`. Raises `CommandError`.
+    Without a `cluster` it starts one, whose nodes may be another `program`, or `on` Ray. Raises `CommandError`.
     """
     evidence = Evidence(scenario, seed)
     evidence.save_recipe(directory)
     with contextlib.ExitStack() as stack:
         if cluster is None:
-            spec = spec_of(scenario, seed, directory)
+            spec = replace(spec_of(scenario, seed, directory), on=on, is_scratch=bool(on))
             cluster = stack.enter_context(LocalCluster.launch(spec, program))
         run = stack.enter_context(Run(cluster, evidence, directory))
         clients = run.start_workload()
@@ -154,11 +156,12 @@ class Run(Closing):
             if (self._cluster.spec.engine, self._cluster.spec.groups) == ("ledger", 1):
                 found.append(self._compare_ledgers())
         try:
-            logs = check_directory(self._cluster.spec.data_dir)
+            logs = self._check_logs()
         except OSError as error:  # a node may still write a lot
             logs = [Finding("reading", Verdict.UNKNOWN, str(error))]
         wrong = [f"{one.judge}: {one.reason}" for one in logs if one.verdict is not Verdict.PASS]
-        reason = wrong[0] if wrong else "every log is intact, and they match each other"
+        compared = "they were not compared" if self._cluster.spec.on else "they match each other"
+        reason = wrong[0] if wrong else f"every log is intact, and {compared}"
         found.append(Finding("logs on disk", worst(logs), reason, wrong[1:]))
         self._stopping.set()
         self._watching.result()
@@ -179,7 +182,11 @@ class Run(Closing):
     def _look(self, cluster: LocalCluster) -> None:
         evidence, frame = self._evidence, cluster.frame()
         sample = evidence.sample(frame)
-        pids = {f"n{part.node}": part.process.pid for part in frame.nodes if part.fresh}
+        processes = {f"n{part.node}": part.process for part in frame.nodes if part.fresh}
+        pids = {name: process.pid for name, process in processes.items() if not process.host}
+        for name, truth in processes.items():
+            if truth.host and truth.rss_bytes:
+                sample.memory_mb[name] = round(truth.rss_bytes / 1e6, 1)
         for name, pid in (pids | {"supervisor": cluster.supervisor_pid}).items():
             with contextlib.suppress(psutil.Error):  # it has just ended
                 process = psutil.Process(pid)
@@ -204,6 +211,13 @@ class Run(Closing):
         shutil.copyfile(data_dir / "supervisor.log", logs / "supervisor.log")
 
     # --- the end ------------------------------------------------------------------------
+
+    def _check_logs(self) -> list[Finding]:
+        if not self._cluster.spec.on:
+            return check_directory(self._cluster.spec.data_dir)
+        from cluster.hosts.placement import check_logs
+
+        return check_logs(self._cluster.spec, [part.node for part in self._cluster.frame().nodes])
 
     def _recover(self) -> Finding:
         cluster, began = self._cluster, time.monotonic()

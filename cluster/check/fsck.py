@@ -84,6 +84,7 @@ def node_directories(directory: Path) -> list[Path]:
     found |= {directory / path.stem for path in (directory / LOG_ENDS).glob("n*")}
     spec = load_spec(directory)
     if spec is not None:  # the directories of removed nodes may still be there
+        spec.require_local("check")
         names = {spec.node_dir(node).name for node in spec.node_ids}
         found = {path for path in found if path.name in names}
     return sorted(found, key=lambda path: (len(path.name), path.name))

@@ -18,6 +18,7 @@ from cluster.client.types import (
 )
 from cluster.paths import nodes_of
 from node.config import lane_endpoint
+from node.lanes.tcp import connect
 from node.limits import WRITE_DETAILS_BYTES_MAX
 from node.raft.types import Buffer, NodeId
 from node.sockets import Socket, receive_parts, send_parts
@@ -135,7 +136,7 @@ class Connections:
         self._monitors[node] = socket.get_monitor_socket(zmq.EVENT_DISCONNECTED)
         self._waiter.add_socket(node, socket)
         self._waiter.add_socket(-node, self._monitors[node])
-        socket.connect(address)
+        connect(socket, address)
 
     def _disconnect(self, node: NodeId) -> None:
         self.sockets[node].disable_monitor()

@@ -45,11 +45,22 @@ def keep(directory: Path, plan: Plan, failure: SeedFailure, say: Callable[[str],
 
     The original plan is written first, so that it exists even if the shrinking is interrupted.
     """
+    keep_original(directory, plan, failure, say)
+    return keep_shrunk(directory, shrink(plan, failure))
+
+
+def keep_original(
+    directory: Path, plan: Plan, failure: SeedFailure, say: Callable[[str], object]
+) -> None:
+    """Do the part of `keep` before the shrinking."""
     directory.mkdir(parents=True, exist_ok=True)
     write_atomically(directory / "original.json", encode_plan(plan, failure.kind))
     write_atomically(directory / "failure.txt", f"{failure}\n")
     say(f"seed {failure.seed}: making it smaller")
-    shrunk = shrink(plan, failure)
+
+
+def keep_shrunk(directory: Path, shrunk: Shrunk) -> Shrunk:
+    """Do the part of `keep` after the shrinking."""
     write_atomically(directory / "schedule.json", encode_plan(shrunk.plan, shrunk.failure.kind))
     write_atomically(directory / "schedule.txt", described(shrunk))
     _, trace = traced(World(shrunk.plan, tracing=True))

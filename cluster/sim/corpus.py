@@ -23,7 +23,7 @@ from typing import Any, Final, get_args
 
 from cluster.sim.campaign import Campaign, SeedFailure
 from cluster.sim.coverage import Coverage
-from cluster.sim.parallel import Task, run_task, spread
+from cluster.sim.parallel import Jobs, Task, run_task, spread
 from cluster.sim.plan import Profile
 from node.identity import write_atomically
 
@@ -103,7 +103,7 @@ def write_corpus(path: Path, corpus: Corpus) -> None:
 
 
 def replay(
-    profile: Profile, seeds: Iterable[int], jobs: int, on_part: OnPart
+    profile: Profile, seeds: Iterable[int], jobs: Jobs, on_part: OnPart
 ) -> tuple[Campaign, dict[int, Coverage]]:
     """Run seeds; return their sum, and the whole coverage of each seed."""
     total = Campaign()
@@ -121,7 +121,7 @@ def replay(
 
 
 def grow(
-    corpus: Corpus, path: Path, task: Task, jobs: int, on_part: OnPart, *, fail_fast: bool = False
+    corpus: Corpus, path: Path, task: Task, jobs: Jobs, on_part: OnPart, *, fail_fast: bool = False
 ) -> Campaign:  # fmt: skip
     """Run fresh seeds, and save those that increase the coverage of the corpus.
 
@@ -174,7 +174,7 @@ def minimal(profile: Profile, reached: Mapping[int, Coverage]) -> list[Kept]:
     return found
 
 
-def minimise(corpus: Corpus, path: Path, jobs: int, on_part: OnPart) -> Campaign:
+def minimise(corpus: Corpus, path: Path, jobs: Jobs, on_part: OnPart) -> Campaign:
     """Replay every profile, and keep only the seeds that are needed for the coverage.
 
     Returns the sum. Raises OSError.

@@ -1,20 +1,21 @@
 """Runs many seeds in several processes. A long campaign can be stopped and continued.
 
 Each process of a pool runs a chunk of seeds and returns one `Campaign`: sums, failures and coverage. With a
-progress file, the numbers of the finished chunks and their sum are saved after each chunk (atomically). The
+progress file, the numbers of the finished chunks and their sum are saved every second and at the end (atomically). The
 next call runs only the missing chunks.
 """
 
 from __future__ import annotations
 
 import json
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, wait
 from dataclasses import asdict, dataclass, fields
 from itertools import islice
 from pathlib import Path
-from time import process_time
-from typing import Any, Final
+from time import monotonic, process_time
+from typing import Any, Final, Protocol, TypeVar
 
 from cluster.sim.campaign import Campaign, SeedFailure, outcome_of, plan_of
 from cluster.sim.coverage import Coverage
@@ -26,6 +27,24 @@ CHUNK: Final = 25
 PROGRESS_SCHEMA: Final = "raftdeck.sim-progress/1"
 _AHEAD: Final = 2
 """Chunks that wait per process. So no process idles, and Ctrl-C needs only a short wait."""
+_BEHIND: Final = 16
+"""Finished chunks that wait for an earlier one, for each that runs. A lost worker holds nobody up for a minute."""
+_SAVE_S: Final = 1.0
+"""A thousand cores finish hundreds of chunks in a second, and each save writes the whole file."""
+_T = TypeVar("_T")
+
+
+class Pool(Protocol):
+    """Workers on other hosts. `size` is the number of tasks that shall be under way at a time."""
+
+    size: int
+
+    def submit(self, function: Callable[..., _T], /, *arguments: Any) -> Future[_T]:
+        """Begin a task. The pool runs it again if its worker dies."""
+
+
+Jobs = int | Pool
+"""A number of processes on this machine, or a pool."""
 
 
 class ProgressError(ValueError):
@@ -67,7 +86,7 @@ def run_chunk(profile: Profile, seeds: Iterable[int], crash_points: bool = False
 
 def run_task(
     task: Task,
-    jobs: int,
+    jobs: Jobs,
     on_chunk: Callable[[Campaign, list[SeedFailure]], object],
     progress: Path | None = None,
     *,
@@ -78,7 +97,7 @@ def run_task(
 
     Coverage that is `known` does not count as new. With `fail_fast` no chunk is begun after one that failed.
 
-    Ctrl-C ends the processes and is raised; the progress file then has all finished chunks.
+    Ctrl-C ends the processes and is raised; the progress file then has all chunks that `on_chunk` got.
     `ProgressError` if the file is of another campaign. OSError if it cannot be written.
     """
     total, done = _read(progress, task) if progress is not None else (Campaign(), set())
@@ -87,45 +106,69 @@ def run_task(
     if known is not None:
         total.coverage.merge(known)
 
+    saved_s, is_whole = [0.0], [True]
+
     def take(seeds: Sequence[int], part: Campaign) -> bool:
+        is_whole[0] = False  # a Ctrl-C between the next two lines must not be saved
         total.merge(part)
         done.add(seeds[0])
-        if progress is not None:
+        is_whole[0] = True
+        if progress is not None and monotonic() > saved_s[0] + _SAVE_S:
             _write(progress, task, total, done)
+            saved_s[0] = monotonic()
         on_chunk(total, part.failures)
         return not (fail_fast and total.failures)
 
     left = (chunk for chunk in task.chunks() if chunk.start not in done)
-    spread(((task.profile, chunk, task.crash_points) for chunk in left), jobs, take)
+    try:
+        spread(((task.profile, chunk, task.crash_points) for chunk in left), jobs, take)
+    finally:
+        if progress is not None and is_whole[0]:
+            _write(progress, task, total, done)
     return total
 
 
 def spread(
     chunks: Iterable[tuple[Profile, Sequence[int], bool]],
-    jobs: int,
+    jobs: Jobs,
     take: Callable[[Sequence[int], Campaign], bool],
 ) -> None:
-    """Run chunks (see `run_chunk`) on `jobs` processes. When `take` returns False, no more chunks begin."""
-    left = iter(chunks)
-    if jobs == 1:
-        for chunk in left:
-            if not take(chunk[1], run_chunk(*chunk)):
-                return
-        return
-    with ProcessPoolExecutor(jobs) as pool:
-        waiting: dict[Future[Campaign], Sequence[int]] = {}
-        try:
-            while True:
-                for chunk in islice(left, jobs * _AHEAD - len(waiting)):
-                    waiting[pool.submit(run_chunk, *chunk)] = chunk[1]
-                if not waiting:
-                    return
-                for future in wait(waiting, return_when=FIRST_COMPLETED).done:
-                    if not take(waiting.pop(future), future.result()):
-                        left = iter(())
-        except BaseException:
-            pool.shutdown(wait=False, cancel_futures=True)
-            raise
+    """Run chunks (see `run_chunk`). When `take` returns False, no more chunks begin.
+
+    `take` gets them in their order. So the result does not depend on which worker was faster.
+    """
+    if not isinstance(jobs, int):
+        _spread(iter(chunks), jobs.submit, jobs.size, take)
+    elif jobs == 1:
+        all(take(chunk[1], run_chunk(*chunk)) for chunk in chunks)
+    else:
+        with ProcessPoolExecutor(jobs) as pool:
+            try:
+                _spread(iter(chunks), pool.submit, jobs * _AHEAD, take)
+            except BaseException:
+                pool.shutdown(wait=False, cancel_futures=True)
+                raise
+
+
+def _spread(
+    left: Iterator[tuple[Profile, Sequence[int], bool]],
+    submit: Callable[..., Future[Campaign]],
+    size: int,
+    take: Callable[[Sequence[int], Campaign], bool],
+) -> None:
+    begun: deque[tuple[Sequence[int], Future[Campaign]]] = deque()
+    running: set[Future[Campaign]] = set()
+    while True:
+        for chunk in islice(left, min(size - len(running), size * _BEHIND - len(begun))):
+            begun.append((chunk[1], submit(run_chunk, *chunk)))
+            running.add(begun[-1][1])
+        if not begun:
+            return
+        running = wait(running, return_when=FIRST_COMPLETED).not_done
+        while begun and begun[0][1] not in running:
+            seeds, future = begun.popleft()
+            if not take(seeds, future.result()):
+                left = iter(())
 
 
 def _write(path: Path, task: Task, total: Campaign, done: set[int]) -> None:

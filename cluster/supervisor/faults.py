@@ -198,6 +198,9 @@ class Faults:
         if rules != self._rules:
             write_rules(self.run_dir, rules)
             self._rules = rules
+        # A list, so that all hosts are asked at once.
+        while not all([each.home.share_rules() for each in self.operations.processes.values()]):  # noqa: C419
+            yield
         answering = {snapshot.node for snapshot in self.operations.observer.snapshots()}
         has_expired = changed.is_over and not changed.healed  # a starting node sees that by itself
         for nodes in (answering, () if has_expired else set(members) - answering):

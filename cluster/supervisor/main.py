@@ -39,6 +39,7 @@ from typing import Any, Final
 import zmq
 
 from cluster.exits import CommandError, Exit
+from cluster.hosts.homes import Hosts
 from cluster.paths import (
     DATA_LOCK_FILE,
     LOCK_FILE,
@@ -51,8 +52,6 @@ from cluster.paths import (
     make_private,
     remove_run_files,
 )
-from cluster.recording.schema import RECORDING_DIRECTORY, RunHeader
-from cluster.recording.writer import Recorder
 from cluster.spec import SPEC_BYTES_MAX, ClusterSpec, prepare_data_dir
 from cluster.supervisor.arguments import integer, options, step, text
 from cluster.supervisor.companions import companions_of
@@ -64,7 +63,7 @@ from cluster.supervisor.members import Members
 from cluster.supervisor.observer import Observer
 from cluster.supervisor.operations import Operation, Operations, Wanted
 from cluster.supervisor.processes import NodeProcess, NodeProgram
-from cluster.supervisor.publisher import Publisher
+from cluster.supervisor.publisher import Publisher, recorder_of
 from cluster.view.frames import ProcessState
 from node.assertions import NO_ASSERTIONS
 from node.config import lane_endpoint
@@ -120,7 +119,8 @@ class Supervisor:
         self._locks = (run_dir / LOCK_FILE, spec.data_dir / DATA_LOCK_FILE)
         """If both files are deleted, no command can find this cluster, so it stops."""
         self._events = EventLog()
-        self._processes = {n: NodeProcess(spec, n, run_dir, program) for n in spec.node_ids}
+        self._hosts = Hosts(spec, run_dir) if spec.on else None
+        self._processes = {n: self._new_process(spec, n) for n in spec.node_ids}
         self._context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
         self._control = self._context.socket(zmq.ROUTER)
         self._frames = self._context.socket(zmq.XPUB)
@@ -130,7 +130,7 @@ class Supervisor:
         self._operations = Operations(spec, self._processes, self._observer, self._events)
         self._members = Members(spec, self._operations, self._add_node, self._remove_node)
         self._faults = Faults(self._operations, self._members, run_dir, COURSES)
-        recorder = _recorder_of(spec)
+        recorder = recorder_of(spec)
         self._publisher = Publisher(self._frames, self._observer, self._events, recorder)
         self._companions = companions_of(spec, run_dir, self._events)
         self._poller = zmq.Poller()
@@ -194,6 +194,8 @@ class Supervisor:
             time.sleep(0.005)
             for process in self._processes.values():
                 process.reap()
+        if self._hosts is not None:
+            self._hosts.close()
         self._faults.close()
         for node in self._operations.damaged:
             put_back(self._spec.node_dir(node))
@@ -364,9 +366,14 @@ class Supervisor:
                 raise CommandError(Exit.USAGE, f"no control verb {other!r}")
         return self._answer(client, Reply(request.number, True, payload))
 
+    def _new_process(self, spec: ClusterSpec, node: int) -> NodeProcess:
+        if self._hosts is not None:
+            return NodeProcess(node, self._hosts.home(spec, node))
+        return NodeProcess(node, self._program.home(spec.node_config(node, self._run_dir)))
+
     def _add_node(self, spec: ClusterSpec, node: int) -> None:
         """Keep what belongs to a node. Its process is started later."""
-        self._processes[node] = NodeProcess(spec, node, self._run_dir, self._program)
+        self._processes[node] = self._new_process(spec, node)
         self._observer.add(node)
         socket = self._pool.add(node, lane_endpoint(self._run_dir, node, "admin"))
         self._poller.register(socket, zmq.POLLIN)
@@ -377,7 +384,7 @@ class Supervisor:
         self._poller.unregister(socket)
         socket.close()
         self._observer.remove(node)
-        self._processes.pop(node).remove_run_files()
+        self._processes.pop(node).home.leave()
 
     def _hello(self) -> dict[str, Any]:
         return {
@@ -455,21 +462,6 @@ class Supervisor:
             return False
         except (StopIteration, CommandError):  # `close` kills the nodes that did not stop
             return True
-
-
-def _recorder_of(spec: ClusterSpec) -> Recorder | None:
-    """Return the recorder of this run, if the specification wants one."""
-    if not spec.recording_bytes:
-        return None
-    now = time.time_ns() // 1_000_000
-    header = RunHeader(
-        cluster_id=spec.cluster_id,
-        name=spec.name,
-        groups=spec.groups,
-        supervisor_pid=os.getpid(),
-        started_unix_ms=now,
-    )
-    return Recorder(spec.data_dir / RECORDING_DIRECTORY, header, spec.recording_bytes)
 
 
 # --- the process ----------------------------------------------------------------------

@@ -229,8 +229,10 @@ class Observer:
         if snapshot.pid != process.pid:
             self._views[node].forget()
             return  # an answer of an earlier process, which was read after its end
-        at_s = self._views[node].at_ns / 1e9
         history = self._history[node]
+        at_s = self._at_ns(node) / 1e9
+        if process.home.host:  # the difference between the clocks is an estimate, and it changes
+            at_s = min(time.monotonic(), max(at_s, history[-1].at_s) if history else at_s)
         if history and history[-1].snapshot.incarnation != snapshot.incarnation:
             history.clear()
         if not history:
@@ -291,7 +293,11 @@ class Observer:
 
     def awaited(self, node: int) -> bool:
         """Tell whether a node has not sent its status for the newest instant yet."""
-        return self._views[node].at_ns < self._instant_ns
+        return self._at_ns(node) < self._instant_ns
+
+    def _at_ns(self, node: int) -> int:
+        """Return the time of a node's newest status, on our clock."""
+        return self._views[node].at_ns - self._processes[node].home.clock_ahead_ns
 
     def _common_instant_s(self) -> float:
         """Return the newest instant for which all running nodes have sent their status (monotonic seconds).

@@ -104,6 +104,8 @@ class Operations:
             raise CommandError(
                 Exit.USAGE, f"no action {action!r}; valid are: {', '.join(ACTIONS_BY_NAME)}"
             )
+        if verb.group == "file" and verb.word != "heal":
+            self.spec.require_local(verb.command)
         options = verb.checked(wanted.options)
         frame: ClusterFrame = yield from self.fresh_frame()
         candidates = tuple(n.node for n in frame.nodes if n.process.state in verb.applies_to)
@@ -246,7 +248,8 @@ class Operations:
             ) from None
         self.observer.forget(node)
         again = f", start {process.starts}" if process.starts > 1 else ""
-        text = f"n{node} started (pid {process.pid}{again})"
+        where = f"on {process.home.host}" if process.home.host else f"pid {process.pid}"
+        text = f"n{node} started ({where}{again})"
         self.events.add("started", text, cause="user", node=node)
 
     def begin(self, node: int) -> None:

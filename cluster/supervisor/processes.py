@@ -1,13 +1,4 @@
-"""Starts, signals and observes the operating-system process of one node.
-
-The supervisor's main thread must start the process: the node sets PR_SET_PDEATHSIG, and the kernel
-sends that signal when the *thread* that started the process ends.
-
-The supervisor opens a pidfd before it can have reaped the child. It uses the pidfd to notice the
-end and to send signals. So no signal can reach another process that got the same pid later.
-
-The lifeline is a pipe whose write end only the supervisor has. When the node reads end of file, the
-supervisor is dead, whatever killed it.
+"""The state of one node's process, as the supervisor knows it. `cluster.supervisor.home` talks to the kernel.
 
 The name of an end follows from the command that was given before it:
 
@@ -23,31 +14,20 @@ from __future__ import annotations
 
 import json
 import os
-import resource
 import signal
-import subprocess
-import sys
 import sysconfig
 import time
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, Literal
+from typing import Final, Literal
 
-from cluster.pidfd import pidfd_open, pidfd_send_signal
-from cluster.supervisor.nodelog import NodeLog
+from cluster.supervisor.home import Home, LocalHome
 from cluster.view.frames import Cause, ProcessState, ProcessTruth
-from node.config import EntryOption
+from node.config import EntryOption, NodeConfig
 from node.exits import NodeExit
-from node.identity import write_atomically
-
-if TYPE_CHECKING:
-    import psutil
-
-    from cluster.spec import ClusterSpec
 
 CRASH_LINES: Final = 8
-MEASURE_INTERVAL_S: Final = 0.5
 
 Intent = Literal["none", "kill", "stop"]
 
@@ -106,6 +86,11 @@ class NodeProgram:
     options: Mapping[str, EntryOption] = field(default_factory=dict)
     """Options for the program; they are a part of the node's configuration."""
 
+    def home(self, config: NodeConfig) -> LocalHome:
+        """Return a home on this machine in which this program runs."""
+        config = replace(config, entry_options=self.options)
+        return LocalHome(config, self.module, module_environment(self.paths))
+
     def encode(self) -> str:
         """Return the program as JSON, for the supervisor's command line."""
         return json.dumps([self.module, self.paths, dict(self.options)])
@@ -123,29 +108,20 @@ class NodeProcess:
     A *life* of a node is the time from one start of its process to the end of that process.
     """
 
-    def __init__(
-        self, spec: ClusterSpec, node: int, run_dir: Path, program: NodeProgram
-    ) -> None:  # fmt: skip
+    def __init__(self, node: int, home: Home) -> None:
         self.node = node
-        self.log = NodeLog(spec.node_dir(node) / "node.log")
-        self._program = program
-        self._config = replace(spec.node_config(node, run_dir), entry_options=program.options)
-        self._config_path = run_dir / f"n{node}.json"
-        self._popen: subprocess.Popen[bytes] | None = None
-        self._pidfd = -1
-        self._lifeline = -1
+        self.home = home
+        self.log = home.log
         self._intent: Intent = "none"
         self._freeze_asked = self._held_back = False
         self._exited: Exited | None = None
         self._last_log: tuple[str, ...] = ()
-        self._limits: dict[int, tuple[int, dict[int, int]]] = {}
-        """By resource: the process's own limit, and the limit of each fault."""
+        self._limits: dict[int, dict[int, int]] = {}
+        """By resource: the limit of each fault."""
         self._starts = 0
         self._state = ProcessState.STOPPED
         self._cause: Cause = "user"
         self._since_unix_ms = _unix_ms()
-        self._measured: psutil.Process | None = None
-        self._measured_at = 0.0
         self._cpu_percent: float | None = None
         self._rss_bytes: int | None = None
 
@@ -157,17 +133,17 @@ class NodeProcess:
     @property
     def alive(self) -> bool:
         """True while there is a process that has not been reaped."""
-        return self._popen is not None
+        return self.home.pidfd >= 0
 
     @property
     def pid(self) -> int | None:
         """The process id while alive."""
-        return None if self._popen is None else self._popen.pid
+        return self.home.pid
 
     @property
     def pidfd(self) -> int:
         """Becomes readable when the process ends; -1 if there is no process."""
-        return self._pidfd
+        return self.home.pidfd
 
     @property
     def starts(self) -> int:
@@ -190,42 +166,13 @@ class NodeProcess:
 
     def spawn(self) -> None:
         """Start a process. OSError if the files of the node cannot be written."""
-        assert self._popen is None
-        write_atomically(self._config_path, self._config.to_json())
-        self._config.data_dir.mkdir(exist_ok=True, mode=0o700)
-        self._remove_sockets()
-        read_end, write_end = os.pipe()
-        output = self.log.open()
-        try:
-            self._popen = subprocess.Popen(
-                self._command(read_end),
-                stdin=subprocess.DEVNULL,
-                stdout=output,
-                stderr=output,
-                cwd="/",
-                env=module_environment(self._program.paths),
-                pass_fds=(read_end,),
-            )
-        except OSError:
-            os.close(write_end)
-            raise
-        finally:
-            os.close(output)
-            os.close(read_end)
-        self._pidfd = pidfd_open(self._popen.pid)
-        self._lifeline = write_end
+        self.home.spawn()
         self._begin_life()
 
     def fail_to_start(self, why: str) -> None:
         """Record that the start failed, and why. There is no exit code, since there was no process."""
         self._exited, self._last_log = None, (why,)
         self._become(ProcessState.CRASHED, "system")
-
-    def _command(self, lifeline: int) -> list[str]:
-        """Return the command line of the node (docs/ARCHITECTURE.md, §9)."""
-        start = [sys.executable, "-P", "-m", self._program.module]
-        arguments = ["--config", str(self._config_path), "--parent-pid", str(os.getpid())]
-        return start + arguments + ["--lifeline-fd", str(lifeline)]
 
     def _begin_life(self) -> None:
         self._starts += 1
@@ -234,31 +181,19 @@ class NodeProcess:
         self._freeze_asked = self._held_back = False
         self._exited = None
         self._last_log = ()
-        self._measured = self._cpu_percent = self._rss_bytes = None
+        self._cpu_percent = self._rss_bytes = None
         self._become(ProcessState.RUNNING, "user")
-
-    def remove_run_files(self) -> None:
-        """Remove the files of a node that left the cluster. That tells the clients to forget it."""
-        self._config_path.unlink(missing_ok=True)
-        self.log.close()
-        self._remove_sockets()
-
-    def _remove_sockets(self) -> None:
-        """Remove the sockets of a killed process, so that they do not suggest that the node runs."""
-        for path in self._config_path.parent.glob(f"n{self.node}.*"):
-            if path.is_socket():
-                path.unlink(missing_ok=True)
 
     def ask_to_stop(self) -> None:
         """Send SIGTERM for a clean stop. Thaw a frozen process first, or it would not get the signal."""
         self._intent = "stop"
-        self._signal(signal.SIGCONT)
-        self._signal(signal.SIGTERM)
+        self.home.signal(signal.SIGCONT)
+        self.home.signal(signal.SIGTERM)
 
     def kill(self) -> None:
         """Send SIGKILL. It also ends a frozen process."""
         self._intent = "kill"
-        self._signal(signal.SIGKILL)
+        self.home.signal(signal.SIGKILL)
 
     def expect_end(self) -> None:
         """Record that a command told the process to kill itself."""
@@ -267,56 +202,41 @@ class NodeProcess:
     def freeze(self) -> None:
         """Send SIGSTOP. `observe` tells when the process has stopped."""
         self._freeze_asked = True
-        self._signal(signal.SIGSTOP)
+        self.home.signal(signal.SIGSTOP)
 
     def thaw(self) -> None:
         """Send SIGCONT."""
         self._freeze_asked = False
-        self._signal(signal.SIGCONT)
+        self.home.signal(signal.SIGCONT)
 
     def hold_back(self) -> bool:
         """Stop the process until `let_run`, without calling it frozen. False if it does not run."""
         if self._state is not ProcessState.RUNNING or self._intent != "none":
             return False
         self._held_back = True
-        self._signal(signal.SIGSTOP)
+        self.home.signal(signal.SIGSTOP)
         return True
 
     def let_run(self) -> None:
         """End `hold_back`. A process that was frozen meanwhile stays frozen."""
         self._held_back = False
         if not self._freeze_asked:
-            self._signal(signal.SIGCONT)
+            self.home.signal(signal.SIGCONT)
 
     def limit(self, kind: int, fault: int, soft: int | None) -> None:
         """Set a soft limit of the module `resource` for a fault; None ends it. The lowest limit counts."""
-        if self.pid is None:
-            return
-        usual, hard = resource.prlimit(self.pid, kind)
-        usual, limits = self._limits.setdefault(kind, (usual, {}))
-        limits.pop(fault, None)
-        limits |= {} if soft is None else {fault: soft}
-        resource.prlimit(self.pid, kind, (min(limits.values(), default=usual), hard))
-
-    def _signal(self, number: signal.Signals) -> None:
-        if self._popen is None:
-            return
-        try:
-            pidfd_send_signal(self._pidfd, number)
-        except ProcessLookupError:
-            return  # the process has just ended; its pidfd is readable, and `reap` will tell how
+        if self.alive:
+            limits = self._limits.setdefault(kind, {})
+            limits.pop(fault, None)
+            limits |= {} if soft is None else {fault: soft}
+            self.home.limit(kind, min(limits.values(), default=None))
 
     def reap(self) -> Exited | None:
         """If the process has ended, record that and return how it ended."""
-        if self._popen is None or self._popen.poll() is None:
+        if (code := self.home.reap()) is None:
             return None
-        code = self._popen.returncode
-        exited = Exited(None, -code) if code < 0 else Exited(code, None)
-        os.close(self._pidfd)
-        os.close(self._lifeline)
-        self._popen, self._pidfd, self._lifeline = None, -1, -1
-        self._exited = exited
-        self._measured = self._cpu_percent = self._rss_bytes = None
+        self._exited = exited = Exited(None, -code) if code < 0 else Exited(int(code), None)
+        self._cpu_percent = self._rss_bytes = None
         state, cause = _classify(self._intent, exited)
         if state is ProcessState.CRASHED:
             self._last_log = self.log.last_lines(CRASH_LINES)
@@ -325,35 +245,15 @@ class NodeProcess:
 
     def observe(self) -> ProcessState:
         """Ask the kernel about the process: frozen or not, CPU time, memory."""
-        if self._popen is None:
-            return self._state
-        import psutil
-
-        try:
-            self._measure(psutil.Process)
-            assert self._measured is not None
-            frozen = self._measured.status() in (psutil.STATUS_STOPPED, psutil.STATUS_TRACING_STOP)
-        except psutil.Error:
-            return self._state  # the process has ended; `reap` will tell how
+        if not self.alive or (usage := self.home.usage()) is None:
+            return self._state  # if the process has ended, `reap` will tell how
+        frozen, self._cpu_percent, self._rss_bytes = usage
         frozen &= self._freeze_asked or not self._held_back
         if frozen and self._state is ProcessState.RUNNING:
             self._become(ProcessState.FROZEN, "user" if self._freeze_asked else "system")
         elif not frozen and self._state is ProcessState.FROZEN:
             self._become(ProcessState.RUNNING, "system" if self._freeze_asked else "user")
         return self._state
-
-    def _measure(self, look_at: type[psutil.Process]) -> None:
-        """Read CPU time and memory, at most every half second: CPU time counts in 10 ms steps."""
-        now = time.monotonic()
-        if self._measured is None:
-            self._measured = look_at(self._popen.pid if self._popen else None)
-            self._measured.cpu_percent()  # the first call only sets the starting point
-        elif now < self._measured_at + MEASURE_INTERVAL_S:
-            return
-        else:
-            self._cpu_percent = self._measured.cpu_percent()
-        self._measured_at = now
-        self._rss_bytes = self._measured.memory_info().rss
 
     def _become(self, state: ProcessState, cause: Cause) -> None:
         self._state, self._cause, self._since_unix_ms = state, cause, _unix_ms()
@@ -372,6 +272,7 @@ class NodeProcess:
             cpu_percent=self._cpu_percent,
             rss_bytes=self._rss_bytes,
             last_log=self._last_log,
+            host=self.home.host,
         )
 
 

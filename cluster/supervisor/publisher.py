@@ -19,7 +19,9 @@ from typing import Final
 import msgpack
 import zmq
 
+from cluster.recording.schema import RECORDING_DIRECTORY, RunHeader
 from cluster.recording.writer import Recorder
+from cluster.spec import ClusterSpec
 from cluster.supervisor.events import EventLog
 from cluster.supervisor.observer import Observer
 
@@ -106,3 +108,18 @@ class Publisher:
         if self._recorder is not None:
             self.publish()
             self._recorder.close()
+
+
+def recorder_of(spec: ClusterSpec) -> Recorder | None:
+    """Return the recorder of this run, if the specification wants one."""
+    if not spec.recording_bytes:
+        return None
+    now = time.time_ns() // 1_000_000
+    header = RunHeader(
+        cluster_id=spec.cluster_id,
+        name=spec.name,
+        groups=spec.groups,
+        supervisor_pid=os.getpid(),
+        started_unix_ms=now,
+    )
+    return Recorder(spec.data_dir / RECORDING_DIRECTORY, header, spec.recording_bytes)

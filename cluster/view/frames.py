@@ -87,6 +87,8 @@ class ProcessTruth:
     cpu_percent: float | None = None
     rss_bytes: int | None = None
     last_log: tuple[str, ...] = ()
+    host: str | None = None
+    """The address of its host, on which `pid` counts; None: the supervisor's machine."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -123,6 +123,8 @@ def status_table(frame: ClusterFrame, group: int = 0, width: int | None = None) 
             row[-1] += f", {obstacle.value}{fetched(part)}"
         if late_ms:
             row[-1] += f", as of {late_ms / 1000:.1f} s before the others"
+        if part.process.host:
+            row[-1] += f", on {part.process.host}"
         rows.append(row)
     columns, text = list(_COLUMNS), aligned(_COLUMNS, rows, _NUMBERS)
     for name in _FIRST_TO_GO:

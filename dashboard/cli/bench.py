@@ -15,7 +15,16 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from cluster.exits import CommandError, Exit
-from dashboard.cli.support import CONTEXT, LazyGroup, LazyVerb, json_option, note, print_json, verb
+from dashboard.cli.support import (
+    CONTEXT,
+    LazyGroup,
+    LazyVerb,
+    json_option,
+    note,
+    on_option,
+    print_json,
+    verb,
+)
 from node.config import NODES_MAX
 from node.limits import MIB
 
@@ -183,6 +192,7 @@ rounds_option: Final = click.option(
 @_amount_option(
     "--seconds", 0.1, 30, "Length of a turn; in `matrix` an eighth of it. [2; --quick: 1]"
 )
+@on_option("our nodes")
 @html_option
 @data_option
 @json_option
@@ -206,7 +216,9 @@ def replication_command(
     from cluster.bench.replication_page import sections
 
     with scratch(data) as directory:
-        settings = Settings(directory)
+        settings = (
+            Settings(directory, ("goals", "matrix")) if options["on"] else Settings(directory)
+        )
         if quick:
             settings = Settings(directory, ("goals",), (3,), rounds=3, seconds=1.0)
         settings = replace(settings, **only_given(options))
@@ -375,8 +387,9 @@ def peers_command(
 
 @verb("sim", example="raftdeck bench sim --quick")
 @click.option("--quick", is_flag=True, help="100 seeds a round, 3 rounds: under a minute.")
+@on_option("the seeds")
 @json_option
-def sim_command(quick: bool, *, as_json: bool) -> int:
+def sim_command(quick: bool, on: str, *, as_json: bool) -> int:
     """Measure how many simulated clusters a core runs per minute.
 
     Each cluster has five nodes, runs for eight virtual seconds, and gets at least 60 operations and
@@ -384,7 +397,7 @@ def sim_command(quick: bool, *, as_json: bool) -> int:
     """
     from cluster.bench.sim import Settings, sim, table
 
-    report = sim(Settings(100, 3) if quick else Settings(), note)
+    report = sim(replace(Settings(100, 3) if quick else Settings(), on=on), note)
     return _conclude(report, table(report), as_json=as_json)
 
 

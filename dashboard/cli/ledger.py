@@ -160,6 +160,7 @@ def _directories(cluster: str | None) -> Iterator[Path]:
         raise CommandError(Exit.NO_CLUSTER, f"there is no cluster {cluster!r}; see: raftdeck ls")
     if spec.engine != "ledger":
         raise CommandError(Exit.USAGE, f"the engine of {spec.name} is {spec.engine}, not ledger")
+    spec.require_local("ledger verify")
     for node in spec.node_ids:
         yield from sorted(spec.node_dir(node).glob(f"{ENGINE_DIRECTORY}/*{DAMAGED}"))
         yield from (spec.node_dir(node) / ENGINE_DIRECTORY / str(n) for n in range(spec.groups))

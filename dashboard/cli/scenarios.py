@@ -24,7 +24,7 @@ from cluster.chaos.scenario import (
 from cluster.check.verdict import Verdict
 from cluster.exits import CommandError, Exit
 from dashboard.cli import completers
-from dashboard.cli.support import attach, json_option, note, print_json, verb
+from dashboard.cli.support import attach, json_option, note, on_option, print_json, verb
 from node.config import ENGINES, NODES_MAX
 
 if TYPE_CHECKING:
@@ -101,6 +101,7 @@ if TYPE_CHECKING:
     metavar="FILE",
     help="Also write the verdicts as JUnit XML.",
 )
+@on_option("the nodes")
 @json_option
 def test(wanted: tuple[str, ...], *, listing: bool, as_json: bool, **given: Any) -> int:  # fmt: skip
     """Run scenarios: faults on a real cluster under load. Judge them, and write a report for each.
@@ -119,6 +120,8 @@ def test(wanted: tuple[str, ...], *, listing: bool, as_json: bool, **given: Any)
         raise CommandError(Exit.USAGE, text)
     if given["running"] and given["engine"]:
         raise CommandError(Exit.USAGE, "a running cluster has its engine: no --engine")
+    if given["on"] and (given["simulated"] or given["running"]):
+        raise CommandError(Exit.USAGE, "--on starts real nodes: no --simulated, no --cluster")
     cluster = attach(given["running"]) if given["running"] else None
     scenarios = [one for name in wanted for one in _chosen(name, given, cluster)]
     try:
@@ -169,10 +172,25 @@ def _chosen(name: str, given: dict[str, Any], cluster: LocalCluster | None) -> l
         if name == "all" and shape.nodes < shape.nodes_min:
             note(f"left out: {found.name} needs at least {shape.nodes_min} nodes")
             continue
-        scenario = replace(found, cluster=shape, workload=replace(found.workload, **traffic))
+        mix = found.mix
+        if given["on"] or (cluster is not None and cluster.spec.on):
+            mix = {line: weight for line, weight in mix.items() if not _needs_files(line)}
+            if any(_needs_files(step.do) for step in found.step):
+                text = f"{found.name} damages the files of stopped nodes, which works only on this machine"
+                if name != "all":
+                    raise CommandError(Exit.USAGE, text)
+                note(f"left out: {text}")
+                continue
+        scenario = replace(
+            found, mix=mix, cluster=shape, workload=replace(found.workload, **traffic)
+        )
         chosen.append(scenario.lasting(given["length"] or scenario.seconds))
         check(chosen[-1])
     return chosen
+
+
+def _needs_files(line: str) -> bool:
+    return bool(line) and parse_command(line).verb.group == "file"
 
 
 def _run_all(
@@ -188,7 +206,9 @@ def _run_all(
     from cluster.sim.scenario import simulate_scenario
 
     run: Callable[..., Result] = (
-        simulate_scenario if given["simulated"] else partial(run_scenario, cluster=cluster)
+        simulate_scenario
+        if given["simulated"]
+        else partial(run_scenario, cluster=cluster, on=given["on"])
     )
     first = random.SystemRandom().randrange(1_000_000) if given["first"] is None else given["first"]
     total = len(scenarios) * given["repeat"]

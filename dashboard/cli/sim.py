@@ -14,12 +14,13 @@ import click
 
 from cluster.exits import CommandError, Exit
 from cluster.sim.plan import DEFAULT_PROFILE, PROFILES, Plan, Profile, draw_plan
-from dashboard.cli.support import CONTEXT, json_option, note, print_json, verb
+from dashboard.cli.support import CONTEXT, json_option, note, on_option, print_json, verb
 
 if TYPE_CHECKING:
     from cluster.sim.campaign import Campaign, SeedFailure
     from cluster.sim.corpus import OnPart
-    from cluster.sim.parallel import Task
+    from cluster.sim.parallel import Jobs, Task
+    from cluster.sim.shrink import Shrunk
     from cluster.sim.world import World
 
 SEEDS: Final = 100
@@ -55,7 +56,8 @@ def sim() -> None:
 @verb(
     "run",
     example="raftdeck sim run --seeds 1000 --jobs 2\n"
-    "raftdeck sim run --corpus corpus.json --seeds 1000",
+    "raftdeck sim run --corpus corpus.json --seeds 1000\n"
+    "raftdeck sim run --seeds 1000000 --on ray --resume night.json",
 )
 @click.option(
     "--seeds", type=click.IntRange(min=1), default=SEEDS, metavar="N", help="How many seeds. [100]"
@@ -78,6 +80,7 @@ def sim() -> None:
     "--corpus", type=click.Path(path_type=Path), metavar="FILE",
     help="Run the seeds in FILE first. Save new seeds that increase coverage.",
 )  # fmt: skip
+@on_option("the seeds")
 @json_option
 def run_command(seeds: int, first: int, profile: Profile, jobs: int | None, **options: Any) -> None:
     """Run many seeds, and report those that fail.
@@ -91,16 +94,21 @@ def run_command(seeds: int, first: int, profile: Profile, jobs: int | None, **op
     corpus, resume = options["corpus"], options["resume"]
     if corpus is not None and (resume or task.crash_points):
         raise click.UsageError("--corpus does not go with --resume or --crash-points")
+    workers: Jobs = jobs or _cores()
+    if options["on"]:
+        from cluster.hosts.connection import RayPool
+
+        workers = RayPool(options["on"], jobs)
 
     def run(on_chunk: OnPart) -> tuple[Campaign, dict[str, Any]]:
         if corpus is not None:
-            return _with_corpus(corpus, task, jobs or _cores(), on_chunk, options["fail_fast"])
+            return _with_corpus(corpus, task, workers, on_chunk, options["fail_fast"])
         fail_fast = options["fail_fast"]
-        total = run_task(task, jobs or _cores(), on_chunk, progress=resume, fail_fast=fail_fast)
+        total = run_task(task, workers, on_chunk, progress=resume, fail_fast=fail_fast)
         return total, {}
 
     keep = None if options["no_shrink"] or task.crash_points else options["out"]
-    total, story, kept = _campaign(run, seeds, keep, resume or corpus)
+    total, story, kept = _campaign(run, seeds, keep, resume or corpus, workers)
     missing = total.coverage.missing() if not task.crash_points else []
     if options["as_json"]:
         print_json(_document(total, first, kept) | ({"corpus_file": story} if story else {}))
@@ -230,24 +238,25 @@ def _campaign(
     seeds: int,
     out: Path | None,
     place: Path | None,
+    jobs: Jobs = 1,
 ) -> tuple[Campaign, dict[str, Any], list[str]]:
     """Run a campaign, report its failures as they come, and keep the first few in `out`."""
     from cluster.sim.corpus import CorpusError
     from cluster.sim.parallel import ProgressError
     from cluster.sim.progress import Progress
 
-    kept: list[str] = []
+    kept: list[Callable[[], str]] = []
     progress = Progress(seeds, note)
 
     def on_chunk(total: Campaign, failed: list[SeedFailure]) -> None:
         for failure in failed:
             note(str(failure))
             if out is not None and len(kept) < KEPT_MAX:
-                kept.append(_keep(out, failure))
+                kept.append(_keep(out, failure, jobs))
         progress.tell(total)
 
     try:
-        return *run(on_chunk), kept
+        return *run(on_chunk), [finish() for finish in kept]
     except (ProgressError, CorpusError) as error:
         raise CommandError(Exit.USAGE, str(error)) from None
     except OSError as error:
@@ -258,7 +267,7 @@ def _campaign(
 
 
 def _with_corpus(
-    path: Path, task: Task, jobs: int, on_chunk: OnPart, fail_fast: bool
+    path: Path, task: Task, jobs: Jobs, on_chunk: OnPart, fail_fast: bool
 ) -> tuple[Campaign, dict[str, Any]]:
     """Replay the seeds of a corpus, then run fresh ones and save those that increase coverage."""
     from cluster.sim.campaign import Campaign
@@ -291,17 +300,31 @@ def _tell(story: dict[str, Any], kept: list[str]) -> None:
         click.echo(f"kept: {path}")
 
 
-def _keep(out: Path, failure: SeedFailure) -> str:
-    from cluster.sim.artefacts import described, keep
+def _keep(out: Path, failure: SeedFailure, jobs: Jobs) -> Callable[[], str]:
+    """Shrink a failing seed: here and now, or on a pool beside the campaign. The result waits for that."""
+    from cluster.sim.artefacts import described, keep_original, keep_shrunk
+    from cluster.sim.shrink import shrink
 
     profile = failure.profile or DEFAULT_PROFILE
-    directory = out / f"{profile}-{failure.seed}"
-    try:
-        shrunk = keep(directory, draw_plan(failure.seed, profile), failure, note)
-    except OSError as error:
-        raise CommandError(Exit.UNFIT, f"{directory}: {error.strerror}; give --out DIR") from None
-    note(described(shrunk).rstrip())
-    return str(directory)
+    directory, plan = out / f"{profile}-{failure.seed}", draw_plan(failure.seed, profile)
+
+    def write(work: Callable[..., Any], *arguments: object) -> Any:
+        try:
+            return work(directory, *arguments)
+        except OSError as error:
+            text = f"{directory}: {error.strerror}; give --out DIR"
+            raise CommandError(Exit.UNFIT, text) from None
+
+    def finish(shrunk: Shrunk) -> str:
+        note(described(write(keep_shrunk, shrunk)).rstrip())
+        return str(directory)
+
+    write(keep_original, plan, failure, note)
+    if isinstance(jobs, int):
+        kept = finish(shrink(plan, failure))
+        return lambda: kept
+    task = jobs.submit(shrink, plan, failure)
+    return lambda: finish(task.result())
 
 
 def _world(story: str, profile: Profile, without: list[int], *, crash_points: bool) -> World:

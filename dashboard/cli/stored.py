@@ -113,6 +113,8 @@ def _ask(found: list[StoredCluster]) -> None:
 
 def _say_removed(removed: Removed) -> None:
     click.echo(f"removed {removed.data_dir}: {removed.freed_bytes / 1e6:,.1f} MB freed")
+    for place in removed.unreached:
+        note(f"Ray does not have this host now, so remove its data by hand: {place}")
     if removed.left:
         more = f" and {len(removed.left) - 1} more" if len(removed.left) > 1 else ""
         note(f"{removed.data_dir} stays: raftdeck did not make {removed.left[0]!r}{more} in it")

@@ -253,6 +253,20 @@ def cluster_option(function: _Function) -> _Function:
     return setting_option("cluster", "-c")(function)
 
 
+def on_option(what: str) -> Callable[[_Function], _Function]:
+    """Add `--on`. Its value is "" for this machine."""
+
+    def check(_context: click.Context, _option: click.Parameter, text: str | None) -> str:
+        if text is not None:
+            from cluster.spec import check_on
+
+            check_on(text)
+        return text or ""
+
+    words = f"Run {what} on the hosts of Ray (docs/hosts.md). [this machine]"
+    return click.option("--on", callback=check, metavar="ray[://HOST:PORT]", help=words)
+
+
 def json_option(function: _Function) -> _Function:
     """Add `--json`."""
     return click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")(

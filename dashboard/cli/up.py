@@ -20,6 +20,7 @@ from dashboard.cli.support import (
     json_option,
     node_options,
     note,
+    on_option,
     print_json,
     setting_option,
     verb,
@@ -43,6 +44,7 @@ _POLICY: Final[tuple[str, ...]] = ("segment_bytes", "fill_step_bytes", "prepare"
     "raftdeck up --etcd --engine lmdb        # then: etcdctl put colour blue\n"
     "raftdeck up --kafka                     # then: kcat -b 127.0.0.1 -L\n"
     "raftdeck up --metrics 9464              # then: curl 127.0.0.1:9464/metrics\n"
+    "raftdeck up -n 5 --on ray               # spread over the hosts of Ray\n"
     "raftdeck up --wal low_latency,io=direct\n"
     "raftdeck up --power-loss --detach       # then: raftdeck disk powercut all",
 )
@@ -93,6 +95,7 @@ _POLICY: Final[tuple[str, ...]] = ("segment_bytes", "fill_step_bytes", "prepare"
     help="Serve metrics for Prometheus, to everybody who reaches HOST (127.0.0.1 if you give none)."
     " 0: any free port. [off]",
 )
+@on_option("the nodes")
 @node_options
 @click.option(
     "--power-loss/--no-power-loss",
@@ -201,6 +204,12 @@ def _announce(cluster: LocalCluster, frame: ClusterFrame, ready_s: float, *, as_
         click.echo(f"{api}: {','.join(cluster.api_endpoints(api).values())}")
     if spec.metrics:
         click.echo(f"metrics: {cluster.metrics_url()}")
+    for host in sorted({part.process.host for part in frame.nodes if part.process.host}):
+        own = [f"n{part.node}" for part in frame.nodes if part.process.host == host]
+        is_vital = 2 * len(own) >= nodes
+        click.echo(
+            f"host {host}: {', '.join(own)}{'; the cluster stops without it' if is_vital else ''}"
+        )
     click.echo(f"data: {spec.data_dir}")
 
 

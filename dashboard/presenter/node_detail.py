@@ -104,7 +104,10 @@ def _process(part: NodeFrame, frame: ClusterFrame) -> list[Row]:
     rows = [
         _head("PROCESS  the kernel's word"),
         _line("state", f"{process.state.value}{f' ({why})' if why else ''} for {since}, {whose}"),
-        _line("pid", f"{process.pid or UNKNOWN}   life {process.starts}"),
+        _line(
+            "pid",
+            f"{process.pid or UNKNOWN}{f' on {process.host}' if process.host else ''}   life {process.starts}",
+        ),
         _line(
             "cpu, memory",
             f"{decimal(process.cpu_percent, 0)} %   {scaled_bytes(process.rss_bytes)}",

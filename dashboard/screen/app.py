@@ -247,6 +247,6 @@ class DeckApp(App[int]):
             self._reading = self._reader.submit(self._microscope.look)
         else:
             part = controller.frame.node(node) if controller.frame else None
-            pid = part.process.pid if part else None
+            pid = part.process.pid if part and not part.process.host else None
             self._reading = self._reader.submit(read_node_files, node, pid, data_dir)
         return came

@@ -25,6 +25,7 @@ import msgpack
 import msgspec
 import zmq
 
+from node.lanes.tcp import connect
 from node.raft.types import FOREVER
 
 VERSION: Final = 1
@@ -280,7 +281,7 @@ class AdminPool:
         socket.set(zmq.SNDHWM, HIGH_WATER_MARK)
         socket.set(zmq.RCVHWM, HIGH_WATER_MARK)
         socket.set(zmq.MAXMSGSIZE, MESSAGE_BYTES_MAX)
-        socket.connect(endpoint)
+        connect(socket, endpoint)
         self._sockets[node] = socket
         return socket
 

@@ -15,6 +15,7 @@ sockets at once.
 
 from __future__ import annotations
 
+import contextlib
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
@@ -122,7 +123,7 @@ class PeerTransport:
         routers: Mapping[PeerLane, Socket],
         endpoint_of: Callable[[PeerLane, NodeId], str],
         *,
-        credentials: Mapping[int, bytes] | None = None,
+        credentials: Mapping[int, bytes | int] | None = None,
     ) -> None:
         """Take the bound ROUTER of each lane. `endpoint_of` says where a peer listens.
 
@@ -167,7 +168,10 @@ class PeerTransport:
                 lane.seen.pop(peer, None)
         for peer in peers:
             if peer not in self._lanes["control"].out:
-                self._connect(peer)
+                with contextlib.suppress(
+                    zmq.ZMQError
+                ):  # its host is not known yet; `send` tries again
+                    self._connect(peer)
 
     def _connect(self, peer: NodeId) -> None:
         """Open the connections to a peer, one per lane. The peer need not be up."""

@@ -1,29 +1,93 @@
-"""The lanes between nodes over TCP (`up --tcp-port`), encrypted and authenticated with CURVE.
+"""Lanes over TCP, encrypted and authenticated with CURVE.
 
 Every user of a machine can connect to a TCP port. So all nodes of a cluster share one key pair, and accept
-only peers that have its secret half. The secret is in `DATA/cluster.key` (mode 0600) and nowhere else.
-Node N listens on the loopback address 127.0.0.N, on three ports.
+only those who have its secret half. It is stored in `DATA/cluster.key` (mode 0600).
+
+    up --tcp-port    only the lanes between nodes; node N listens on 127.0.0.N, on three ports
+    up --on ray      all five lanes; each node listens on its host, on five ports of its own
+
+In the second case each run directory has `addresses.json` (mode 0600), with the hosts and the key. Programs
+still name a lane by its socket in the run directory. `connect` looks up where that really is.
 """
 
 from __future__ import annotations
 
+import re
 from ipaddress import IPv4Address
 from pathlib import Path
 from typing import Any, Final, get_args
 
+import msgspec
 import zmq
 
-from node.config import NodeConfig, PeerLane
+from node.config import LANES, Lane, NodeConfig, PeerLane
 from node.exits import NodeExit, StartError
 from node.identity import write_atomically
 
 KEY_FILE: Final = "cluster.key"
+ADDRESSES_FILE: Final = "addresses.json"
+SLOTS: Final = 100
+"""Nodes whose numbers differ by this have the same ports. So a cluster uses at most 500 ports."""
+UNANSWERED_MS: Final = 10_000
+"""A host that loses power closes no connection. TCP gives up after this time, and ZeroMQ connects again."""
+_LANE: Final = re.compile(r"ipc://(.+)/n([0-9]+)\.([a-z]+)")
 
 
-def make_key(cluster_dir: Path) -> None:
-    """Give a cluster a key, unless it has one. Raises OSError."""
+class Addresses(msgspec.Struct, frozen=True):
+    """The content of `addresses.json`. `hosts` has the IPv4 address of each node."""
+
+    port: int
+    secret: str
+    hosts: dict[int, str]
+
+    @classmethod
+    def read(cls, run_dir: Path) -> Addresses | None:
+        """Return None for a cluster on one machine. Raises OSError."""
+        try:
+            return msgspec.json.decode((run_dir / ADDRESSES_FILE).read_bytes(), type=cls)
+        except FileNotFoundError:
+            return None
+
+    def write(self, run_dir: Path) -> None:
+        """Replace the file. Raises OSError."""
+        write_atomically(run_dir / ADDRESSES_FILE, msgspec.json.encode(self).decode())
+
+    def endpoint(self, lane: Lane, node: int) -> str:
+        """Return where a node listens. Raises ZMQError if its host is not known yet."""
+        if node not in self.hosts:
+            raise zmq.ZMQError(zmq.EHOSTUNREACH)
+        port = self.port + len(LANES) * ((node - 1) % SLOTS) + LANES.index(lane)
+        return f"tcp://{self.hosts[node]}:{port}"
+
+
+def make_key(cluster_dir: Path) -> str:
+    """Return the secret key of a cluster. Make one if it has none. Raises OSError."""
     if not (cluster_dir / KEY_FILE).exists():
         write_atomically(cluster_dir / KEY_FILE, zmq.curve_keypair()[1].decode())
+    return (cluster_dir / KEY_FILE).read_text(encoding="ascii", errors="replace")
+
+
+def connect(socket: zmq.Socket[bytes], endpoint: str) -> None:
+    """Connect to a lane, also if its node is on another host. Raises ZMQError."""
+    found = _LANE.fullmatch(endpoint)
+    addresses = found and Addresses.read(Path(found[1]))
+    # A node that has just left has no address any more. Then nobody answers, as on one machine.
+    if found and addresses and int(found[2]) in addresses.hosts:
+        for option, value in _credentials(addresses.secret.encode()).items():
+            socket.set(option, value)
+        lane = next(lane for lane in LANES if lane == found[3])
+        endpoint = addresses.endpoint(lane, int(found[2]))
+    socket.connect(endpoint)
+
+
+def _credentials(secret: bytes) -> dict[int, bytes | int]:
+    public = zmq.curve_public(secret)
+    return {
+        zmq.CURVE_SERVERKEY: public,
+        zmq.CURVE_PUBLICKEY: public,
+        zmq.CURVE_SECRETKEY: secret,
+        zmq.TCP_MAXRT: UNANSWERED_MS,
+    }
 
 
 class CurveLanes:
@@ -35,7 +99,10 @@ class CurveLanes:
 
         path = config.data_dir.parent / KEY_FILE
         self._config = config
-        self._secret = path.read_bytes()
+        addresses = Addresses.read(config.run_dir)
+        self.lanes: tuple[Lane, ...] = LANES if addresses else get_args(PeerLane)
+        """Those on which the node listens."""
+        self._secret = addresses.secret.encode() if addresses else path.read_bytes()
         try:
             self._public = zmq.curve_public(self._secret)
         except (ValueError, zmq.ZMQError):
@@ -49,8 +116,8 @@ class CurveLanes:
         """Tell the authenticator whether a peer with this public key may connect."""
         return key == self._public
 
-    def listen(self, router: zmq.Socket[bytes], lane: PeerLane) -> None:
-        """Accept peers on the port of a lane. Raises StartError."""
+    def listen(self, router: zmq.Socket[bytes], lane: Lane) -> None:
+        """Accept connections on the port of a lane. Raises StartError."""
         router.set(zmq.CURVE_SERVER, 1)
         router.set(zmq.CURVE_SECRETKEY, self._secret)
         endpoint = self.endpoint(lane, self._config.node)
@@ -61,17 +128,15 @@ class CurveLanes:
             raise StartError(NodeExit.IN_USE, text) from None
 
     @property
-    def credentials(self) -> dict[int, bytes]:
+    def credentials(self) -> dict[int, bytes | int]:
         """The options of a socket that connects to a peer."""
-        return {
-            zmq.CURVE_SERVERKEY: self._public,
-            zmq.CURVE_PUBLICKEY: self._public,
-            zmq.CURVE_SECRETKEY: self._secret,
-        }
+        return _credentials(self._secret)
 
-    def endpoint(self, lane: PeerLane, node: int) -> str:
-        """Return where a node listens."""
-        port = self._config.tcp_port + get_args(PeerLane).index(lane)
+    def endpoint(self, lane: Lane, node: int) -> str:
+        """Return where a node listens. Raises ZMQError if its host is not known yet."""
+        if addresses := Addresses.read(self._config.run_dir):
+            return addresses.endpoint(lane, node)
+        port = self._config.tcp_port + LANES.index(lane)
         return f"tcp://{IPv4Address('127.0.0.0') + node}:{port}"
 
     def close(self) -> None:

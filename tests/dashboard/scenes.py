@@ -92,7 +92,7 @@ def node_of(node: int, nodes: int, ms: int, state="running", **changes) -> NodeF
     cause = changes.pop("cause", "user")
     since = START_MS - 120_000
     if not state.alive:
-        end = {"signal": 9} if state is ProcessState.KILLED else {"exit_code": 3}
+        end: dict = {"signal": 9} if state is ProcessState.KILLED else {"exit_code": 3}
         words = ("n: segment 00000003.wal: bad CRC at byte 8192",)
         log = words if state is ProcessState.CRASHED else ()
         return NodeFrame(node, ProcessTruth(state, cause, START_MS + 9_000, 1, last_log=log, **end))

@@ -1,0 +1,1 @@
+"""Nodes and simulator seeds on other hosts, through Ray (docs/hosts.md). Only this room imports Ray."""

@@ -1,0 +1,114 @@
+"""Connects this process to a Ray cluster, and runs functions there."""
+
+from __future__ import annotations
+
+import logging
+import os
+import threading
+from collections.abc import Callable
+from concurrent.futures import Future
+from pathlib import Path
+from typing import Any, Final, TypeVar
+
+from cluster.exits import CommandError, Exit
+from cluster.spec import check_on, require_extra
+
+CONNECT_S: Final = 25.0
+"""Ray itself tries for minutes. A connection with the upload of our code takes about 3 s."""
+RETRIES: Final = 5
+"""How often Ray runs a task again after its worker has died."""
+_PACKAGES: Final = ("cluster", "node", "wal")
+_T = TypeVar("_T")
+
+
+def connect(on: str) -> Any:
+    """Return the module `ray`, connected. Ray brings our code to the hosts. Raises `CommandError`."""
+    check_on(on)
+    require_extra("ray", "ray")
+    os.environ.setdefault("RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO", "0")  # it would warn about GPUs
+    os.environ.setdefault(
+        "RAY_DISABLE_FAILURE_SIGNAL_HANDLER", "1"
+    )  # it would call SIGTERM a crash
+    import ray
+
+    if ray.is_initialized():
+        return ray
+    root, done = Path(__file__).resolve().parents[2], Future[None]()
+    code = {"py_modules": [str(root / name) for name in _PACKAGES], "excludes": ["__pycache__"]}
+
+    def start() -> None:
+        try:
+            ray.init(
+                "auto" if on == "ray" else on,
+                runtime_env=code, log_to_driver=False, logging_level=logging.ERROR,
+            )  # fmt: skip
+            done.set_result(None)
+        except Exception as error:  # the caller's thread reports it
+            done.set_exception(error)
+
+    # In another thread, Ray leaves our signal handlers alone, and we can stop waiting for it.
+    threading.Thread(target=start, name="ray", daemon=True).start()
+    try:
+        done.result(CONNECT_S)
+    except Exception as error:  # Ray raises many kinds
+        why = last_line(error) if str(error) else f"no answer in {CONNECT_S:.0f} s"
+        advice = (
+            "start it: ray get-auth-token --generate && ray start --head; see docs/hosts.md"
+            if on == "ray"
+            else "on that host, run: ray start --head --ray-client-server-port 10001"
+        )
+        raise CommandError(Exit.UNFIT, f"cannot reach Ray (--on {on}): {why}; {advice}") from None
+    return ray
+
+
+def hosts_of(ray: Any) -> list[str]:
+    """Return the addresses of the living hosts. A host without CPUs only watches, so it is left out."""
+    alive = [node for node in ray.nodes() if node["Alive"] and node["Resources"].get("CPU")]
+    return sorted({node["NodeManagerAddress"] for node in alive})
+
+
+def on_host(address: str) -> dict[str, Any]:
+    """Return Ray's options for work that must run on one host, even if all its CPUs are taken."""
+    return {"num_cpus": 0, "resources": {f"node:{address}": 0.001}}
+
+
+def last_line(error: BaseException) -> str:
+    """Return the gist of one of Ray's errors, which can have whole tracebacks."""
+    lines = [line.strip() for line in str(error).splitlines() if line.strip()]
+    return (lines[-1] if lines else type(error).__name__)[:300].rstrip(".")
+
+
+class RayPool:
+    """Runs functions as Ray's tasks, with one CPU each. See `cluster.sim.parallel.Pool`."""
+
+    def __init__(self, on: str, jobs: int | None = None) -> None:
+        """At most `jobs` tasks run at a time; None: all CPUs of Ray. Raises `CommandError`."""
+        self._ray = connect(on)
+        self.cpus = cpus = int(self._ray.cluster_resources().get("CPU", 0))
+        if not cpus:
+            raise CommandError(
+                Exit.UNFIT, "Ray has no CPUs; add a host: ray start --address HEAD:6379"
+            )
+        self.size = jobs or 2 * cpus
+        self._call = self._ray.remote(max_retries=RETRIES)(_call)
+
+    def submit(self, function: Callable[..., _T], /, *arguments: Any) -> Future[_T]:
+        """Begin a task. Its future raises `CommandError` if Ray cannot finish it."""
+        result = Future[_T]()
+
+        def finish(task: Future[_T]) -> None:
+            if (error := task.exception()) is None:
+                result.set_result(task.result())
+            else:
+                text = f"Ray could not run a task: {last_line(error)}; see docs/hosts.md"
+                result.set_exception(CommandError(Exit.UNFIT, text))
+
+        try:
+            self._call.remote(function, *arguments).future().add_done_callback(finish)
+        except Exception as error:  # Ray raises many kinds
+            raise CommandError(Exit.UNFIT, f"Ray is lost: {last_line(error)}") from None
+        return result
+
+
+def _call(function: Callable[..., _T], *arguments: Any) -> _T:
+    return function(*arguments)

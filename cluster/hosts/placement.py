@@ -1,0 +1,85 @@
+"""Which host has which node (`DATA/hosts.json`), and the work on their files.
+
+A node stays on its host for ever, because its data is there. Only a new node goes to another host.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Collection
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+
+from cluster.check.verdict import Finding, Verdict
+from cluster.exits import CommandError, Exit
+from cluster.hosts import keeper
+from cluster.hosts.connection import connect, hosts_of, last_line, on_host
+from cluster.spec import ClusterSpec
+from node.identity import write_atomically
+
+HOSTS_FILE: Final = "hosts.json"
+TASK_S: Final = 60.0
+
+
+class Placement(msgspec.Struct):
+    """The file. `have_run` are the nodes that have a directory on their host. Nodes that left stay listed."""
+
+    hosts: dict[int, str] = {}
+    have_run: set[int] = set()
+
+    @classmethod
+    def read(cls, data_dir: Path) -> Placement:
+        """Read the file. Without one, no node has a host yet. Raises `CommandError`."""
+        path = data_dir / HOSTS_FILE
+        try:
+            return msgspec.json.decode(path.read_bytes(), type=cls)
+        except FileNotFoundError:
+            return cls()
+        except (OSError, msgspec.DecodeError) as error:
+            text = f"{path}: {error}; restore this file, because it says where the nodes' data is"
+            raise CommandError(Exit.UNFIT, text) from None
+
+    def write(self, data_dir: Path) -> None:
+        """Replace the file durably. Raises OSError."""
+        write_atomically(data_dir / HOSTS_FILE, msgspec.json.encode(self).decode() + "\n")
+
+    def emptiest(self, hosts: Collection[str], staying: Collection[int]) -> str:
+        """Return the host for a new node: the one with the fewest of the `staying` nodes."""
+        counts = Counter(self.hosts.get(node) for node in staying)
+        return min(sorted(hosts), key=counts.__getitem__)
+
+
+def check_logs(spec: ClusterSpec, nodes: Collection[int]) -> list[Finding]:
+    """Check the log of each node on its host. Logs of different hosts are not compared."""
+    hosts = Placement.read(spec.data_dir).hosts
+    try:
+        calls = [(hosts[node], (spec.cluster_id, node)) for node in nodes]
+        found = _on_hosts(spec, keeper.check_log, calls)
+    except CommandError as error:
+        return [Finding("reading", Verdict.UNKNOWN, str(error))]
+    missing = [Finding("reading", Verdict.FAIL, "a node has no log")]
+    return [finding for findings in found for finding in findings or missing]
+
+
+def remove_from_hosts(spec: ClusterSpec) -> tuple[int, list[str]]:
+    """Remove the data of a stopped cluster. Return the freed bytes, and the hosts that Ray does not have."""
+    used = set(Placement.read(spec.data_dir).hosts.values())
+    alive = used and used.intersection(hosts_of(connect(spec.on)))
+    freed = _on_hosts(spec, keeper.remove_data, [(host, (spec.cluster_id,)) for host in alive])
+    return sum(freed), sorted(used - alive)
+
+
+def _on_hosts(
+    spec: ClusterSpec, function: Callable[..., Any], calls: list[tuple[str, tuple[Any, ...]]]
+) -> list[Any]:
+    """Run a function on hosts, each time with its arguments. Raises `CommandError`."""
+    if not calls:
+        return []
+    ray = connect(spec.on)
+    try:
+        tasks = [ray.remote(function).options(**on_host(host)).remote(*its) for host, its in calls]
+        return list(ray.get(tasks, timeout=TASK_S))
+    except Exception as error:  # Ray raises many kinds
+        raise CommandError(Exit.UNFIT, f"a task on a host failed: {last_line(error)}") from None

@@ -1,0 +1,73 @@
+"""What `--on` does before it needs Ray, and the parts of it that are pure."""
+
+from __future__ import annotations
+
+from concurrent.futures import Future
+from pathlib import Path
+
+import pytest
+import zmq
+
+from cluster.exits import Exit
+from cluster.hosts.placement import Placement
+from cluster.sim.campaign import Campaign
+from cluster.sim.parallel import spread
+from dashboard.cli.main import main
+from node.config import LANES, NODES_MAX
+from node.lanes.tcp import Addresses
+
+
+@pytest.mark.parametrize("words", ["up", "sim run", "test torn-tail", "bench sim"])
+def test_a_missing_extra_and_a_wrong_address_are_named(
+    words, monkeypatch, capsys, tmp_path
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    monkeypatch.setattr("cluster.spec.find_spec", lambda name: None)
+    assert main([*words.split(), "--on", "ray"]) == Exit.UNFIT
+    assert "pip install '.[ray]'" in capsys.readouterr().err
+    assert main([*words.split(), "--on", "ray://head"]) == Exit.USAGE
+    assert "ray://HOST:10001" in capsys.readouterr().err
+
+
+def test_a_new_node_goes_to_the_host_with_the_fewest_nodes_that_stay(tmp_path: Path) -> None:
+    Placement({1: "a", 2: "b", 3: "c", 4: "a"}, {1}).write(tmp_path)
+    placement = Placement.read(tmp_path)
+    assert placement.emptiest("abc", (1, 2, 3, 4)) == "b"
+    assert placement.emptiest("abc", (1, 2, 4)) == "c"
+
+
+def test_no_two_lanes_on_a_host_share_a_port_and_an_unknown_host_is_an_error() -> None:
+    addresses = Addresses(20_000, "", dict.fromkeys(range(1, NODES_MAX + 1), "10.0.0.1"))
+    ends = {addresses.endpoint(lane, node) for lane in LANES for node in addresses.hosts}
+    assert len(ends) == len(LANES) * NODES_MAX
+    with pytest.raises(zmq.ZMQError):
+        addresses.endpoint("control", NODES_MAX + 1)
+
+
+class Backwards:
+    """A pool in which the first task ends last."""
+
+    size = 2
+
+    def __init__(self) -> None:
+        self.tasks: list[Future] = []
+
+    def submit(self, function, /, *arguments):
+        self.tasks.append(Future())
+        for task in {1: [], 4: [self.tasks[-1], self.tasks[0]]}.get(
+            len(self.tasks), self.tasks[-1:]
+        ):
+            task.set_result(Campaign())
+        return self.tasks[-1]
+
+
+def test_chunks_are_taken_in_their_order_whichever_ends_first() -> None:
+    taken: list[int] = []
+
+    def take(seeds, part) -> bool:
+        taken.extend(seeds)
+        return True
+
+    spread((("lite", [seed], False) for seed in range(4)), Backwards(), take)
+    assert taken == [0, 1, 2, 3]
