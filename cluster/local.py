@@ -62,6 +62,8 @@ if TYPE_CHECKING:
 
 LAUNCH_TIMEOUT_S: Final = 20.0
 READY_TIMEOUT_S: Final = 20.0
+KEEPERS_S: Final = 80.0
+"""A cluster on Ray gets this much longer to become ready, because Ray first starts its own processes."""
 ACT_TIMEOUT_S: Final = 120.0
 """Longer than the timeout of any operation, because the supervisor's own error is better."""
 DOWN_TIMEOUT_S: Final = 90.0
@@ -288,6 +290,7 @@ class LocalCluster:
             alive = len(frame.nodes) - len(ended)
             return all(len(frame.following(group)) == alive for group in groups)
 
+        timeout_s += KEEPERS_S if self.spec.on else 0
         for api in self.spec.apis:
             self.api_endpoints(api, timeout_s)
         if self.spec.metrics:

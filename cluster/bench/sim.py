@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from cluster.bench.report import BenchReport, Ratio, commit, judge, machine, median
-from cluster.hosts.connection import RayPool
+from cluster.hosts.connection import RayPool, pool_on
 from cluster.sim.campaign import Campaign, run_campaign, run_seed
 from cluster.sim.parallel import Task, run_task
 from cluster.sim.plan import Profile
@@ -38,7 +38,11 @@ class Settings:
 
 def sim(settings: Settings, say: Say) -> BenchReport:
     """Run the bench. A failing seed is counted in its row: `failed`."""
-    pool = RayPool(settings.on) if settings.on else None
+    with pool_on(settings.on) as pool:
+        return _measure(settings, pool, say)
+
+
+def _measure(settings: Settings, pool: RayPool | None, say: Say) -> BenchReport:
     seeds = settings.seeds * (pool.cpus if pool else 1)
     for profile in PROFILES:
         _round(profile, 1, _WARM_SEEDS, pool)

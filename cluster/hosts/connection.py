@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
 import logging
 import os
+import sys
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from pathlib import Path
 from typing import Any, Final, TypeVar
@@ -61,6 +63,20 @@ def connect(on: str) -> Any:
     return ray
 
 
+@contextlib.contextmanager
+def connected(on: str) -> Iterator[Any]:
+    """Give `connect(on)` for a while. Ray prints its warnings on stdout; meanwhile they go to stderr."""
+    if "ray" in sys.modules and sys.modules["ray"].is_initialized():
+        yield sys.modules["ray"]
+        return
+    with contextlib.redirect_stdout(sys.stderr):
+        ray = connect(on)
+        try:
+            yield ray
+        finally:
+            ray.shutdown()
+
+
 def hosts_of(ray: Any) -> list[str]:
     """Return the addresses of the living hosts. A host without CPUs only watches, so it is left out."""
     alive = [node for node in ray.nodes() if node["Alive"] and node["Resources"].get("CPU")]
@@ -81,16 +97,15 @@ def last_line(error: BaseException) -> str:
 class RayPool:
     """Runs functions as Ray's tasks, with one CPU each. See `cluster.sim.parallel.Pool`."""
 
-    def __init__(self, on: str, jobs: int | None = None) -> None:
+    def __init__(self, ray: Any, jobs: int | None = None) -> None:
         """At most `jobs` tasks run at a time; None: all CPUs of Ray. Raises `CommandError`."""
-        self._ray = connect(on)
-        self.cpus = cpus = int(self._ray.cluster_resources().get("CPU", 0))
+        self.cpus = cpus = int(ray.cluster_resources().get("CPU", 0))
         if not cpus:
             raise CommandError(
                 Exit.UNFIT, "Ray has no CPUs; add a host: ray start --address HEAD:6379"
             )
         self.size = jobs or 2 * cpus
-        self._call = self._ray.remote(max_retries=RETRIES)(_call)
+        self._call = ray.remote(max_retries=RETRIES)(_call)
 
     def submit(self, function: Callable[..., _T], /, *arguments: Any) -> Future[_T]:
         """Begin a task. Its future raises `CommandError` if Ray cannot finish it."""
@@ -108,6 +123,16 @@ class RayPool:
         except Exception as error:  # Ray raises many kinds
             raise CommandError(Exit.UNFIT, f"Ray is lost: {last_line(error)}") from None
         return result
+
+
+@contextlib.contextmanager
+def pool_on(on: str, jobs: int | None = None) -> Iterator[RayPool | None]:
+    """Give the pool for `--on`; None if that is empty. Its tasks end with the block."""
+    if not on:
+        yield None
+        return
+    with connected(on) as ray:
+        yield RayPool(ray, jobs)
 
 
 def _call(function: Callable[..., _T], *arguments: Any) -> _T:

@@ -19,6 +19,7 @@ import signal
 import threading
 import time
 from collections import deque
+from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
@@ -26,14 +27,14 @@ from typing import Any, Final
 from cluster.exits import CommandError, Exit
 from cluster.hosts.connection import connect, hosts_of, last_line, on_host
 from cluster.hosts.keeper import Keeper, Order
-from cluster.hosts.placement import Placement, remove_from_hosts
+from cluster.hosts.placement import HOSTS_FILE, Placement, remove_from_hosts
 from cluster.spec import ClusterSpec
 from cluster.supervisor.home import Usage
 from cluster.supervisor.nodelog import NodeLog
 from node.config import NodeConfig
 from node.console import say
 from node.exits import NodeExit
-from node.fault_rules import read_rules
+from node.fault_rules import Rule
 from node.identity import write_atomically
 from node.lanes.tcp import Addresses, make_key
 
@@ -41,8 +42,8 @@ LOOK_S: Final = 0.1
 HURRY_S: Final = 0.01
 HURRY_STEPS: Final = 5
 """A thread asks its keeper ten times a second, and some times sooner after an order."""
-OPEN_S: Final = 30.0
-"""A new keeper needs a new process of Ray, with our code."""
+OPEN_S: Final = 80.0
+"""A new keeper needs a new process of Ray, with our code. That takes 5 s, or a minute on a busy host."""
 ANSWER_S: Final = 8.0
 """A keeper that is silent for this time is lost. That is less than an operation waits for a kill."""
 CLOCK_SAMPLES: Final = 100
@@ -57,7 +58,16 @@ class Hosts:
         self.run_dir = run_dir
         self._spec = spec
         self._placement = Placement.read(spec.data_dir)
+        for node in spec.node_ids:
+            if node not in self._placement.hosts and spec.node_dir(node).exists():
+                raise CommandError(
+                    Exit.UNFIT,
+                    f"{spec.data_dir / HOSTS_FILE} does not say on which host n{node} has run; restore the newest"
+                    " copy of this file, because on another host the node would begin without its past",
+                )
         self._lock = threading.Lock()
+        self.rules: Sequence[Rule] = ()
+        """Those of the standing faults. The main thread replaces them, and never changes them."""
         self._homes: dict[int, RemoteHome] = {}
         self._alive = hosts_of(self.ray)
         if not self._alive:
@@ -69,7 +79,7 @@ class Hosts:
         threading.Thread(target=self._watch, name="hosts", daemon=True).start()
 
     def home(self, spec: ClusterSpec, node: int) -> RemoteHome:
-        """Return the home of a node. A new node gets a host. Raises OSError."""
+        """Return the home of a node. A new node gets a host."""
         with self._lock:
             placement = self._placement
             if node not in placement.hosts:
@@ -79,19 +89,23 @@ class Hosts:
                 hosts = [host for host in self._alive if host not in lost] or self._alive
                 staying = [each for each in spec.node_ids if each not in spec.leaving]
                 placement.hosts[node] = placement.emptiest(hosts, staying)
-                placement.write(spec.data_dir)
+                with contextlib.suppress(OSError):  # `open_keeper` tries again, and reports it
+                    placement.write(spec.data_dir)
             known = {
                 each: placement.hosts[each] for each in spec.node_ids if each in placement.hosts
             }
         self.addresses = Addresses(spec.tcp_port, self.addresses.secret, known)
-        self.addresses.write(self.run_dir)
+        try:
+            self.addresses.write(self.run_dir)
+        except OSError as error:  # this must not end the other nodes
+            say(f"nobody can reach n{node}: {error}")
         self._homes = {each: home for each, home in self._homes.items() if each in known}
         self._homes[node] = RemoteHome(self, spec.node_config(node, self.run_dir), known[node])
         return self._homes[node]
 
     def open_keeper(self, config: NodeConfig, host: str) -> Any:
         """Return a new keeper on a host. For the threads of the homes. Raises Ray's errors, OSError."""
-        if host not in hosts_of(self.ray):
+        if host not in self._alive:
             raise ConnectionError(
                 f"Ray has no such host; start Ray there, or: raftdeck node replace n{config.node}"
             )
@@ -99,9 +113,10 @@ class Hosts:
         has_run = config.node in self._placement.have_run
         self.ray.get(keeper.open.remote(config, has_run=has_run), timeout=OPEN_S)
         with self._lock:  # before the first start, so that a node never begins twice
-            self._placement.have_run.add(config.node)
             if not has_run:
-                self._placement.write(self._spec.data_dir)
+                have_run = self._placement.have_run | {config.node}
+                Placement(self._placement.hosts, have_run).write(self._spec.data_dir)
+                self._placement.have_run = have_run
         return keeper
 
     def close(self) -> None:
@@ -109,12 +124,16 @@ class Hosts:
         self._closing.set()
         for home in self._homes.values():
             home.leave()
+        deadline = time.monotonic() + ANSWER_S
         for home in self._homes.values():
-            home.thread.join(ANSWER_S)
+            home.thread.join(max(0, deadline - time.monotonic()))
         if self._spec.is_scratch:
             try:
-                remove_from_hosts(self._spec)
-            except CommandError as error:
+                for host in remove_from_hosts(self._spec)[1]:
+                    say(f"the data on {host} stays, because Ray does not have this host now")
+            except (
+                Exception
+            ) as error:  # Ray raises many kinds, and the supervisor must still clean up
                 say(f"the data on the hosts stays: {error}")
 
     def _watch(self) -> None:
@@ -181,10 +200,12 @@ class RemoteHome:
                 self.pid, self.pidfd = None, -1
             return code
 
-    def share_rules(self) -> bool:
+    def share_rules(self, rules: Sequence[Rule]) -> bool:
         """See `Home`. A host without a process gets them with the next start."""
+        self._hosts.rules = rules
         with self._changed:
-            self._changed.notify()
+            if self._shared != self._files():
+                self._changed.notify()
             return not self._is_alive or self._shared == self._files()
 
     def leave(self) -> None:
@@ -205,8 +226,8 @@ class RemoteHome:
                 self._orders.append(order)
                 self._changed.notify()
 
-    def _files(self) -> tuple[Addresses, list[Any]]:
-        return self._hosts.addresses, read_rules(self._hosts.run_dir)
+    def _files(self) -> tuple[Addresses, Sequence[Rule]]:
+        return self._hosts.addresses, self._hosts.rules
 
     # --- the thread ---------------------------------------------------------------------
 
@@ -231,6 +252,11 @@ class RemoteHome:
         self._keeper = None  # without a handle, Ray ends it
 
     def _step(self, orders: list[Order]) -> None:
+        if self._keeper is not None and ("spawn",) in orders:
+            try:
+                self._call([])
+            except Exception:  # it has died while the node was down, and nobody asked it
+                self._drop_keeper()
         if self._keeper is None:
             self._keeper = self._hosts.open_keeper(self._config, self.host or "")
             self._shared, self.is_lost = None, False
@@ -262,15 +288,19 @@ class RemoteHome:
         return report
 
     def _lose(self, error: Exception) -> None:
-        with contextlib.suppress(Exception):  # there is none, or Ray is lost
-            self._hosts.ray.kill(self._keeper)
         is_refused = isinstance(error, OSError) and not isinstance(
             error, ConnectionError | TimeoutError
         )
-        self._keeper, self.is_lost = None, not is_refused
+        self.is_lost = not is_refused
         self._append(f"host {self.host}: {last_line(error)}\n".encode())
         with self._changed:
             self._end(NodeExit.DATA_DIR_UNUSABLE if is_refused else NodeExit.HOST_LOST)
+        self._drop_keeper()  # afterwards, because Ray may hang
+
+    def _drop_keeper(self) -> None:
+        keeper, self._keeper = self._keeper, None
+        with contextlib.suppress(Exception):  # there is none, or Ray is lost
+            self._hosts.ray.kill(keeper)
 
     def _end(self, code: int) -> None:
         self._orders.clear()

@@ -15,7 +15,7 @@ import msgspec
 from cluster.check.verdict import Finding, Verdict
 from cluster.exits import CommandError, Exit
 from cluster.hosts import keeper
-from cluster.hosts.connection import connect, hosts_of, last_line, on_host
+from cluster.hosts.connection import connected, hosts_of, last_line, on_host
 from cluster.spec import ClusterSpec
 from node.identity import write_atomically
 
@@ -56,7 +56,8 @@ def check_logs(spec: ClusterSpec, nodes: Collection[int]) -> list[Finding]:
     hosts = Placement.read(spec.data_dir).hosts
     try:
         calls = [(hosts[node], (spec.cluster_id, node)) for node in nodes]
-        found = _on_hosts(spec, keeper.check_log, calls)
+        with connected(spec.on) as ray:
+            found = _on_hosts(ray, keeper.check_log, calls)
     except CommandError as error:
         return [Finding("reading", Verdict.UNKNOWN, str(error))]
     missing = [Finding("reading", Verdict.FAIL, "a node has no log")]
@@ -66,18 +67,18 @@ def check_logs(spec: ClusterSpec, nodes: Collection[int]) -> list[Finding]:
 def remove_from_hosts(spec: ClusterSpec) -> tuple[int, list[str]]:
     """Remove the data of a stopped cluster. Return the freed bytes, and the hosts that Ray does not have."""
     used = set(Placement.read(spec.data_dir).hosts.values())
-    alive = used and used.intersection(hosts_of(connect(spec.on)))
-    freed = _on_hosts(spec, keeper.remove_data, [(host, (spec.cluster_id,)) for host in alive])
+    if not used:
+        return 0, []
+    with connected(spec.on) as ray:
+        alive = used.intersection(hosts_of(ray))
+        freed = _on_hosts(ray, keeper.remove_data, [(host, (spec.cluster_id,)) for host in alive])
     return sum(freed), sorted(used - alive)
 
 
 def _on_hosts(
-    spec: ClusterSpec, function: Callable[..., Any], calls: list[tuple[str, tuple[Any, ...]]]
+    ray: Any, function: Callable[..., Any], calls: list[tuple[str, tuple[Any, ...]]]
 ) -> list[Any]:
     """Run a function on hosts, each time with its arguments. Raises `CommandError`."""
-    if not calls:
-        return []
-    ray = connect(spec.on)
     try:
         tasks = [ray.remote(function).options(**on_host(host)).remote(*its) for host, its in calls]
         return list(ray.get(tasks, timeout=TASK_S))

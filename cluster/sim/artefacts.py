@@ -10,7 +10,7 @@ from typing import Final
 from cluster.sim.campaign import SeedFailure, traced
 from cluster.sim.plan import Plan
 from cluster.sim.plan_file import encode_plan
-from cluster.sim.shrink import Shrunk, operations_of, shrink
+from cluster.sim.shrink import Shrunk, operations_of
 from cluster.sim.world import World
 from node.identity import write_atomically
 
@@ -40,19 +40,10 @@ def described(shrunk: Shrunk) -> str:
     return "\n".join(lines) + "\n"
 
 
-def keep(directory: Path, plan: Plan, failure: SeedFailure, say: Callable[[str], object]) -> Shrunk:
-    """Shrink a failing plan and write everything into `directory`. OSError if that fails.
-
-    The original plan is written first, so that it exists even if the shrinking is interrupted.
-    """
-    keep_original(directory, plan, failure, say)
-    return keep_shrunk(directory, shrink(plan, failure))
-
-
 def keep_original(
     directory: Path, plan: Plan, failure: SeedFailure, say: Callable[[str], object]
 ) -> None:
-    """Do the part of `keep` before the shrinking."""
+    """Write a failing plan into `directory`, so that it exists even if the shrinking is interrupted. Raises OSError."""
     directory.mkdir(parents=True, exist_ok=True)
     write_atomically(directory / "original.json", encode_plan(plan, failure.kind))
     write_atomically(directory / "failure.txt", f"{failure}\n")
@@ -60,7 +51,7 @@ def keep_original(
 
 
 def keep_shrunk(directory: Path, shrunk: Shrunk) -> Shrunk:
-    """Do the part of `keep` after the shrinking."""
+    """Write the small schedule, its trace and its script beside the original. Raises OSError."""
     write_atomically(directory / "schedule.json", encode_plan(shrunk.plan, shrunk.failure.kind))
     write_atomically(directory / "schedule.txt", described(shrunk))
     _, trace = traced(World(shrunk.plan, tracing=True))

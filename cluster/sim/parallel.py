@@ -106,16 +106,17 @@ def run_task(
     if known is not None:
         total.coverage.merge(known)
 
-    saved_s, is_whole = [0.0], [True]
+    saved_s, is_whole = 0.0, True
 
     def take(seeds: Sequence[int], part: Campaign) -> bool:
-        is_whole[0] = False  # a Ctrl-C between the next two lines must not be saved
+        nonlocal saved_s, is_whole
+        is_whole = False  # a Ctrl-C between the next two lines must not be saved
         total.merge(part)
         done.add(seeds[0])
-        is_whole[0] = True
-        if progress is not None and monotonic() > saved_s[0] + _SAVE_S:
+        is_whole = True
+        if progress is not None and monotonic() > saved_s + _SAVE_S:
             _write(progress, task, total, done)
-            saved_s[0] = monotonic()
+            saved_s = monotonic()
         on_chunk(total, part.failures)
         return not (fail_fast and total.failures)
 
@@ -123,7 +124,7 @@ def run_task(
     try:
         spread(((task.profile, chunk, task.crash_points) for chunk in left), jobs, take)
     finally:
-        if progress is not None and is_whole[0]:
+        if progress is not None and is_whole:
             _write(progress, task, total, done)
     return total
 
@@ -133,7 +134,7 @@ def spread(
     jobs: Jobs,
     take: Callable[[Sequence[int], Campaign], bool],
 ) -> None:
-    """Run chunks (see `run_chunk`). When `take` returns False, no more chunks begin.
+    """Run chunks (see `run_chunk`). When `take` returns False, it gets no more.
 
     `take` gets them in their order. So the result does not depend on which worker was faster.
     """
@@ -168,7 +169,7 @@ def _spread(
         while begun and begun[0][1] not in running:
             seeds, future = begun.popleft()
             if not take(seeds, future.result()):
-                left = iter(())
+                return
 
 
 def _write(path: Path, task: Task, total: Campaign, done: set[int]) -> None:

@@ -198,14 +198,22 @@ class Faults:
         if rules != self._rules:
             write_rules(self.run_dir, rules)
             self._rules = rules
-        # A list, so that all hosts are asked at once.
-        while not all([each.home.share_rules() for each in self.operations.processes.values()]):  # noqa: C419
-            yield
+        for (
+            process
+        ) in self.operations.processes.values():  # also for a node that is down or starting
+            process.home.share_rules(rules)
         answering = {snapshot.node for snapshot in self.operations.observer.snapshots()}
         has_expired = changed.is_over and not changed.healed  # a starting node sees that by itself
         for nodes in (answering, () if has_expired else set(members) - answering):
-            yield from together([self.operations.tell(node, "rules", {}) for node in nodes])
+            yield from together([self._tell_rules(node) for node in nodes])
             changed.stands = True  # the request does not wait for nodes that are still starting
+
+    def _tell_rules(self, node: int) -> Operation:
+        """Tell a node as soon as its own host has the rules. A silent host must not delay the others."""
+        process = self.operations.processes.get(node)
+        while process is not None and not process.home.share_rules(self._rules):
+            yield
+        yield from self.operations.tell(node, "rules", {})
 
     def lives(self, fault: Running) -> dict[int, int]:
         """Return how often each node of a fault was started, for `revive`."""

@@ -21,12 +21,13 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 from cluster.pidfd import pidfd_open, pidfd_send_signal
 from cluster.supervisor.nodelog import NodeLog
 from node.config import NodeConfig
+from node.fault_rules import Rule
 from node.identity import write_atomically
 
 if TYPE_CHECKING:
@@ -71,8 +72,8 @@ class Home(Protocol):
     def reap(self) -> int | None:
         """Return the exit code, or the signal below zero, once. None while the process runs."""
 
-    def share_rules(self) -> bool:
-        """Bring the rules of the run directory to the node's host. Call it until it returns True."""
+    def share_rules(self, rules: Sequence[Rule]) -> bool:
+        """Bring the rules of faults to the node's host. Call it until it returns True."""
 
     def leave(self) -> None:
         """The node has left the cluster. Remove its run files, so that the clients forget it."""
@@ -175,7 +176,7 @@ class LocalHome:
         self._popen, self.pid, self.pidfd, self._lifeline = None, None, -1, -1
         return code
 
-    def share_rules(self) -> bool:
+    def share_rules(self, rules: Sequence[Rule]) -> bool:
         """See `Home`. The node reads the same run directory."""
         return True
 

@@ -73,13 +73,19 @@ class Members:
         self.change(0, (node,))
         yield from self.until_settled(f"n{node} leaves")
         advice = self._warning() or "; delete it if you do not need it"
-        return f"its data stays in {self.spec.node_dir(node)}{advice}"
+        return f"its data stays in {self._place(node)}{advice}"
 
     def replace(self, node: int) -> Operation:
         """Put a new node in the place of one, in a single change, and wait for it."""
         (new,) = self.change(1, (node,))
         yield from self.until_settled(f"n{new} takes the place of n{node}")
-        return f"n{new} took the place of n{node}, whose data stays in {self.spec.node_dir(node)}{self._warning()}"
+        return f"n{new} took the place of n{node}, whose data stays in {self._place(node)}{self._warning()}"
+
+    def _place(self, node: int) -> str:
+        """Name the directory of a node that has left."""
+        if self.spec.on:
+            return f"raftdeck/hosted/{self.spec.cluster_id}/n{node} on its host"
+        return str(self.spec.node_dir(node))
 
     def _warning(self) -> str:
         """Say if the logs have not survived the change."""

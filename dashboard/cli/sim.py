@@ -88,17 +88,13 @@ def run_command(seeds: int, first: int, profile: Profile, jobs: int | None, **op
     Exits with 1 if a seed fails. A failing seed is made smaller: raftdeck removes faults,
     operations and nodes as long as it still fails in the same way.
     """
+    from cluster.hosts.connection import pool_on
     from cluster.sim.parallel import Task, run_task
 
     task = Task(first, seeds, profile, options["crash_points"])
     corpus, resume = options["corpus"], options["resume"]
     if corpus is not None and (resume or task.crash_points):
         raise click.UsageError("--corpus does not go with --resume or --crash-points")
-    workers: Jobs = jobs or _cores()
-    if options["on"]:
-        from cluster.hosts.connection import RayPool
-
-        workers = RayPool(options["on"], jobs)
 
     def run(on_chunk: OnPart) -> tuple[Campaign, dict[str, Any]]:
         if corpus is not None:
@@ -108,7 +104,9 @@ def run_command(seeds: int, first: int, profile: Profile, jobs: int | None, **op
         return total, {}
 
     keep = None if options["no_shrink"] or task.crash_points else options["out"]
-    total, story, kept = _campaign(run, seeds, keep, resume or corpus, workers)
+    with pool_on(options["on"], jobs) as pool:
+        workers: Jobs = pool or jobs or _cores()
+        total, story, kept = _campaign(run, seeds, keep, resume or corpus, workers)
     missing = total.coverage.missing() if not task.crash_points else []
     if options["as_json"]:
         print_json(_document(total, first, kept) | ({"corpus_file": story} if story else {}))

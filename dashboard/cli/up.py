@@ -57,7 +57,7 @@ _POLICY: Final[tuple[str, ...]] = ("segment_bytes", "fill_step_bytes", "prepare"
     type=float,
     default=20.0,
     metavar="S",
-    help="Seconds to wait until the cluster is ready. [20]",
+    help="Seconds to wait until the cluster is ready; with --on, 80 more. [20]",
 )
 @click.option(
     "--most",

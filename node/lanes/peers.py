@@ -35,6 +35,7 @@ from node.lanes.codec import (
     encode_control,
 )
 from node.lanes.faulty import FaultyLinks
+from node.lanes.tcp import UnknownHostError
 from node.limits import (
     DRAIN_BYTES_MAX,
     DRAIN_CONTROL_BYTES_MAX,
@@ -168,9 +169,7 @@ class PeerTransport:
                 lane.seen.pop(peer, None)
         for peer in peers:
             if peer not in self._lanes["control"].out:
-                with contextlib.suppress(
-                    zmq.ZMQError
-                ):  # its host is not known yet; `send` tries again
+                with contextlib.suppress(UnknownHostError):  # `send` tries again
                     self._connect(peer)
 
     def _connect(self, peer: NodeId) -> None:

@@ -33,6 +33,10 @@ UNANSWERED_MS: Final = 10_000
 _LANE: Final = re.compile(r"ipc://(.+)/n([0-9]+)\.([a-z]+)")
 
 
+class UnknownHostError(zmq.ZMQError):
+    """The host of a new node is not in `addresses.json` yet."""
+
+
 class Addresses(msgspec.Struct, frozen=True):
     """The content of `addresses.json`. `hosts` has the IPv4 address of each node."""
 
@@ -55,7 +59,7 @@ class Addresses(msgspec.Struct, frozen=True):
     def endpoint(self, lane: Lane, node: int) -> str:
         """Return where a node listens. Raises ZMQError if its host is not known yet."""
         if node not in self.hosts:
-            raise zmq.ZMQError(zmq.EHOSTUNREACH)
+            raise UnknownHostError(zmq.EHOSTUNREACH)
         port = self.port + len(LANES) * ((node - 1) % SLOTS) + LANES.index(lane)
         return f"tcp://{self.hosts[node]}:{port}"
 
@@ -70,7 +74,10 @@ def make_key(cluster_dir: Path) -> str:
 def connect(socket: zmq.Socket[bytes], endpoint: str) -> None:
     """Connect to a lane, also if its node is on another host. Raises ZMQError."""
     found = _LANE.fullmatch(endpoint)
-    addresses = found and Addresses.read(Path(found[1]))
+    try:
+        addresses = found and Addresses.read(Path(found[1]))
+    except OSError as error:
+        raise zmq.ZMQError(error.errno) from None
     # A node that has just left has no address any more. Then nobody answers, as on one machine.
     if found and addresses and int(found[2]) in addresses.hosts:
         for option, value in _credentials(addresses.secret.encode()).items():

@@ -399,6 +399,7 @@ def test_every_exit_of_a_node_maps_to_one_of_a_verb():
         NodeExit.CLEAN: Exit.HELD,
         NodeExit.USAGE: Exit.USAGE,
         NodeExit.CORRUPT_LOG: Exit.FAILED,
+        NodeExit.HOST_LOST: Exit.UNFIT,
         NodeExit.DATA_DIR_UNUSABLE: Exit.UNFIT,
         NodeExit.POISONED_LOG: Exit.FAILED,
         NodeExit.IN_USE: Exit.UNFIT,

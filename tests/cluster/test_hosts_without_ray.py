@@ -8,10 +8,12 @@ from pathlib import Path
 import pytest
 import zmq
 
-from cluster.exits import Exit
+from cluster.exits import CommandError, Exit
+from cluster.hosts.homes import Hosts
 from cluster.hosts.placement import Placement
 from cluster.sim.campaign import Campaign
 from cluster.sim.parallel import spread
+from cluster.spec import ClusterSpec
 from dashboard.cli.main import main
 from node.config import LANES, NODES_MAX
 from node.lanes.tcp import Addresses
@@ -71,3 +73,13 @@ def test_chunks_are_taken_in_their_order_whichever_ends_first() -> None:
 
     spread((("lite", [seed], False) for seed in range(4)), Backwards(), take)
     assert taken == [0, 1, 2, 3]
+
+
+def test_nodes_that_have_run_get_no_new_host_if_the_placement_is_lost(
+    tmp_path, monkeypatch
+) -> None:
+    monkeypatch.setattr("cluster.hosts.homes.connect", lambda on: None)
+    Placement({1: "a", 2: "b"}).write(tmp_path)
+    (tmp_path / "n3").mkdir()
+    with pytest.raises(CommandError, match="on which host n3 has run"):
+        Hosts(ClusterSpec("far", tmp_path, on="ray"), tmp_path)

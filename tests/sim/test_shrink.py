@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.sim.artefacts import described, keep
+from cluster.sim.artefacts import described, keep_original, keep_shrunk
 from cluster.sim.campaign import SeedFailure, outcome_of, plan_of, traced
 from cluster.sim.plan import PROFILES, draw_plan
 from cluster.sim.plan_file import ScheduleError, decode_plan, encode_plan
@@ -65,7 +65,8 @@ def test_a_failing_plan_gets_small_and_fails_in_the_same_way(tmp_path: Path) -> 
         for fault in shrunk.plan.faults:
             faults = tuple(each for each in shrunk.plan.faults if each is not fault)
             assert not fails_as(replace(shrunk.plan, faults=faults), failure.kind)
-        again = keep(tmp_path / "kept", plan, failure, lambda _: None)
+        keep_original(tmp_path / "kept", plan, failure, lambda _: None)
+        again = keep_shrunk(tmp_path / "kept", shrink(plan, failure))
         read = decode_plan((tmp_path / "kept" / "schedule.json").read_text())
         assert read == again.plan
         outcome, trace = traced(World(read, tracing=True))
