@@ -219,7 +219,11 @@ def prepare_data_dir(spec: ClusterSpec) -> ClusterSpec:
             )
     else:
         if bool(found.on) != bool(spec.on):
-            where = "the hosts of Ray; add --on" if found.on else "this machine; leave out --on"
+            where = (
+                f"the hosts of Ray; add --on {found.on}"
+                if found.on
+                else "this machine; leave out --on"
+            )
             raise CommandError(
                 Exit.USAGE, f"data directory {spec.data_dir}: its nodes are on {where}"
             )

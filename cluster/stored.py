@@ -59,7 +59,7 @@ class Removed:
     freed_bytes: int
     left: tuple[str, ...]
     unreached: tuple[str, ...] = ()
-    """Directories on hosts that Ray does not have now."""
+    """Directories on hosts that Ray does not have now, or that another data directory uses."""
 
 
 def known_clusters() -> list[tuple[str, Path]]:
@@ -154,7 +154,7 @@ def in_use(data_dir: Path, holder: Holder | None) -> CommandError:
     )
 
 
-def remove_data(data_dir: Path) -> Removed:
+def remove_data(data_dir: Path, *, only_here: bool = False) -> Removed:
     """Remove what raftdeck created in a data directory, and the directory if it is then empty.
 
     `CommandError` (unfit): the cluster runs, or the disk refuses.
@@ -166,7 +166,7 @@ def remove_data(data_dir: Path) -> Removed:
         try:
             if (holder := holder_of_data(data_dir)) is not None:  # its lock file was removed
                 raise in_use(data_dir, holder)
-            return _remove_everywhere(data_dir)
+            return _remove(data_dir) if only_here else _remove_everywhere(data_dir)
         finally:
             lock.release()
             _remove_empty(data_dir)
@@ -180,9 +180,17 @@ def _remove_everywhere(data_dir: Path) -> Removed:
         return _remove(data_dir)
     from cluster.hosts.placement import remove_from_hosts
 
-    freed, lost = remove_from_hosts(spec)
+    try:
+        freed, lost = remove_from_hosts(spec)
+    except CommandError as error:
+        raise CommandError(
+            Exit.UNFIT, f"{error}. If the hosts are gone for good, add --only-here"
+        ) from None
     here = _remove(data_dir)
-    away = tuple(f"{host}: ~/.local/state/raftdeck/hosted/{spec.cluster_id}" for host in lost)
+    away = tuple(
+        f"{host}: raftdeck/hosted/{spec.cluster_id} in its XDG_STATE_HOME or ~/.local/state"
+        for host in lost
+    )
     return replace(here, freed_bytes=here.freed_bytes + freed, unreached=away)
 
 

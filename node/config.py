@@ -116,7 +116,7 @@ class NodeSettings:
     )
     retain_s: int = _setting(0, "Keep log entries for S seconds, but at most 1 GiB.", "S")
     tcp_port: int = _setting(
-        0, "Nodes talk to each other over TCP with CURVE, on this port and the next two. 0: no TCP.", "PORT"
+        0, "Nodes talk to each other over TCP with CURVE, on this port and the next two. 0: no TCP. With --on, see docs/hosts.md.", "PORT"
     )  # fmt: skip
     engine: str = _setting(
         "memory", "Where a node keeps the keys (docs/engines.md).", choices=ENGINES

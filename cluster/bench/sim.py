@@ -43,6 +43,8 @@ def sim(settings: Settings, say: Say) -> BenchReport:
 
 
 def _measure(settings: Settings, pool: RayPool | None, say: Say) -> BenchReport:
+    if pool is not None:
+        say(f"Ray has {pool.cpus} CPUs; starting its workers")
     seeds = settings.seeds * (pool.cpus if pool else 1)
     for profile in PROFILES:
         _round(profile, 1, _WARM_SEEDS, pool)

@@ -8,7 +8,7 @@ import os
 import sys
 import threading
 from collections.abc import Callable, Iterator
-from concurrent.futures import Future
+from concurrent.futures import Future, wait
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
@@ -35,25 +35,17 @@ def connect(on: str) -> Any:
 
     if ray.is_initialized():
         return ray
-    root, done = Path(__file__).resolve().parents[2], Future[None]()
+    root = Path(__file__).resolve().parents[2]
     code = {"py_modules": [str(root / name) for name in _PACKAGES], "excludes": ["__pycache__"]}
-
-    def start() -> None:
-        try:
-            ray.init(
-                "auto" if on == "ray" else on,
-                runtime_env=code, log_to_driver=False, logging_level=logging.ERROR,
-            )  # fmt: skip
-            done.set_result(None)
-        except Exception as error:  # the caller's thread reports it
-            done.set_exception(error)
-
-    # In another thread, Ray leaves our signal handlers alone, and we can stop waiting for it.
-    threading.Thread(target=start, name="ray", daemon=True).start()
+    quiet: dict[str, Any] = {"log_to_driver": False, "logging_level": logging.ERROR}
+    address = "auto" if on == "ray" else on
     try:
-        done.result(CONNECT_S)
+        # In another thread, Ray also leaves our signal handlers alone.
+        within(CONNECT_S, lambda: ray.init(address, runtime_env=code, **quiet))
     except Exception as error:  # Ray raises many kinds
-        why = last_line(error) if str(error) else f"no answer in {CONNECT_S:.0f} s"
+        why = last_line(error)
+        if "token" in str(error).lower():
+            why = "it is not running, or its token is not in ~/.ray/auth_token or RAY_AUTH_TOKEN"
         advice = (
             "start it: ray get-auth-token --generate && ray start --head; see docs/hosts.md"
             if on == "ray"
@@ -61,6 +53,22 @@ def connect(on: str) -> Any:
         )
         raise CommandError(Exit.UNFIT, f"cannot reach Ray (--on {on}): {why}; {advice}") from None
     return ray
+
+
+def within(seconds: float, function: Callable[[], _T]) -> _T:
+    """Call Ray in another thread, because without its head Ray ignores timeouts. Raises TimeoutError."""
+    done = Future[_T]()
+
+    def call() -> None:
+        try:
+            done.set_result(function())
+        except Exception as error:  # the caller's thread raises it
+            done.set_exception(error)
+
+    threading.Thread(target=call, name="ray", daemon=True).start()
+    if not wait([done], seconds).done:
+        raise TimeoutError(f"no answer in {seconds:.0f} s")
+    return done.result()
 
 
 @contextlib.contextmanager
@@ -90,7 +98,7 @@ def on_host(address: str) -> dict[str, Any]:
 
 def last_line(error: BaseException) -> str:
     """Return the gist of one of Ray's errors, which can have whole tracebacks."""
-    lines = [line.strip() for line in str(error).splitlines() if line.strip()]
+    lines = [line.strip() for line in str(error).splitlines() if any(map(str.isalpha, line))]
     return (lines[-1] if lines else type(error).__name__)[:300].rstrip(".")
 
 

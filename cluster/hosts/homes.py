@@ -25,7 +25,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from cluster.exits import CommandError, Exit
-from cluster.hosts.connection import connect, hosts_of, last_line, on_host
+from cluster.hosts.connection import connect, hosts_of, last_line, on_host, within
 from cluster.hosts.keeper import Keeper, Order
 from cluster.hosts.placement import HOSTS_FILE, Placement, remove_from_hosts
 from cluster.spec import ClusterSpec
@@ -106,9 +106,7 @@ class Hosts:
     def open_keeper(self, config: NodeConfig, host: str) -> Any:
         """Return a new keeper on a host. For the threads of the homes. Raises Ray's errors, OSError."""
         if host not in self._alive:
-            raise ConnectionError(
-                f"Ray has no such host; start Ray there, or: raftdeck node replace n{config.node}"
-            )
+            raise ConnectionError("Ray does not have this host")
         keeper = self.ray.remote(Keeper).options(**on_host(host)).remote()
         has_run = config.node in self._placement.have_run
         self.ray.get(keeper.open.remote(config, has_run=has_run), timeout=OPEN_S)
@@ -129,8 +127,10 @@ class Hosts:
             home.thread.join(max(0, deadline - time.monotonic()))
         if self._spec.is_scratch:
             try:
-                for host in remove_from_hosts(self._spec)[1]:
-                    say(f"the data on {host} stays, because Ray does not have this host now")
+                for host in within(3 * ANSWER_S, lambda: remove_from_hosts(self._spec))[1]:
+                    say(
+                        f"the data on {host} stays: Ray does not have this host now, or a node still runs there"
+                    )
             except (
                 Exception
             ) as error:  # Ray raises many kinds, and the supervisor must still clean up
@@ -258,7 +258,9 @@ class RemoteHome:
             except Exception:  # it has died while the node was down, and nobody asked it
                 self._drop_keeper()
         if self._keeper is None:
-            self._keeper = self._hosts.open_keeper(self._config, self.host or "")
+            self._keeper = within(
+                OPEN_S, lambda: self._hosts.open_keeper(self._config, self.host or "")
+            )
             self._shared, self.is_lost = None, False
             self._clocks.clear()  # the host may have booted
             for _ in range(5):
@@ -281,7 +283,8 @@ class RemoteHome:
 
     def _call(self, orders: list[Order]) -> Any:
         began_ns = time.monotonic_ns()
-        report = self._hosts.ray.get(self._keeper.step.remote(orders), timeout=ANSWER_S)
+        ray, keeper = self._hosts.ray, self._keeper
+        report = within(ANSWER_S, lambda: ray.get(keeper.step.remote(orders), timeout=ANSWER_S))
         trip_ns = time.monotonic_ns() - began_ns
         self._clocks.append((trip_ns, report.now_ns - began_ns - trip_ns // 2))
         self.clock_ahead_ns = min(self._clocks)[1]
@@ -292,7 +295,10 @@ class RemoteHome:
             error, ConnectionError | TimeoutError
         )
         self.is_lost = not is_refused
-        self._append(f"host {self.host}: {last_line(error)}\n".encode())
+        advice = f"; start Ray there, or: raftdeck node replace n{self._config.node}"
+        self._append(
+            f"host {self.host}: {last_line(error)}{'' if is_refused else advice}\n".encode()
+        )
         with self._changed:
             self._end(NodeExit.DATA_DIR_UNUSABLE if is_refused else NodeExit.HOST_LOST)
         self._drop_keeper()  # afterwards, because Ray may hang
@@ -300,7 +306,7 @@ class RemoteHome:
     def _drop_keeper(self) -> None:
         keeper, self._keeper = self._keeper, None
         with contextlib.suppress(Exception):  # there is none, or Ray is lost
-            self._hosts.ray.kill(keeper)
+            within(1, lambda: self._hosts.ray.kill(keeper))
 
     def _end(self, code: int) -> None:
         self._orders.clear()

@@ -18,16 +18,19 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from cluster.paths import default_data_dir, make_private, run_root
+from cluster.paths import FileLock, default_data_dir, make_private, run_root
 from cluster.supervisor.home import LocalHome, Usage
 from cluster.supervisor.processes import module_environment
 from node.config import NodeConfig
 from node.fault_rules import Rule, write_rules
+from node.identity import IDENTITY_FILE, Identity, claim_directory, write_atomically
 from node.lanes.tcp import Addresses
 from wal import OsFilesystem
 
 OUTPUT_BYTES_MAX: Final = 64 << 10
 """Of the node's output in one report. If there is more, the report has the end."""
+OWNER: Final = "owner"
+"""The suffix of a file beside each node. It names the data directory that last started the node."""
 
 Order = tuple[Any, ...]
 """The name of a method of `Keeper`, and its arguments."""
@@ -52,14 +55,14 @@ class Keeper:
     """A Ray actor. Ray runs its methods on the main thread, one after the other."""
 
     def open(self, config: NodeConfig, *, has_run: bool) -> None:
-        """Make the node's directories. Raises OSError, also if a node that `has_run` finds no data."""
-        data_dir = hosted_dir(config.cluster_id) / f"n{config.node}"
-        if has_run and not data_dir.is_dir():
-            raise FileNotFoundError(
-                f"{data_dir} is gone, and without its past the node could vote twice; put the directory"
-                f" back, or: raftdeck node replace n{config.node}"
-            )
-        data_dir.mkdir(parents=True, exist_ok=True, mode=0o700)
+        """Make the directories of a node. Raises OSError, also if a node that `has_run` finds no data."""
+        self._data_dir = data_dir = hosted_dir(config.cluster_id) / f"n{config.node}"
+        if not has_run:
+            claim_directory(data_dir, Identity(config.cluster_id, config.node))
+        self._require_past()
+        owner = data_dir.parent / f"{data_dir.name}.{OWNER}"
+        if _owner_in(owner) != str(config.data_dir.parent):  # the user may have moved it
+            write_atomically(owner, str(config.data_dir.parent))
         for directory in list(data_dir.parents)[:4]:
             OsFilesystem().sync_dir(str(directory))
         self._run_dir = run_root() / f"hosted.{config.cluster_id[:8]}.n{config.node}"
@@ -86,6 +89,7 @@ class Keeper:
 
     def spawn(self) -> None:
         """Start the node."""
+        self._require_past()
         self._home.spawn()
 
     def signal(self, number: signal.Signals) -> None:
@@ -100,6 +104,14 @@ class Keeper:
     def close(self) -> None:
         """Remove the run directory, which has the key."""
         shutil.rmtree(self._run_dir, ignore_errors=True)
+
+    def _require_past(self) -> None:
+        """The node's own guard is on the same disk, so it cannot notice that this disk was emptied."""
+        if not (self._data_dir / IDENTITY_FILE).is_file():
+            raise FileNotFoundError(
+                f"the files in {self._data_dir} are gone, and without its past the node could vote twice; put"
+                f" them back, or: raftdeck node replace {self._data_dir.name}"
+            )
 
     def _new_output(self) -> bytes:
         log = self._home.log
@@ -126,10 +138,20 @@ def check_log(cluster_id: str, node: int) -> list[Any]:
     return check_directory(hosted_dir(cluster_id) / f"n{node}")
 
 
-def remove_data(cluster_id: str) -> int:
-    """Remove all nodes of a cluster from this host. Return the freed bytes. Raises OSError."""
+def remove_data(cluster_id: str, owner: str) -> int | None:
+    """Remove all nodes of a cluster from this host. Return the freed bytes. Raises OSError.
+
+    None: they stay, because one runs, or because `owner` is only a copy of their data directory.
+    """
     directory = hosted_dir(cluster_id)
+    is_foreign = any(_owner_in(path) != owner for path in directory.glob(f"*.{OWNER}"))
+    if is_foreign or any(map(FileLock.is_held, directory.glob("n*/wal/LOCK"))):
+        return None
     freed = sum(path.lstat().st_blocks * 512 for path in directory.rglob("*"))
     with contextlib.suppress(FileNotFoundError):  # no node was ever here
         shutil.rmtree(directory)
     return freed
+
+
+def _owner_in(path: Path) -> str | None:
+    return path.read_text(encoding="utf-8") if path.is_file() else None

@@ -65,14 +65,16 @@ def check_logs(spec: ClusterSpec, nodes: Collection[int]) -> list[Finding]:
 
 
 def remove_from_hosts(spec: ClusterSpec) -> tuple[int, list[str]]:
-    """Remove the data of a stopped cluster. Return the freed bytes, and the hosts that Ray does not have."""
+    """Remove the data of a stopped cluster. Return the freed bytes, and the hosts on which it stays."""
     used = set(Placement.read(spec.data_dir).hosts.values())
     if not used:
         return 0, []
     with connected(spec.on) as ray:
-        alive = used.intersection(hosts_of(ray))
-        freed = _on_hosts(ray, keeper.remove_data, [(host, (spec.cluster_id,)) for host in alive])
-    return sum(freed), sorted(used - alive)
+        alive = sorted(used.intersection(hosts_of(ray)))
+        calls = [(host, (spec.cluster_id, str(spec.data_dir))) for host in alive]
+        freed = zip(alive, _on_hosts(ray, keeper.remove_data, calls), strict=True)
+    removed = {host: size for host, size in freed if size is not None}
+    return sum(removed.values()), sorted(used - removed.keys())
 
 
 def _on_hosts(

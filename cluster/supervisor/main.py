@@ -39,6 +39,7 @@ from typing import Any, Final
 import zmq
 
 from cluster.exits import CommandError, Exit
+from cluster.hosts.connection import connect
 from cluster.hosts.homes import Hosts
 from cluster.paths import (
     DATA_LOCK_FILE,
@@ -68,6 +69,7 @@ from cluster.view.frames import ProcessState
 from node.assertions import NO_ASSERTIONS
 from node.config import lane_endpoint
 from node.console import say
+from node.exits import NodeExit
 from node.lanes.admin import (
     MESSAGE_BYTES_MAX,
     AdminPool,
@@ -263,6 +265,8 @@ class Supervisor:
             self._poller.unregister(descriptor)
         lost = self._observer.lost(process.node)
         self._observer.forget(process.node)
+        if exited.code == NodeExit.HOST_LOST:  # if only Ray is lost there, the node still runs
+            self._observer.tell(process.node, "stop", {})
         state, cause = process.state, process.cause
         text = f"n{process.node} {state.value} ({exited})"
         if state is ProcessState.CRASHED:
@@ -471,6 +475,8 @@ def supervise(spec: ClusterSpec, options: argparse.Namespace) -> None:
     """Take the locks, run the cluster until it ends, and leave only the data."""
     run_dir, lifeline = options.run_dir, options.lifeline_fd
     wakeup = _catch_signals()
+    if spec.on:
+        connect(spec.on)  # first, so that a failure leaves no data directory
     make_private(run_dir.parent)
     make_private(run_dir)
     check_socket_paths(run_dir, spec.nodes)
@@ -581,4 +587,7 @@ def main(arguments: list[str] | None = None) -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    code = main()
+    if "ray" in sys.modules:  # its own exit would wait for a head that is dead
+        os._exit(code)
+    sys.exit(code)

@@ -105,6 +105,8 @@ def run_command(seeds: int, first: int, profile: Profile, jobs: int | None, **op
 
     keep = None if options["no_shrink"] or task.crash_points else options["out"]
     with pool_on(options["on"], jobs) as pool:
+        if pool is not None:
+            note(f"Ray has {pool.cpus} CPUs; the first results come when its workers have started")
         workers: Jobs = pool or jobs or _cores()
         total, story, kept = _campaign(run, seeds, keep, resume or corpus, workers)
     missing = total.coverage.missing() if not task.crash_points else []

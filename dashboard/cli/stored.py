@@ -77,9 +77,12 @@ def _described(found: StoredCluster) -> dict[str, Any]:
 @click.argument(
     "clusters", nargs=-1, required=True, metavar="NAME|DIR…", shell_complete=completers.clusters
 )
+@click.option(
+    "--only-here", is_flag=True, help="Leave the data on the hosts of Ray, and do not ask Ray."
+)
 @yes_option
 @json_option
-def rm(clusters: tuple[str, ...], yes: bool, as_json: bool) -> None:
+def rm(clusters: tuple[str, ...], only_here: bool, yes: bool, as_json: bool) -> None:
     """Remove the data of stopped clusters: logs, snapshots, recordings. This cannot be undone.
 
     A word without a slash is a cluster's name, as `ls --all` shows it.
@@ -94,7 +97,7 @@ def rm(clusters: tuple[str, ...], yes: bool, as_json: bool) -> None:
         _ask(found)
     removed = []
     for each in found:
-        removed.append(remove_data(each.data_dir))
+        removed.append(remove_data(each.data_dir, only_here=only_here))
         if not as_json:
             _say_removed(removed[-1])
     if as_json:
@@ -114,7 +117,7 @@ def _ask(found: list[StoredCluster]) -> None:
 def _say_removed(removed: Removed) -> None:
     click.echo(f"removed {removed.data_dir}: {removed.freed_bytes / 1e6:,.1f} MB freed")
     for place in removed.unreached:
-        note(f"Ray does not have this host now, so remove its data by hand: {place}")
+        note(f"not removed, because the host is away or another data directory uses it: {place}")
     if removed.left:
         more = f" and {len(removed.left) - 1} more" if len(removed.left) > 1 else ""
         note(f"{removed.data_dir} stays: raftdeck did not make {removed.left[0]!r}{more} in it")

@@ -208,7 +208,7 @@ def _announce(cluster: LocalCluster, frame: ClusterFrame, ready_s: float, *, as_
         own = [f"n{part.node}" for part in frame.nodes if part.process.host == host]
         is_vital = 2 * len(own) >= nodes
         click.echo(
-            f"host {host}: {', '.join(own)}{'; the cluster stops without it' if is_vital else ''}"
+            f"host {host}: {', '.join(own)}{'; warning: the cluster stops if this host fails' if is_vital else ''}"
         )
     click.echo(f"data: {spec.data_dir}")
 

@@ -9,8 +9,10 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 
+import psutil
 import pytest
 import zmq
 
@@ -19,6 +21,7 @@ from cluster.exits import CommandError, Exit
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from cluster.view.frames import ProcessState
+from node.exits import NodeExit
 from node.lanes.admin import encode_request
 from node.lanes.tcp import Addresses
 from node.raft.types import NodeId
@@ -114,11 +117,32 @@ def test_the_data_outlives_the_supervisor_and_a_node_without_it_is_refused(
         assert frame.node(3).process.state is ProcessState.CRASHED
         assert "could vote twice" in frame.node(3).process.last_log[-1]
         assert client.get(b"key", 60).item is not None
+        cluster.node.kill("n2")
+        shutil.rmtree(raylets.disk(HOSTS[1]) / "raftdeck" / "hosted" / spec.cluster_id)
+        with pytest.raises(CommandError, match="could vote twice"):
+            cluster.node.start("n2")
         for words in (("file", "wipe", "n1"), ("snapshot", "save", tmp_path / "backup")):
             assert "on the hosts of Ray" in run(*words, code=Exit.USAGE)
+    run("rm", shutil.copytree(spec.data_dir, tmp_path / "copy"), "--yes")
+    assert list(raylets.disk(HEAD).glob(f"*/*/{spec.cluster_id}/n1/wal")), "a copy owns nothing"
     run("rm", spec.data_dir, "--yes")
     assert not spec.data_dir.exists()
     assert not [x for host in HOSTS for x in raylets.disk(host).glob(f"*/*/{spec.cluster_id}")]
+
+
+def test_a_node_whose_keeper_hangs_is_stopped_so_that_the_status_is_true(raylets, tmp_path) -> None:
+    with LocalCluster.launch(on_ray(tmp_path, 1)) as cluster:
+        node = psutil.Process(cluster.wait_ready(90).node(1).process.pid)
+        keeper = node.parent()
+        assert keeper is not None
+        hanging = [keeper, *(each for each in keeper.parents() if each.name() == "raylet")]
+        for each in hanging:
+            each.suspend()
+        try:
+            cluster.wait_for("down=1", 60)
+            assert wait_until(lambda: node.status() == psutil.STATUS_ZOMBIE)
+        finally:
+            raylets.close()
 
 
 def test_a_stranger_gets_no_answer_from_the_admin_lane(raylets, tmp_path) -> None:
@@ -178,3 +202,16 @@ def test_the_client_server_of_ray_works_too(raylets) -> None:
 
 def test_without_ray_running_the_error_says_how_to_start_it(raylets) -> None:
     assert "ray start --head" in run("sim", "run", "--on", "ray://127.0.0.1:1", code=Exit.UNFIT)
+
+
+def test_without_the_head_the_nodes_are_lost_and_the_cluster_can_end(raylets, tmp_path) -> None:
+    spec = replace(on_ray(tmp_path, 1), on=f"ray://{HEAD}:{raylets.client_port}")
+    with LocalCluster.launch(spec) as cluster:
+        cluster.wait_ready(90)
+        raylets.close()
+        assert cluster.wait_for("down=1", 60).node(1).process.exit_code == NodeExit.HOST_LOST
+        cluster.down()
+    assert "--only-here" in run("rm", spec.data_dir, "--yes", code=Exit.UNFIT)
+    run("rm", spec.data_dir, "--yes", "--only-here")
+    run("up", "--on", spec.on, "--data", spec.data_dir, code=Exit.UNFIT)
+    assert not spec.data_dir.exists(), "a cluster that never began blocks no later one"
