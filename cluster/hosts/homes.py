@@ -107,9 +107,20 @@ class Hosts:
         """Return a new keeper on a host. For the threads of the homes. Raises Ray's errors, OSError."""
         if host not in self._alive:
             raise ConnectionError("Ray does not have this host")
-        keeper = self.ray.remote(Keeper).options(**on_host(host)).remote()
         has_run = config.node in self._placement.have_run
-        self.ray.get(keeper.open.remote(config, has_run=has_run), timeout=OPEN_S)
+
+        def opened() -> Any:
+            new = self.ray.remote(Keeper).options(**on_host(host)).remote()
+            self.ray.get(new.open.remote(config, has_run=has_run), timeout=OPEN_S)
+            return new
+
+        try:
+            keeper = opened()
+        except self.ray.exceptions.RayActorError:
+            # After a quick restart of a host, Ray may first try its dead raylet.
+            if host not in hosts_of(self.ray):
+                raise
+            keeper = opened()
         with self._lock:  # before the first start, so that a node never begins twice
             if not has_run:
                 have_run = self._placement.have_run | {config.node}

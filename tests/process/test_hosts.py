@@ -71,20 +71,20 @@ def on_ray(tmp_path: Path, nodes: int) -> ClusterSpec:
 
 
 def test_a_host_dies_and_its_nodes_come_back_elsewhere_by_a_snapshot(raylets, tmp_path) -> None:
-    values = {b"key %d" % n: os.urandom(4096) for n in range(1_000)}
+    values = {b"key %d" % n: os.urandom(4096) for n in range(100)}
     with LocalCluster.launch(on_ray(tmp_path, 5)) as cluster, cluster.client() as client:
         frame = cluster.wait_ready(90)
         assert [part.process.host for part in frame.nodes] == [*HOSTS, *HOSTS[:2]]
         for key, value in values.items():
             client.put(key, value, 60)
+        while not all((state := x.group()) and state.start > 100 for x in cluster.frame().nodes):
+            client.put(b"filler", bytes(128 << 10), 60)  # until every log has released these keys
         cluster.node.lead("n2")
         raylets.kill_raylet(HOSTS[1])
         frame = cluster.wait_for("down=2", 90)
         raylets.kill(HOSTS[1])
         assert HOSTS[1] in frame.node(2).process.last_log[-1]
         client.put(b"after", b"the loss", 60)
-        starts = [state.start for part in frame.nodes if (state := part.group())]
-        assert min(starts) > 1, "no log has the first keys, so only a snapshot can bring them"
         with pytest.raises(CommandError, match="host lost"):
             cluster.node.start("n2")
         for node in ("n2", "n5"):
