@@ -34,6 +34,7 @@ def save(cluster: LocalCluster, path: Path, timeout_s: float) -> list[GroupTotal
 
     `CommandError` (no quorum) if no node answers, or writes a snapshot, for `timeout_s`.
     """
+    cluster.spec.require_local("snapshot save")
     try:
         with cluster.client() as client:
             revisions = client.range(Range(limit=1), timeout_s).revisions
@@ -48,7 +49,6 @@ class _Nodes(Closing):
     """Asks the nodes of a cluster for their snapshots."""
 
     def __init__(self, cluster: LocalCluster, timeout_s: float) -> None:
-        cluster.spec.require_local("snapshot save")
         self._cluster = cluster
         self._timeout_s = timeout_s
         self._deadline = time.monotonic() + timeout_s
