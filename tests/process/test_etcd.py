@@ -222,7 +222,7 @@ def etcdctl(cluster, line):
 
 
 @long
-@pytest.mark.skipif(find_etcd() is None, reason="etcd is not installed")
+@pytest.mark.skipif(find_etcd() is None, reason="not installed: etcd")
 def test_a_snapshot_from_etcdctl_can_be_restored(cluster, store, home):
     revision = store.do(Put(b"saved", b"yes")).revision
     tool, _, *rest = etcdctl(cluster, f"snapshot save {home}/backup")
@@ -241,7 +241,7 @@ def test_a_snapshot_from_etcdctl_can_be_restored(cluster, store, home):
 
 
 @long
-@pytest.mark.skipif(find_etcd() is None, reason="etcd is not installed")
+@pytest.mark.skipif(find_etcd() is None, reason="not installed: etcd")
 def test_etcdctl_loses_no_write_and_no_event_while_the_leader_dies_every_5_s(raftdeck, tmp_path):
     ended, numbers, acked = threading.Event(), count(1), dict[str, int]()
 
