@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 from typing import Final, Literal, get_args
 
 import msgspec
 
+LOOPBACK: Final = re.compile(r"(127(\.[0-9]+){3}|localhost|\[::1\])(:[0-9]+)?")
+"""Values of the header Host that name this machine. Any port is valid, because an ssh tunnel may use another one."""
 HOST: Final = "127.0.0.1"
 Api = Literal["etcd", "kafka"]
 APIS: Final[tuple[Api, ...]] = get_args(Api)

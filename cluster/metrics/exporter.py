@@ -15,7 +15,6 @@ from __future__ import annotations
 
 import contextlib
 import json
-import re
 import sys
 import threading
 from http import HTTPStatus
@@ -24,7 +23,7 @@ from pathlib import Path
 from typing import Final
 
 from cluster.exits import CommandError
-from cluster.gateway.endpoints import WHOLE_CLUSTER, Published
+from cluster.gateway.endpoints import LOOPBACK, WHOLE_CLUSTER, Published
 from cluster.local import LocalCluster
 from cluster.metrics.families import all_points, etcd_points, own_points, text_of
 from cluster.view.frames import ClusterFrame, ProcessState
@@ -38,7 +37,6 @@ IDLE_S: Final = 5.0
 """A client that sends or reads nothing for this time loses its connection and its thread."""
 CONNECTIONS_MAX: Final = 128
 """Each has a thread. Several Prometheus servers with 16 targets each fit."""
-_LOOPBACK: Final = re.compile(r"(127(\.[0-9]+){3}|localhost|\[::1\])(:[0-9]+)?")
 
 Page = tuple[HTTPStatus, str, bytes]
 """Status, type of content, and content."""
@@ -108,7 +106,7 @@ class _Request(BaseHTTPRequestHandler):
         own = "{}:{}".format(*self.connection.getsockname())
         path = self.path.partition("?")[0]
         host = self.headers.get("Host", own)
-        if self.server.is_private and not _LOOPBACK.fullmatch(host):  # DNS rebinding
+        if self.server.is_private and not LOOPBACK.fullmatch(host):  # DNS rebinding
             self.send_error(HTTPStatus.FORBIDDEN, "wrong Host: use 127.0.0.1 or localhost")
             return
         status, kind, content = self.server.page(path, host)

@@ -4,14 +4,11 @@ from __future__ import annotations
 
 import os
 import socket
-from typing import Final
 
 import click
 
 from cluster.exits import CommandError, Exit
 from dashboard.cli.support import cluster_option, note, verb
-
-HOST: Final = "127.0.0.1"
 
 
 @verb("serve", example="raftdeck serve\nraftdeck serve --cluster deck --port 0 --allow-faults")
@@ -37,6 +34,7 @@ def serve(cluster: str | None, port: int, allow_faults: bool, tabs: int) -> None
     """
     import asyncio
 
+    from cluster.gateway.endpoints import HOST
     from cluster.local import find_run_dir
     from cluster.spec import require_extra
 

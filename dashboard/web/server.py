@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-import re
 import secrets
 import shlex
 import signal
@@ -25,10 +24,9 @@ from aiohttp.typedefs import Handler
 from textual_serve.app_service import AppService
 from textual_serve.server import Server
 
+from cluster.gateway.endpoints import LOOPBACK
 from cluster.supervisor.processes import module_environment
 
-LOOPBACK: Final = re.compile(r"(127\.0\.0\.1|localhost|\[::1\])(:[0-9]+)?")
-"""Valid values of the header Host. Any port is valid, because an ssh tunnel may use another one."""
 HEADERS: Final = {
     "Content-Security-Policy": "default-src 'self'; style-src 'self' 'unsafe-inline';"
     " img-src data:; frame-ancestors 'none'",
