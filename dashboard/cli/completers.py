@@ -28,6 +28,13 @@ def scenarios(_: click.Context, __: click.Parameter, begun: str) -> list[Complet
     return _names_or_paths([*names(), "all"], begun)
 
 
+def lessons(_: click.Context, __: click.Parameter, begun: str) -> list[CompletionItem]:
+    """Offer the lessons of the course, or else paths."""
+    from dashboard.course.lesson import course
+
+    return _names_or_paths([*course(), "all"], begun)
+
+
 def selectors(context: click.Context, _: click.Parameter, begun: str) -> list[str]:
     """Offer the words that select nodes, and the nodes of running clusters, also after a comma."""
     from cluster.paths import list_runs, nodes_of

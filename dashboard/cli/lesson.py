@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 import click
 
 from cluster.exits import CommandError, Exit
+from dashboard.cli import completers
 from dashboard.cli.support import json_option, note, print_json, verb
 
 if TYPE_CHECKING:
@@ -23,18 +24,14 @@ if TYPE_CHECKING:
     from dashboard.course.terminal import Learner
 
 
-def _complete(_context: click.Context, _parameter: click.Parameter, begun: str) -> list[str]:
-    from dashboard.course.lesson import course
-
-    return [name for name in course() if name.startswith(begun)]
-
-
 @verb(
     "lesson",
     example="raftdeck lesson\nraftdeck lesson group-commit\nraftdeck lesson losing-a-leader --present\n"
     "raftdeck lesson group-commit --print > mine.toml   # edit it, then: raftdeck lesson mine.toml",
 )
-@click.argument("name", required=False, metavar="[NAME|NUMBER|FILE|all]", shell_complete=_complete)
+@click.argument(
+    "name", required=False, metavar="[NAME|NUMBER|FILE|all]", shell_complete=completers.lessons
+)
 @click.option("--list", "listing", is_flag=True, help="List the lessons.")
 @click.option("--print", "printing", is_flag=True, help="Print the file of the lesson.")
 @click.option("--auto", is_flag=True, help="Do not ask and do not wait. Without NAME: all lessons.")
