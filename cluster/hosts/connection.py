@@ -16,7 +16,7 @@ from cluster.exits import CommandError, Exit
 from cluster.spec import check_on, require_extra
 
 CONNECT_S: Final = 25.0
-"""Ray itself tries for minutes. A connection with the upload of our code takes about 3 s."""
+"""Ray itself tries for minutes."""
 RETRIES: Final = 5
 """How often Ray runs a task again after its worker has died."""
 _PACKAGES: Final = ("cluster", "node", "wal")
@@ -28,9 +28,8 @@ def connect(on: str) -> Any:
     check_on(on)
     require_extra("ray", "ray")
     os.environ.setdefault("RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO", "0")  # it would warn about GPUs
-    os.environ.setdefault(
-        "RAY_DISABLE_FAILURE_SIGNAL_HANDLER", "1"
-    )  # it would call SIGTERM a crash
+    # Ray would report a SIGTERM as a crash.
+    os.environ.setdefault("RAY_DISABLE_FAILURE_SIGNAL_HANDLER", "1")
     import ray
 
     if ray.is_initialized():

@@ -41,9 +41,9 @@ from node.lanes.tcp import Addresses, make_key
 LOOK_S: Final = 0.1
 HURRY_S: Final = 0.01
 HURRY_STEPS: Final = 5
-"""A thread asks its keeper ten times a second, and some times sooner after an order."""
+"""A thread asks its keeper ten times a second, and more often just after an order."""
 OPEN_S: Final = 80.0
-"""A new keeper needs a new process of Ray, with our code. That takes 5 s, or a minute on a busy host."""
+"""A new keeper needs a new process of Ray, with our code. On a busy host that has taken more than 30 s."""
 ANSWER_S: Final = 8.0
 """A keeper that is silent for this time is lost. That is less than an operation waits for a kill."""
 CLOCK_SAMPLES: Final = 100
@@ -142,9 +142,7 @@ class Hosts:
                     say(
                         f"the data on {host} stays: Ray does not have this host now, or a node still runs there"
                     )
-            except (
-                Exception
-            ) as error:  # Ray raises many kinds, and the supervisor must still clean up
+            except Exception as error:  # Ray raises many kinds
                 say(f"the data on the hosts stays: {error}")
 
     def _watch(self) -> None:

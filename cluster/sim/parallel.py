@@ -28,7 +28,7 @@ PROGRESS_SCHEMA: Final = "raftdeck.sim-progress/1"
 _AHEAD: Final = 2
 """Chunks that wait per process. So no process idles, and Ctrl-C needs only a short wait."""
 _BEHIND: Final = 16
-"""Finished chunks that wait for an earlier one, for each that runs. A lost worker holds nobody up for a minute."""
+"""While the oldest chunk is late, each other worker may finish this many. So a lost worker does not stop the rest."""
 _SAVE_S: Final = 1.0
 """A thousand cores finish hundreds of chunks in a second, and each save writes the whole file."""
 _T = TypeVar("_T")
@@ -141,7 +141,9 @@ def spread(
     if not isinstance(jobs, int):
         _spread(iter(chunks), jobs.submit, jobs.size, take)
     elif jobs == 1:
-        all(take(chunk[1], run_chunk(*chunk)) for chunk in chunks)
+        for chunk in chunks:
+            if not take(chunk[1], run_chunk(*chunk)):
+                return
     else:
         with ProcessPoolExecutor(jobs) as pool:
             try:

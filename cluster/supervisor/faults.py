@@ -198,9 +198,8 @@ class Faults:
         if rules != self._rules:
             write_rules(self.run_dir, rules)
             self._rules = rules
-        for (
-            process
-        ) in self.operations.processes.values():  # also for a node that is down or starting
+        # A node that is down or starting needs the rules too.
+        for process in self.operations.processes.values():
             process.home.share_rules(rules)
         answering = {snapshot.node for snapshot in self.operations.observer.snapshots()}
         has_expired = changed.is_over and not changed.healed  # a starting node sees that by itself
