@@ -75,7 +75,9 @@ def test_twenty_killed_processes_lose_nothing_that_they_acknowledged(tmp_path: P
 
 def test_a_killed_process_that_did_not_sync_loses_what_it_acknowledged(tmp_path: Path) -> None:
     """The control: power-loss mode takes what no sync covered."""
-    acknowledged = killed(tmp_path / "wal", "natural", 12, "--unsynced")
+    # On a busy machine the writer runs on until the kill. It must stay in its first segment: if a second one
+    # exists, recovery notices the loss and refuses the log. A full pipe stops the writer before 64 MiB.
+    acknowledged = killed(tmp_path / "wal", f"segment_bytes={64 << 20}", 400, "--unsynced")
     log, found = open_log(directory=tmp_path / "wal")
     group = found.groups.get(0)
     assert (group.last_index if group else 0) < acknowledged
