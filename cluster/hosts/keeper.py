@@ -23,7 +23,7 @@ from cluster.supervisor.home import LocalHome, Usage
 from cluster.supervisor.processes import module_environment
 from node.config import NodeConfig
 from node.fault_rules import Rule, write_rules
-from node.identity import IDENTITY_FILE, Identity, claim_directory, write_atomically
+from node.identity import IDENTITY_FILE, Identity, IdentityError, claim_directory, write_atomically
 from node.lanes.tcp import Addresses
 from wal import OsFilesystem
 
@@ -58,7 +58,10 @@ class Keeper:
         """Make the directories of a node. Raises OSError, also if a node that `has_run` finds no data."""
         self._data_dir = data_dir = hosted_dir(config.cluster_id) / f"n{config.node}"
         if not has_run:
-            claim_directory(data_dir, Identity(config.cluster_id, config.node))
+            try:
+                claim_directory(data_dir, Identity(config.cluster_id, config.node))
+            except IdentityError as error:
+                raise OSError(str(error)) from None
         self._require_past()
         owner = data_dir.parent / f"{data_dir.name}.{OWNER}"
         if _owner_in(owner) != str(config.data_dir.parent):  # the user may have moved it

@@ -10,6 +10,7 @@ import zmq
 
 from cluster.exits import CommandError, Exit
 from cluster.hosts.homes import Hosts
+from cluster.hosts.keeper import Keeper
 from cluster.hosts.placement import Placement
 from cluster.sim.campaign import Campaign
 from cluster.sim.parallel import spread
@@ -83,3 +84,12 @@ def test_nodes_that_have_run_get_no_new_host_if_the_placement_is_lost(
     (tmp_path / "n3").mkdir()
     with pytest.raises(CommandError, match="on which host n3 has run"):
         Hosts(ClusterSpec("far", tmp_path, on="ray"), tmp_path)
+
+
+def test_a_host_that_cannot_make_a_directory_refuses_and_is_not_lost(tmp_path, monkeypatch) -> None:
+    """The supervisor takes an OSError for a refusal, and any other error for a lost host."""
+    (tmp_path / "raftdeck").write_text("a file in the place of the directory")
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    config = ClusterSpec("far", tmp_path / "far", on="ray").node_config(1, tmp_path)
+    with pytest.raises(OSError, match="free space"):
+        Keeper().open(config, has_run=False)
