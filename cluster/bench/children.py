@@ -45,7 +45,7 @@ def running(
     if free < bytes_wanted:
         raise CommandError(
             Exit.UNFIT,
-            f"{directory.parent}: {free / 1e9:.1f} GB are free, this bench may need"
+            f"{directory.parent}: {free / 1e9:.1f} GB are free, raftdeck may need"
             f" {bytes_wanted / 1e9:.1f} GB for a while; give --data a directory on another disk",
         )
     facts = machine(directory)

@@ -171,18 +171,18 @@ def _present(lesson: Lesson, data: Path | None, *, light: bool) -> int:
 @contextlib.contextmanager
 def _lab(lesson: Lesson, data: Path | None) -> Iterator[Lab]:
     """Give a lab that is gone afterwards, also if the terminal is closed."""
-    from cluster.bench.report import machine
+    from cluster.bench.children import running
     from dashboard.cli.bench import scratch
-    from dashboard.course.lab import Lab
+    from dashboard.course.lab import DISK_BYTES, Lab
 
     _require(lesson)
     before = signal.signal(signal.SIGHUP, signal.default_int_handler)
     try:
-        with scratch(data) as directory, Lab(directory, lesson.cluster) as lab:
-            if machine(directory)["file_system"] in ("tmpfs", "ramfs"):
-                note(
-                    f"{directory.parent}: in memory, where fsync costs nothing; --data names a disk"
-                )
+        with (
+            scratch(data) as directory,
+            running(directory, DISK_BYTES, note),
+            Lab(directory, lesson.cluster) as lab,
+        ):
             if (load := os.getloadavg()[0]) > 2 * (os.cpu_count() or 1):
                 note(f"this machine is busy (load {load:.0f}): times and speeds will vary a lot")
             yield lab

@@ -35,6 +35,8 @@ SOURCE: Final = "source"
 CLUSTER: Final = "cluster"
 COLUMNS: Final = 78
 """The width of a command's tables. They must also fit on a slide."""
+DISK_BYTES: Final = 1 << 30
+"""Six nodes with two segments of 64 MiB each fit. A bench in a lesson checks its own need."""
 KEYS: Final = 1_000
 PAUSE_S: Final = 0.01
 """The writer reuses its keys and pauses after each write, so that a lesson can stay open for hours."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import threading
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -174,3 +175,12 @@ def test_a_crash_of_an_experiment_is_no_happy_end(tmp_path: Path, monkeypatch) -
     with Lab(tmp_path) as lab, SlideShow(lesson, lab) as show:
         await_hint(show, "the end")
     assert isinstance(show.error, ZeroDivisionError)
+
+
+def test_a_lesson_does_not_begin_on_a_full_disk(monkeypatch, capsys, tmp_path: Path) -> None:
+    """A log waits for free space, so the lesson would hang."""
+    monkeypatch.setattr("shutil.disk_usage", lambda path: SimpleNamespace(free=6 << 20))
+    assert (
+        main(["lesson", lesson_file(tmp_path, 'say = "x"'), "--data", str(tmp_path)]) == Exit.UNFIT
+    )
+    assert "give --data a directory on another disk" in capsys.readouterr().err
