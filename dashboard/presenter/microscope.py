@@ -68,6 +68,9 @@ def microscope_page(
     if view.mode == "replay":
         words = "a recording holds no segment files: this page needs a running cluster"
         return box(title, [fit([(f" {words}", "warn")], size.width - 2)], *size)
+    if picture.frame is not None and any(part.process.host for part in picture.frame.nodes):
+        words = "the files are on the hosts of Ray: this page needs a cluster on this machine"
+        return box(title, [fit([(f" {words}", "warn")], size.width - 2)], *size)
     if sight is None or sight.node != view.selected:
         return box(title, [fit([(" reading", "dim")], size.width - 2)], *size)
     if sight.problem:

@@ -8,6 +8,7 @@ import pytest
 
 from cluster.actions import ACTIONS, Action
 from cluster.view.frames import Event, ProcessState
+from dashboard.presenter.microscope import microscope_page
 from dashboard.presenter.screen import compose
 from dashboard.presenter.text import plain
 from dashboard.presenter.view import PAGES, Size, Verdict
@@ -519,3 +520,11 @@ def test_the_line_of_time_shows_what_is_after_the_cursor(rig):
     )
     assert "‖" in row
     assert row.index("●") < row.index("✖") < row.index("‖")
+
+
+def test_the_microscope_says_that_the_files_are_on_another_host(rig):
+    frame = rig.controller.frame
+    nodes = tuple(replace(x, process=replace(x.process, host="10.0.0.1")) for x in frame.nodes)
+    picture = replace(rig.controller.picture, frame=replace(frame, nodes=nodes))
+    rows = microscope_page(picture, rig.controller.view, Size(80, 10), None)
+    assert "on the hosts of Ray" in plain(rows[1])
