@@ -118,7 +118,8 @@ def test_the_data_outlives_the_supervisor_and_a_node_without_it_is_refused(
         assert "could vote twice" in frame.node(3).process.last_log[-1]
         assert client.get(b"key", 60).item is not None
         cluster.node.kill("n2")
-        shutil.rmtree(raylets.disk(HOSTS[1]) / "raftdeck" / "hosted" / spec.cluster_id)
+        for name in ("n2", "log-ends"):  # the node's own guard goes with it
+            shutil.rmtree(raylets.disk(HOSTS[1]) / "raftdeck" / "hosted" / spec.cluster_id / name)
         with pytest.raises(CommandError, match="could vote twice"):
             cluster.node.start("n2")
         for words in (("file", "wipe", "n1"), ("snapshot", "save", tmp_path / "backup")):
