@@ -110,10 +110,9 @@ def replication(settings: Settings, say: Say) -> BenchReport:
             rows += _beside_bare_pipe(settings, nodes, say)
         rows += [run(settings, say) for part, run in _OTHER_PARTS.items() if part in settings.parts]
     ratios = [ratio for row in rows for ratio in ratios_of(row)]
-    if settings.on:  # the limits compare two things on one machine
+    if settings.on:  # every figure beside the bare pipe, and not only those that have a goal
         ratios = [judge(name, x, None) for row in rows for name, x in _figures(row).items()]
-        facts["nodes_on"] = settings.on
-    return BenchReport("replication", rows, ratios, facts, commit())
+    return BenchReport("replication", rows, ratios, facts, commit()).with_nodes_on(settings.on)
 
 
 def head_of(section: str, nodes: int, case: Case) -> Row:

@@ -15,7 +15,7 @@ import shutil
 import statistics
 import subprocess
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 from typing import Any, Final
@@ -99,6 +99,13 @@ class BenchReport:
     def section(self, name: str) -> list[Mapping[str, Any]]:
         """Return the rows of a section."""
         return [row for row in self.rows if row["section"] == name]
+
+    def with_nodes_on(self, on: str) -> BenchReport:
+        """Return the report for `--on`. On Ray it has no goals, because they were set for one machine."""
+        if not on:
+            return self
+        ratios = [Ratio(ratio.name, ratio.value) for ratio in self.ratios]
+        return replace(self, ratios=ratios, machine={**self.machine, "nodes_on": on})
 
     def document(self) -> dict[str, Any]:
         """Return the JSON document."""

@@ -386,7 +386,7 @@ def peers_command(
 
 
 @verb("sim", example="raftdeck bench sim --quick")
-@click.option("--quick", is_flag=True, help="100 seeds a round, 3 rounds: under a minute.")
+@click.option("--quick", is_flag=True, help="100 seeds a round, 3 rounds: about three minutes.")
 @on_option("the seeds")
 @json_option
 def sim_command(quick: bool, on: str, *, as_json: bool) -> int:

@@ -17,7 +17,7 @@ from dashboard.cli.bench import (
     rounds_option,
     scratch,
 )
-from dashboard.cli.support import json_option, note, verb
+from dashboard.cli.support import json_option, note, on_option, verb
 from node.config import NODES_MAX
 from node.dlog.copysets import RULES
 
@@ -32,17 +32,18 @@ from node.dlog.copysets import RULES
     help="Run only this part.",
 )
 @rounds_option
+@on_option("the nodes")
 @html_option
 @data_option
 @json_option
 def dlog_command(
-    *, quick: bool, html: Path | None, data: Path | None, as_json: bool, **options: Any
+    *, quick: bool, on: str, html: Path | None, data: Path | None, as_json: bool, **options: Any
 ) -> int:
     """Measure the distributed log. It takes about two minutes.
 
     \b
     speed     records of 1 KiB, beside the bare pipe
-    failover  kill -9 of a sequencer, beside NATS JetStream if it is installed
+    failover  kill -9 of a sequencer, beside NATS JetStream if it is installed; not with --on
     leader    its bytes on disk and network, if it stores records and if it does not
     quorums   what works with each (N, W, R) after a node has died
     """  # noqa: D301 - click needs the character
@@ -50,6 +51,10 @@ def dlog_command(
 
     with scratch(data) as directory:
         settings = Settings(directory, rounds=2, seconds=0.5) if quick else Settings(directory)
+        if on:
+            settings = replace(
+                settings, on=on, parts=[x for x in settings.parts if x != "failover"]
+            )
         report = dlog(replace(settings, **only_given(options)), note)
     return conclude_page(report, list(sections(report)), html, as_json=as_json)
 
@@ -113,17 +118,18 @@ def lab_command(*, html: Path | None, data: Path | None, as_json: bool, **option
     metavar="N",
     help="How often to repeat. [5]",
 )
+@on_option("the nodes")
 @html_option
 @data_option
 @json_option
 def exactly_once_command(
-    *, rounds: int, html: Path | None, data: Path | None, as_json: bool
+    *, rounds: int, on: str, html: Path | None, data: Path | None, as_json: bool
 ) -> int:
     """Measure what idempotence and transactions cost. It takes about a minute."""
     from cluster.bench.dlog.exactly_once import exactly_once, sections
 
     with scratch(data) as directory:
-        report = exactly_once(directory, rounds, note)
+        report = exactly_once(directory, rounds, note, on)
     return conclude_page(report, list(sections(report)), html, as_json=as_json)
 
 

@@ -173,6 +173,40 @@ def test_a_scenario_passes_and_leaves_nothing_on_the_hosts(raylets, tmp_path, na
     assert [set(raylets.disk(host).glob("raftdeck/hosted/*")) for host in HOSTS] == before
 
 
+@pytest.mark.parametrize(
+    "words", ["replication --quick", "dlog --quick", "exactly-once --rounds 1"]
+)
+def test_a_bench_measures_nodes_on_the_hosts_and_judges_no_goal(raylets, words: str) -> None:
+    homes = [raylets.disk(host) / "raftdeck/hosted" for host in HOSTS]
+    before, used = [set(home.glob("*")) for home in homes], set[Path]()
+    command = [*COMMAND, "bench", *words.split(), "--on", "ray", "--json"]
+
+    def has_ended() -> bool:
+        used.update(
+            home for home, old in zip(homes, before, strict=True) if set(home.glob("*")) - old
+        )
+        return child.poll() is not None
+
+    with tempfile.TemporaryFile() as output, subprocess.Popen(command, stdout=output) as child:
+        try:
+            assert wait_until(has_ended, 900)
+        finally:
+            child.kill()
+        assert child.returncode == 0
+        output.seek(0)
+        report = json.load(output)
+    assert used == set(homes)
+    assert [set(home.glob("*")) for home in homes] == before
+    assert report["machine"]["nodes_on"] == "ray"
+    assert report["ratios"]
+    assert all(x["value"] is not None and x["goal"] is None for x in report["ratios"])
+
+
+def test_a_bench_refuses_a_part_that_needs_one_machine() -> None:
+    words = ["bench", "dlog", "--only", "failover", "--on", "ray"]
+    assert "one clock" in run(*words, code=Exit.USAGE)
+
+
 def campaign(output: str) -> dict:
     document: dict = json.loads(output)
     del document["cpu_s"]

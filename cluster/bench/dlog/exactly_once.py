@@ -28,12 +28,12 @@ SAMPLES: Final = 200
 PLAIN, IDEMPOTENT, TRANSACTION = "plain", "idempotent", "transaction, 1 partition"
 
 
-def exactly_once(directory: Path, rounds: int, say: Say) -> BenchReport:
-    """Run the bench. Raises `CommandError`."""
+def exactly_once(directory: Path, rounds: int, say: Say, on: str = "") -> BenchReport:
+    """Run the bench, with the nodes here or `on` the hosts of Ray. Raises `CommandError`."""
     times, rates = defaultdict[str, list[float]](list), defaultdict[str, list[float]](list)
     with (
         running(directory, 2_000 * MIB, say) as facts,
-        staged(directory, 3) as (_cluster, admin),
+        staged(directory, 3, on) as (_cluster, admin),
         contextlib.ExitStack() as stack,
     ):
         admin.create("bench", retain_bytes=64 * MIB)
@@ -73,7 +73,7 @@ def exactly_once(directory: Path, rounds: int, say: Say) -> BenchReport:
         ),
         Ratio("transaction_adds_ms", p50[TRANSACTION] - p50[IDEMPOTENT]),
     ]
-    return BenchReport("exactly-once", rows, ratios, facts, commit())
+    return BenchReport("exactly-once", rows, ratios, facts, commit()).with_nodes_on(on)
 
 
 def _writes(

@@ -25,6 +25,7 @@ from cluster.dlog.admin import Admin
 from cluster.dlog.consumer import Consumer
 from cluster.dlog.errors import TrimmedError
 from cluster.dlog.producer import Producer, Receipt
+from cluster.exits import CommandError, Exit
 from cluster.local import LocalCluster
 from cluster.view import dlog as view
 from cluster.view.frames import ClusterFrame
@@ -48,10 +49,15 @@ class Settings:
     parts: Sequence[str] = ("speed", "failover", "leader", "quorums")
     rounds: int = 5
     seconds: float = 2.0
+    on: str = ""
+    """Where the nodes run (`ClusterSpec.on`). The bare pipe and the clients always run here."""
 
 
 def dlog(settings: Settings, say: Say) -> BenchReport:
     """Run the bench. Raises `CommandError`."""
+    if settings.on and "failover" in settings.parts:
+        text = "the part failover needs one clock for all nodes; leave out --on, or choose another part"
+        raise CommandError(Exit.USAGE, text)
     parts = {"speed": _speed, "failover": _failover, "leader": _leader, "quorums": _quorums}
     with running(settings.directory, 4_000 * MIB, say) as facts:
         rows = [{"section": x, **row} for x in settings.parts for row in parts[x](settings, say)]
@@ -63,7 +69,7 @@ def dlog(settings: Settings, say: Say) -> BenchReport:
         ratios.append(limit("failover_p50_ms", found["failover", "raftdeck"]["total"], 150))
         many = found["failover", f"{MANY} partitions"]["max"]
         ratios.append(limit(f"failover_{MANY}_max_ms", many, 1_000))
-    return BenchReport("dlog", rows, ratios, facts, commit())
+    return BenchReport("dlog", rows, ratios, facts, commit()).with_nodes_on(settings.on)
 
 
 def write_for(producer: Producer, seconds: float) -> float:
@@ -80,7 +86,7 @@ def write_for(producer: Producer, seconds: float) -> float:
 def _speed(settings: Settings, say: Say) -> list[Row]:
     rates: dict[str, list[float]] = {"raftdeck": [], "bare pipe": [], "a consumer": []}
     with (
-        staged(settings.directory, 3) as (cluster, admin),
+        staged(settings.directory, 3, settings.on) as (cluster, admin),
         BarePipe(3, settings.directory / "bare") as bare,
     ):
         admin.create("bench", retain_bytes=64 * MIB)
@@ -173,7 +179,7 @@ def _leader(settings: Settings, say: Say) -> Iterator[Row]:
         return own.wal.bytes_written + view.reports(frame)[1].written_bytes, sent
 
     say("the bytes of a sequencer")
-    with staged(settings.directory, 4, preferred_leader=1) as (cluster, admin):
+    with staged(settings.directory, 4, settings.on, preferred_leader=1) as (cluster, admin):
         for logs, who in enumerate(("stores", "coordinates"), 1):
             admin.create(who, sequencer_stores=who == "stores")
             before = used(_led_by_first(cluster, logs))
@@ -190,7 +196,7 @@ def _quorums(settings: Settings, say: Say) -> list[Row]:
     rows: dict[str, Row] = {}
     for victim in ("n3", "n1"):
         say(f"quorums: {victim} dies")
-        with staged(settings.directory, 3, preferred_leader=1) as (cluster, admin):
+        with staged(settings.directory, 3, settings.on, preferred_leader=1) as (cluster, admin):
             for quorums in QUORUMS:
                 log = admin.create(
                     "N{}-W{}-R{}".format(*quorums), replication=Replication(*quorums)

@@ -21,11 +21,14 @@ VALUE: Final = secrets.token_bytes(KIB)
 
 
 @contextlib.contextmanager
-def staged(directory: Path, nodes: int, **settings: Any) -> Iterator[tuple[LocalCluster, Admin]]:
-    """Run a cluster, and remove its files afterwards. A client's error becomes a `ChildError`."""
+def staged(
+    directory: Path, nodes: int, on: str = "", **settings: Any
+) -> Iterator[tuple[LocalCluster, Admin]]:
+    """Run a cluster, and remove its files afterwards, also `on` the hosts of Ray. A client's error becomes a `ChildError`."""
     name = f"bench-{secrets.token_hex(4)}"
+    spec = ClusterSpec(name, directory / name, nodes, on=on, is_scratch=bool(on), **settings)
     try:
-        with LocalCluster.launch(ClusterSpec(name, directory / name, nodes, **settings)) as cluster:
+        with LocalCluster.launch(spec) as cluster:
             cluster.wait_ready(PATIENCE_S)
             with Admin(cluster.endpoints(), PATIENCE_S) as admin:
                 yield cluster, admin
