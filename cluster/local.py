@@ -47,7 +47,7 @@ from cluster.paths import (
     run_dir_of,
 )
 from cluster.pidfd import pidfd_open, pidfd_send_signal
-from cluster.spec import SPEC_FILE, ClusterSpec, load_spec, require_extra
+from cluster.spec import KEEPERS_S, SPEC_FILE, ClusterSpec, load_spec, require_extra
 from cluster.stored import how_to_begin
 from cluster.supervisor.processes import NodeProgram, module_environment
 from cluster.verbs import Verbs
@@ -62,8 +62,6 @@ if TYPE_CHECKING:
 
 LAUNCH_TIMEOUT_S: Final = 20.0
 READY_TIMEOUT_S: Final = 20.0
-KEEPERS_S: Final = 80.0
-"""A cluster on Ray gets this much longer to become ready, because Ray first starts its own processes."""
 ACT_TIMEOUT_S: Final = 120.0
 """Longer than the timeout of any operation, because the supervisor's own error is better."""
 DOWN_TIMEOUT_S: Final = 90.0

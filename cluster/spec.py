@@ -28,6 +28,11 @@ from cluster.paths import check_name
 from node.config import NODES_MAX, ConfigError, NodeConfig, NodeSettings, policy_from
 from node.identity import write_atomically
 
+KEEPERS_S: Final = 80.0
+"""A node on Ray gets this much longer to start, because its keeper needs a new process of Ray. On a busy host that has
+taken more than 30 s."""
+HOSTS_FILE: Final = "hosts.json"
+"""See `cluster.hosts.placement`."""
 SPEC_FILE: Final = "CLUSTER.json"
 SPEC_FORMAT: Final = 1
 SPEC_BYTES_MAX: Final = 64 << 10
@@ -241,6 +246,8 @@ def prepare_data_dir(spec: ClusterSpec) -> ClusterSpec:
         )
     if found is None or replace(found, data_dir=spec.data_dir) != spec:
         write_atomically(spec.data_dir / SPEC_FILE, spec.to_json())
+    if found is None and spec.on:  # so a missing file always means a lost one
+        write_atomically(spec.data_dir / HOSTS_FILE, "{}\n")
     return spec
 
 

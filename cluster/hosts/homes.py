@@ -27,8 +27,8 @@ from typing import Any, Final
 from cluster.exits import CommandError, Exit
 from cluster.hosts.connection import connect, hosts_of, last_line, on_host, within
 from cluster.hosts.keeper import Keeper, Order
-from cluster.hosts.placement import HOSTS_FILE, Placement, remove_from_hosts
-from cluster.spec import ClusterSpec
+from cluster.hosts.placement import TASK_S, Placement, owner_of, remove_from_hosts
+from cluster.spec import HOSTS_FILE, KEEPERS_S, ClusterSpec
 from cluster.supervisor.home import Usage
 from cluster.supervisor.nodelog import NodeLog
 from node.config import NodeConfig
@@ -42,8 +42,6 @@ LOOK_S: Final = 0.1
 HURRY_S: Final = 0.01
 HURRY_STEPS: Final = 5
 """A thread asks its keeper ten times a second, and more often just after an order."""
-OPEN_S: Final = 80.0
-"""A new keeper needs a new process of Ray, with our code. On a busy host that has taken more than 30 s."""
 ANSWER_S: Final = 8.0
 """A keeper that is silent for this time is lost. That is less than an operation waits for a kill."""
 CLOCK_SAMPLES: Final = 100
@@ -111,7 +109,9 @@ class Hosts:
 
         def opened() -> Any:
             new = self.ray.remote(Keeper).options(**on_host(host)).remote()
-            self.ray.get(new.open.remote(config, has_run=has_run), timeout=OPEN_S)
+            self.ray.get(
+                new.open.remote(config, owner_of(self._spec), has_run=has_run), timeout=KEEPERS_S
+            )
             return new
 
         try:
@@ -138,7 +138,7 @@ class Hosts:
             home.thread.join(max(0, deadline - time.monotonic()))
         if self._spec.is_scratch:
             try:
-                for host in within(3 * ANSWER_S, lambda: remove_from_hosts(self._spec))[1]:
+                for host in within(TASK_S, lambda: remove_from_hosts(self._spec))[1]:
                     say(
                         f"the data on {host} stays: Ray does not have this host now, or a node still runs there"
                     )
@@ -210,12 +210,12 @@ class RemoteHome:
             return code
 
     def share_rules(self, rules: Sequence[Rule]) -> bool:
-        """See `Home`. A host without a process gets them with the next start."""
+        """See `Home`. A host without a process, or without a keeper, gets them before the node starts."""
         self._hosts.rules = rules
         with self._changed:
             if self._shared != self._files():
                 self._changed.notify()
-            return not self._is_alive or self._shared == self._files()
+            return not self._is_alive or self._keeper is None or self._shared == self._files()
 
     def leave(self) -> None:
         """See `Home`."""
@@ -268,7 +268,7 @@ class RemoteHome:
                 self._drop_keeper()
         if self._keeper is None:
             self._keeper = within(
-                OPEN_S, lambda: self._hosts.open_keeper(self._config, self.host or "")
+                KEEPERS_S, lambda: self._hosts.open_keeper(self._config, self.host or "")
             )
             self._shared, self.is_lost = None, False
             self._clocks.clear()  # the host may have booted

@@ -30,7 +30,7 @@ from wal import OsFilesystem
 OUTPUT_BYTES_MAX: Final = 64 << 10
 """Of the node's output in one report. If there is more, the report has the end."""
 OWNER: Final = "owner"
-"""The suffix of a file beside each node. It names the data directory that last started the node."""
+"""A file beside the nodes. It names the data directory that last started one of them."""
 
 Order = tuple[Any, ...]
 """The name of a method of `Keeper`, and its arguments."""
@@ -54,8 +54,8 @@ def hosted_dir(cluster_id: str) -> Path:
 class Keeper:
     """A Ray actor. Ray runs its methods on the main thread, one after the other."""
 
-    def open(self, config: NodeConfig, *, has_run: bool) -> None:
-        """Make the directories of a node. Raises OSError, also if a node that `has_run` finds no data."""
+    def open(self, config: NodeConfig, owner: str, *, has_run: bool) -> None:
+        """Make the directories of a node. Raises OSError, also if it runs already, or `has_run` and has no data."""
         self._data_dir = data_dir = hosted_dir(config.cluster_id) / f"n{config.node}"
         if not has_run:
             try:
@@ -63,9 +63,10 @@ class Keeper:
             except IdentityError as error:
                 raise OSError(str(error)) from None
         self._require_past()
-        owner = data_dir.parent / f"{data_dir.name}.{OWNER}"
-        if _owner_in(owner) != str(config.data_dir.parent):  # the user may have moved it
-            write_atomically(owner, str(config.data_dir.parent))
+        if FileLock.is_held(data_dir / "wal" / "LOCK"):
+            raise OSError(f"{data_dir} is in use; end the cluster that runs this node first")
+        if _owner_of(data_dir.parent) != owner:  # the user may have moved the data directory
+            write_atomically(data_dir.parent / OWNER, owner)
         for directory in list(data_dir.parents)[:4]:
             OsFilesystem().sync_dir(str(directory))
         self._run_dir = run_root() / f"hosted.{config.cluster_id[:8]}.n{config.node}"
@@ -147,7 +148,7 @@ def remove_data(cluster_id: str, owner: str) -> int | None:
     None: they stay, because one runs, or because `owner` is only a copy of their data directory.
     """
     directory = hosted_dir(cluster_id)
-    is_foreign = any(_owner_in(path) != owner for path in directory.glob(f"*.{OWNER}"))
+    is_foreign = _owner_of(directory) not in (None, owner)
     if is_foreign or any(map(FileLock.is_held, directory.glob("n*/wal/LOCK"))):
         return None
     freed = sum(path.lstat().st_blocks * 512 for path in directory.rglob("*"))
@@ -156,5 +157,6 @@ def remove_data(cluster_id: str, owner: str) -> int | None:
     return freed
 
 
-def _owner_in(path: Path) -> str | None:
+def _owner_of(directory: Path) -> str | None:
+    path = directory / OWNER
     return path.read_text(encoding="utf-8") if path.is_file() else None

@@ -5,6 +5,7 @@ A node stays on its host for ever, because its data is there. Only a new node go
 
 from __future__ import annotations
 
+import socket
 from collections import Counter
 from collections.abc import Callable, Collection
 from pathlib import Path
@@ -16,10 +17,9 @@ from cluster.check.verdict import Finding, Verdict
 from cluster.exits import CommandError, Exit
 from cluster.hosts import keeper
 from cluster.hosts.connection import connected, hosts_of, last_line, on_host
-from cluster.spec import ClusterSpec
+from cluster.spec import HOSTS_FILE, ClusterSpec
 from node.identity import write_atomically
 
-HOSTS_FILE: Final = "hosts.json"
 TASK_S: Final = 60.0
 
 
@@ -31,12 +31,10 @@ class Placement(msgspec.Struct):
 
     @classmethod
     def read(cls, data_dir: Path) -> Placement:
-        """Read the file. Without one, no node has a host yet. Raises `CommandError`."""
+        """Read the file. Raises `CommandError`, also if it is missing."""
         path = data_dir / HOSTS_FILE
         try:
             return msgspec.json.decode(path.read_bytes(), type=cls)
-        except FileNotFoundError:
-            return cls()
         except (OSError, msgspec.DecodeError) as error:
             text = f"{path}: {error}; restore this file, because it says where the nodes' data is"
             raise CommandError(Exit.UNFIT, text) from None
@@ -49,6 +47,11 @@ class Placement(msgspec.Struct):
         """Return the host for a new node: the one with the fewest of the `staying` nodes."""
         counts = Counter(self.hosts.get(node) for node in staying)
         return min(sorted(hosts), key=counts.__getitem__)
+
+
+def owner_of(spec: ClusterSpec) -> str:
+    """Return what tells a data directory from its copies, also from those on other machines."""
+    return f"{socket.gethostname()}:{spec.data_dir.resolve()}"
 
 
 def check_logs(spec: ClusterSpec, nodes: Collection[int]) -> list[Finding]:
@@ -71,7 +74,7 @@ def remove_from_hosts(spec: ClusterSpec) -> tuple[int, list[str]]:
         return 0, []
     with connected(spec.on) as ray:
         alive = sorted(used.intersection(hosts_of(ray)))
-        calls = [(host, (spec.cluster_id, str(spec.data_dir))) for host in alive]
+        calls = [(host, (spec.cluster_id, owner_of(spec))) for host in alive]
         freed = zip(alive, _on_hosts(ray, keeper.remove_data, calls), strict=True)
     removed = {host: size for host, size in freed if size is not None}
     return sum(removed.values()), sorted(used - removed.keys())

@@ -21,7 +21,7 @@ from cluster.actions import ACTIONS_BY_NAME, Action
 from cluster.exits import CommandError, Exit, exit_of_node
 from cluster.fault import with_peers
 from cluster.paths import DATA_LOCK_FILE, FileLock
-from cluster.spec import ClusterSpec
+from cluster.spec import KEEPERS_S, ClusterSpec
 from cluster.supervisor.events import EventLog
 from cluster.supervisor.observer import Observer
 from cluster.supervisor.processes import NodeProcess
@@ -214,13 +214,14 @@ class Operations:
         if process is None:
             raise CommandError(Exit.FAILED, f"n{node} has left the cluster")
         started_at = time.monotonic()
+        timeout_s = START_TIMEOUT_S + (KEEPERS_S if self.spec.on else 0)
         if not process.alive:  # the end of a fault may have been faster
             self.spawn(node)
         while process.alive and not self.observer.answered_since(node, started_at):
-            if time.monotonic() > started_at + START_TIMEOUT_S:
+            if time.monotonic() > started_at + timeout_s:
                 raise CommandError(
                     Exit.UNFIT,
-                    f"n{node} runs but does not answer after {START_TIMEOUT_S:.0f} s; see"
+                    f"n{node} runs but does not answer after {timeout_s:.0f} s; see"
                     f" {process.log.path}",
                 )
             yield

@@ -102,7 +102,12 @@ def rm(clusters: tuple[str, ...], only_here: bool, yes: bool, as_json: bool) -> 
             _say_removed(removed[-1])
     if as_json:
         documents = [
-            {"data_dir": str(one.data_dir), "freed_bytes": one.freed_bytes, "left": one.left}
+            {
+                "data_dir": str(one.data_dir),
+                "freed_bytes": one.freed_bytes,
+                "left": one.left,
+                "left_on_hosts": one.unreached,
+            }
             for one in removed
         ]
         print_json({"schema": "raftdeck.rm/1", "removed": documents})

@@ -2,19 +2,25 @@
 
 from __future__ import annotations
 
+import fcntl
+import threading
 from concurrent.futures import Future
+from dataclasses import replace
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 import zmq
 
 from cluster.exits import CommandError, Exit
-from cluster.hosts.homes import Hosts
+from cluster.hosts import keeper
+from cluster.hosts.homes import Hosts, RemoteHome
 from cluster.hosts.keeper import Keeper
-from cluster.hosts.placement import Placement
+from cluster.hosts.placement import Placement, owner_of
 from cluster.sim.campaign import Campaign
 from cluster.sim.parallel import spread
-from cluster.spec import ClusterSpec
+from cluster.spec import ClusterSpec, prepare_data_dir
+from cluster.stored import remove_data
 from dashboard.cli.main import main
 from node.config import LANES, NODES_MAX
 from node.lanes.tcp import Addresses
@@ -92,4 +98,71 @@ def test_a_host_that_cannot_make_a_directory_refuses_and_is_not_lost(tmp_path, m
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
     config = ClusterSpec("far", tmp_path / "far", on="ray").node_config(1, tmp_path)
     with pytest.raises(OSError, match="free space"):
-        Keeper().open(config, has_run=False)
+        Keeper().open(config, "owner", has_run=False)
+
+
+def test_a_lost_placement_is_not_taken_for_a_new_cluster(tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr("cluster.hosts.homes.connect", lambda on: None)
+    spec = prepare_data_dir(ClusterSpec("far", tmp_path, on="ray"))
+    assert Placement.read(tmp_path) == Placement()
+    (tmp_path / "hosts.json").unlink()
+    with pytest.raises(CommandError, match="restore this file"):
+        Hosts(prepare_data_dir(spec), tmp_path)
+    with pytest.raises(CommandError, match=r"restore this file.*--only-here"):
+        remove_data(tmp_path)
+
+
+@pytest.fixture
+def hosted(tmp_path, monkeypatch) -> ClusterSpec:
+    """A cluster whose nodes n1 and n2 have had a keeper on this machine."""
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    monkeypatch.setattr("cluster.hosts.keeper.run_root", lambda: tmp_path / "run")
+    spec = ClusterSpec("far", tmp_path / "far", on="ray")
+    keep(spec, 1)
+    keep(spec, 2)
+    return spec
+
+
+def keep(spec: ClusterSpec, node: int) -> None:
+    Keeper().open(spec.node_config(node, spec.data_dir), owner_of(spec), has_run=False)
+
+
+def is_removed_by(spec: ClusterSpec) -> bool:
+    keeper.remove_data(spec.cluster_id, owner_of(spec))
+    return not keeper.hosted_dir(spec.cluster_id).exists()
+
+
+def test_a_copy_with_the_same_path_on_another_machine_removes_nothing(hosted, monkeypatch) -> None:
+    monkeypatch.setattr("socket.gethostname", lambda: "another-machine")
+    assert not is_removed_by(hosted)
+
+
+def test_a_copy_does_not_take_over_a_node_that_runs(hosted, tmp_path) -> None:
+    copy = replace(hosted, data_dir=tmp_path / "copy")
+    log = keeper.hosted_dir(hosted.cluster_id) / "n1" / "wal"
+    log.mkdir()
+    with (log / "LOCK").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        with pytest.raises(OSError, match="in use"):
+            keep(copy, 1)
+    assert not is_removed_by(copy)
+
+
+def test_a_moved_directory_also_owns_the_nodes_that_have_left(hosted, tmp_path) -> None:
+    keep(replace(hosted, data_dir=tmp_path / "moved"), 1)
+    (tmp_path / "link").symlink_to("moved")
+    assert is_removed_by(replace(hosted, data_dir=tmp_path / "link"))
+
+
+def test_a_keeper_that_does_not_open_delays_no_fault(tmp_path) -> None:
+    given_up = threading.Event()
+    hosts = Mock(open_keeper=lambda *_: given_up.wait())
+    home = RemoteHome(hosts, ClusterSpec("far", tmp_path, on="ray").node_config(1, tmp_path), "a")
+    try:
+        home.spawn()
+        assert home.share_rules([])
+    finally:
+        home.leave()
+        given_up.set()
+        home.thread.join()
+        home.reap()
