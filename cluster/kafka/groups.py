@@ -49,6 +49,7 @@ class Groups:
 
     def __init__(self, admin: Admin, topics: Topics) -> None:
         self._admin, self._topics, self._run = admin, topics, admin.session.run
+        self._looking = threading.Lock()
         self._groups: dict[str, Group] = {}
         self._lock = threading.Lock()
         self._suffix = f"-{secrets.token_hex(4)}"
@@ -80,12 +81,13 @@ class Groups:
 
     def look(self) -> None:
         """Remove the members that are silent. Call it every `LOOK_S`."""
-        taken = []
-        for name, group in self._groups.copy().items():
-            with group.current():
-                taken += [name] if group.members else []
-        if taken:
-            self._show(taken)
+        with self._looking:
+            taken = []
+            for name, group in self._groups.copy().items():
+                with group.current():
+                    taken += [name] if group.members else []
+            if taken:
+                self._show(taken)
 
     def _natives(self, name: str) -> bool:
         """Tell whether a `GroupConsumer` is a member."""
@@ -147,8 +149,9 @@ class Groups:
         def leave() -> None:
             group = self._group(request.group_id)
             group.leave(request.member_id)
-            if not group.members:
-                self._admin.map.delete(key_of(request.group_id, f"members/{KAFKA}"))
+            with self._looking:  # else `look` could mark the group as taken again, after the delete
+                if not group.members:
+                    self._admin.map.delete(key_of(request.group_id, f"members/{KAFKA}"))
 
         return _status(leave)
 
