@@ -24,7 +24,10 @@ VALUE: Final = secrets.token_bytes(KIB)
 def staged(
     directory: Path, nodes: int, on: str = "", **settings: Any
 ) -> Iterator[tuple[LocalCluster, Admin]]:
-    """Run a cluster, and remove its files afterwards, also `on` the hosts of Ray. A client's error becomes a `ChildError`."""
+    """Run a cluster, here or `on` the hosts of Ray. Remove its files afterwards.
+
+    A client's error becomes a `ChildError`.
+    """
     name = f"bench-{secrets.token_hex(4)}"
     spec = ClusterSpec(name, directory / name, nodes, on=on, is_scratch=bool(on), **settings)
     try:
