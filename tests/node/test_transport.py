@@ -76,7 +76,10 @@ class Rig:
         return int(getattr(self.control, name) + getattr(self.data, name))
 
     def receive(self, count: int = 1) -> list[Message]:
-        """Receive until so many frames have come over the lanes in all."""
+        """Receive until so many frames have come over the lanes in all.
+
+        Frames of different connections arrive in any order.
+        """
         found: list[Message] = []
         deadline = time.monotonic() + DEADLINE_S
         while self.control.frames_in + self.data.frames_in < count:
@@ -307,9 +310,11 @@ def test_a_frame_replayed_on_the_other_lane_is_malformed_there_and_moves_no_numb
     append = append_to(ME)
     parts = [bytes(p) for p in encode_bulk(Sender(CLUSTER, PEER, 1), append, 4)]
     control.send_multipart(parts)
+    assert rig.receive(4) == []
     data.send_multipart(parts)
+    assert rig.receive(5) == [append]
     control.send(frame_of(beat(term=2), number=6))
-    assert rig.receive(6) == [beat(term=2), append]
+    assert rig.receive(6) == [beat(term=2)]
     assert rig.control.malformed == 1
     assert rig.data.malformed == 2
 
