@@ -221,6 +221,15 @@ def test_seeded_garbage_leaves_the_lane_in_order(rig):
 # --- bounds and vanished clients ------------------------------------------------------
 
 
+def is_connected(router: zmq.Socket, client: bytes) -> bool:
+    """Ask by sending. A full queue refuses a message too, but with another error."""
+    try:
+        router.send_multipart([client, b""], zmq.NOBLOCK)
+    except zmq.ZMQError as error:
+        return error.errno != zmq.EHOSTUNREACH
+    return True
+
+
 def test_a_reply_to_a_client_that_is_gone_is_dropped_and_counted(rig):
     gone = rig.connect(b"gone")
     gone.send_multipart([bytes(p) for p in encode_write_request(write_of(SESSION))])
@@ -229,13 +238,11 @@ def test_a_reply_to_a_client_that_is_gone_is_dropped_and_counted(rig):
         assert time.monotonic() < deadline
         rig.lane.receive(rig.node.multi)
     gone.close(0)
-    while rig.lane.dropped == 0:  # its end of the connection closes in ZeroMQ's own time
+    while is_connected(rig.router, b"gone"):  # the connection closes in ZeroMQ's own time
         assert time.monotonic() < deadline
-        rig.lane.reply(b"gone", [b"a reply"])
-    sent = rig.lane.frames_out
+        rig.lane.receive(rig.node.multi)  # a ROUTER learns of the end only when it reads
     rig.node.run_until_idle()
-    assert rig.lane.dropped >= 2
-    assert rig.lane.frames_out == sent
+    assert (rig.lane.dropped, rig.lane.frames_out) == (1, 0)
     assert isinstance(rig.ask(encode_write_request(write_of(SESSION))), WriteReply)
 
 
