@@ -18,7 +18,7 @@ from node.lanes.admission import Admission, shut_path
 
 GENEROUS_S = 20.0
 ROOM = 40
-"""Descriptors that the guard grants beyond those in use."""
+"""Descriptors that the guard grants at least beyond those in use."""
 
 
 class Guarded:
@@ -32,7 +32,8 @@ class Guarded:
         self.router = stack.enter_context(closing(self.context.socket(zmq.ROUTER)))
         self.router.setsockopt(zmq.LINGER, 0)
         self.router.bind(f"ipc://{path}")
-        share = (len(os.listdir("/proc/self/fd")) + ROOM) / admission.DESCRIPTORS_MAX
+        # The guard opens again at 7/8 of its limit. That must be above what earlier tests left open.
+        share = (len(os.listdir("/proc/self/fd")) * 8 // 7 + ROOM) / admission.DESCRIPTORS_MAX
         self.guard = Admission(self.context, [(self.router, path, share)], self.said.append)
         self.is_open = True
         stack.callback(self.close)  # also after a failure, or the context would never end
