@@ -59,9 +59,17 @@ def tally(found: Sequence[Finding]) -> str:
 
 
 def as_section(run: str, report: BenchReport, needs: str) -> Section:
-    """Judge the claims of a run by a bench's own report. `needs` says what the other claims need."""
+    """Judge the claims of a run by a bench's own report. `needs` says what the other claims need.
+
+    Claims of the same document that its own numbers decide are judged too.
+    """
     measurement = Measurement("", "", None, 0, (0, 0), {}, rows_of(report.document()))
-    found = [judge(claim, measurement) for claim in table().claim if claim.run == run]
+    sources = {claim.source for claim in table().claim if claim.run == run}
+    found = [
+        judge(claim, measurement)
+        for claim in table().claim
+        if claim.run == run or (claim.source in sources and claim.refuted and not claim.run)
+    ]
     judged = [one for one in found if one.verdict is not Verdict.NOT_MEASURED]
     texts = [
         f"{x.verdict.upper()}: {x.claim.sentence} {x.figure} {x.reason}".strip() for x in judged

@@ -56,6 +56,14 @@ def test_the_verdicts_follow_the_measurement(sums, held):
     assert [text.startswith("REPRODUCED") for text in found] == held
 
 
+def test_a_report_judges_what_follows_from_the_numbers_of_its_own_paper_only():
+    def text(run):
+        return " ".join(as_section(run, BenchReport(run, [], ()), "").paragraphs)
+
+    assert "Tables 5 and 6 are identical" in text("engines")
+    assert "Tables 5 and 6 are identical" not in text("smr-vs-wal")
+
+
 def test_nine_tables_have_claimed_beside_measured():
     found = tables.sections(BenchReport("smr-vs-wal", rows_with([777.0] * 5), ()))
     nine = [section for section in found if section.title.startswith("Table")]

@@ -107,7 +107,7 @@ def test_the_bench_of_the_engines_reproduces_a_known_3_and_fills_two_tables_per_
     }
     page = (home / "page").read_text()
     assert page.count("as claimed; HERE") == 2
-    assert "Tables 5 and 6, and 11 and 12 are identical" in page
+    assert "Tables 5 and 6 are identical, and so are 11 and 12" in page
 
 
 @long
