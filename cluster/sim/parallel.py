@@ -8,12 +8,15 @@ next call runs only the missing chunks.
 from __future__ import annotations
 
 import json
+import os
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, wait
 from dataclasses import asdict, dataclass, fields
 from itertools import islice
+from multiprocessing import parent_process
 from pathlib import Path
+from threading import Thread
 from time import monotonic, process_time
 from typing import Any, Final, Protocol, TypeVar
 
@@ -145,12 +148,27 @@ def spread(
             if not take(chunk[1], run_chunk(*chunk)):
                 return
     else:
-        with ProcessPoolExecutor(jobs) as pool:
+        with ProcessPoolExecutor(jobs, initializer=_end_with_campaign) as pool:
             try:
                 _spread(iter(chunks), pool.submit, jobs * _AHEAD, take)
             except BaseException:
                 pool.shutdown(wait=False, cancel_futures=True)
                 raise
+
+
+def _end_with_campaign() -> None:
+    """End this worker when the campaign's process is killed. A pool's worker would wait forever.
+
+    `die_with_parent` does not fit: since Python 3.14, the parent of a worker is a fork server.
+    """
+    campaign = parent_process()
+    assert campaign is not None
+
+    def watch() -> None:
+        campaign.join()
+        os._exit(1)
+
+    Thread(target=watch, name="lifeline", daemon=True).start()
 
 
 def _spread(
