@@ -61,7 +61,7 @@ def tally(found: Sequence[Finding]) -> str:
 def as_section(run: str, report: BenchReport, needs: str) -> Section:
     """Judge the claims of a run by a bench's own report. `needs` says what the other claims need.
 
-    Claims of the same document that its own numbers decide are judged too.
+    Some claims need no run, because the document's own numbers decide them. These are judged too.
     """
     measurement = Measurement("", "", None, 0, (0, 0), {}, rows_of(report.document()))
     sources = {claim.source for claim in table().claim if claim.run == run}
