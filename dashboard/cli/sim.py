@@ -6,6 +6,7 @@ import os
 import sys
 import tempfile
 from collections.abc import Callable
+from concurrent.futures import BrokenExecutor
 from dataclasses import asdict, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -257,6 +258,9 @@ def _campaign(
 
     try:
         return *run(on_chunk), [finish() for finish in kept]
+    except BrokenExecutor:
+        text = "a worker was killed, perhaps for lack of memory; run it again with fewer --jobs"
+        raise CommandError(Exit.UNFIT, text) from None
     except (ProgressError, CorpusError) as error:
         raise CommandError(Exit.USAGE, str(error)) from None
     except OSError as error:

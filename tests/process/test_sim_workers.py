@@ -7,7 +7,9 @@ from contextlib import suppress
 from pathlib import Path
 
 import psutil
+import pytest
 
+from cluster.exits import Exit
 from tests.process.test_demo import RAFTDECK
 from tests.process.test_on_call import until
 
@@ -18,7 +20,8 @@ def is_alive(process: psutil.Process) -> bool:
     return False
 
 
-def test_no_worker_outlives_a_campaign_that_is_killed(tmp_path: Path):
+@pytest.mark.parametrize("victim", ["campaign", "worker"])
+def test_one_killed_process_ends_all_of_a_campaign(tmp_path: Path, victim: str):
     command = [*RAFTDECK, "sim", "run", "--seeds=100000", "--jobs=2"]
     workers: list[psutil.Process] = []
 
@@ -26,11 +29,15 @@ def test_no_worker_outlives_a_campaign_that_is_killed(tmp_path: Path):
         workers[:] = campaign.children(recursive=True)
         return sum(worker.cpu_times().user > 0.5 for worker in workers) >= 2
 
-    with psutil.Popen(command, cwd=tmp_path, stdout=subprocess.DEVNULL) as campaign:
+    with psutil.Popen(command, cwd=tmp_path, stderr=subprocess.PIPE, text=True) as campaign:
         try:
             until(both_work)
-            campaign.kill()
+            busiest = max(workers, key=lambda worker: worker.cpu_times().user)
+            (campaign if victim == "campaign" else busiest).kill()
             until(lambda: not any(map(is_alive, workers)))
+            if victim == "worker":
+                assert "a worker was killed" in campaign.communicate()[1]
+                assert campaign.returncode == Exit.UNFIT
         finally:
             for process in (campaign, *workers):
                 with suppress(psutil.NoSuchProcess):
