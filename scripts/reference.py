@@ -1,4 +1,4 @@
-"""Writes docs/reference/ from the tables in the code: `.venv/bin/python -m scripts.reference`.
+"""Writes pages of docs/reference/ from the tables in the code: `.venv/bin/python -m scripts.reference`.
 
 tests/repo/test_docs.py fails if a page differs from what this would write.
 """
@@ -23,6 +23,7 @@ from node.exits import NodeExit
 
 DIRECTORY = Path(__file__).resolve().parents[1] / "docs" / "reference"
 COMMAND = ".venv/bin/python -m scripts.reference"
+NOTICE = f"<!-- Generated. Change the code, then run: {COMMAND} -->"
 EXITS = {
     Exit.HELD: "It worked. What was checked holds.",
     Exit.FAILED: "It failed, or what was checked does not hold.",
@@ -90,7 +91,7 @@ def faults() -> Iterator[str]:
     yield "# Faults"
     yield (
         "A fault is a group, a verb and a selector, as in `raftdeck net delay leader --by 80ms`. It also takes"
-        " `--seed`, `--cluster` and `--json`. [chaos.md](../chaos.md) explains how faults behave."
+        " `--seed`, `--cluster` and `--json`. [chaos.md](../how-to/chaos.md) explains how faults behave."
     )
     for group in dict.fromkeys(action.group for action in ACTIONS):
         yield f"## {group}"
@@ -123,7 +124,7 @@ def _options(action: Action) -> str:
 def scenarios() -> Iterator[str]:
     """Yield the paragraphs of scenarios.md."""
     yield "# Scenarios"
-    yield "`raftdeck test NAME` runs one. [chaos.md](../chaos.md#writing-a-scenario) explains their files."
+    yield "`raftdeck test NAME` runs one. [chaos.md](../how-to/chaos.md#writing-a-scenario) explains their files."
     rows = [
         (f"`{one.name}`", one.title, one.cluster.nodes, f"{one.seconds:g}", one.workload.kind, one.source)
         for one in map(load, names())
@@ -148,7 +149,7 @@ def settings() -> Iterator[str]:
 def keys() -> Iterator[str]:
     """Yield the paragraphs of keys.md."""
     yield "# Keys of the dashboard"
-    yield "`?` shows the keys of the page that you are on. [dashboard.md](../dashboard.md) explains the pages."
+    yield "`?` shows the keys of the page that you are on. [dashboard.md](../how-to/dashboard.md) explains the pages."
     for section in dict.fromkeys(key.section for key in KEYS):
         yield f"## {section.capitalize()}"
         rows = [
@@ -175,9 +176,8 @@ def exit_codes() -> Iterator[str]:
 
 def pages() -> dict[str, str]:
     """Return the text of each page, by the name of its file."""
-    notice = f"<!-- Generated. Change the code, then run: {COMMAND} -->"
     return {
-        f"{page.__name__.replace('_', '-')}.md": "\n\n".join([notice, *page()]) + "\n"
+        f"{page.__name__.replace('_', '-')}.md": "\n\n".join([NOTICE, *page()]) + "\n"
         for page in (commands, faults, scenarios, settings, keys, exit_codes)
     }
 

@@ -1,4 +1,4 @@
-"""The findings on the claims as text for a terminal, as Markdown (docs/claims.md), and as JSON."""
+"""The findings on the claims as text for a terminal, as Markdown (docs/reference/claims.md), and as JSON."""
 
 from __future__ import annotations
 
@@ -47,8 +47,8 @@ of ten large hosts. Text in “quotation marks” is the document's own.
 In a checkout, the first command below renews the results that come with raftdeck, and this page. After a change to a
 rule, the second one is enough.
 
-    raftdeck claims --run --quick --out cluster/bench/claims.json --markdown docs/claims.md  # not tested: minutes
-    raftdeck claims --markdown docs/claims.md  # not tested: it changes the checkout
+    raftdeck claims --run --quick --out cluster/bench/claims.json --markdown docs/reference/claims.md  # not tested: minutes
+    raftdeck claims --markdown docs/reference/claims.md  # not tested: it changes the checkout
 """
 
 
@@ -101,7 +101,7 @@ def as_text(found: Sequence[Finding], width: int) -> str:
 
 
 def as_markdown(found: Sequence[Finding]) -> str:
-    """Return docs/claims.md."""
+    """Return docs/reference/claims.md."""
     lines = [_INTRODUCTION, "## Summary", "", *_head("document", *Verdict)]
     for source, own in _by_source(found):
         counts = Counter(finding.verdict for finding in own)

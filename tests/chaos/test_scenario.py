@@ -15,7 +15,9 @@ from cluster.sim.scenario import simulate_scenario
 from dashboard.cli.main import main
 from tests.planted.chaos_bugs import BUGS
 
-GUIDE = (Path(__file__).resolve().parents[2] / "docs" / "chaos.md").read_text(encoding="utf-8")
+GUIDE = (Path(__file__).resolve().parents[2] / "docs" / "how-to" / "chaos.md").read_text(
+    encoding="utf-8"
+)
 
 
 def written(tmp_path: Path, text: str) -> Path:

@@ -56,7 +56,7 @@ def test_the_errors_come_from_rows_that_were_not_fitted(tmp_path):
 
 
 def test_one_node_has_no_follower_and_a_slow_disk_is_not_simulated():
-    path = Path(__file__).parents[2] / "docs/replication.json"
+    path = Path(__file__).parents[2] / "docs/reference/replication.json"
     rows = scale(path, Hosts(disk_mb_per_s=1), [1], print).section("predicted")
     assert [(x["follower_us"], x["limit"], x["simulated"]) for x in rows] == [(0, "disk", {})] * 4
 

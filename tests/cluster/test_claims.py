@@ -36,12 +36,14 @@ def without_badger():
 def test_the_page_is_what_the_shipped_results_give_and_every_claim_has_a_verdict(tmp_path, capfd):
     assert main(["claims", "--markdown", str(tmp_path / "page.md")]) == 0
     assert f"{len(CLAIMS)} claims: " in capfd.readouterr().out
-    is_current = (tmp_path / "page.md").read_bytes() == (ROOT / "docs/claims.md").read_bytes()
-    assert is_current, "run: raftdeck claims --markdown docs/claims.md"
+    is_current = (tmp_path / "page.md").read_bytes() == (
+        ROOT / "docs/reference/claims.md"
+    ).read_bytes()
+    assert is_current, "run: raftdeck claims --markdown docs/reference/claims.md"
 
 
 def test_every_row_is_complete():
-    sources = (ROOT / "docs/sources.md").read_text()
+    sources = (ROOT / "docs/reference/sources.md").read_text()
     assert len(CLAIMS) == len(table().claim)
     assert {claim.run for claim in CLAIMS.values()} - {""} == set(table().run)
     for claim in CLAIMS.values():

@@ -126,7 +126,7 @@ def test_rules_and_docs_name_only_metrics_that_exist(busy_frame):
     exported = {point.family.name + point.suffix for point in all_points(busy_frame)}
     exported |= {point.family.name for point in all_points(busy_frame)}
     exported |= {family_of(spec).name for spec in CATALOGUE}
-    page = (ROOT / "docs" / "metrics.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs" / "how-to" / "metrics.md").read_text(encoding="utf-8")
     assert set(re.findall(r"raftdeck_\w+", RULES.read_text() + page)) <= exported
     of_etcd = {point.family.name for point in all_points(busy_frame)} - {
         n for n in exported if n.startswith("raftdeck_")

@@ -1,7 +1,7 @@
 """Runs each scenario on real nodes that have a planted bug, and prints what fails.
 
 python -m tests.planted.chaos_table [SCENARIO...]
-python -m tests.planted.chaos_table --write       puts the table into docs/chaos.md
+python -m tests.planted.chaos_table --write       puts the table into docs/how-to/chaos.md
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from cluster.supervisor.processes import NodeProgram
 from tests.planted.chaos_bugs import BUGS
 
 ROOT = Path(__file__).resolve().parents[2]
-DOCUMENT = ROOT / "docs" / "chaos.md"
+DOCUMENT = ROOT / "docs" / "how-to" / "chaos.md"
 BEGIN, END = "<!-- planted bugs: begin -->", "<!-- planted bugs: end -->"
 SEEDS = 4
 

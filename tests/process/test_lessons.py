@@ -123,7 +123,7 @@ def test_the_commands_of_an_exercise_can_run(lesson: Lesson, tmp_path: Path) -> 
 
 @pytest.mark.long("lessons")
 def test_the_example_of_the_guide_is_a_lesson(tmp_path: Path, data: Path) -> None:
-    page = (ROOT / "docs" / "how-to" / "add-a-lesson.md").read_text()
+    page = (ROOT / "docs" / "contributing" / "add-a-lesson.md").read_text()
     example = page.partition("```toml\n")[2].partition("```")[0]
     assert main(["lesson", small(tmp_path, example), "--data", str(data)]) == 0
 

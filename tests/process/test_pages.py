@@ -1,7 +1,7 @@
 """The README and the pages in docs/, followed word for word, each in a copy of the checkout.
 
 The README is part of the default tests; the other pages are the long suite `docs`.
-docs/how-to/write-a-page.md says what counts as a step, and when an output matches.
+docs/contributing/write-a-page.md says what counts as a step, and when an output matches.
 """
 
 from __future__ import annotations

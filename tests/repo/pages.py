@@ -1,4 +1,4 @@
-"""Reads the steps of the README and of the pages in docs/. docs/how-to/write-a-page.md has the rules."""
+"""Reads the steps of the README and of the pages in docs/. docs/contributing/write-a-page.md has the rules."""
 
 from __future__ import annotations
 

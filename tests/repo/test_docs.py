@@ -18,7 +18,8 @@ from tests.repo.pages import PAGES, ROOT, Block, Command, commands_of, name_of, 
 
 
 def test_the_reference_is_current():
-    written = {path.name: path.read_text("utf-8") for path in reference.DIRECTORY.iterdir()}
+    texts = {path.name: path.read_text("utf-8") for path in reference.DIRECTORY.glob("*.md")}
+    written = {name: text for name, text in texts.items() if text.startswith(reference.NOTICE)}
     wanted = reference.pages()
     stale = sorted(name for name in written | wanted if written.get(name) != wanted.get(name))
     assert not stale, f"run: {reference.COMMAND}"

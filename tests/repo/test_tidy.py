@@ -188,7 +188,7 @@ RULES: list[tuple[Rule, Callable[[], list[Path]]]] = [
     (machine_path, lambda: [ROOT / "requirements.lock", ROOT / "pyproject.toml"]),
     (address, lambda: [ROOT / "requirements.lock"]),
     (unkept_changelog, lambda: [ROOT / "CHANGELOG.md"]),
-    (long_decision, lambda: sorted((ROOT / "docs" / "adr").glob("*.md"))),
+    (long_decision, lambda: sorted((ROOT / "docs" / "contributing" / "adr").glob("*.md"))),
 ]
 
 SIX = "a, b, c, d, e, f"

@@ -1,4 +1,4 @@
-"""The decision table of docs/durability.md: each row is built, and opened in both modes.
+"""The decision table of docs/explanation/durability.md: each row is built, and opened in both modes.
 
 A row is where the log is damaged, whether it was stopped cleanly, and what stands behind the damage;
 what an open does about it follows. The page and this file name the same rows.
@@ -34,7 +34,7 @@ from wal.segment import SEALED_NAME, segment_number
 
 FIRST, SECOND, THIRD = (f"{DIRECTORY}/{number:08d}.wal" for number in (1, 2, 3))
 SEALED = f"{DIRECTORY}/{SEALED_NAME}"
-PAGE = ROOT / "docs" / "durability.md"
+PAGE = ROOT / "docs" / "explanation" / "durability.md"
 
 
 @dataclass(frozen=True)

@@ -58,7 +58,7 @@ def test_a_policy_that_makes_no_sense_says_why(text: str, message: str) -> None:
 
 
 def test_the_docs_name_every_field_every_policy_and_the_tuning_guides_numbers() -> None:
-    text = (ROOT / "docs" / "wal.md").read_text()
+    text = (ROOT / "docs" / "explanation" / "wal.md").read_text()
     for field in fields(SyncPolicy):
         assert f"`{field.name}`" in text, field.name
     for value in {value for choices in _CHOICES.values() for value in choices} | set(PRESETS):

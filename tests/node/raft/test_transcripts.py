@@ -16,7 +16,7 @@ from tests.node.raft.log_transcript import LogTranscript
 from tests.node.raft.transcript import Transcript
 
 SCENARIOS = sorted((Path(__file__).parent / "scenarios").glob("*.txt"))
-PAGE = Path(__file__).parents[3] / "docs" / "raft.md"
+PAGE = Path(__file__).parents[3] / "docs" / "explanation" / "raft.md"
 STAGES: dict[str, type[Transcript | LogTranscript | ClientTranscript]] = {
     "cluster": Transcript,
     "new": LogTranscript,
@@ -62,7 +62,7 @@ def test_a_scenario_that_differs_is_noticed() -> None:
 
 
 def test_the_page_on_raft_leads_through_all_scenarios() -> None:
-    """Each section of docs/raft.md names a file, and lists its scenarios in their order."""
+    """Each section of docs/explanation/raft.md names a file, and lists its scenarios in their order."""
     listed = {}
     for section in PAGE.read_text(encoding="utf-8").split("\n## ")[1:]:
         if link := re.search(r"\((\.\./tests/.*)\)", section.partition("\n")[0]):
