@@ -31,13 +31,15 @@ TAMPERING = ("PYTEST_ADDOPTS", "RAFTDECK_GOLDENS", "RAFTDECK_REWRITE")
 EXPECTED_SKIPS = (
     r"^no \.\./shared/data/\w+ beside this checkout",  # recorded data that is not part of the repository
     r"^(only root mounts an image|an? (image|small disk) cannot be mounted here|there are no loop devices)",
-    r"^not installed: ",  # tools that make an image
+    r"^not installed: ",  # optional programs, such as kcat or tools that make an image
     r"^(strace is not installed|strace may not trace here|tmux is not on PATH)",
     r"^(there is no|needs|no) /dev/(full|shm)",
     r"^less than 5 GiB are free",
     r"^this test is process 1 itself",
 )
 """Patterns of what a machine may lack. Whatever else is skipped fails."""
+GUARD_SKIPS = tuple(pattern for pattern in EXPECTED_SKIPS if pattern != "^not installed: ")
+"""What the guarding suites may lack in CI. `.ci/run` installs their tools, so a missing one fails."""
 STATIC_CHECKS = {
     "ruff check": ["ruff", "check", "."],
     "ruff format": ["ruff", "format", "--check", "."],
@@ -47,10 +49,12 @@ STATIC_CHECKS = {
 
 # For the two cores of the smallest machine that is supported. Process tests often wait for something.
 WORKERS, PROCESS_WORKERS = ("-n", "2", "--dist", "worksteal"), ("-n", "4", "--dist", "worksteal")
+GUARD_WORKERS = ("-n", "3", "--dist", "worksteal")
 TEST_STAGES = {
     "tests": ["-q", "-m", "not process", *WORKERS],
     "process tests": ["-q", "-m", "process and not alone", *PROCESS_WORKERS],
     "process tests that run alone": ["-q", "-m", "process and alone"],
+    "guarding suites": ["-q", "--long=guards", *GUARD_WORKERS],
 }
 
 
@@ -89,11 +93,10 @@ def main(arguments: Sequence[str]) -> int:
 
     With arguments the exit code is pytest's own: a filter that matches nothing is no success.
     """
-    if arguments:
-        total, exit_code, _ = _run_pytest([*long_options(arguments), *with_suite(arguments)])
+    if list(arguments) in ([], ["--ci"]):
+        total, exit_code = _run_all(with_guards=bool(arguments)), 0
     else:
-        total = _run_all()
-        exit_code = 0
+        total, exit_code, _ = _run_pytest(with_suite(arguments))
     sys.stderr.flush()
     print(total, flush=True)
     return exit_code or (1 if total.failed else 0)
@@ -167,19 +170,19 @@ def run_tests(arguments: Sequence[str], cases: list[Case]) -> Tally:
     return tally if tally != Tally() else Tally(failed=1)
 
 
-def judge_skips(cases: Sequence[Case]) -> Tally:
+def judge_skips(cases: Sequence[Case], allowed: Sequence[str] = EXPECTED_SKIPS) -> Tally:
     """Print why tests were skipped; each unexpected skip counts as a failure as well."""
     _headline("skipped tests")
     for reason, count in Counter(case.skip for case in cases if case.skip).most_common():
         print(f"{count:4}  {reason}", flush=True)
-    expected = re.compile("|".join(EXPECTED_SKIPS))
+    expected = re.compile("|".join(allowed))
     unexpected = [case for case in cases if case.skip and not expected.search(case.skip)]
     for case in unexpected:
         print(f"FAILED {case.name}: unexpected skip: {case.skip}", flush=True)
     return Tally(failed=len(unexpected), skipped=-len(unexpected))
 
 
-def _run_all() -> Tally:
+def _run_all(*, with_guards: bool) -> Tally:
     for name in TAMPERING:
         os.environ.pop(name, None)
     started = time.monotonic()
@@ -195,6 +198,10 @@ def _run_all() -> Tally:
     total += tests("process tests that run alone")
     total += count_checks(checked.result())
     total += judge_skips(cases)
+    if with_guards:
+        first_guard = len(cases)
+        total += tests("guarding suites")
+        total += judge_skips(cases[first_guard:], GUARD_SKIPS)
     _headline(f"the {SLOWEST_SHOWN} slowest tests")
     print(*slowest(cases), sep="\n", flush=True)
     _headline(f"all stages: {time.monotonic() - started:.1f} s")
@@ -237,7 +244,8 @@ def _run_pytest(arguments: Sequence[str]) -> tuple[Tally, int, list[Case]]:
     with tempfile.TemporaryDirectory(prefix="raftdeck-test-") as directory:
         report = Path(directory) / "report.xml"
         python = str(_setup.interpreter_of(_setup.VENV))
-        command = [python, "-m", "pytest", f"--junitxml={report}", *arguments]
+        command = [python, "-m", "pytest", f"--junitxml={report}"]
+        command += [*long_options(arguments), *arguments]
         exit_code = _exit_code(command)
         return read_report(report, exit_code), exit_code, read_cases(report)
 

@@ -1,7 +1,7 @@
 """What every test run shares: the long suites, the process marker, and the right packages.
 
-`@pytest.mark.long("restart")` puts a test into the long suite `restart`: it never runs by default,
-`--long restart` runs exactly that suite, and `--long list` names the suites.
+`@pytest.mark.long("crashes")` puts a test into the long suite `crashes`: it never runs by default,
+`--long crashes` runs exactly that suite, and `--long list` names the suites (scripts/_suites.py).
 """
 
 from __future__ import annotations
@@ -18,6 +18,8 @@ from pathlib import Path
 
 import hypothesis
 import pytest
+
+from scripts._suites import GUARDS, SUITES, resolve
 
 ROOT = Path(__file__).resolve().parent.parent
 PACKAGES = ("cluster", "node", "wal", "dashboard")
@@ -78,12 +80,15 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     )
 
 
-def pytest_configure() -> None:
-    """Undo what a caller may have set and every child would inherit.
+def pytest_configure(config: pytest.Config) -> None:
+    """Refuse an unknown suite, and undo what a caller may have set and every child would inherit.
 
     Children must heed signals (`nohup` and a shell's `&` ignore some), buffer their output as a user's
     do, and store bytecode: a node that finds none compiles all modules, which doubles its start.
     """
+    wanted = config.getoption("--long")
+    if wanted not in (None, "list") and not resolve(wanted):
+        raise pytest.UsageError(f"no long suite {wanted!r}; the suites are {', '.join(SUITES)}")
     os.environ.pop("PYTHONUNBUFFERED", None)
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
     for number, handler in (
@@ -127,27 +132,26 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         if wanted and item.get_closest_marker("timeout") is None:
             item.add_marker(pytest.mark.timeout(LONG_SECONDS_MAX))
     config.hook.pytest_deselected(items=[item for item in items if not _is_selected(item, wanted)])
-    if wanted and not selected:
-        _name_the_suites(config, Counter(suite for item in items for suite in _suites(item)))
+    if wanted == "list":
+        _list_suites(config, Counter(suite for item in items for suite in _suites(item)))
     items[:] = selected
 
 
 def _is_selected(item: pytest.Item, wanted: str | None) -> bool:
     suites = _suites(item)
-    return wanted in suites if wanted else not suites
+    return bool(suites & resolve(wanted)) if wanted else not suites
 
 
 def _suites(item: pytest.Item) -> frozenset[str]:
-    names = [name for mark in item.iter_markers("long") for name in mark.args]
-    if not names and item.get_closest_marker("long") is not None:
-        raise pytest.UsageError(f'{item.nodeid}: name the suite: @pytest.mark.long("restart")')
-    return frozenset(names)
+    marks = list(item.iter_markers("long"))
+    names = frozenset(name for mark in marks for name in mark.args)
+    if marks and not (names and names <= SUITES.keys()):
+        raise pytest.UsageError(f"{item.nodeid}: name one of the suites: {', '.join(SUITES)}")
+    return names
 
 
-def _name_the_suites(config: pytest.Config, sizes: Counter[str]) -> None:
-    wanted = config.getoption("--long")
-    lines = [f"{name}: {count} tests" for name, count in sorted(sizes.items())]
-    listing = "\n".join(lines) or "there are no long suites yet"
-    if wanted != "list":
-        raise pytest.UsageError(f"no long suite {wanted!r}; the suites are\n{listing}")
-    config.get_terminal_writer().line(f"\n{listing}")
+def _list_suites(config: pytest.Config, sizes: Counter[str]) -> None:
+    writer = config.get_terminal_writer()
+    writer.line()
+    for name, subject in SUITES.items():
+        writer.line(f"{name}: {sizes[name]} tests{', in CI' * (name in GUARDS)}; {subject}")

@@ -109,7 +109,7 @@ def test_a_large_log_is_scanned_by_a_process_of_its_own(tmp_path: Path) -> None:
     assert 5 < row["rss_mb"] < 200
 
 
-@pytest.mark.long("wal-scan")
+@pytest.mark.long("scale")
 def test_four_gib_are_scanned_in_64_mb(tmp_path: Path) -> None:
     import shutil
 
@@ -203,7 +203,7 @@ def test_a_trace_is_counted_by_calls_on_segments() -> None:
     assert counted(trace) == {"writes": 2, "syncs": 2}
 
 
-@pytest.mark.long("thorough")
+@pytest.mark.long("scale")
 def test_the_logs_own_counts_are_those_of_the_kernel(tmp_path: Path) -> None:
     import shutil
 
@@ -456,7 +456,7 @@ def test_quick_settings_write_less_than_full_ones() -> None:
     assert len(quick.shapes) < len(full.shapes)
 
 
-@pytest.mark.long("bench-wal")
+@pytest.mark.long("scale")
 def test_the_quick_bench_covers_every_section(tmp_path: Path) -> None:
     import subprocess
 

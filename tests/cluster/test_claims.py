@@ -151,7 +151,7 @@ def test_wrong_arguments_are_refused_before_any_work(words, tmp_path, monkeypatc
     assert [path.read_text() for path in tmp_path.iterdir()] == ["mine"]
 
 
-@pytest.mark.long("claims")
+@pytest.mark.long("scale")
 def test_a_quick_run_measures_a_document_and_its_results_can_be_shown_again(tmp_path, capfd):
     out = str(tmp_path / "results.json")
     assert main(["claims", "--run", "--quick", "cwal", "--out", out, "--data", str(tmp_path), "--json"]) == 0  # fmt: skip
@@ -161,7 +161,7 @@ def test_a_quick_run_measures_a_document_and_its_results_can_be_shown_again(tmp_
     assert printed(capfd) == measured
 
 
-@pytest.mark.long("claims")
+@pytest.mark.long("scale")
 def test_ctrl_c_ends_the_nodes_and_removes_the_files(tmp_path):
     words = [*PROGRAM, "claims", "--run", "cwal", "--data", str(tmp_path)]
     with subprocess.Popen(words, stderr=subprocess.PIPE, text=True, process_group=0) as child:

@@ -123,7 +123,7 @@ def test_the_last_frame_on_a_terminal_is_the_dashboard(data_dir, tmp_path, size)
         (("--ascii",), {"ascii_only": True}),
     ],
 )
-@pytest.mark.long("thorough")
+@pytest.mark.long("dashboard")
 def test_a_film_looks_as_it_is_asked_to(data_dir, tmp_path, options, look):
     _, lines, grid = played(data_dir, tmp_path / "a", *options)
     whole = "".join(text for _, code, text in lines if code == "o")

@@ -108,7 +108,7 @@ def test_ctrl_l_and_a_resume_paint_over_what_others_wrote(rig):
 
 
 @pytest.mark.parametrize("seed", range(2))
-@pytest.mark.long("thorough")
+@pytest.mark.long("dashboard")
 def test_frames_keys_and_sizes_in_any_order_leave_no_old_cell(make_rig, seed):
     rng = random.Random(seed)
     rig = make_rig(rng.choice(SCENES), rng.choice((3, 5, 11)), groups=rng.choice((1, 3)))

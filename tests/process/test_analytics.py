@@ -36,7 +36,7 @@ from dashboard.sources.queries import Queries
 from node.kv.model import Delete
 from tests.process.test_dlog import WAIT_S, launched, write
 
-long = pytest.mark.long("analytics")
+long = pytest.mark.long("dlog")
 WORDS = ("hot pizza", "cold soup", "pizza, not hot")
 
 

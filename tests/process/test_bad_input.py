@@ -136,7 +136,7 @@ def living(home: Path) -> list[str]:
 # --- a running cluster, wrong words ---------------------------------------------------
 
 
-@pytest.mark.long("refusals")
+@pytest.mark.long("faults")
 def test_wrong_selectors_names_keys_and_values(deck: LocalCluster, home: Path) -> None:
     for selector in ("n9", "boss", "n1,n9"):
         done = raftdeck("node", "kill", selector).must(Exit.USAGE)
@@ -162,7 +162,7 @@ def test_wrong_selectors_names_keys_and_values(deck: LocalCluster, home: Path) -
     assert len(deck.wait_ready(WAIT_S).nodes) == 3
 
 
-@pytest.mark.long("refusals")
+@pytest.mark.long("faults")
 def test_a_directory_or_name_in_use_is_unfit_and_its_cluster_goes_on(
     deck: LocalCluster, home: Path
 ) -> None:
@@ -181,7 +181,7 @@ def test_a_directory_or_name_in_use_is_unfit_and_its_cluster_goes_on(
     assert raftdeck("kv", "put", "k", "v").code == 0
 
 
-@pytest.mark.long("refusals")
+@pytest.mark.long("faults")
 def test_without_a_quorum_a_put_ends_in_time_and_says_what_became_of_it(
     deck: LocalCluster,
 ) -> None:
@@ -239,7 +239,7 @@ def test_a_damaged_segment_fails_and_is_named_with_its_byte(stopped: Callable[..
     assert named <= place < named + 4_096
 
 
-@pytest.mark.long("thorough")
+@pytest.mark.long("faults")
 def test_the_directories_of_two_nodes_exchanged_are_a_usage_error(
     stopped: Callable[..., Path],
 ) -> None:
@@ -290,7 +290,7 @@ def is_full(frame: ClusterFrame) -> bool:
     return all(part.snapshot and part.snapshot.wal.disk_full for part in frame.nodes)
 
 
-@pytest.mark.long("refusals")
+@pytest.mark.long("faults")
 def test_a_full_disk_refuses_puts_answers_gets_and_loses_nothing(home: Path) -> None:
     flag = home / "full"
     spec = ClusterSpec(
@@ -340,7 +340,7 @@ def leftovers(home: Path) -> list[str]:
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-@pytest.mark.long("thorough")
+@pytest.mark.long("faults")
 def test_ctrl_c_ends_a_foreground_cluster_and_leaves_its_data_alone(
     home: Path, number: signal.Signals
 ) -> None:

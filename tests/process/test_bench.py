@@ -61,7 +61,7 @@ def test_both_sides_count_what_they_write_and_reads_write_nothing(home: Path) ->
     assert (reads.ops_per_s > 0, reads.wal_mb_per_s, reads.trouble) == (True, 0, "")
 
 
-@pytest.mark.long("benches")
+@pytest.mark.long("scale")
 def test_a_tiny_bench_runs_every_part_and_leaves_nothing(home: Path) -> None:
     """`home` is in the path of every socket and every file."""
     data = home / "data"
@@ -84,7 +84,7 @@ def test_a_tiny_bench_runs_every_part_and_leaves_nothing(home: Path) -> None:
     assert not list(data.iterdir())
 
 
-@pytest.mark.long("peers")
+@pytest.mark.long("scale")
 @pytest.mark.skipif(find_etcd() is None, reason="not installed: etcd")
 def test_the_other_products_are_measured_and_named(home: Path) -> None:
     (row,) = replication(Settings(home, ("peers",), rounds=1, seconds=1), print).rows
@@ -94,7 +94,7 @@ def test_the_other_products_are_measured_and_named(home: Path) -> None:
     assert not processes_naming(home)
 
 
-@pytest.mark.long("benches")
+@pytest.mark.long("scale")
 def test_the_papers_smr_syncs_each_entry_and_group_commit_does_not(home: Path) -> None:
     points: list[paper.Point] = []
     report = paper.smr_vs_wal(paper.Settings(home, (1, 3), 1, 0.1), print, points.append)
@@ -128,7 +128,7 @@ def start_and_await_both_sides(home: Path) -> subprocess.Popen[str]:
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-@pytest.mark.long("thorough")
+@pytest.mark.long("scale")
 def test_an_interrupted_bench_cleans_up(home: Path, number: signal.Signals) -> None:
     process = start_and_await_both_sides(home)
     # As a terminal does: the whole foreground group gets it.
@@ -142,7 +142,7 @@ def test_an_interrupted_bench_cleans_up(home: Path, number: signal.Signals) -> N
     assert not list(home.glob("bare-*"))
 
 
-@pytest.mark.long("thorough")
+@pytest.mark.long("scale")
 def test_no_process_outlives_a_bench_that_was_killed(home: Path) -> None:
     process = start_and_await_both_sides(home)
     assert len(processes_naming(home)) >= 9, "supervisor, nodes, client; leader, followers, client"

@@ -11,7 +11,7 @@ from cluster.bench.failover import CASES, Settings, failover
 
 
 @pytest.mark.alone
-@pytest.mark.long("thorough")
+@pytest.mark.long("scale")
 def test_one_round_measures_every_case_and_leaves_nothing(home: Path) -> None:
     data = home / "data"
     data.mkdir()

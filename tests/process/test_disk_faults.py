@@ -139,7 +139,7 @@ def test_nothing_acknowledged_is_lost_when_all_nodes_lose_their_power_at_once(lo
     load.nothing_is_lost()
 
 
-@pytest.mark.long("thorough")
+@pytest.mark.long("crashes")
 def test_nothing_acknowledged_is_lost_when_the_power_of_the_leader_fails_at_work(
     load: Load,
 ) -> None:
@@ -159,7 +159,7 @@ def test_nothing_acknowledged_is_lost_when_the_power_of_the_leader_fails_at_work
     load.nothing_is_lost()
 
 
-@pytest.mark.long("faults")
+@pytest.mark.long("crashes")
 def test_a_strict_node_refuses_its_torn_tail_until_it_is_cut(tmp_path: Path) -> None:
     with loaded(tmp_path, recovery="strict") as load:
         victim, refusal = 0, ""
@@ -223,7 +223,7 @@ def test_a_leader_whose_disk_stalls_makes_room_and_comes_back(load: Load) -> Non
     load.nothing_is_lost()
 
 
-@pytest.mark.long("faults")
+@pytest.mark.long("crashes")
 def test_faults_end_in_the_node_by_themselves_and_a_short_write_is_written_again(
     load: Load,
 ) -> None:
@@ -236,7 +236,7 @@ def test_faults_end_in_the_node_by_themselves_and_a_short_write_is_written_again
     load.nothing_is_lost()
 
 
-@pytest.mark.long("faults")
+@pytest.mark.long("crashes")
 def test_a_node_with_a_flipped_bit_refuses_its_log_until_it_is_repaired(load: Load) -> None:
     victim = load.follower()
     place = {"segment": 1, "offset": 5000, "bit": 3}
@@ -264,8 +264,8 @@ def test_a_node_with_a_flipped_bit_refuses_its_log_until_it_is_repaired(load: Lo
     "point",
     [
         "wal.sync.before",
-        pytest.param("wal.write.after", marks=pytest.mark.long("faults")),
-        pytest.param("wal.sync.after", marks=pytest.mark.long("faults")),
+        pytest.param("wal.write.after", marks=pytest.mark.long("crashes")),
+        pytest.param("wal.sync.after", marks=pytest.mark.long("crashes")),
     ],
 )
 def test_a_leader_killed_at_a_point_of_its_write_path_loses_nothing(load: Load, point: str) -> None:
@@ -317,13 +317,13 @@ def test_a_power_cut_shows_that_a_node_acknowledges_before_it_syncs(tmp_path: Pa
     assert shows_early_acks(tmp_path, power_loss=True)
 
 
-@pytest.mark.long("thorough")
+@pytest.mark.long("crashes")
 def test_a_kill_alone_does_not_show_it(tmp_path: Path) -> None:
     """Why power-loss mode exists: the same nodes, the same kill, and nothing is missing."""
     assert not shows_early_acks(tmp_path, power_loss=False)
 
 
-@pytest.mark.long("faults")
+@pytest.mark.long("crashes")
 @pytest.mark.timeout(1200)
 def test_twenty_cuts_of_everything_lose_nothing(load: Load) -> None:
     """Whole and torn by turns, each torn one by a seed of its own."""

@@ -308,7 +308,7 @@ def test_errors_say_whether_a_record_may_be_in_the_log(home):
         assert read(admin) in ([0, 2], [2])
 
 
-@long
+@pytest.mark.long("scale")
 def test_the_lab_loses_what_it_must_and_the_benches_run(home, capfd):
     def report(line):
         main([*line.split(), "--json", "--data", str(home)])

@@ -142,7 +142,7 @@ def watch(cluster: LocalCluster, history: History, stop: threading.Event) -> Non
         stream.close()
 
 
-@pytest.mark.long("eleven")
+@pytest.mark.long("scale")
 def test_eleven_nodes_under_load_change_their_term_only_after_a_recorded_stall(
     home: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

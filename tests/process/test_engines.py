@@ -20,7 +20,7 @@ from node.config import DISK_ENGINES
 from node.engines.ledger import LedgerEngine
 
 WAIT_S = 60
-long = pytest.mark.long("engines")
+long = pytest.mark.long("crashes")
 
 
 def rebuilds(spec):
@@ -73,7 +73,7 @@ def test_an_engine_that_was_damaged_while_it_was_closed_is_rebuilt(engine, home)
         assert main(["ledger", "verify"]) != 0, "the damaged ledger is kept, and named"
 
 
-@long
+@pytest.mark.long("scale")
 @pytest.mark.parametrize("engine", DISK_ENGINES)
 def test_a_node_holds_and_saves_twice_as_much_as_its_memory(engine, home):
     memory_bytes, value = 600 << 20, os.urandom(1 << 16)
@@ -90,14 +90,14 @@ def test_a_node_holds_and_saves_twice_as_much_as_its_memory(engine, home):
         assert sum(item.value == value for item in client.scan(Range(), WAIT_S)) == len(keys)
 
 
-@pytest.mark.long("engine-scenarios")
+@pytest.mark.long("scenarios")
 @pytest.mark.parametrize("engine", DISK_ENGINES)
 @pytest.mark.parametrize("name", names())
 def test_every_scenario_passes_on_every_engine(name, engine, tmp_path):
     assert main(["test", name, f"--engine={engine}", "--seed=1", f"--out={tmp_path}"]) == 0
 
 
-@long
+@pytest.mark.long("scale")
 def test_the_bench_of_the_engines_reproduces_a_known_3_and_fills_two_tables_per_round(home, capsys):
     main(["bench", "engines", "--scale=16384", "--rounds=1", "--json", f"--html={home}/page"])
     test, *rows = json.loads(capsys.readouterr().out)["rows"]
@@ -110,7 +110,7 @@ def test_the_bench_of_the_engines_reproduces_a_known_3_and_fills_two_tables_per_
     assert "Tables 5 and 6 are identical, and so are 11 and 12" in page
 
 
-@long
+@pytest.mark.long("scale")
 def test_the_bench_of_many_keys_has_every_figure(capsys):
     main(["bench", "etcd", "--quick", "--only=keys", "--engine=lmdb", "--json"])
     assert all(json.loads(capsys.readouterr().out)["rows"][0].values())

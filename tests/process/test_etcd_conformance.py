@@ -22,7 +22,7 @@ from node.config import ENGINES
 
 pytestmark = [
     pytest.mark.long("etcd"),
-    pytest.mark.skipif(find_etcd() is None, reason="etcd is not installed"),
+    pytest.mark.skipif(find_etcd() is None, reason="not installed: etcd"),
 ]
 SCRIPT = [
     x for x in Path(__file__).with_name("etcdctl.txt").read_text().splitlines() if x[0] != "#"

@@ -17,7 +17,7 @@ import pytest
 from cluster import ClusterSpec, LocalCluster
 from tests.cluster.conftest import wait_until
 
-pytestmark = pytest.mark.long("metrics")
+pytestmark = pytest.mark.long("dashboard")
 
 ROOT = Path(__file__).resolve().parents[2]
 DIRECT = urllib.request.build_opener(urllib.request.ProxyHandler({}))

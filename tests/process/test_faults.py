@@ -37,7 +37,7 @@ def test_a_cut_is_shown_survives_a_restart_and_holds_for_a_new_node(raftdeck):
             cluster.net.delay("all", bye=1)
 
 
-@pytest.mark.long("chaos")
+@pytest.mark.long("faults")
 @pytest.mark.parametrize("action", TIMED, ids=lambda action: action.name)
 def test_a_fault_strikes_and_ends_by_itself(raftdeck, action):
     line = OWN_LINES.get(action.name, action.example.partition(" --seed")[0])
@@ -55,7 +55,7 @@ def test_a_fault_strikes_and_ends_by_itself(raftdeck, action):
         assert [one.strikes > 0 for one in cluster.faults() if one.action == action.name] == [True]
 
 
-@pytest.mark.long("chaos")
+@pytest.mark.long("faults")
 def test_the_end_of_a_fault_does_not_undo_a_later_one(raftdeck):
     with raftdeck.cluster(3) as cluster:
         cluster.node.throttle(1, seconds=2)
@@ -74,7 +74,7 @@ def test_the_end_of_a_fault_does_not_undo_a_later_one(raftdeck):
         cluster.wait_for("healthy=all", WAIT_S)
 
 
-@pytest.mark.long("chaos")
+@pytest.mark.long("faults")
 def test_overlapping_limits_end(home):
     with LocalCluster.launch(ClusterSpec("limits", home / "data", 1)) as cluster:
         process = psutil.Process(cluster.wait_ready(WAIT_S).node(1).process.pid)
@@ -85,7 +85,7 @@ def test_overlapping_limits_end(home):
         assert process.rlimit(psutil.RLIMIT_NOFILE) == usual
 
 
-@pytest.mark.long("chaos")
+@pytest.mark.long("faults")
 @pytest.mark.parametrize("end", [signal.SIGTERM, signal.SIGKILL])
 def test_damaged_files_return_although_the_supervisor_ends(home, end):
     spec = ClusterSpec("files", home / "data", 1)

@@ -82,13 +82,13 @@ def run_rounds(tmp_path: Path, rounds: int) -> None:
         assert min(terms) > rounds, "every freeze must have cost the leader its lead"
 
 
-@pytest.mark.long("freeze")
+@pytest.mark.long("faults")
 def test_a_leader_that_slept_never_answers_a_read_with_an_old_value(tmp_path: Path) -> None:
     """Two rounds; fifty in the long suite."""
     run_rounds(tmp_path, 2)
 
 
-@pytest.mark.long("freeze")
+@pytest.mark.long("scale")
 @pytest.mark.timeout(900)
 def test_fifty_frozen_leaders_answer_no_stale_read(tmp_path: Path) -> None:
     """Fifty rounds."""

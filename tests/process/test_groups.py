@@ -1,6 +1,6 @@
 """Many groups on real processes: spread leaders, shared fsyncs, idle groups' logs, fail-over.
 
-`scripts/test --long groups -s` prints the figures: group-writes per fsync and a fail-over table.
+`scripts/test --long scale -k groups -s` prints the figures: group-writes per fsync and a fail-over table.
 """
 
 from __future__ import annotations
@@ -221,7 +221,7 @@ def is_quiet(frame: ClusterFrame) -> bool:
     )
 
 
-@pytest.mark.long("thorough")
+@pytest.mark.long("crashes")
 def test_terms_and_votes_of_idle_groups_survive_twenty_segments_and_kill_9(
     aftermath: Aftermath,
 ) -> None:
@@ -247,7 +247,7 @@ def test_segments_are_released_though_idle_groups_never_write(aftermath: Afterma
 # ---- figures --------------------------------------------------------------------------------------
 
 
-@pytest.mark.long("groups")
+@pytest.mark.long("scale")
 @pytest.mark.timeout(900)
 def test_fail_over_takes_as_long_with_many_groups_as_with_one(tmp_path: Path) -> None:
     """Prints a table: kill -9 to all groups led, with 1, 16 and 64 groups."""
@@ -262,7 +262,7 @@ def test_fail_over_takes_as_long_with_many_groups_as_with_one(tmp_path: Path) ->
     assert medians[GROUPS] <= medians[1] + 1.0, "it grows with the number of groups"
 
 
-@pytest.mark.long("groups")
+@pytest.mark.long("scale")
 @pytest.mark.timeout(600)
 def test_many_groups_share_one_fsync(tmp_path: Path) -> None:
     """Prints group-writes per fsync of each node, 64 groups, one write per group and round."""

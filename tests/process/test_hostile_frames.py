@@ -313,7 +313,7 @@ def run_siege(cluster: LocalCluster, home: Path, frames: int) -> None:
     print(f"memory grew by {grown} bytes; {time.monotonic() - began:.1f} s")
 
 
-@pytest.mark.long("thorough")
+@pytest.mark.long("faults")
 def test_hostile_frames_on_every_lane_crash_nothing_grow_nothing_and_are_counted(
     cluster: LocalCluster, home: Path
 ) -> None:
@@ -321,7 +321,7 @@ def test_hostile_frames_on_every_lane_crash_nothing_grow_nothing_and_are_counted
     run_siege(cluster, home, 20_000)
 
 
-@pytest.mark.long("hostile")
+@pytest.mark.long("scale")
 @pytest.mark.timeout(2400)
 def test_a_million_hostile_frames(cluster: LocalCluster, home: Path) -> None:
     """1,000,000 frames."""

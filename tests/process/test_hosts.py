@@ -29,7 +29,7 @@ from tests.cluster.conftest import wait_until
 from tests.process.raylets import HEAD, Raylets
 from wal import SyncPolicy
 
-pytestmark = [pytest.mark.process, pytest.mark.long("ray")]
+pytestmark = [pytest.mark.process, pytest.mark.long("packaging")]
 
 HOSTS = (HEAD, "127.0.0.3", "127.0.0.4")
 COMMAND = [sys.executable, "-P", "-m", "dashboard.cli.main"]

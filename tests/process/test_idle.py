@@ -21,7 +21,7 @@ SUPERVISOR_WAKEUPS_MAX = 20.0
 NODE_RSS_MAX = 60_000_000
 
 
-@pytest.mark.long("idle")
+@pytest.mark.long("scale")
 def test_an_idle_cluster_costs_next_to_nothing(
     home: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

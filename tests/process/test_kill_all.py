@@ -75,7 +75,7 @@ def run_rounds(cluster: LocalCluster, workload: Workload, rounds: int) -> None:
     assert_election_safety(facts)
 
 
-@pytest.mark.long("thorough")
+@pytest.mark.long("crashes")
 def test_nothing_acknowledged_is_lost_when_all_nodes_are_killed_at_once(
     cluster: LocalCluster, tmp_path: Path
 ) -> None:
@@ -83,7 +83,7 @@ def test_nothing_acknowledged_is_lost_when_all_nodes_are_killed_at_once(
     run_rounds(cluster, endless_lines(tmp_path), rounds=5)
 
 
-@pytest.mark.long("restart")
+@pytest.mark.long("scale")
 @pytest.mark.timeout(2400)
 def test_fifty_rounds_of_killing_all_nodes_lose_nothing(
     cluster: LocalCluster, tmp_path: Path

@@ -20,7 +20,7 @@ from cluster.load.workload import synthetic
 from cluster.view.frames import ClusterFrame
 from tests.process import meters
 
-pytestmark = pytest.mark.long("large-state")
+pytestmark = pytest.mark.long("scale")
 VALUE_BYTES = 10_240
 WAIT_S = 180.0
 

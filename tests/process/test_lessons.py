@@ -71,7 +71,7 @@ def test_a_learner_predicts_sees_the_answer_and_types_commands(tmp_path: Path, d
         assert terminal.ends() == 0
 
 
-@pytest.mark.long("lessons")
+@pytest.mark.long("manual")
 @pytest.mark.parametrize("name", LESSONS)
 def test_a_lesson_runs_to_its_end_and_measures_every_answer(name: str, data: Path, capsys) -> None:
     code = main(["lesson", name, "--json", "--data", str(data)])
@@ -85,7 +85,7 @@ def test_a_lesson_runs_to_its_end_and_measures_every_answer(name: str, data: Pat
         assert float(answers[0]["measured"]) == pytest.approx(16, rel=0.35), "L = λ × W"
 
 
-@pytest.mark.long("lessons")
+@pytest.mark.long("manual")
 @pytest.mark.parametrize("name", [name for name, one in LESSONS.items() if one.cluster])
 def test_a_presenter_goes_through_a_lesson_and_back(name: str, data: Path) -> None:
     with on_terminal(data, name, "--present") as terminal:
@@ -101,7 +101,7 @@ def test_a_presenter_goes_through_a_lesson_and_back(name: str, data: Path) -> No
         assert terminal.ends() == 0, terminal.said
 
 
-@pytest.mark.long("lessons")
+@pytest.mark.long("manual")
 @pytest.mark.parametrize(
     "lesson",
     [one for one in LESSONS.values() if "\n    " in one.exercise],
@@ -121,14 +121,14 @@ def test_the_commands_of_an_exercise_can_run(lesson: Lesson, tmp_path: Path) -> 
                     raise
 
 
-@pytest.mark.long("lessons")
+@pytest.mark.long("manual")
 def test_the_example_of_the_guide_is_a_lesson(tmp_path: Path, data: Path) -> None:
     page = (ROOT / "docs" / "contributing" / "add-a-lesson.md").read_text()
     example = page.partition("```toml\n")[2].partition("```")[0]
     assert main(["lesson", small(tmp_path, example), "--data", str(data)]) == 0
 
 
-@pytest.mark.long("lessons")
+@pytest.mark.long("manual")
 def test_the_script_starts_the_course_and_the_next_lesson_is_the_default(data: Path) -> None:
     command = [str(ROOT / "scripts" / "workshop"), "--data", str(data)]
     with closing(Terminal(command, size=(80, 30))) as terminal:
@@ -146,7 +146,7 @@ def test_the_script_starts_the_course_and_the_next_lesson_is_the_default(data: P
         assert terminal.ends() == 0
 
 
-@pytest.mark.long("lessons")
+@pytest.mark.long("manual")
 @pytest.mark.parametrize("end", ["ctrl-c", "hang up", "presenter quits"])
 def test_a_lesson_that_ends_in_an_experiment_leaves_nothing(tmp_path, data, end: str) -> None:
     path = small(tmp_path, SMALL + '[[step]]\ndo = ["load --seconds 600"]\n')
@@ -168,7 +168,7 @@ def test_a_lesson_that_ends_in_an_experiment_leaves_nothing(tmp_path, data, end:
             assert terminal.ends() == (0 if is_presented else Exit.INTERRUPTED)
 
 
-@pytest.mark.long("lessons")
+@pytest.mark.long("manual")
 def test_a_cluster_that_the_learner_starts_ends_with_the_lesson(tmp_path: Path) -> None:
     with Lab(tmp_path) as lab:
         lab.must("up -n 1 --detach")
@@ -176,7 +176,7 @@ def test_a_cluster_that_the_learner_starts_ends_with_the_lesson(tmp_path: Path) 
     assert [run for run in list_runs() if run.alive] == []
 
 
-@pytest.mark.long("lessons")
+@pytest.mark.long("manual")
 def test_a_lost_key_of_the_writer_fails_the_lesson(tmp_path: Path) -> None:
     lesson = Lesson("T", "P", "E", (Step(do=("kv del writer/0",)),), cluster=Shape(nodes=1))
     with Lab(tmp_path, lesson.cluster) as lab:

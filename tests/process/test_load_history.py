@@ -67,7 +67,7 @@ def judged(path: Path, capfd: pytest.CaptureFixture[str], *arguments: str) -> di
     return document
 
 
-@pytest.mark.long("thorough")
+@pytest.mark.long("faults")
 def test_a_load_whose_leader_is_killed_is_linearizable(
     home: Path, tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
@@ -91,7 +91,7 @@ def test_a_load_whose_leader_is_killed_is_linearizable(
     assert text.count('"write"') > 100
 
 
-@pytest.mark.long("thorough")
+@pytest.mark.long("faults")
 def test_a_node_that_answers_an_old_value_is_found(
     home: Path, tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
@@ -105,7 +105,7 @@ def test_a_node_that_answers_an_old_value_is_found(
     assert "read 'h" in " ".join(document["checks"][0]["lines"])
 
 
-@pytest.mark.long("thorough")
+@pytest.mark.long("faults")
 def test_a_second_load_is_judged_by_itself_and_bulks_have_an_outcome_each(
     home: Path, tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:

@@ -133,7 +133,7 @@ def test_a_log_on_ext4_holds_what_it_acknowledged_when_the_power_is_cut(place: P
     wait_for_no_device(place / "image")
 
 
-@pytest.mark.long("thorough")
+@pytest.mark.long("crashes")
 def test_without_syncs_ext4_loses_what_was_acknowledged(place: Path) -> None:
     """The control: the same pictures of a log whose syncs do nothing."""
     pairs = judged(place, "--unsynced")

@@ -69,7 +69,7 @@ def spec(home: Path) -> ClusterSpec:
     return ClusterSpec(name="members", data_dir=home / "data")
 
 
-@pytest.mark.long("thorough")
+@pytest.mark.long("faults")
 def test_every_node_of_a_cluster_is_replaced_while_clients_write(spec: ClusterSpec) -> None:
     with LocalCluster.launch(spec) as cluster:
         cluster.wait_ready()
@@ -90,7 +90,7 @@ def test_every_node_of_a_cluster_is_replaced_while_clients_write(spec: ClusterSp
         check(cluster, acknowledged)
 
 
-@pytest.mark.long("members")
+@pytest.mark.long("scale")
 @pytest.mark.timeout(1800)
 def test_a_cluster_grows_and_shrinks_under_load_with_a_kill_at_each_step(
     spec: ClusterSpec,

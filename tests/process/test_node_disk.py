@@ -15,7 +15,7 @@ from tests.process.hand import Hand, Start, get, kill, put, refused, segment_of,
 # --- 74 and a full disk ---------------------------------------------------------------
 
 
-@pytest.mark.long("faults")
+@pytest.mark.long("crashes")
 def test_a_failed_fsync_is_74_and_nothing_of_it_was_acknowledged(start: Start, home: Path) -> None:
     flag = home / "fail"
     hand = start(module="failing_disk_node", fail_flag=str(flag)).ready()

@@ -156,13 +156,13 @@ def test_every_command_does_what_the_readme_says(person: Person) -> None:
     person.runs(Command("python test_example.py"))  # the example in Python works a second time
 
 
-@pytest.mark.long("docs")
+@pytest.mark.long("manual")
 @pytest.mark.parametrize("page", [page for page in PAGES[1:] if has_work(page)], ids=name_of)
 def test_every_command_does_what_the_page_says(person: Person, page: Path) -> None:
     person.follows(page.read_text(encoding="utf-8"))
 
 
-@pytest.mark.long("docs")
+@pytest.mark.long("manual")
 @pytest.mark.parametrize(
     "page",
     [

@@ -109,7 +109,7 @@ def test_every_pane_shows_a_real_recording_as_of_the_cursor(recorded):
         assert home.frame == frames[0]
 
 
-@pytest.mark.long("thorough")
+@pytest.mark.long("dashboard")
 def test_a_recording_is_played_on_a_terminal(recorded):
     _, _, second = recorded
     terminal = Terminal([*RAFTDECK, "dash", "--replay", str(recorded[0])])
@@ -170,7 +170,7 @@ def test_what_is_no_recording_is_refused_in_words(recorded, home):
         terminal.close()
 
 
-@pytest.mark.long("thorough")
+@pytest.mark.long("dashboard")
 def test_a_simulated_run_is_watched_with_its_time_to_walk_about_in(home):
     crash = Fault(0, 2_000_000_000, FaultKind.CRASH, "leader", 900_000_000)
     schedule = home / "schedule.json"

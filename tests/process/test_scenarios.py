@@ -64,7 +64,7 @@ def test_every_scenario_passes_with_five_seeds(name, seed, tmp_path, progress_fi
     print(passed.read_text())
 
 
-@pytest.mark.long("chaos")
+@pytest.mark.long("faults")
 @pytest.mark.parametrize("script", SCRIPTS, ids=lambda path: path.stem)
 def test_a_script_tells_its_story_to_the_end(script, home):
     assert len(script.read_text().splitlines()) < 60
@@ -77,7 +77,7 @@ def test_a_script_tells_its_story_to_the_end(script, home):
     assert not list((home / "raftdeck").iterdir())
 
 
-@pytest.mark.long("chaos")
+@pytest.mark.long("faults")
 def test_all_faults_end_when_their_controller_is_killed(home):
     lines = ("node kill n1", "node pause n2", "file wipe n3", "disk stall n4", "net isolate all", "clock drift n5 --speed 0", "node throttle n5")  # fmt: skip
     steps = "".join(f'[[step]]\ndo = "{line} --for 15s"\n' for line in lines)
@@ -97,7 +97,7 @@ def test_all_faults_end_when_their_controller_is_killed(home):
         assert client.get(b"before").item is not None
 
 
-@pytest.mark.long("soak")
+@pytest.mark.long("scale")
 def test_fifteen_minutes_of_random_faults_lose_nothing_and_leak_nothing(tmp_path, capsys):
     result = run_scenario(load("random").lasting(900), 1, tmp_path)
     figures = {}
@@ -118,7 +118,7 @@ def test_fifteen_minutes_of_random_faults_lose_nothing_and_leak_nothing(tmp_path
     assert all(late <= 1.1 * early for early, late in figures.values())
 
 
-@pytest.mark.long("peers")
+@pytest.mark.long("scale")
 def test_three_products_run_the_same_scenario(tmp_path, capsys):
     pytest.importorskip("pysyncobj", reason="not installed: the extra `peers`")
     assert (

@@ -63,7 +63,7 @@ def demo_command(tmp_path: Path, home: Path) -> list[str]:
     return ["demo", "-n", "3", "--seconds", "600", *source]
 
 
-@pytest.mark.long("thorough")
+@pytest.mark.long("dashboard")
 def test_a_presenter_kills_the_leader_by_keys_restarts_it_and_leaves(tmp_path, home, terminal):
     screen = terminal([*RAFTDECK, *demo_command(tmp_path, home)])
     led = screen.await_text(r"▲ n(\d) term (\d+)")
@@ -124,7 +124,7 @@ def test_a_signal_ends_the_demo_its_cluster_and_restores_the_terminal(
     assert_nothing_is_left(home)
 
 
-@pytest.mark.long("thorough")
+@pytest.mark.long("dashboard")
 def test_a_crash_inside_ends_the_demo_its_cluster_and_restores_the_terminal(
     tmp_path, home, terminal
 ):
@@ -201,7 +201,7 @@ sys.exit(main())
 """
 
 
-@pytest.mark.long("thorough")
+@pytest.mark.long("dashboard")
 def test_a_dashboard_can_be_stopped_in_the_middle_of_a_write_to_its_terminal(cluster, terminal):
     screen = terminal([sys.executable, "-c", STOPPED_IN_A_WRITE, "dash"])
     screen.await_that(lambda: state_of(screen.process.pid) == "T", "the stop")
@@ -209,7 +209,7 @@ def test_a_dashboard_can_be_stopped_in_the_middle_of_a_write_to_its_terminal(clu
 
 
 @pytest.mark.parametrize("number", [signal.SIGTSTP, signal.SIGSTOP])
-@pytest.mark.long("thorough")
+@pytest.mark.long("dashboard")
 def test_a_dashboard_that_was_stopped_gives_the_terminal_back_and_paints_all_again(
     cluster, terminal, number
 ):

@@ -24,7 +24,7 @@ from tests.dashboard.emulator import Emulator
 
 SERVE = [sys.executable, "-m", "dashboard.cli.main", "serve", "--port", "0"]
 WAIT_S = 90
-long = pytest.mark.long("web")
+long = pytest.mark.long("dashboard")
 
 
 @pytest.fixture(scope="module")

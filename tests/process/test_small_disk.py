@@ -13,7 +13,7 @@ NAMESPACE = ("unshare", "--mount", "--propagation", "private")
 """What is mounted in it ends with the process."""
 
 
-@pytest.mark.long("faults")
+@pytest.mark.long("crashes")
 @pytest.mark.parametrize(("mib", "groups"), [(64, 1), (200, 1), (500, 1), (300, 32)])
 def test_a_cluster_comes_back_from_a_full_disk_by_itself(home: Path, mib: int, groups: int) -> None:
     place = home / "disk"

@@ -43,7 +43,7 @@ def log_bytes(directory: Path) -> int:
     return total
 
 
-@pytest.mark.long("thorough")
+@pytest.mark.long("crashes")
 def test_the_log_is_released_behind_snapshots_and_a_restart_starts_from_one(tmp_path: Path) -> None:
     policy = SyncPolicy(segment_bytes=MIB, fill_step_bytes=MIB // 4)
     spec = ClusterSpec(name="snap", data_dir=tmp_path / "data", nodes=NODES, wal=policy)
@@ -88,7 +88,7 @@ def test_the_log_is_released_behind_snapshots_and_a_restart_starts_from_one(tmp_
                     assert (item.value, item.version) == (value, 25)
 
 
-@pytest.mark.long("thorough")
+@pytest.mark.long("crashes")
 def test_a_node_whose_snapshot_is_damaged_refuses_to_start_and_the_others_go_on(
     tmp_path: Path,
 ) -> None:

@@ -26,7 +26,7 @@ from cluster.check.verdict import Verdict
 from tests.process.stepped_client import ACCOUNTS, LISTS, TTL_MS, attempt, transfer
 from tests.process.test_dlog import WAIT_S, launched, read, write
 
-pytestmark = pytest.mark.long("transactions")
+pytestmark = pytest.mark.long("scenarios")
 FAULTS = [
     ("client", "kill"),
     ("client", "freeze"),

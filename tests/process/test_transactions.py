@@ -174,7 +174,7 @@ def test_percolator_reads_a_snapshot_and_the_first_committer_wins(cluster, sourc
                 last.put(b"a", bytes(10_000))
 
 
-@pytest.mark.long("transactions")
+@pytest.mark.long("scale")
 def test_only_independent_clocks_break_snapshot_isolation(home, capfd):
     def rows(line):
         main([*line.split(), "--json", "--data", str(home)])

@@ -53,7 +53,7 @@ def held(log: Log, found: Recovered) -> int:
     return last
 
 
-@pytest.mark.long("wal-crash")
+@pytest.mark.long("crashes")
 def test_twenty_killed_processes_lose_nothing_that_they_acknowledged(tmp_path: Path) -> None:
     """One log, each life under the next policy; between them an open, an append and another crash."""
     rng = random.Random(20)

@@ -18,7 +18,7 @@ from wal import OsFilesystem, SyncPolicy
 from wal.tools.repair import repair
 
 
-@pytest.mark.long("thorough")
+@pytest.mark.long("crashes")
 def test_a_wiped_node_of_a_cluster_is_refused_and_the_others_go_on(tmp_path: Path) -> None:
     spec = ClusterSpec("deck", tmp_path / "data", nodes=3)
     with LocalCluster.launch(spec) as cluster:
@@ -45,7 +45,7 @@ def test_a_wiped_node_of_a_cluster_is_refused_and_the_others_go_on(tmp_path: Pat
             assert item.value == b"and more"
 
 
-@pytest.mark.long("thorough")
+@pytest.mark.long("crashes")
 def test_an_older_copy_of_a_nodes_directory_is_refused_and_no_write_is_lost(tmp_path: Path) -> None:
     """With the copy n2 and n3 are a majority that lacks `x`, though n1 and n3 acknowledged it."""
     spec = ClusterSpec("deck", tmp_path / "data", nodes=3)

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from scripts import _gate, _setup
+from scripts import _gate, _setup, _suites
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -21,16 +21,16 @@ import pytest
 
 def test_short(): pass
 
-@pytest.mark.long("restart")
+@pytest.mark.long("crashes")
 def test_restart(): pass
 
-@pytest.mark.long("restart", "campaign")
+@pytest.mark.long("crashes", "scale")
 def test_both(): pass
 """
 
 
-def run_pytest(directory: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
-    (directory / "test_planted.py").write_text(LONG_TESTS)
+def run_pytest(directory, *arguments, tests=LONG_TESTS):
+    (directory / "test_planted.py").write_text(tests)
     command = [sys.executable, "-m", "pytest", "-v", "-p", "tests.conftest"]
     options = ["-p", "no:cacheprovider", "-c", str(ROOT / "pyproject.toml")]
     return subprocess.run(
@@ -51,16 +51,17 @@ def test_long_tests_do_not_run_by_default(tmp_path: Path) -> None:
     assert passed(answer) == {"test_short"}, answer.stdout + answer.stderr
 
 
-@pytest.mark.long("thorough")
+@pytest.mark.long("packaging")
 def test_a_long_suite_runs_exactly_its_tests(tmp_path: Path) -> None:
-    assert passed(run_pytest(tmp_path, "--long", "restart")) == {"test_restart", "test_both"}
-    assert passed(run_pytest(tmp_path, "--long", "campaign")) == {"test_both"}
+    assert passed(run_pytest(tmp_path, "--long", "crashes")) == {"test_restart", "test_both"}
+    assert passed(run_pytest(tmp_path, "--long", "scale")) == {"test_both"}
 
 
 def test_the_long_suites_can_be_listed(tmp_path: Path) -> None:
     answer = run_pytest(tmp_path, "--long", "list")
     assert answer.returncode == 0, answer.stdout + answer.stderr
-    assert "campaign: 1 tests\nrestart: 2 tests" in answer.stdout
+    assert "crashes: 2 tests, in CI; " in answer.stdout
+    assert "scale: 1 tests; " in answer.stdout
     assert not passed(answer)
 
 
@@ -68,7 +69,25 @@ def test_an_unknown_long_suite_is_an_error_that_names_the_known_ones(tmp_path: P
     answer = run_pytest(tmp_path, "--long", "restrat")
     assert answer.returncode == pytest.ExitCode.USAGE_ERROR
     assert "no long suite 'restrat'" in answer.stderr
-    assert "restart: 2 tests" in answer.stderr
+    assert "the suites are crashes, faults, " in answer.stderr
+
+
+def test_a_test_in_an_unknown_suite_is_an_error_because_nothing_would_run_it(tmp_path):
+    answer = run_pytest(tmp_path, tests=LONG_TESTS.replace('"scale"', '"sacle"'))
+    assert answer.returncode == pytest.ExitCode.USAGE_ERROR
+    assert "test_both: name one of the suites" in answer.stderr
+
+
+def test_every_former_name_leads_to_suites_that_exist():
+    assert _suites.resolve("docs") == {"manual"}
+    assert _suites.resolve("guards") == _suites.GUARDS.keys()
+    assert all(_suites.resolve(name) <= _suites.SUITES.keys() for name in _suites.FORMER_NAMES)
+
+
+def test_a_guard_that_lacks_its_tool_fails_in_ci():
+    cases = [_gate.Case("test_etcd", 0, "not installed: etcd")]
+    assert _gate.judge_skips(cases).failed == 0
+    assert _gate.judge_skips(cases, _gate.GUARD_SKIPS).failed == 1
 
 
 def test_only_long_suites_run_without_a_dump_of_stacks() -> None:

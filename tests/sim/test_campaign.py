@@ -39,7 +39,7 @@ def told(campaign: Campaign) -> str:
 
 
 @pytest.mark.parametrize(("profile", "first"), CHUNKS)
-@pytest.mark.long("thorough")
+@pytest.mark.long("simulator")
 def test_every_seed_holds(profile, first: int) -> None:
     run = partial(run_seed, profile=profile)
     campaign = run_campaign(range(first, first + CHUNK), run=run)
@@ -55,7 +55,7 @@ def test_a_seed_that_once_failed_holds(profile: Profile, seed: int) -> None:
     assert not isinstance(outcome, SeedFailure), str(outcome)
 
 
-@pytest.mark.long("thorough")
+@pytest.mark.long("simulator")
 def test_a_long_seed_holds() -> None:
     outcome = run_seed(1, profile="soak")
     assert not isinstance(outcome, SeedFailure), str(outcome)
@@ -63,11 +63,11 @@ def test_a_long_seed_holds() -> None:
     assert outcome.faults >= 30
 
 
-@pytest.mark.long("sim")
+@pytest.mark.long("simulator")
 @pytest.mark.timeout(2400)
 @pytest.mark.parametrize(("profile", "seeds"), [("lite", 10_000), ("swarm", 2_000)])
 def test_a_campaign_holds(profile, seeds: int, progress_file) -> None:
-    """Ended before its end it goes on where it was; `scripts/test --long sim` prints the figures."""
+    """Ended before its end it goes on where it was; `scripts/test --long simulator` prints the figures."""
     task = Task(1_000_001, seeds, profile)
 
     def tell(total: Campaign, failed: list[SeedFailure]) -> None:

@@ -86,13 +86,13 @@ def test_a_point_that_once_failed_holds(seed: int) -> None:
 
 
 @pytest.mark.parametrize("name", bugs.STORAGE)
-@pytest.mark.long("thorough")
+@pytest.mark.long("simulator")
 def test_a_planted_bug_of_the_storage_is_found(name: str) -> None:
     clue = CRASH_POINT_CLUES[name]
     find(bugs.STORAGE[name], clue, range(clue.seed + 1, clue.seed + POINTS), runs=(outcome_at,))
 
 
-@pytest.mark.long("crash-points")
+@pytest.mark.long("simulator")
 @pytest.mark.parametrize("first", range(POINTS, POINTS + LONG_POINTS, LONG_CHUNK))
 def test_many_more_points_hold(first: int) -> None:
     run_points(first, LONG_CHUNK)

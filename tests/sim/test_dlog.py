@@ -24,7 +24,7 @@ def test_the_planted_bugs_still_fit_the_code():
             pass
 
 
-@pytest.mark.long("dlog")
+@pytest.mark.long("simulator")
 @pytest.mark.parametrize("bug", PROFILES)
 def test_a_planted_bug_is_found(bug):
     with planted(bug):

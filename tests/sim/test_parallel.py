@@ -23,7 +23,7 @@ def sums(campaign: Campaign) -> tuple[object, ...]:
     )
 
 
-@pytest.mark.long("thorough")
+@pytest.mark.long("simulator")
 def test_two_processes_find_what_one_does(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("cluster.sim.parallel.CHUNK", 4)
     task = Task(1, 6, "lite")  # two chunks
@@ -34,7 +34,7 @@ def test_two_processes_find_what_one_does(monkeypatch: pytest.MonkeyPatch) -> No
     assert one.corpus[0] == 1, "the first seed is always new"
 
 
-@pytest.mark.long("thorough")
+@pytest.mark.long("simulator")
 def test_what_is_done_is_not_done_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("cluster.sim.parallel.CHUNK", 5)
     path = tmp_path / "progress.json"
@@ -81,7 +81,7 @@ def test_progress_of_another_campaign_is_refused(tmp_path: Path) -> None:
         run_task(Task(1, 2, "lite"), 1, lambda *_: None, path)
 
 
-@pytest.mark.long("sim")
+@pytest.mark.long("simulator")
 def test_every_mark_is_reached() -> None:
     coverage = Coverage()
     seed = 1

@@ -64,7 +64,7 @@ def test_a_planted_bug_is_found(name: str) -> None:
     find(FREQUENT[name], CLUES[name], range(1, SEEDS_MAX + 1))
 
 
-@pytest.mark.long("planted")
+@pytest.mark.long("simulator")
 @pytest.mark.parametrize("name", bugs.RARE)
 def test_a_planted_bug_that_needs_a_coincidence_is_found(name: str) -> None:
     find(bugs.RARE[name], CLUES[name], range(1, RARE_SEEDS_MAX + 1))
@@ -79,7 +79,7 @@ def test_a_crash_of_the_planted_code_itself_is_no_finding() -> None:
 
 
 @pytest.mark.parametrize("name", damage.DAMAGE)
-@pytest.mark.long("thorough")
+@pytest.mark.long("simulator")
 def test_a_bug_about_damage_needs_damage_to_be_found(name: str) -> None:
     with damage.DAMAGE[name]():
         for seed in range(1, 5):

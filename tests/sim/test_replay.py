@@ -79,14 +79,14 @@ def digests(count: int) -> list[str]:
             process.wait()
 
 
-@pytest.mark.long("thorough")
+@pytest.mark.long("simulator")
 def test_traces_are_the_same_under_different_hash_seeds() -> None:
     one, other = digests(8)
     assert one == other
     assert len(set(one.splitlines())) == 16
 
 
-@pytest.mark.long("sim")
+@pytest.mark.long("simulator")
 @pytest.mark.timeout(2400)
 def test_two_hundred_traces_are_the_same_under_different_hash_seeds() -> None:
     one, other = digests(100)

@@ -161,7 +161,7 @@ def test_a_log_that_dies_at_a_fail_point_holds_what_it_acknowledged(part: int) -
     assert happened["in flight"] >= 3, happened
 
 
-@pytest.mark.long("thorough")
+@pytest.mark.long("crashes")
 def test_without_syncs_the_same_crashes_lose_data_if_the_power_goes_and_only_then() -> None:
     """The control: a disk that syncs nothing. Why a killed process proves nothing about syncs."""
     lost: Counter[bool] = Counter()
@@ -176,7 +176,7 @@ def test_without_syncs_the_same_crashes_lose_data_if_the_power_goes_and_only_the
     assert lost[True] >= CRASHES // 3, f"noticed {lost[True]} times only"
 
 
-@pytest.mark.long("wal-crash")
+@pytest.mark.long("crashes")
 @pytest.mark.parametrize("policy", POLICIES)
 def test_every_cell_of_the_matrix_holds(policy: str) -> None:
     """3,360 crashes: 24 policies, 14 points, with and without power, five of each."""

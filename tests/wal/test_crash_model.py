@@ -344,7 +344,7 @@ def test_a_log_holds_what_it_acknowledged_whatever_happens_to_the_power(part: in
 
 
 @pytest.mark.parametrize("policy", POLICIES)
-@pytest.mark.long("thorough")
+@pytest.mark.long("crashes")
 def test_every_policy_keeps_its_promise_whatever_happens_to_the_power(policy: str) -> None:
     happened: Counter[str] = Counter()
     for seed in range(SEEDS_PER_POLICY):
@@ -402,14 +402,14 @@ def test_a_disk_that_lies_about_datasync_is_caught_losing_data() -> None:
     assert caught >= 15, f"the model noticed a lying disk in {caught} of 20 runs only"
 
 
-@pytest.mark.long("wal-crash")
+@pytest.mark.long("simulator")
 @pytest.mark.parametrize("part", range(20))
 def test_a_log_holds_what_it_acknowledged_in_many_more_lives(part: int) -> None:
     for seed in range(100_000 + part * 500, 100_000 + (part + 1) * 500):
         run(seed)
 
 
-@pytest.mark.long("wal-crash")
+@pytest.mark.long("simulator")
 @pytest.mark.parametrize("policy", POLICIES)
 def test_every_policy_keeps_its_promise_in_many_more_lives(policy: str) -> None:
     for seed in range(100_000, 100_250):

@@ -1,6 +1,6 @@
 """Every branch of what decides about bytes on disk is taken by the tests of `wal` alone (issue 5).
 
-    scripts/test --long wal-coverage
+    scripts/test --long simulator -k coverage
 
 The tests run once more, under coverage, in a process of their own; what is not taken is named.
 """
@@ -55,13 +55,13 @@ def gaps(scratch: Path, tests: Sequence[str]) -> dict[str, str]:
     return found
 
 
-@pytest.mark.long("wal-coverage")
+@pytest.mark.long("simulator")
 def test_every_branch_of_frames_segments_and_recovery_is_taken(tmp_path: Path) -> None:
     found = gaps(tmp_path, ["tests/wal"])
     assert not found, "\n".join(found.values())
 
 
-@pytest.mark.long("wal-coverage")
+@pytest.mark.long("simulator")
 def test_tests_that_leave_branches_out_are_caught(tmp_path: Path) -> None:
     """The control: the tests of the layouts alone recover nothing."""
     found = gaps(tmp_path, ["tests/wal/test_layout.py"])

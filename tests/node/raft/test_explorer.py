@@ -1,6 +1,6 @@
 """All states that three nodes can reach within some bounds keep Raft's promises (Raft figure 3).
 
-    scripts/test --long explore      more than a million states from each start
+    scripts/test --long simulator -k explorer      more than a million states from each start
 
 The planted bugs show that the search can fail. Run their tests with `-s` to see the way to each one.
 """
@@ -140,7 +140,7 @@ def test_no_state_near_a_start_breaks_a_promise_and_peace_heals_it(start: str) -
     check_peace(explorer)
 
 
-@pytest.mark.long("explore")
+@pytest.mark.long("simulator")
 @pytest.mark.parametrize("start", STARTS)
 def test_no_state_of_a_million_breaks_a_promise(start: str) -> None:
     explorer = Explorer(STARTS[start])
@@ -150,7 +150,7 @@ def test_no_state_of_a_million_breaks_a_promise(start: str) -> None:
 
 
 @pytest.mark.parametrize("name", BUGS)
-@pytest.mark.long("thorough")
+@pytest.mark.long("simulator")
 def test_a_planted_bug_is_found_and_its_way_told(name: str) -> None:
     planted, start, finding = BUGS[name]
     with planted(), pytest.raises(Broken, match=finding) as broken:

@@ -49,7 +49,7 @@ def test_no_act_breaks_a_cluster_and_peace_heals_it(voters, quiescence, config, 
 
 
 @pytest.mark.parametrize("seed", range(50))
-@pytest.mark.long("thorough")
+@pytest.mark.long("simulator")
 def test_long_runs_break_nothing(seed):
     """The same acts, drawn by seed: longer than what Hypothesis likes, and the same each time."""
     rng = random.Random(seed)

@@ -1,0 +1,65 @@
+"""The long suites: what each one tests, and which of them guard a promise and so run in CI."""
+
+GUARDS = {
+    "crashes": "kills of all nodes, power cuts, restarts, damaged and full disks, backups",
+    "faults": "every fault on real processes, frozen leaders, changes of members, refusals",
+    "etcd": "etcd's API under faults, and the comparison with a real etcd",
+    "kafka": "Kafka's clients while brokers die",
+    "dlog": "the distributed log, its transactions and its archive",
+    "seeds": "a few hundred simulator seeds that are new in every run",
+}
+
+OTHERS = {
+    "simulator": "large campaigns, planted bugs, crash points, models of Raft and of the log",
+    "scenarios": "every scenario with several seeds and engines, a fault at each step of a transaction",
+    "dashboard": "the screen on real terminals and in a browser, and the exporter",
+    "manual": "the commands of every page and every lesson",
+    "packaging": "the wheel with each Python and each extra, shell completion, Ray",
+    "scale": "soak tests, large states, many nodes and groups, benches",
+}
+
+SUITES = GUARDS | OTHERS
+
+FORMER_NAMES = {
+    "analytics": ("dlog",),
+    "bench-wal": ("scale",),
+    "benches": ("scale",),
+    "chaos": ("faults",),
+    "claims": ("scale",),
+    "crash-points": ("simulator",),
+    "docs": ("manual",),
+    "eleven": ("scale",),
+    "engine-scenarios": ("scenarios",),
+    "engines": ("crashes", "scale"),
+    "explore": ("simulator",),
+    "freeze": ("faults", "scale"),
+    "full-load": ("scale",),
+    "groups": ("scale",),
+    "hostile": ("scale",),
+    "idle": ("scale",),
+    "large-state": ("scale",),
+    "lessons": ("manual",),
+    "members": ("scale",),
+    "metrics": ("dashboard",),
+    "peers": ("scale",),
+    "planted": ("simulator",),
+    "ray": ("packaging",),
+    "refusals": ("faults",),
+    "restart": ("crashes", "scale"),
+    "sim": ("simulator",),
+    "soak": ("scale",),
+    "thorough": ("crashes", "faults", "dashboard", "simulator", "scale", "packaging"),
+    "transactions": ("dlog", "scenarios", "scale"),
+    "wal-coverage": ("simulator",),
+    "wal-crash": ("crashes", "simulator"),
+    "wal-scan": ("scale",),
+    "web": ("dashboard",),
+}
+"""Names that released versions of `--long` accept, with the suites that now hold their tests."""
+
+
+def resolve(name: str) -> frozenset[str]:
+    """Return the suites that `--long NAME` runs; none if the name is unknown."""
+    if name == "guards":
+        return frozenset(GUARDS)
+    return frozenset([name] if name in SUITES else FORMER_NAMES.get(name, ()))
