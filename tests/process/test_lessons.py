@@ -101,6 +101,15 @@ def test_a_presenter_goes_through_a_lesson_and_back(name: str, data: Path) -> No
         assert terminal.ends() == 0, terminal.said
 
 
+REFUSED = {
+    ("buffered-writes", "kv get colour"): Exit.FAILED,
+    ("losing-the-quorum", "kv put colour blue --timeout 2"): Exit.NO_QUORUM,
+    ("partitions", "kv put colour blue --timeout 2"): Exit.NO_QUORUM,
+    ("lying-disk", "node start all"): Exit.FAILED,
+}
+"""The commands of exercises that are meant to fail, with their exit codes. All others succeed."""
+
+
 @pytest.mark.long("manual")
 @pytest.mark.parametrize(
     "lesson",
@@ -108,17 +117,17 @@ def test_a_presenter_goes_through_a_lesson_and_back(name: str, data: Path) -> No
     ids=lambda one: one.name,
 )
 def test_the_commands_of_an_exercise_can_run(lesson: Lesson, tmp_path: Path) -> None:
-    """An exercise may ask for a refusal or a lost quorum, but not for a command that does not exist."""
     with Lab(tmp_path, lesson.cluster) as lab:
         for step in lesson.step if lesson.name == "write-amplification" else ():
             for line in step.do[:1] if step.show else ():
                 lab.must(line)
         for line in re.findall(r"^    (?!dash)(.*)", lesson.exercise, re.MULTILINE):
-            try:
+            if expected := REFUSED.get((lesson.name, line)):
+                with pytest.raises(CommandError) as refusal:
+                    lab.must(line)
+                assert refusal.value.exit_code == expected, refusal.value
+            else:
                 lab.must(line)
-            except CommandError as error:
-                if error.exit_code not in (Exit.FAILED, Exit.UNKNOWN, Exit.NO_QUORUM):
-                    raise
 
 
 @pytest.mark.long("manual")
