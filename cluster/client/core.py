@@ -20,8 +20,9 @@ from typing import Final, cast
 
 from cluster.client.bulk import Bulk, BulkPart, Listed
 from cluster.client.gather import Gather
-from cluster.client.lane import NEVER, Lane, Shared
+from cluster.client.lane import NEVER, Lane
 from cluster.client.request import Pending, Waiting, WriteFlight
+from cluster.client.shared import Shared
 from cluster.client.types import (
     LINEARIZABLE,
     LOCAL,
@@ -64,14 +65,21 @@ class ClientCore:
         groups: int,
         config: ClientConfig | None = None,
         first: int = 0,
+        *,
+        nonce: int = 0,
     ) -> None:
-        """`first`: a number that differs between clients, so that their reads use different followers."""
+        """`first`: a number that differs between clients, so that their reads use different followers.
+
+        `nonce`: a random number from 1 to 2^64 - 1, which keeps the sessions of this client apart from
+        all others (`node.kv.ids`). With 0, the client must not outlive a restore of the cluster.
+        """
+        assert 0 <= nonce < 1 << 64
         assert len(cluster_id) == CLUSTER_ID_BYTES
         assert groups > 0
         assert nodes
         self._config = ClientConfig() if config is None else config
         self._groups = groups
-        self._shared = Shared(cluster_id, sorted(nodes), self._config, first)
+        self._shared = Shared(cluster_id, sorted(nodes), self._config, first, nonce=nonce)
         self._lanes: dict[tuple[GroupId, NodeId, ReadMode], Lane] = {}
         self._lanes_max = _LANES_MIN
         """With so many lanes, idle ones are forgotten (`_forget_ages`)."""

@@ -17,6 +17,7 @@ calls at once (`_disown`), while the parent's continue.
 from __future__ import annotations
 
 import os
+import secrets
 import threading
 import time
 import weakref
@@ -101,6 +102,7 @@ class Engine:
             endpoints.groups,
             self._config,
             first=os.urandom(1)[0],
+            nonce=secrets.randbits(64) or 1,
         )
         self._deliver = deliver
         self._inbox: deque[Call] = deque()

@@ -40,10 +40,10 @@ from cluster.client.request import (
     decode_result,
 )
 from cluster.client.route import FollowerRoute, Route
+from cluster.client.shared import Shared
 from cluster.client.types import (
     LINEARIZABLE,
     PIPELINED_MIN,
-    ClientConfig,
     ClientError,
     Completion,
     DefiniteError,
@@ -70,46 +70,6 @@ _RESULTS: Final = frozenset(
     (OutcomeCode.OK, OutcomeCode.ABSENT, OutcomeCode.CONFLICT, OutcomeCode.BATCH_ABORTED)
 )
 _TRY_ELSEWHERE: Final = frozenset((Status.NOT_LEADER, Status.LEAD_LOST, Status.READ_ABORTED))
-
-
-class Shared:
-    """The state that all lanes of one core share."""
-
-    __slots__ = (
-        "_next_request_id",
-        "cluster_id",
-        "completions",
-        "config",
-        "first",
-        "nodes",
-        "outgoing",
-        "pending",
-        "pending_bytes",
-        "requests",
-    )
-
-    def __init__(
-        self, cluster_id: bytes, nodes: Sequence[NodeId], config: ClientConfig, first: int
-    ) -> None:
-        self.cluster_id = cluster_id
-        self.nodes = list(nodes)
-        """All routes share this list. A refusal may add a node that joined later."""
-        self.first = first
-        """Where this client begins to look for a follower, so that clients use different ones."""
-        self.config = config
-        self.requests: dict[int, tuple[Lane, Flight]] = {}
-        """Every unanswered attempt, by request id."""
-        self.outgoing: list[Outgoing] = []
-        self.completions: list[Completion] = []
-        self.pending = 0
-        self.pending_bytes = 0
-        self._next_request_id = 1
-
-    def take_request_id(self) -> int:
-        """Return an id that this core has not used before."""
-        request_id = self._next_request_id
-        self._next_request_id += 1
-        return request_id
 
 
 class Lane:
@@ -229,7 +189,7 @@ class Lane:
                 if flight is not None:
                     return flight
             elif not any(isinstance(flight, OpenFlight) for flight in self._flights):
-                return OpenFlight()
+                return OpenFlight(self._shared.session_nonce())
         if self._reads and reads < window:
             return self._build_read(window - reads)
         return None
@@ -397,7 +357,7 @@ class Lane:
             return  # a later attempt is in flight, and its answer decides
         flight.current = 0
         if status not in _TRY_ELSEWHERE and status is not Status.BUSY:
-            self._fail(flight, f"node {node}: {status.name} {reply.text}".rstrip())
+            self._fail(flight, f"node {node}: {status.name} {reply.text}".rstrip(), status)
 
     def _opened(self, flight: OpenFlight, reply: Reply) -> None:
         self._drop(flight)
@@ -408,7 +368,10 @@ class Lane:
             (self._session,) = SESSION_ID.unpack(detail)
             self._next_seq = 1
         else:
-            self._fail_writes("the answer to open_session contains no session")
+            self._fail_writes(
+                "the answer to open_session contains no session;"
+                " if the cluster runs an older raftdeck than this client, restart the cluster"
+            )
 
     def _written(self, flight: WriteFlight, reply: Reply) -> None:
         if not isinstance(reply, WriteReply) or len(reply.outcomes) != flight.count:
@@ -542,19 +505,19 @@ class Lane:
         while self._reads:
             self._complete(self._reads.popleft(), None, DefiniteError(reason))
 
-    def _fail(self, flight: Flight, reason: str) -> None:
+    def _fail(self, flight: Flight, reason: str, status: Status | None = None) -> None:
         """Fail all operations in a request. If it was to open a session, also fail the queued writes."""
         doubt = isinstance(flight, WriteFlight) and flight.in_doubt
         self._drop(flight)
         error = IndefiniteError if doubt else DefiniteError
         for pending in flight.live():
-            self._complete(pending, None, error(reason))
+            self._complete(pending, None, error(reason, status=status))
         if isinstance(flight, OpenFlight):
-            self._fail_writes(reason)
+            self._fail_writes(reason, status)
 
-    def _fail_writes(self, reason: str) -> None:
+    def _fail_writes(self, reason: str, status: Status | None = None) -> None:
         while self._writes:
-            self._complete(self._writes.popleft(), None, DefiniteError(reason))
+            self._complete(self._writes.popleft(), None, DefiniteError(reason, status=status))
 
     def _drop(self, flight: Flight) -> None:
         """Forget a request. Later answers to it are ignored."""

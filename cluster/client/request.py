@@ -164,8 +164,8 @@ class OpenFlight(WriteFlight):
 
     __slots__ = ()
 
-    def __init__(self) -> None:
-        entry = encode_open_session()
+    def __init__(self, nonce: bytes) -> None:
+        entry = encode_open_session(nonce=nonce)
         super().__init__((), (0, 0), 1, struct.pack("<I", len(entry)) + entry)
 
     def compact(self) -> None:

@@ -75,9 +75,12 @@ class Route:
         return self._leader or self._guess
 
     def succeeded(self, node: NodeId, origin: ReplyOrigin, now: int) -> None:
-        """`node` answered as a leader. A late answer from an older term does not change the leader."""
+        """`node` answered as a leader. A late answer from an older term does not change the leader.
+
+        But the node that the search has reached is accepted in any term: a restore sets terms back.
+        """
         self._silent.pop(node, None)
-        if origin.term >= self._term:
+        if origin.term >= self._term or (node == self.target and not self.confirmed):
             self._silent.clear()  # the search is over: from now on, a hint to one of them is news
             self._term = origin.term
             self._leader = self._pinned or node

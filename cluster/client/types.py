@@ -15,7 +15,7 @@ import msgspec
 
 from node.kv.commands import check_bytes
 from node.kv.outcomes import Outcome
-from node.lanes.client_wire import Consistency
+from node.lanes.client_wire import Consistency, Status
 from node.limits import (
     ENTRIES_PER_REQUEST_MAX,
     KEY_BYTES_MAX,
@@ -36,6 +36,13 @@ PIPELINED_MIN: Final = 128
 
 class ClientError(Exception):
     """An operation failed. Always a DefiniteError or an IndefiniteError."""
+
+    status: Status | None = None
+    """The code with which a node refused the last attempt; None if the failure has another cause."""
+
+    def __init__(self, *args: object, status: Status | None = None) -> None:
+        super().__init__(*args)
+        self.status = status
 
 
 class DefiniteError(ClientError):

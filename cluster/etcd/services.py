@@ -58,7 +58,7 @@ def _call(method: _Method) -> _Method:
             code, text = StatusCode.FAILED_PRECONDITION, str(error)
         except (ClientError, TimeoutError) as error:
             code, text = StatusCode.UNAVAILABLE, "request timed out"
-            if isinstance(error, DefiniteError) and Status.DISK_FULL.name in str(error):
+            if isinstance(error, DefiniteError) and error.status is Status.DISK_FULL:
                 code, text = CODES[Why.NO_SPACE], Why.NO_SPACE
         return await context.abort(code, f"etcdserver: {text}")
 

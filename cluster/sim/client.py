@@ -69,7 +69,8 @@ class SimClient:
         config = ClientConfig(
             request_timeout_ns=self._stream.pick(_TIMEOUTS_NS), request_timeout_ns_max=1200 * MS
         )
-        self._core = ClientCore(CLUSTER_ID, nodes, plan.groups, config, first=number)
+        nonce = Stream(plan.seed, "session", number).bits() or 1
+        self._core = ClientCore(CLUSTER_ID, nodes, plan.groups, config, first=number, nonce=nonce)
         self._open: dict[Ticket, Op] = {}
         self._width = 1 + self._stream.below(3)
         self._think_ns = plan.pace_ns * self._width

@@ -16,6 +16,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from cluster.client.types import GetResult
+from node.kv import ids
 from node.kv.commands import OutcomeCode, decode
 from node.kv.outcomes import Outcome
 from node.raft.types import Buffer
@@ -92,7 +93,9 @@ class Replay:
             assert command is not None, "clients of the simulator send well-formed entries"
             opcode, session_id, seq, acked_below = command[:4]
             if opcode == 1:
-                self._sessions[base_index + position] = _Session()
+                self._sessions[ids.session_id(bytes(command[6]), base_index + position)] = (
+                    _Session()
+                )
             elif opcode == 6:
                 self._sessions.pop(session_id, None)
             elif opcode and self._is_fresh(session_id, seq, acked_below):

@@ -3,7 +3,8 @@
     off size field
      0   1   opcode           0 noop 1 open_session 2 put 3 delete 4 cas 5 batch
                               6 close_session 7 membership 8 request
-     1   1   flags            CAS: bit 0 = "expect absent"; noop: see `encode_noop`; else 0
+     1   1   flags            CAS: bit 0 = "expect absent"; noop: see `encode_noop`;
+                              open_session: its version, 1 if the value is a nonce; else 0
      2   2   key_len          1 to 4,096; 0 where there is no key
      4   4   expect_len       CAS: length of the expected value; noop: see `encode_noop`; else 0
      8   8   session          0 only for noop and open_session, and inside a batch
@@ -45,6 +46,9 @@ _LENGTH: Final = struct.Struct("<I")
 
 SESSION_ID: Final = struct.Struct("<Q")
 """Detail of an OK open_session: the id of the new session."""
+
+SESSION_NONCE: Final = struct.Struct("<QQ")
+"""Value of an open_session: the client's random number, and a number that it uses only once."""
 
 MULTI_OUTCOME: Final = struct.Struct("<IB")
 """Start of a BATCH_ABORTED detail: position and outcome code of the operation that failed. Its own
@@ -284,9 +288,14 @@ def unpack_membership(packed: bytes) -> Membership:
     return Membership(*parts)
 
 
-def encode_open_session() -> bytes:
-    """Encode the entry that opens a session. Its index becomes the session id."""
-    return _HEADER.pack(Opcode.OPEN_SESSION, 0, 0, 0, 0, 0, 0)
+def encode_open_session(*, nonce: bytes = b"") -> bytes:
+    """Encode the entry that opens a session. `node.kv.ids` derives the session id from it.
+
+    Without a `nonce` (see SESSION_NONCE), the id is the entry's index, which a restore uses again.
+    """
+    if nonce and len(nonce) != SESSION_NONCE.size:
+        raise EncodeError(f"a nonce of {len(nonce)} bytes; a nonce has {SESSION_NONCE.size}")
+    return _HEADER.pack(Opcode.OPEN_SESSION, 1 if nonce else 0, 0, 0, 0, 0, 0) + nonce
 
 
 def encode_close_session(session: int, seq: int) -> bytes:
@@ -393,7 +402,12 @@ def _decode_unstamped(body: Buffer, start: int, end: int) -> Command | None:
     opcode, flags, key_len, expect_len, *_ = unpack_header(body, start)
     if opcode == _OP_MEMBERSHIP:
         return (Opcode.NOOP, 0, 0, 0, b"", None, b"", ())  # Raft has used it already
-    if opcode > _OP_OPEN_SESSION or key_len or end != start + ENTRY_HEADER_BYTES:
+    value_at = start + ENTRY_HEADER_BYTES
+    if opcode == _OP_OPEN_SESSION and flags == 1:
+        if key_len or expect_len or end - value_at != SESSION_NONCE.size:
+            return None
+        return (opcode, 0, 0, 0, b"", None, bytes(body[value_at:end]), ())
+    if opcode > _OP_OPEN_SESSION or key_len or end != value_at:
         return None
     if not (flags or expect_len):
         return (opcode, 0, 0, 0, b"", None, b"", ())

@@ -25,6 +25,7 @@ from node.engines.directory import EngineDirectory
 from node.engines.ledger import LedgerEngine
 from node.engines.memory import MemoryEngine
 from node.engines.protocol import Engine
+from node.kv import ids
 from node.kv.chunks import Frozen, SnapshotTotals, read_rows
 from node.kv.commands import (
     ENTRY_HEADER_BYTES,
@@ -259,8 +260,11 @@ class KeyValueMachine:
         if command[1]:
             return self._apply_once(index, command)
         if command[0] == _OP_OPEN_SESSION:
-            self._sessions.open(index)
-            return Outcome(_OK, self.revision, SESSION_ID.pack(index))
+            session_id = ids.session_id(bytes(command[6]), index)
+            while session_id in self._sessions:
+                session_id += 1
+            self._sessions.open(session_id)
+            return Outcome(_OK, self.revision, SESSION_ID.pack(session_id))
         if command[6]:
             self.state.history.bytes_max, least = settings_in(command[6])
             self.state.revision = max(self.state.revision, least)
@@ -288,7 +292,7 @@ class KeyValueMachine:
         elif opcode == _OP_BATCH:
             outcome = self._apply_batch(command[7])
         elif opcode == _OP_REQUEST:
-            outcome = self._apply_request(index, bytes(value))
+            outcome = self._apply_request(bytes(value), ids.lease_id(session_id, seq, index))
             is_plain = outcome == Outcome(_OK, self.revision)
             if is_plain and seq > session.newest and self._sessions.room(session) > 0:
                 # In a run it takes no space, and an engine on disk writes the session with each batch.
@@ -300,14 +304,14 @@ class KeyValueMachine:
         self._sessions.record(session, seq, outcome)
         return outcome
 
-    def _apply_request(self, index: int, packed: bytes) -> Outcome:
+    def _apply_request(self, packed: bytes, new_lease: int) -> Outcome:
         """Apply a request of etcd's model. The detail is its result."""
         try:
             request = unpack_write(packed)
         except ValueError:
             return Outcome(_BAD_OPERATION, self.revision)
         room = max(RESULT_BYTES_MIN, min(RESULT_BYTES_MAX, self._result_room))
-        result = apply_write(self.state, request, index, room)
+        result = apply_write(self.state, request, new_lease, room)
         self._result_room -= len(result)
         return Outcome(_OK, self.revision, b"" if result == pack(Result(self.revision)) else result)
 

@@ -204,10 +204,14 @@ class SessionTable:
     def __len__(self) -> int:
         return len(self._sessions)
 
-    def open(self, index: int) -> None:
-        """Open the session whose open_session entry has this index."""
-        self._sessions[index] = Session()
-        self._changed.add(index)
+    def __contains__(self, session_id: int) -> bool:
+        return session_id in self._sessions
+
+    def open(self, session_id: int) -> None:
+        """Open a session with an id that is not in use."""
+        assert session_id not in self._sessions, "two clients must not share a session"
+        self._sessions[session_id] = Session()
+        self._changed.add(session_id)
         if len(self._sessions) > self._bounds.sessions:
             self._evict()
 

@@ -49,8 +49,11 @@ _RELATIONS: Final = {"=": operator.eq, "!=": operator.ne, "<": operator.lt, ">":
 _MISSING: Final = Item(b"", b"", 0, 0, 0)
 
 
-def apply_write(state: State, request: Write, index: int, bytes_max: int) -> bytes:
-    """Apply the entry at `index`. Return its encoded `Result`, which may have `bytes_max` bytes."""
+def apply_write(state: State, request: Write, new_lease: int, bytes_max: int) -> bytes:
+    """Apply a request. Return its encoded `Result`, which may have `bytes_max` bytes.
+
+    `new_lease` is the id for a `Grant` that names none.
+    """
     transaction = _Transaction(state)
     try:
         if state.alarms and needs_space(request):
@@ -60,7 +63,7 @@ def apply_write(state: State, request: Write, index: int, bytes_max: int) -> byt
         elif isinstance(request, TimeToLive):
             packed = pack(_describe(state, request))
         else:
-            return pack(_administer(state, request, index))
+            return pack(_administer(state, request, new_lease))
         if len(packed) > bytes_max:
             raise RefusedError(Why.RESULT_TOO_LARGE)
     except RefusedError as error:
@@ -70,11 +73,11 @@ def apply_write(state: State, request: Write, index: int, bytes_max: int) -> byt
 
 
 def _administer(
-    state: State, request: Compact | Grant | Revoke | KeepAlive | Alarm, index: int
+    state: State, request: Compact | Grant | Revoke | KeepAlive | Alarm, new_lease: int
 ) -> Result:
     match request:
         case Grant():
-            return _grant(state, request, index)
+            return _grant(state, request, new_lease)
         case KeepAlive(lease):
             state.renew(lease, state.lease(lease).ttl_s)
             return _describe(state, TimeToLive(lease))
@@ -96,14 +99,14 @@ def _administer(
     return Result(state.revision)
 
 
-def _grant(state: State, request: Grant, index: int) -> Result:
+def _grant(state: State, request: Grant, new_lease: int) -> Result:
     if request.ttl_s > TTL_S_MAX:
         raise RefusedError(Why.TTL_TOO_LARGE)
     if request.lease in state.leases:
         raise RefusedError(Why.LEASE_EXISTS)
     if len(state.leases) >= LEASES_MAX:
         raise RefusedError(Why.NO_SPACE)
-    number = request.lease or index  # no index comes twice, so a late renewal finds nothing
+    number = request.lease or new_lease  # no id comes twice, so a late renewal finds nothing
     while number in state.leases:
         number += 1 << 42
     state.renew(number, max(request.ttl_s, TTL_S_MIN))

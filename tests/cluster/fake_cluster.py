@@ -28,7 +28,6 @@ from node.raft.types import BatchMeta, Index, NodeId, Term
 
 CLUSTER = bytes(range(16))
 GENEROUS_S = 20.0
-OPEN = commands.encode_open_session()
 Fate = Callable[[int, WriteRequest | ReadRequest], str]
 
 
@@ -161,7 +160,7 @@ class FakeCluster:
 
 def is_put(request: WriteRequest | ReadRequest) -> bool:
     """Whether a request carries operations, and not only an open_session."""
-    return isinstance(request, WriteRequest) and bytes(request.entries) != OPEN
+    return isinstance(request, WriteRequest) and request.entries[0] != commands.Opcode.OPEN_SESSION
 
 
 def held(cluster: FakeCluster) -> None:

@@ -1,0 +1,67 @@
+"""What the lanes of one client share: its requests, its output, and the numbers that it uses once."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from cluster.client.request import Flight
+from cluster.client.types import ClientConfig, Completion, Outgoing
+from node.kv.commands import SESSION_NONCE
+from node.raft.types import NodeId
+
+if TYPE_CHECKING:
+    from cluster.client.lane import Lane
+
+
+class Shared:
+    """The state that all lanes of one core share."""
+
+    __slots__ = (
+        "_next_request_id",
+        "cluster_id",
+        "completions",
+        "config",
+        "first",
+        "nodes",
+        "nonce",
+        "outgoing",
+        "pending",
+        "pending_bytes",
+        "requests",
+    )
+
+    def __init__(
+        self,
+        cluster_id: bytes,
+        nodes: Sequence[NodeId],
+        config: ClientConfig,
+        first: int,
+        *,
+        nonce: int = 0,
+    ) -> None:
+        self.nonce = nonce
+        """See `ClientCore`."""
+        self.cluster_id = cluster_id
+        self.nodes = list(nodes)
+        """All routes share this list. A refusal may add a node that joined later."""
+        self.first = first
+        """Where this client begins to look for a follower, so that clients use different ones."""
+        self.config = config
+        self.requests: dict[int, tuple[Lane, Flight]] = {}
+        """Every unanswered attempt, by request id."""
+        self.outgoing: list[Outgoing] = []
+        self.completions: list[Completion] = []
+        self.pending = 0
+        self.pending_bytes = 0
+        self._next_request_id = 1
+
+    def take_request_id(self) -> int:
+        """Return an id that this core has not used before."""
+        request_id = self._next_request_id
+        self._next_request_id += 1
+        return request_id
+
+    def session_nonce(self) -> bytes:
+        """Return the nonce for a session that the next request opens."""
+        return SESSION_NONCE.pack(self.nonce, self._next_request_id) if self.nonce else b""

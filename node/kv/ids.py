@@ -1,0 +1,41 @@
+"""The ids of sessions and leases. They do not repeat, even if the cluster goes back in time.
+
+A log index alone is not enough. After a restore, the cluster uses the indexes above its copy a second time,
+while clients still hold the ids from the first time. So an id is a hash of something that the client never
+uses twice:
+
+    session    the nonce in its open_session entry, and the index of that entry
+    lease      the session and the sequence number of its grant
+
+The index makes a delayed copy of an open_session harmless: it opens another session, not the closed one.
+
+An open_session without a nonce gets its index as the id, and so do the leases of that session. Logs from
+before the nonce have only such entries. All hashed ids are above all indexes, so the two kinds never meet.
+"""
+
+from __future__ import annotations
+
+import struct
+from hashlib import blake2b
+from typing import Final
+
+_HASH_BITS: Final = 61
+"""With 10,000 open sessions, an id from before a restore is one of theirs once in 2 × 10^14 times."""
+HASHED_ID_MIN: Final = 1 << 62
+"""Hashed ids are below 2^62 + 2^61, so they fit into etcd's signed 64 bits."""
+_U64: Final = struct.Struct("<Q")
+
+
+def session_id(nonce: bytes, index: int) -> int:
+    """Return the id of the session that the entry at `index` opens."""
+    return _hashed(nonce, index) if nonce else index
+
+
+def lease_id(session: int, seq: int, index: int) -> int:
+    """Return the id of the lease that the entry at `index` grants, unless its client chose one."""
+    return _hashed(_U64.pack(session), seq) if session >= HASHED_ID_MIN else index
+
+
+def _hashed(owner: bytes, number: int) -> int:
+    digest = blake2b(owner + _U64.pack(number), digest_size=_U64.size).digest()
+    return HASHED_ID_MIN + int.from_bytes(digest, "little") % (1 << _HASH_BITS)
