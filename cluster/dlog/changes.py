@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from itertools import pairwise
 
@@ -9,7 +10,15 @@ import msgspec
 from msgspec.structs import replace
 
 from cluster.dlog.errors import LogError
-from node.dlog.catalog import HASHES, PARTITIONS_MAX, REMOVED_MAX, Catalog, LogSpec, Partition
+from node.dlog.catalog import (
+    HASHES,
+    NAME_PATTERN,
+    PARTITIONS_MAX,
+    REMOVED_MAX,
+    Catalog,
+    LogSpec,
+    Partition,
+)
 from node.dlog.host import names
 
 
@@ -40,12 +49,12 @@ def partition_of(log: LogSpec, number: int) -> Partition:
 
 def check(log: LogSpec, members: Sequence[int] | None) -> None:
     """Refuse settings that contradict each other, or the `members`, if they are given."""
+    if not (isinstance(log.name, str) and re.match(NAME_PATTERN, log.name)):
+        raise LogError(f"log {log.name!r}: a name has 1 to 249 letters, digits, '.', '_' or '-'")
     try:
         msgspec.json.decode(msgspec.json.encode(log), type=LogSpec)
     except (msgspec.ValidationError, UnicodeError) as error:
-        is_name = isinstance(error, UnicodeError) or "$.name" in str(error)
-        why = "a name has 1 to 249 letters, digits, '.', '_' or '-'" if is_name else error
-        raise LogError(f"log {log.name!r}: {why}") from None
+        raise LogError(f"log {log.name!r}: {error}") from None
     if members is None:
         return
     how, nodes = log.replication, set(log.nodes or members)

@@ -13,6 +13,7 @@ from node.dlog.quorums import Placement, Promises, Replication
 from node.dlog.records import Natural, Nodes
 
 CATALOG_KEY: Final = b"/dlog/catalog"
+NAME_PATTERN: Final = r"^[A-Za-z0-9._-]{1,249}\Z"
 HASHES: Final = 1 << 32
 """The hash of a key is its CRC-32C."""
 PARTITIONS_MAX: Final = 1_024
@@ -37,7 +38,7 @@ class Partition(msgspec.Struct, frozen=True, omit_defaults=True):
 class LogSpec(msgspec.Struct, frozen=True):
     """The settings of one log."""
 
-    name: Annotated[str, msgspec.Meta(pattern=r"^[A-Za-z0-9._-]{1,249}\Z")]
+    name: Annotated[str, msgspec.Meta(pattern=NAME_PATTERN)]
     partitions: tuple[Partition, ...] = ()
     replication: Replication = Replication()
     nodes: Nodes = ()
@@ -56,16 +57,18 @@ class LogSpec(msgspec.Struct, frozen=True):
         return tuple(node for node in allowed if self.sequencer_stores or node != sequencer)
 
     def placement(self, partition: int, members: Nodes, sequencer: int, up: Set[int]) -> Placement:
-        """Choose the node set of a new epoch. It avoids nodes that are not `up` only if it must."""
+        """Choose the node set of a new epoch. It has a node that is not `up` only if N copies need it.
+
+        A dead node would use up one of the failures that the next seal tolerates.
+        """
         how, nodes = self.replication, self.candidates(members, sequencer)
         if how.copysets == "partition":
             order = sorted(rendezvous(partition, nodes), key=lambda node: node != sequencer)
-            if len(up & set(order[: how.n])) < how.w:
-                order.sort(key=lambda node: node not in up)
-            nodes = tuple(sorted(order[: how.n]))
-        elif nodes and not Placement(how, nodes).can_write(up) and len(up & set(nodes)) >= how.w:
-            nodes = tuple(sorted(sorted(nodes, key=lambda node: node not in up)[: how.n]))
-        return Placement(how, nodes)
+            size = how.n
+        else:
+            order, size = list(nodes), max(how.n, len(up & set(nodes)))
+        order.sort(key=lambda node: node not in up)
+        return Placement(how, tuple(sorted(order[:size])))
 
     def promises(self, members: Nodes) -> Promises:
         """Try all sets of failed nodes. A sequencer also needs a majority of the `members`, for Raft."""

@@ -40,6 +40,9 @@ class Host(Protocol):
     def up(self) -> set[int]:
         """Return this node, and those that it has heard lately. Only a leader hears all."""
 
+    def disconnected(self) -> set[int]:
+        """Return the nodes whose connection has broken, and that have not been `up` since."""
+
     def wall_ms(self) -> int:
         """Return the Unix time."""
 

@@ -13,6 +13,8 @@ There is one way to get a new epoch: a new term. For another node set, the leade
 from __future__ import annotations
 
 from collections import deque
+from enum import Enum
+from functools import partial
 from operator import attrgetter
 from typing import Final
 
@@ -39,7 +41,15 @@ CHECKPOINT_NS: Final = SECOND
 CHECKPOINT_BATCHES: Final = 1_024
 TAIL_BATCHES_MAX: Final = 4 * CHECKPOINT_BATCHES
 """Batches after the committed checkpoint. Recovery reads their heads in one message of 300 KB."""
-_ADD_NODES: Final = "; see: raftdeck node add"
+_CONTACT_NS: Final = 100 * MS
+"""A new leader has heard only a majority. It gives the other nodes so long before it counts them as dead."""
+
+
+class _Blocker(Enum):
+    """Why a sequencer cannot open an epoch. The value is the text for a person."""
+
+    PARENT = "partition {} must end first"
+    NODES = "the log needs {} storage nodes; see: raftdeck node add"
 
 
 class _Flight(msgspec.Struct):
@@ -60,6 +70,7 @@ class Sequencer:
         self._state = known.state
         """As we have last proposed it."""
         self._problem = ""
+        self._blocker: _Blocker | None = None
         self._recovery: Recovery | None = None
         self._totals = known.state.checkpoint.totals
         self._producers = Producers(known.state.checkpoint.producers, known.state.checkpoint.open)
@@ -79,7 +90,7 @@ class Sequencer:
     def knows_end(self) -> bool:
         """Whether `released` is the end of the partition. That also holds if it lacks nodes for an epoch."""
         is_closed = self.phase == "opening" and self._known.state.open_epoch is None
-        return self.is_ready or (is_closed and self._problem.endswith(_ADD_NODES))
+        return self.is_ready or (is_closed and self._blocker is _Blocker.NODES)
 
     @property
     def oldest(self) -> Open | None:
@@ -116,11 +127,12 @@ class Sequencer:
         self._accepted = Producers(self._producers.states(), self._producers.open.values())
         self.next_offset = self.released
         self._enter("opening")
-        while problem := self._why_not_open():
-            self._problem = problem
+        await self._await_contact()
+        while blocked := self._why_not_open():
+            self._blocker, self._problem = blocked[0], blocked[0].value.format(blocked[1])
             await self._commit()
             await self._loop.until(lambda: not self._why_not_open(), self._known.changed)
-        self._problem = ""
+        self._blocker, self._problem = None, ""
         if self._shall_end or self._state.ended:
             self._state = replace(self._state, ended=True)
             await self._commit()
@@ -144,15 +156,28 @@ class Sequencer:
         epochs = (*self._state.epochs[:-1], replace(epoch, end=self.released))
         self._state = replace(self._state, epochs=epochs)
 
-    def _why_not_open(self) -> str:
+    async def _await_contact(self) -> None:
+        """Wait briefly for silent nodes that the node set would have. A failover does not wait for its cause."""
+        host, known = self._host, self._known
+        deadline = min(self.began_ns.values()) + _CONTACT_NS
+        former = {epoch.sequencer for epoch in self._state.epochs[-1:]}
+        while self._loop.now < deadline:
+            choose = partial(known.log.placement, self._id, host.members, host.node)
+            expected = set(host.members) - host.disconnected() - former
+            if choose(host.up()) == choose(host.up() | expected):
+                return
+            await self._loop.sleep(MS)
+
+    def _why_not_open(self) -> tuple[_Blocker, int] | None:
+        """Return the blocker, and the number for its text."""
         host, known = self._host, self._known
         parents = filter(None, map(host.partitions.get, known.partition.parents))
         if waiting := [parent.number for parent in parents if not parent.state.ended]:
-            return f"partition {waiting[0]} must end first"
+            return _Blocker.PARENT, waiting[0]
         nodes, needed = known.log.candidates(host.members, host.node), known.log.replication.w
         if len(nodes) < needed and not self._shall_end:
-            return f"the log needs {needed} storage nodes{_ADD_NODES}"
-        return ""
+            return _Blocker.NODES, needed
+        return None
 
     async def _lead(self) -> None:
         """Open an epoch, and keep it until the settings or the members ask for another one."""

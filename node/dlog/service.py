@@ -88,6 +88,7 @@ class Dlog:
         """For each group with partitions: its applied index, and the term in which we lead (or 0)."""
         self._revisions: dict[int, int] = {}
         self._up: set[int] = set()
+        self._disconnected: set[int] = set()
 
     # ---- the turn -------------------------------------------------------------------------
 
@@ -119,6 +120,8 @@ class Dlog:
 
     def peer_lost(self, peer: NodeId) -> None:
         """See `Service`."""
+        self._disconnected.add(peer)
+        self._up = set()
         self.loop.lost(peer)
 
     def note_leaving(self, nodes: Nodes) -> None:
@@ -231,8 +234,14 @@ class Dlog:
 
     def up(self) -> set[int]:
         """See `Host`."""
-        self._up = self._up or {self.node, *self._raft.pulse.alive(self.loop.now)}
+        if not self._up:
+            self._up = {self.node, *self._raft.pulse.alive(self.loop.now)}
+            self._disconnected -= self._up
         return self._up
+
+    def disconnected(self) -> set[int]:
+        """See `Host`."""
+        return self._disconnected - self.up()
 
     def wall_ms(self) -> int:
         """See `Host`."""

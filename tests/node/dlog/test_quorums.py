@@ -64,3 +64,19 @@ def test_a_node_that_leaves_moves_only_its_own_keys():
         assert rendezvous(key, FIVE[:4]) == [node for node in rendezvous(key, FIVE) if node != 5]
     assert with_substitutes((1, 2, 3), (2, 3, 9)) == (2, 3, 9)
     assert with_substitutes((1, 2, 3), FIVE) == (1, 2, 3)
+
+
+@pytest.mark.parametrize("rule", RULES)
+def test_a_new_epoch_without_its_dead_nodes_survives_one_more_death(rule):
+    log = LogSpec("log", (), Replication(3, 2, 1, rule))
+    for partition, dead in product(range(8), [*combinations(FIVE[1:], 1), (2, 3)]):
+        up = set(FIVE) - set(dead)
+        placement = log.placement(partition, FIVE, 1, up)
+        assert set(placement.nodes) <= up
+        assert all(placement.can_seal(up - {node}) for node in up)
+
+
+@pytest.mark.parametrize("rule", RULES)
+def test_a_new_epoch_keeps_a_dead_node_if_there_is_no_spare_one(rule):
+    log = LogSpec("log", (), Replication(3, 2, 1, rule))
+    assert log.placement(0, FIVE[:3], 1, {1, 3}).nodes == FIVE[:3]
