@@ -58,6 +58,8 @@ class Member:
     """What the node writes when it begins to lead."""
     dlog_groups: int = 0
     """So many further groups are for the partitions of logs."""
+    life: int = field(default=0, kw_only=True)
+    """The number of this process (`node.lanes.lives`)."""
 
     def core_config(self, group: GroupId) -> CoreConfig:
         """Return the configuration of one group's core.
@@ -82,6 +84,7 @@ class Member:
             election_ns_min=self.election_ms_min * _NS_PER_MS,
             election_ns_max=self.election_ms_max * _NS_PER_MS,
             hold_bytes_max=self.hold_bytes_max,
+            life=self.life,
         )
 
 

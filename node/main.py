@@ -235,7 +235,7 @@ def _await_beginning(config: NodeConfig, log: Log) -> None:
 
 
 def _starts_before(data_dir: Path) -> int:
-    """Return how often the node was started before. Peers use this to ignore messages of older runs."""
+    """Return how often the node was started before. Only its status depends on this count."""
     path = data_dir / INCARNATION_FILE
     try:
         last = int(path.read_text(encoding="ascii"))
@@ -246,9 +246,7 @@ def _starts_before(data_dir: Path) -> int:
     if not 0 <= last < INCARNATION_MAX:
         raise StartError(
             NodeExit.DATA_DIR_UNUSABLE,
-            f"{path}: this is not a number of starts; restore the file, or write a number into it that is"
-            " surely too high, such as 1000000. With a lower number, running peers would ignore the"
-            " messages of this node",
+            f"{path}: this is not a number of starts; write a number into it, or delete the file",
         )
     return last
 

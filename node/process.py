@@ -41,6 +41,7 @@ from node.lanes.admin import AdminError, AdminLane
 from node.lanes.admission import CLIENTS_SHARE, PEERS_SHARE, Admission
 from node.lanes.clients import ClientLane
 from node.lanes.codec import Sender
+from node.lanes.lives import life_number
 from node.lanes.peers import PEER_LANES, PeerTransport, bind_router
 from node.lanes.tcp import CurveLanes
 from node.limits import (
@@ -104,6 +105,7 @@ class Start(msgspec.Struct, frozen=True):
     """What a node process gets at its start, in addition to its configuration."""
 
     incarnation: int
+    """How often the node was started, for its status. The count goes back with a restored directory."""
     lifeline_fd: int | None
     parent_pid: int | None
     disk: DiskFaults
@@ -121,6 +123,7 @@ class NodeProcess:
         self._config = config
         self._start = start
         self._started_ns = time.monotonic_ns()
+        self._life = life_number(time.time_ns())
         self._wake = wake
         self._stopping = False
         self._drain: Drain | None = None
@@ -165,7 +168,8 @@ class NodeProcess:
             self._engines = [EngineDirectory(config, group, say) for group in on_disk]
             self._dlog = DlogDirectory(config, start.disk.filesystem, self._store, wake)
             opening.callback(self._dlog.abort)
-            self._node = assemble(_member(config), stored_groups(recovered), self._ports())
+            member = _member(config, self._life)
+            self._node = assemble(member, stored_groups(recovered), self._ports())
             self._groups_in_turn = cycle(map(GroupId, range(config.groups + config.dlog_groups)))
             self._waiter = self._make_waiter()
             opening.callback(self._waiter.close)
@@ -176,7 +180,7 @@ class NodeProcess:
         def wall_ms() -> int:
             return (time.time_ns() + self._clock.offset_ns) // _NS_PER_MS
 
-        dlog = DlogPorts(self._dlog.storage, wall_ms, self._start.incarnation)
+        dlog = DlogPorts(self._dlog.storage, wall_ms, self._life)
         return Ports(
             self._clock,
             self._transport,
@@ -404,7 +408,7 @@ class NodeProcess:
 
     def _make_transport(self, opening: contextlib.ExitStack) -> PeerTransport:
         config = self._config
-        me = Sender(config.cluster_id_bytes, NodeId(config.node), self._start.incarnation)
+        me = Sender(config.cluster_id_bytes, NodeId(config.node), self._life)
         routers = {lane: self._lanes[lane] for lane in PEER_LANES}
         if not config.tcp_port:
             return PeerTransport(self._context, me, routers, config.endpoint)
@@ -522,7 +526,7 @@ def _monitor_name(peer: NodeId) -> str:
     return f"monitor {peer}"
 
 
-def _member(config: NodeConfig) -> Member:
+def _member(config: NodeConfig, life: int) -> Member:
     return Member(
         node=NodeId(config.node),
         voters=tuple(NodeId(voter) for voter in config.voters),
@@ -542,4 +546,5 @@ def _member(config: NodeConfig) -> Member:
         compression=CODECS[config.compression],
         noop=encode_noop(config.history_bytes_max, int(config.etcd)),
         dlog_groups=config.dlog_groups,
+        life=life,
     )

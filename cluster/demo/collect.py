@@ -39,7 +39,7 @@ class Collector:
     def __init__(self, run_dir: Path) -> None:
         """Subscribe to the cluster in `run_dir` and start collecting."""
         self._stream = FrameStream(run_dir)
-        self._newest: dict[tuple[int, int], WalSnapshot] = {}
+        self._newest: dict[tuple[int, int, int], WalSnapshot] = {}
         self._leaders: dict[int, int] = {}
         self._lock = threading.Lock()
         self._stopping = threading.Event()
@@ -53,7 +53,7 @@ class Collector:
                 snapshot = part.snapshot
                 if snapshot is None:
                     continue
-                self._newest[part.node, snapshot.incarnation] = snapshot.wal
+                self._newest[part.node, snapshot.pid, snapshot.incarnation] = snapshot.wal
                 group = snapshot.group(0)
                 if group is not None and group.role == "leader":
                     self._leaders[group.term] = part.node
@@ -67,7 +67,7 @@ class Collector:
         """Return the sums per node."""
         with self._lock:
             lives: dict[int, list[WalSnapshot]] = {}
-            for (node, _), snapshot in sorted(self._newest.items()):
+            for (node, *_), snapshot in sorted(self._newest.items()):
                 lives.setdefault(node, []).append(snapshot)
         return [
             NodeTotals(

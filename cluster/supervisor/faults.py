@@ -177,7 +177,7 @@ class Faults:
         for snapshot in self.operations.observer.snapshots():
             for number, strikes in snapshot.strikes:
                 if number == fault.number:
-                    fault.strikes[snapshot.node, snapshot.incarnation] = strikes
+                    fault.strikes[snapshot.node, snapshot.pid, snapshot.incarnation] = strikes
 
     def announced(self, fault: Running, course: Operation) -> Operation:
         """Run a course between two events: one names the fault, the other its proof."""

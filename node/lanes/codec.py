@@ -103,7 +103,7 @@ class WireError(ValueError):
 
 
 class Sender:
-    """The sender of a frame: cluster, node, and incarnation (number of its start).
+    """The sender of a frame: cluster, node, and incarnation (the number of its life, see `lives`).
 
     In a received frame, `number` is the frame's number in that incarnation; 0 if it has none.
     """
@@ -111,7 +111,7 @@ class Sender:
     __slots__ = ("cluster_id", "incarnation", "node", "number")
 
     def __init__(self, cluster_id: bytes, node: NodeId, incarnation: int, number: int = 0) -> None:
-        """Describe a sender. `incarnation` grows with every start of the node."""
+        """Describe a sender. `incarnation` differs between any two processes of the node."""
         assert len(cluster_id) == CLUSTER_ID_BYTES
         self.cluster_id = cluster_id
         self.node = node

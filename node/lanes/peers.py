@@ -8,7 +8,7 @@ The lanes are separate connections. So entries never delay a vote, and snapshots
 never block: a full queue drops the message and counts it, and Raft sends again. IMMEDIATE keeps a
 DEALER from queueing for a dead peer and delivering to its next incarnation. Frames of foreign
 clusters, of older incarnations, and those that were received before, are dropped and counted as
-well. A lane is one connection, which keeps order: what is not newer than the last frame came twice.
+well (see `lives`).
 A monitor on each control DEALER reports DISCONNECTED: over ipc the kernel closes a dead process's
 sockets at once.
 """
@@ -35,6 +35,7 @@ from node.lanes.codec import (
     encode_control,
 )
 from node.lanes.faulty import FaultyLinks
+from node.lanes.lives import Freshness, PeerLives
 from node.lanes.tcp import UnknownHostError
 from node.limits import (
     DRAIN_BYTES_MAX,
@@ -48,8 +49,6 @@ from node.raft.types import NO_NODE, Buffer, NodeId
 from node.sockets import Socket, receive_parts, send_parts
 
 _RECONNECT_MS = 10
-_FIRST_INCARNATION = 1
-"""The first incarnation. Frames of earlier ones are dropped."""
 PEERS_MAX: Final = 64
 """Nodes that may send to us: 15 members, and those that replaced each other in one change of the members."""
 PEER_LANES: Final[tuple[PeerLane, ...]] = get_args(PeerLane)
@@ -94,9 +93,9 @@ def bind_router(context: zmq.Context[Any], endpoint: str, frame_bytes_max: int) 
 
 
 class _Lane:
-    """One lane: where it receives, its connections to the peers, and the newest frame of each."""
+    """One lane: where it receives, and its connections to the peers."""
 
-    __slots__ = ("budget", "counters", "out", "router", "seen")
+    __slots__ = ("budget", "counters", "out", "router")
 
     def __init__(self, router: Socket, budget: int) -> None:
         """`budget`: bytes to read per turn."""
@@ -104,7 +103,6 @@ class _Lane:
         self.budget = budget
         self.counters = LaneCounters()
         self.out: dict[NodeId, Socket] = {}
-        self.seen: dict[NodeId, int] = {}
 
 
 def _lane_of(message: Message) -> PeerLane:
@@ -125,10 +123,12 @@ class PeerTransport:
         endpoint_of: Callable[[PeerLane, NodeId], str],
         *,
         credentials: Mapping[int, bytes | int] | None = None,
+        now_ns: Callable[[], int] = time.monotonic_ns,
     ) -> None:
         """Take the bound ROUTER of each lane. `endpoint_of` says where a peer listens.
 
-        `set_peers` opens the connections. `credentials` are options for their sockets.
+        `set_peers` opens the connections. `credentials` are options for their sockets. `now_ns` measures
+        for how long a peer has been silent.
         """
         self.dropped = 0
         """Messages that found a full queue."""
@@ -137,6 +137,7 @@ class PeerTransport:
         self.monitors: dict[Socket, NodeId] = {}
         self.faulty = FaultyLinks(FaultRules(me.node, time.monotonic_ns), self._send_frame_of)
         self._credentials = credentials or {}
+        self._now_ns = now_ns
         self._context = context
         self._me = me
         self._endpoint_of = endpoint_of
@@ -145,7 +146,7 @@ class PeerTransport:
             "data": _Lane(routers["data"], DRAIN_BYTES_MAX),
             "snapshot": _Lane(routers["snapshot"], DRAIN_BYTES_MAX),
         }
-        self._incarnations: dict[NodeId, int] = {}
+        self._lives = PeerLives()
         self._numbers = count(1)
 
     def counters(self, lane: PeerLane) -> LaneCounters:
@@ -163,10 +164,8 @@ class PeerTransport:
             del self.monitors[monitor]
             for lane in self._lanes.values():
                 lane.out.pop(peer).close(0)
-        for peer in [peer for peer in self._incarnations if peer not in peers]:
-            del self._incarnations[peer]
-            for lane in self._lanes.values():
-                lane.seen.pop(peer, None)
+        for peer in [peer for peer in self._lives.current if peer not in peers]:
+            del self._lives.current[peer]
         for peer in peers:
             if peer not in self._lanes["control"].out:
                 with contextlib.suppress(UnknownHostError):  # `send` tries again
@@ -245,15 +244,14 @@ class PeerTransport:
 
     def _decode(self, parts: Sequence[Buffer], name: PeerLane) -> list[Message]:
         """Decode a frame of one lane. A frame that is not valid is counted and gives no messages."""
-        lane = self._lanes[name]
-        counters = lane.counters
+        counters = self._lanes[name].counters
         try:
             sender, messages = decode_peer_frame(self._me.node, parts)
         except WireError:
             counters.malformed += 1
             return []
-        node, number = sender.node, sender.number
-        known = node in self._incarnations or len(self._incarnations) < PEERS_MAX
+        node, heard = sender.node, self._lives.current
+        known = node in heard or len(heard) < PEERS_MAX
         known &= node not in (NO_NODE, self._me.node)
         if sender.cluster_id != self._me.cluster_id or not known:
             counters.foreign += 1
@@ -261,20 +259,14 @@ class PeerTransport:
         if ({_lane_of(message) for message in messages} or {"control"}) != {name}:
             counters.malformed += 1  # the same number may be used on another lane
             return []
-        newest = self._incarnations.setdefault(node, _FIRST_INCARNATION)
-        if sender.incarnation < newest:
+        freshness = self._lives.admit(sender, name, self._now_ns())
+        if freshness is Freshness.FRESH:
+            return messages
+        if freshness is Freshness.STALE:
             counters.stale += 1
-            return []
-        if sender.incarnation > newest:
-            self._incarnations[node] = sender.incarnation
-            for each in self._lanes.values():
-                each.seen.pop(node, None)
-        if number:
-            if number <= lane.seen.get(node, 0):
-                counters.replayed += 1
-                return []
-            lane.seen[node] = number
-        return messages
+        else:
+            counters.replayed += 1
+        return []
 
     def _send_frame_of(self, message: Message, parts: Sequence[Buffer]) -> None:
         self._send(self._lanes[_lane_of(message)], message.to, parts)

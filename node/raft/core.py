@@ -91,7 +91,7 @@ class Core(Follower):
         self.shared_stalls = 0
         """How often our disk stalled as leader while the others' disks stalled too; we stay leader."""
         self._stall_counted = NO_INDEX
-        self._asks = PendingReads()
+        self._asks = PendingReads(life=config.life)
         """Reads for which we ask the leader. A leader has its own: `Leadership.reads`."""
         self._build = build
         self._preferred_at = NEVER

@@ -78,7 +78,7 @@ class Leadership:
         """Every other member, also learners."""
         self.set_membership(membership, Index(log.last_index + 1))
         self.uncommitted_bytes = log.bytes_after(commit)
-        self.reads = PendingReads()
+        self.reads = PendingReads(life=config.life)
         self.offer = QuiescenceOffer()
         self.transfer: Transfer | None = None
         """The running transfer of this leadership to another node."""
@@ -224,7 +224,7 @@ class Leadership:
         progress.received = max(progress.received, message.received)
         progress.full = message.full
         self.offer.take_answer(message)
-        if message.round > progress.round:
+        if progress.round < message.round <= self.reads.round:
             progress.round = message.round
             self.confirm_reads()
         # Half an interval, because replies do not arrive at exactly regular times.

@@ -8,6 +8,8 @@ may be too low before that (etcd#7331).
 
 A follower uses the same queue. Its rounds are questions to the leader (`ReadIndex`), which the leader
 handles like reads of its own. The follower serves its reads once it has applied the index in the answer.
+A follower may restart within one term while an answer is on its way. So each process counts its rounds from
+a number of its own, and ignores an answer to a round that it has not started.
 
 **A read may accept an older proof.** A round that started at a time *t* proves that the node knew every
 write that was acknowledged before *t*. So a read with `max_age_ns` needs no round of its own if the latest
@@ -32,9 +34,9 @@ class PendingReads:
 
     __slots__ = ("_proven_at", "_proven_index", "_rounds", "_waiting", "asked_at", "round")
 
-    def __init__(self) -> None:
-        """Start without reads, before the first round."""
-        self.round = 0
+    def __init__(self, *, life: int = 0) -> None:
+        """Start without reads. The first round is the one after `life` (`CoreConfig.life`)."""
+        self.round = life
         """Number of the latest round."""
         self.asked_at = NEVER
         """When a follower last sent its latest round to the leader."""
@@ -83,6 +85,8 @@ class PendingReads:
     def confirmed(self, quorum_round: int, index: Index = NO_INDEX) -> list[ReadGrant]:
         """Remove and return the reads whose round a quorum has answered, or the leader with `index`."""
         grants: list[ReadGrant] = []
+        if quorum_round > self.round:
+            return grants  # the answer is for another process of this node
         while self._rounds and self._rounds[0][0] <= quorum_round:
             _, self._proven_at, commit, contexts = self._rounds.popleft()
             self._proven_index = max(commit, index)

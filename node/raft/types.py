@@ -7,7 +7,7 @@ adds them.
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import Enum
 from typing import Final, NewType
 
@@ -174,6 +174,9 @@ class CoreConfig:
     uncommitted_bytes_max: int = 64 << 20
     hold_bytes_max: int = HOLD_BYTES_MAX
     """How much log all nodes keep for a voter that is behind. Beyond that it gets a snapshot."""
+    life: int = field(default=0, kw_only=True)
+    """The number of this process (`node.lanes.lives`). Read rounds are counted from it, so that an answer
+    to an earlier process confirms none of them."""
 
     def __post_init__(self) -> None:
         """Check that the timers do not contradict each other."""

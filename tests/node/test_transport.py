@@ -13,6 +13,7 @@ import zmq
 from msgspec import structs
 
 from node.lanes.codec import Sender, decode_peer_frame, encode_bulk, encode_control
+from node.lanes.lives import SUPERSEDED_NS
 from node.lanes.peers import PEER_LANES, PeerTransport, bind_router
 from node.limits import (
     DRAIN_CONTROL_BYTES_MAX,
@@ -43,8 +44,13 @@ class Rig:
             for lane in PEER_LANES
         }
         me = Sender(CLUSTER, ME, 4)
+        self.now = 0
         self.transport = PeerTransport(
-            self.context, me, self.routers, lambda lane, node: self.endpoint(node, lane)
+            self.context,
+            me,
+            self.routers,
+            lambda lane, node: self.endpoint(node, lane),
+            now_ns=lambda: self.now,
         )
         self.transport.set_peers([PEER, OTHER])
         self.control = self.transport.counters("control")
@@ -273,6 +279,24 @@ def test_frames_of_an_earlier_life_are_dropped_on_every_lane(rig):
     control.send(frame_of(beat(term=7), incarnation=7))
     assert rig.receive(4) == [beat(term=7)], "the same life goes on"
     assert (rig.total("stale") + rig.total("replayed"), rig.total("foreign")) == (2, 0)
+
+
+def test_a_peer_that_restarts_with_a_lower_number_is_heard_once_its_last_life_is_silent(rig):
+    """Its wall clock was set back."""
+    control = rig.dealer("control")
+    steps = [  # time since the last frame, life, number of the frame, whether it passes
+        (0, 7, 50, True),
+        (SUPERSEDED_NS - 1, 7, 51, True),
+        (SUPERSEDED_NS - 1, 6, 1, False),
+        (1, 6, 2, True),
+        (0, 6, 2, False),
+        (0, 6, 3, True),
+    ]
+    for count, (pause, life, number, passes) in enumerate(steps, 1):
+        rig.now += pause
+        control.send(frame_of(beat(), incarnation=life, number=number))
+        assert rig.receive(count) == [beat()] * passes, count
+    assert (rig.control.stale, rig.control.replayed) == (1, 1)
 
 
 def test_a_frame_of_no_life_is_stale_also_from_a_peer_that_was_never_heard(rig):

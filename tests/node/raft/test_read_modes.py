@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
+from msgspec import structs
 
 from node.raft.cause import Reason
 from node.raft.messages import Heartbeat, Message, ReadIndex, ReadIndexReply, TimeoutNow
@@ -70,6 +73,36 @@ def test_an_answer_to_an_older_question_proves_nothing_for_a_newer_read():
     assert [context for context, _, _ in granted(cluster, 2)] == [1]
 
 
+@pytest.mark.parametrize("next_life", [1_000, 9_000], ids=["clock set back", "later"])
+def test_an_answer_to_an_earlier_process_proves_nothing_after_a_restart(next_life):
+    cluster = elected(life=5_000)
+    (question,) = read(cluster, 2, 1)
+    cluster.deliver(question)
+    cluster.deliver(*cluster.between(1, 2, Heartbeat))
+    (late,) = cluster.deliver(*cluster.between(2, 1))
+    cluster.drop(kind=ReadIndexReply)
+    cluster.nodes[2].config = replace(cluster.nodes[2].config, life=next_life)
+    cluster.crash(2)
+    cluster.propose(1, "x")
+    cluster.run(60 * MS)
+    assert cluster.core(1).commit > late.index
+    read(cluster, 2, 2)
+    cluster.step(late)
+    assert granted(cluster, 2) == []
+    cluster.settle()
+    assert granted(cluster, 2) == [(2, cluster.core(1).commit, True)]
+
+
+def test_a_leader_ignores_an_answer_to_a_round_that_it_has_not_started():
+    cluster = elected(life=5_000)
+    read(cluster, 1, 1)
+    (reply,) = cluster.deliver(*cluster.between(1, 2, Heartbeat))
+    cluster.step(structs.replace(reply, round=9_000))
+    assert granted(cluster, 1) == []
+    cluster.step(reply)
+    assert granted(cluster, 1) == [(1, cluster.core(1).commit, True)]
+
+
 @pytest.mark.parametrize("lost", [ReadIndex, ReadIndexReply])
 def test_a_lost_question_or_answer_is_repeated(lost):
     cluster = elected()
@@ -86,13 +119,13 @@ def test_a_follower_without_a_leader_refuses():
     assert granted(cluster, 2) == [(1, 0, False)]
 
 
-def test_a_question_outlives_the_leader_that_it_was_sent_to():
+def test_a_follower_refuses_its_reads_when_it_loses_the_leader_that_it_asked():
+    """The refusal is definite, so the client asks again."""
     cluster = elected()
     cluster.isolate(1)
     read(cluster, 2, 1)
     cluster.run(1_000 * MS)
-    (answer,) = granted(cluster, 2)
-    assert answer == (1, 0, False) or answer[1] >= 2
+    assert granted(cluster, 2) == [(1, 0, False)]
 
 
 def test_a_read_wakes_a_quiescent_group_on_both_sides():

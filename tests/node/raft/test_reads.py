@@ -199,4 +199,7 @@ def test_confirming_a_round_confirms_all_before_it_in_order(quorum_round):
     for context in (1, 2):
         reads.add(ReadContext(context))
         reads.register(Index(context), 0)
+    while reads.round < quorum_round:
+        reads.start_round()
+    assert reads.confirmed(quorum_round + 1) == [], "that round has not started"
     assert [grant.context for grant in reads.confirmed(quorum_round)] == [1, 2]
