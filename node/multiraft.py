@@ -92,7 +92,7 @@ class Service(Protocol):
         """Note which nodes leave the cluster. They still run, also when they no longer vote."""
 
     def peer_lost(self, peer: NodeId) -> None:
-        """Note that a peer's process has died."""
+        """Note that the connection to a peer broke. Its process may still be alive."""
 
     def turn(self, now: int) -> None:
         """Do the work, after the groups have done theirs."""
@@ -205,7 +205,7 @@ class MultiRaft:
         return any(map(_has_backlog, self._awake.values()))
 
     def peer_lost(self, peer: NodeId, now: int, spread_ns: int) -> None:
-        """Handle the death of a peer's process: groups that follow it forget their leader."""
+        """Handle a broken connection, a sign of death but no proof: groups forget that peer as leader."""
         self.pulse.lost(peer, now)
         if self.service is not None:
             self.service.peer_lost(peer)

@@ -196,8 +196,10 @@ class GroupRuntime:
         self._next_context += 1
         context = ReadContext(self._next_context)
         self._reads[context] = request
-        lease = request.consistency is Consistency.LEASE
-        self.core.read(context, self.core.lease_ns if lease else request.max_age_ms * _NS_PER_MS)
+        if request.consistency is Consistency.LEASE:
+            self.core.read_by_lease(context)
+        else:
+            self.core.read(context, request.max_age_ms * _NS_PER_MS)
 
     def propose_gathered(self, now: int) -> None:
         """Build batches of about BATCH_BYTES_TARGET from the writes of this turn.

@@ -7,8 +7,9 @@
     message         [type number, group, term, the type's remaining fields …]
 
 `sender` stands in the envelope, `to` in the seal (0 where there is no message); an Append's
-`batches` field travels as their number. Anything malformed raises `WireError`: the transport drops
-and counts it.
+`batches` field travels as their number. A Heartbeat's last field, `lease`, is left out unless it is
+set, so that nodes without that field can read it. Anything malformed raises `WireError`: the
+transport drops and counts it.
 
 Raft trusts its voters' words, so a word that was changed on its way must not be taken for one: of
 the flips of one bit in a heartbeat, every fifth made another well-formed heartbeat, of another
@@ -42,7 +43,7 @@ from node.limits import (
     MESSAGES_PER_FRAME_MAX,
     PEER_ENVELOPE_BYTES_MAX,
 )
-from node.raft.messages import MESSAGE_TYPES, Append, Bulk, Message, Parcel, SnapshotPart
+from node.raft.messages import MESSAGE_TYPES, Append, Bulk, Heartbeat, Message, Parcel, SnapshotPart
 from node.raft.types import (
     NO_NODE,
     Batch,
@@ -225,9 +226,10 @@ def _check_lengths(count: int, body: Buffer) -> None:
 
 def encode_control(sender: Sender, messages: Sequence[Message], number: int = 0) -> bytes:
     """Encode messages for one peer (no Append) into one frame."""
-    bodies = [
-        (_NUMBERS[kind], *_TAKE[kind](message)) for message in messages for kind in (type(message),)
-    ]
+    bodies = []
+    for message in messages:
+        body = (_NUMBERS[type(message)], *_TAKE[type(message)](message))
+        bodies.append(body[:-1] if type(message) is Heartbeat and not message.lease else body)
     to = messages[0].to if messages else NO_NODE
     return seal(_pack(sender, bodies), to, number)
 
@@ -381,6 +383,8 @@ def _decode_message(sender: NodeId, to: NodeId, body: object, parts: Sequence[Bu
     if kind is None:
         raise WireError(f"message: type {body[0]} is unknown")
     types = _TYPES[kind]
+    if kind is Heartbeat and len(body) == len(types) - 1:
+        body.append(False)
     if len(body) != len(types):
         raise WireError(f"{kind.__name__}: {len(body)} fields")
     if list(map(type, body)) != types or min(body) < 0 or max(body) > _NUMBER_MAX:

@@ -17,7 +17,7 @@ class Reason(IntEnum):
     SILENCE = 2
     """The leader sent no heartbeat for an election timeout."""
     CONNECTION = 3
-    """The connection to the leader's process broke, because that process ended."""
+    """The connection to the leader's process broke, usually because that process ended."""
     LATER_TERM = 4
     """Another node had begun an election in a later term."""
     NO_QUORUM = 5

@@ -127,9 +127,9 @@ class Core(Follower):
 
     @property
     def lease_ns(self) -> int:
-        """How long after the start of a confirmed round no other node can have been elected (ns).
+        """How long after the start of a confirmed lease round no other node can have been elected (ns).
 
-        Its voters keep to this leader for an election timeout (`Voter._sticky`). A tenth is left for
+        Its voters keep to this leader for an election timeout (`Voter.promise`). A tenth is left for
         clocks that run at different rates. After an offer of the leadership, this may be wrong: 0.
         """
         if self.leadership is None or self.leadership.offered:
@@ -241,6 +241,13 @@ class Core(Follower):
         """
         reads = self._asks if self.leadership is None else self.leadership.reads
         reads.add(context, max_age_ns)
+
+    def read_by_lease(self, context: ReadContext) -> None:
+        """Request a linearizable read that needs no round of heartbeats while our lease lasts."""
+        if self.leadership is None or not self.lease_ns:
+            self.read(context)
+        else:
+            self.leadership.reads.add(context, self.lease_ns, lease=True)
 
     def step(self, message: Message, now: int) -> None:
         """Process a message from another node. Ignore it if the receiver or group is wrong.

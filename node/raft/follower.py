@@ -223,7 +223,8 @@ class Follower(Voter):
         self._follow(message.sender, now)
         self._commit_up_to(min(message.commit, self._verified))
         self.release_limit = Index(max(self.release_limit, min(message.release, self.commit)))
-        self.promise(now)
+        if message.lease:
+            self.promise(now)
         has_all = self.commit == message.commit == self._verified
         self.quiescent = message.quiesce and has_all and self._is_idle()
         head = self._head(message.sender)

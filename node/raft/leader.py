@@ -76,9 +76,9 @@ class Leadership:
         self._membership = membership
         self.progress: dict[NodeId, Progress] = {}
         """Every other member, also learners."""
+        self.reads = PendingReads(life=config.life)
         self.set_membership(membership, Index(log.last_index + 1))
         self.uncommitted_bytes = log.bytes_after(commit)
-        self.reads = PendingReads(life=config.life)
         self.offer = QuiescenceOffer()
         self.transfer: Transfer | None = None
         """The running transfer of this leadership to another node."""
@@ -103,6 +103,7 @@ class Leadership:
             if peer != self._config.node
         }
         self._membership = membership
+        self.reads.end_lease()  # new voters have promised nothing
 
     def caught_up(self) -> list[NodeId]:
         """Return the live peers that have been sent the whole log; at most a window is under way."""
@@ -337,8 +338,9 @@ class Leadership:
     def send_heartbeats(self, commit: Index, release: Index, now: int, *, quiesce: bool) -> None:
         """Send every follower a heartbeat. With `quiesce`, it offers to become quiescent."""
         self.heartbeat_at = self._next_beat(now)
+        lease = self.reads.wants_lease
         for peer in self.progress:
-            beat = Heartbeat(*self._head(peer), commit, self.reads.round, release, quiesce)
+            beat = Heartbeat(*self._head(peer), commit, self.reads.round, release, quiesce, lease)
             self._outbox.send_now.append(beat)
 
     def _next_beat(self, now: int) -> int:

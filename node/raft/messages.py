@@ -97,7 +97,8 @@ class Heartbeat(msgspec.Struct, frozen=True):
     `commit` is the leader's commit index; a follower uses it only as far as it has checked its log.
     `round` numbers read rounds (ReadIndex, thesis §6.4). `release`: as far as the leader knows, no
     voter needs entries up to this index, so nodes may compact their logs that far. `quiesce` offers
-    quiescence (see `node.raft.quiescence`).
+    quiescence (see `node.raft.quiescence`). `lease`: the leader will base a lease on the answer, so the
+    follower promises to elect nobody else for an election timeout (`Voter.promise`).
     """
 
     group: GroupId
@@ -108,6 +109,7 @@ class Heartbeat(msgspec.Struct, frozen=True):
     round: int
     release: Index = NO_INDEX
     quiesce: bool = False
+    lease: bool = False
 
 
 class HeartbeatReply(msgspec.Struct, frozen=True):

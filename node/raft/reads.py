@@ -18,6 +18,11 @@ confirmed round started so recently. Two modes use this:
 * Bounded staleness: the client chooses the age. The node measures it with its own clock alone.
 * Leases (thesis §6.4.1): the age is `Core.lease_ns`. Nobody else can be elected in this time, so the
   read is still linearizable. This is true only as long as the clocks of the nodes run at about the same rate.
+
+**Only a lease round gives a lease.** That is a round with a lease read. Until it is confirmed, every
+heartbeat asks the followers for a promise (`Heartbeat.lease`), which they keep even if their connection to
+the leader breaks. So a group without lease reads replaces a dead leader at once, and a group with them
+waits for the end of the lease.
 """
 
 from __future__ import annotations
@@ -32,7 +37,16 @@ from node.raft.types import NEVER, NO_INDEX, Index, ReadContext
 class PendingReads:
     """The pending reads of one node, oldest first. All times are in ns of one clock."""
 
-    __slots__ = ("_proven_at", "_proven_index", "_rounds", "_waiting", "asked_at", "round")
+    __slots__ = (
+        "_lease_round",
+        "_leased_at",
+        "_proven_at",
+        "_proven_index",
+        "_rounds",
+        "_waiting",
+        "asked_at",
+        "round",
+    )
 
     def __init__(self, *, life: int = 0) -> None:
         """Start without reads. The first round is the one after `life` (`CoreConfig.life`)."""
@@ -40,11 +54,16 @@ class PendingReads:
         """Number of the latest round."""
         self.asked_at = NEVER
         """When a follower last sent its latest round to the leader."""
-        self._waiting: list[tuple[ReadContext | ReadIndex, int]] = []
-        self._rounds: deque[tuple[int, int, Index, list[ReadContext | ReadIndex]]] = deque()
-        """Each unconfirmed round with reads: its number, when it started, the commit index, the reads."""
+        self._waiting: list[tuple[ReadContext | ReadIndex, int, bool]] = []
+        """Each read without a round: its context, the age that it accepts, whether it is a lease read."""
+        self._rounds: deque[tuple[int, int, Index, bool, list[ReadContext | ReadIndex]]] = deque()
+        """Each unconfirmed round with reads: number, start, commit index, whether a lease round, reads."""
         self._proven_at = NEVER
         self._proven_index = NO_INDEX
+        self._lease_round = 0
+        """The latest lease round, while it is not confirmed; else 0."""
+        self._leased_at = NEVER
+        """When the latest confirmed lease round started."""
 
     def __len__(self) -> int:
         """Return how many reads are pending."""
@@ -54,17 +73,31 @@ class PendingReads:
         """Tell whether any read is pending."""
         return bool(self._waiting or self._rounds)
 
-    def add(self, context: ReadContext | ReadIndex, max_age_ns: int = 0) -> None:
-        """Add a read. It may use a proof that is up to `max_age_ns` old, else it needs a new round."""
-        self._waiting.append((context, max_age_ns))
+    @property
+    def wants_lease(self) -> bool:
+        """Whether heartbeats must ask for a promise, because their answers may confirm a lease round."""
+        return bool(self._lease_round)
+
+    def end_lease(self) -> None:
+        """Make the next lease read wait for a new round."""
+        self._leased_at = NEVER
+
+    def add(
+        self, context: ReadContext | ReadIndex, max_age_ns: int = 0, *, lease: bool = False
+    ) -> None:
+        """Add a read. It may use a proof that is up to `max_age_ns` old, else it needs a new round.
+
+        With `lease`, only a lease round counts as a proof.
+        """
+        self._waiting.append((context, max_age_ns, lease))
 
     def take_proven(self, now: int, commit: Index = NO_INDEX) -> list[ReadGrant]:
         """Remove and return the new reads for which the latest confirmed round is recent enough."""
-        age = now - self._proven_at
-        proven = [context for context, max_age_ns in self._waiting if age < max_age_ns]
+        ages = now - self._proven_at, now - self._leased_at
+        proven = [context for context, age_max, lease in self._waiting if ages[lease] < age_max]
         if not proven:
             return []
-        self._waiting = [entry for entry in self._waiting if age >= entry[1]]
+        self._waiting = [entry for entry in self._waiting if ages[entry[2]] >= entry[1]]
         index = max(commit, self._proven_index)
         return [ReadGrant(context, index, True) for context in proven]
 
@@ -72,8 +105,11 @@ class PendingReads:
         """Assign all new reads to a new round that starts `now` at `commit`. Return True if there are any."""
         if not self._waiting:
             return False
-        contexts = [context for context, _ in self._waiting]
-        self._rounds.append((self.start_round(), now, commit, contexts))
+        contexts = [context for context, _, _ in self._waiting]
+        lease = any(lease for _, _, lease in self._waiting)
+        self._rounds.append((self.start_round(), now, commit, lease, contexts))
+        if lease:
+            self._lease_round = self.round
         self._waiting.clear()
         return True
 
@@ -88,7 +124,11 @@ class PendingReads:
         if quorum_round > self.round:
             return grants  # the answer is for another process of this node
         while self._rounds and self._rounds[0][0] <= quorum_round:
-            _, self._proven_at, commit, contexts = self._rounds.popleft()
+            number, self._proven_at, commit, lease, contexts = self._rounds.popleft()
+            if lease:
+                self._leased_at = self._proven_at
+            if number == self._lease_round:
+                self._lease_round = 0
             self._proven_index = max(commit, index)
             grants += [ReadGrant(context, self._proven_index, True) for context in contexts]
         return grants
@@ -96,7 +136,8 @@ class PendingReads:
     def abort(self) -> list[ReadGrant]:
         """Refuse all pending reads, because there is no leader or we are no longer it."""
         contexts = [context for *_, own in self._rounds for context in own]
-        contexts += [context for context, _ in self._waiting]
+        contexts += [context for context, _, _ in self._waiting]
+        self._lease_round = 0
         self._rounds.clear()
         self._waiting.clear()
         return [ReadGrant(context, NO_INDEX, False) for context in contexts]

@@ -107,24 +107,26 @@ class Voter(ABC):
     def promise(self, now: int) -> None:
         """Vote for no other node during an election timeout, because our leader's lease relies on it.
 
-        A node promises this with every answer to a heartbeat. The caller also lets it promise this when
-        it starts again: it may have answered a heartbeat just before it stopped.
+        A node promises this when it answers a heartbeat that asks for a lease. The caller also lets it
+        promise this when it starts again: it may have answered one just before it stopped. The node does
+        not campaign in this time either. Only the leader itself can end a promise early.
         """
         self._promised_until = now + self.config.election_ns_min
 
     # ---- changes of role -----------------------------------------------------------------
 
     def forget_leader(self, now: int, spread_ns: int) -> None:
-        """Forget a leader that is known to be dead, and campaign within `spread_ns` (etcd ForgetLeader).
+        """Forget a leader whose connection broke, and campaign within `spread_ns` (etcd ForgetLeader).
 
-        Does nothing unless we follow a leader. This is safe, because PreVote and the quorum still
-        decide.
+        Does nothing unless we follow a leader. The leader has probably died, but it may be alive. That is
+        safe for the log, because PreVote and the quorum still decide. It is safe for the leader's lease,
+        because a promise stays: the campaign waits for its end.
         """
         if self.role is not Role.FOLLOWER or self.leader == NO_NODE:
             return
-        at = now + forget_delay_ns(self.membership.voters, self.config.node, self.leader, spread_ns)
+        delay = forget_delay_ns(self.membership.voters, self.config.node, self.leader, spread_ns)
+        at = max(now, self._promised_until) + delay
         self._lose_leader(Reason.CONNECTION, now)
-        self._promised_until = NEVER
         self._election.at = at if self.quiescent else min(self._election.at, at)
         self.quiescent = False
 
@@ -204,10 +206,10 @@ class Voter(ABC):
 
     def _sticky(self, now: int) -> bool:
         """Tell whether a live leader is known or may exist. Then its followers do not vote for others."""
-        if self.role is Role.LEADER:
+        if self.role is Role.LEADER or now < self._promised_until:
             return True
         if self.leader == NO_NODE:
-            return now < self._promised_until
+            return False
         heard_at = self._heard_of(self.leader) if self.quiescent else self._heard_at
         return now - heard_at < self.timeouts.low
 

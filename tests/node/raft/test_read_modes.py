@@ -28,6 +28,11 @@ def read(cluster: Cluster, number: int, context: int, max_age_ns: int = 0) -> li
     return cluster.turn(number)
 
 
+def lease_read(cluster: Cluster, context: int) -> list[Message]:
+    cluster.core(1).read_by_lease(ReadContext(context))
+    return cluster.turn(1)
+
+
 def granted(cluster: Cluster, number: int) -> list[tuple[object, int, bool]]:
     node = cluster.nodes[number]
     taken: list[tuple[object, int, bool]] = [
@@ -166,14 +171,14 @@ def test_a_leader_with_a_lease_reads_at_once():
     cluster = elected()
     core = cluster.core(1)
     assert core.lease_ns < core.config.election_ns_min
-    assert len(read(cluster, 1, 1, core.lease_ns)) == 2
+    assert len(lease_read(cluster, 1)) == 2
     cluster.settle()
     granted(cluster, 1)
     cluster.now += core.lease_ns - 1
-    assert read(cluster, 1, 2, core.lease_ns) == []
+    assert lease_read(cluster, 2) == []
     assert granted(cluster, 1) == [(2, core.commit, True)]
     cluster.now += 1
-    assert len(read(cluster, 1, 3, core.lease_ns)) == 2
+    assert len(lease_read(cluster, 3)) == 2
 
 
 def test_a_leader_that_offered_its_leadership_has_no_lease():
@@ -196,7 +201,7 @@ def test_nobody_is_elected_during_a_lease_though_a_voter_restarts():
     cluster.isolate(3)
     cluster.now = cluster.core(3).next_deadline - MS
     core = cluster.core(1)
-    read(cluster, 1, 1, core.lease_ns)
+    lease_read(cluster, 1)
     cluster.settle()
     lease_end = cluster.now + core.lease_ns
     assert [ok for *_, ok in granted(cluster, 1)] == [True]
@@ -212,10 +217,76 @@ def test_nobody_is_elected_during_a_lease_though_a_voter_restarts():
     assert Role.LEADER in (cluster.core(2).role, cluster.core(3).role)
 
 
+def break_connections(cluster: Cluster) -> None:
+    """Cut node 1 off, and let the others notice it at once."""
+    cluster.isolate(1)
+    for number in (2, 3):
+        cluster.core(number).forget_leader(cluster.now, 30 * MS)
+
+
+def has_new_leader(cluster: Cluster) -> bool:
+    return Role.LEADER in (cluster.core(2).role, cluster.core(3).role)
+
+
+@pytest.mark.parametrize("state", ["awake", "quiescent", "first heartbeats lost", "restarted"])
+def test_a_broken_connection_elects_nobody_before_the_lease_has_ended(state):
+    """The leader may be alive. Node 2 is its successor, and node 3 has not heard of the lease."""
+    cluster = elected(quiescence=state == "quiescent", heartbeat_ns=10 * MS)
+    began = cluster.now
+    cluster.core(1).wake(began)
+    lease_read(cluster, 1)
+    if state == "first heartbeats lost":
+        cluster.drop(kind=Heartbeat)
+        cluster.run(10 * MS)
+    cluster.drop(to=3)
+    cluster.settle()
+    assert [ok for *_, ok in granted(cluster, 1)] == [True]
+    if state == "restarted":
+        cluster.crash(2)
+        cluster.core(2).promise(cluster.now)
+    cluster.run(90 * MS)
+    assert cluster.core(2).quiescent == (state == "quiescent")
+    break_connections(cluster)
+    cluster.run(began + cluster.core(1).config.election_ns_min - 1 - cluster.now)
+    assert not has_new_leader(cluster)
+    cluster.run(30 * MS)
+    assert has_new_leader(cluster)
+
+
+def test_without_lease_reads_a_broken_connection_elects_a_leader_at_once():
+    cluster = elected()
+    read(cluster, 1, 1)
+    cluster.settle()
+    assert [ok for *_, ok in granted(cluster, 1)] == [True]
+    break_connections(cluster)
+    cluster.run(MS)
+    assert has_new_leader(cluster)
+    lease_read(cluster, 2)
+    assert granted(cluster, 1) == [], "the round of a linearizable read gives no lease"
+
+
+def test_heartbeats_ask_for_a_promise_only_until_the_lease_round_is_confirmed():
+    cluster = elected()
+    assert [beat.lease for beat in lease_read(cluster, 1)] == [True, True]
+    cluster.settle()
+    assert [beat.lease for beat in read(cluster, 1, 2)] == [False, False]
+
+
+def test_a_change_of_the_voters_ends_the_lease():
+    cluster = elected()
+    lease_read(cluster, 1)
+    cluster.settle()
+    granted(cluster, 1)
+    cluster.core(1).change_voters((NodeId(1), NodeId(2)))
+    lease_read(cluster, 2)
+    assert granted(cluster, 1) == []
+
+
 def test_a_voter_that_learns_a_later_term_keeps_its_promise():
     """A late refusal from an old campaign raises the term, and the leader is forgotten."""
     cluster = elected()
     core = cluster.core(2)
+    lease_read(cluster, 1)
     cluster.settle()
     core._become_follower(type(core.term)(core.term + 1), cluster.now)
     assert core._sticky(cluster.now + core.config.election_ns_min - 60 * MS)

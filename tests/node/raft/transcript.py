@@ -188,7 +188,10 @@ class Transcript:
     def do_read(self, words: Sequence[str]) -> None:
         number = int(words[0])
         core, age = self.cluster.core(number), words[2] if len(words) > 2 else "0"
-        core.read(ReadContext(int(words[1])), core.lease_ns if age == "lease" else int(age) * MS)
+        if age == "lease":
+            core.read_by_lease(ReadContext(int(words[1])))
+        else:
+            core.read(ReadContext(int(words[1])), int(age) * MS)
         self._tell(number, self.cluster.turn(number))
 
     def do_transfer(self, words: Sequence[str]) -> None:
