@@ -243,6 +243,7 @@ _NODES_AND_DISKS: Final = (
         key="m",
         effect="it leaves the cluster for good: the others go on without its vote",
         counts="nodes removed",
+        options={"logs": None},
         asks=True,
     ),
     Action(
@@ -255,6 +256,7 @@ _NODES_AND_DISKS: Final = (
         key="n",
         effect="a new node gets the data and its vote; this one leaves for good",
         counts="nodes replaced",
+        options={"logs": None},
         asks=True,
     ),
     Action(

@@ -85,6 +85,7 @@ OPTIONS: Final[Mapping[str, Option]] = {
     "segment": Option("--segment", "N", "Number of the log segment. [the newest]", NUMBERS["segment"]),
     "offset": Option("--offset", "N", "Byte in the segment. [random]", NUMBERS["offset"]),
     "bit": Option("--bit", "N", "Bit in the byte, 0 to 7. [random]", NUMBERS["bit"]),
+    "logs": Option("--logs", "WORD", "If the change would stop a distributed log: protect refuses it, and stop lets it happen. [protect]", words=("protect", "stop")),
     "point": Option("POINT", "WORD", "A point of the write path.", words=WORDS["point"]),
     "effect": Option("ACTION", "WORD", "What happens there.", words=WORDS["effect"]),
 }  # fmt: skip

@@ -21,7 +21,9 @@ from dataclasses import replace
 from typing import Final
 
 from cluster.exits import CommandError, Exit
+from cluster.options import Options
 from cluster.spec import SPEC_FILE, ClusterSpec
+from cluster.supervisor.log_guard import check_logs
 from cluster.supervisor.operations import Operation, Operations
 from cluster.view.dlog import troubles
 from cluster.view.frames import ClusterFrame, Obstacle, ProcessState
@@ -54,8 +56,8 @@ class Members:
         self._retiring: dict[int, Operation] = {}
         operations.further |= {"remove": self.leave, "replace": self.replace}
         operations.checks |= {
-            "remove": lambda nodes: self._check(0, nodes),
-            "replace": lambda nodes: self._check(len(nodes), nodes),
+            "remove": lambda nodes, options: self._check_verb(0, nodes, options),
+            "replace": lambda nodes, options: self._check_verb(len(nodes), nodes, options),
         }
 
     # --- commands ---------------------------------------------------------------------
@@ -111,6 +113,13 @@ class Members:
             self._operations.begin(node)
         self._settled = False
         return new
+
+    def _check_verb(self, count: int, leaving: tuple[int, ...], options: Options) -> None:
+        """Check all nodes of `node remove` or `node replace` together, before anything is changed."""
+        self._check(count, leaving)
+        if options.get("logs") != "stop":
+            frame = self._operations.observer.newest_frame(os.getpid())
+            check_logs(frame, set(self.wanted), set(leaving), count)
 
     def _check(self, count: int, leaving: tuple[int, ...]) -> None:
         """Refuse a change that would leave no cluster, or too large a one."""

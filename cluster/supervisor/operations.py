@@ -20,6 +20,7 @@ from typing import Any, Final
 from cluster.actions import ACTIONS_BY_NAME, Action
 from cluster.exits import CommandError, Exit, exit_of_node
 from cluster.fault import with_peers
+from cluster.options import Options
 from cluster.paths import DATA_LOCK_FILE, FileLock
 from cluster.spec import KEEPERS_S, ClusterSpec
 from cluster.supervisor.events import EventLog
@@ -65,7 +66,7 @@ class Operations:
     events: EventLog
     further: dict[str, Callable[[int], Operation]] = field(default_factory=dict)
     """Verbs for one node that are carried out elsewhere (`cluster.supervisor.members`)."""
-    checks: dict[str, Callable[[tuple[int, ...]], None]] = field(default_factory=dict)
+    checks: dict[str, Callable[[tuple[int, ...], Options], None]] = field(default_factory=dict)
     """For some verbs, a check of all selected nodes together, before anything is done."""
     faults: Callable[[Action, tuple[int, ...], Wanted], Operation] = field(init=False)
     """Begins or heals a fault (`cluster.supervisor.faults`)."""
@@ -132,7 +133,7 @@ class Operations:
             text = f"{action}: {name} has damaged files; first: raftdeck file heal {name}"
             raise CommandError(Exit.FAILED, text)
         if action in self.checks:
-            self.checks[action](tuple(chosen))
+            self.checks[action](tuple(chosen), options)
         busy.update(chosen)
         try:
             with self.events.credited(chosen, wanted.step):

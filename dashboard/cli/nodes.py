@@ -59,7 +59,9 @@ def _command(action: Action) -> Verb:
         options = action.checked({name: text for name, text in given.items() if text is not None})
         found = attach(cluster)
         if action.name in ("remove", "replace"):
-            result = with_news(found, lambda own: own.act(action.name, selector, seed=seed))
+            result = with_news(
+                found, lambda own: own.act(action.name, selector, seed=seed, **options)
+            )
         else:
             result = found.act(action.name, selector, seed=seed, **options)
         print_result(result, as_json=as_json)

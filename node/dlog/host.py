@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import Protocol
 
 import msgspec
@@ -11,6 +11,7 @@ from node.dlog.catalog import LogSpec, Partition
 from node.dlog.epochs import PartitionState
 from node.dlog.loop import Loop, Signal
 from node.dlog.records import Nodes
+from node.dlog.status import NodeSet
 
 
 class Known(msgspec.Struct):
@@ -26,6 +27,17 @@ class Known(msgspec.Struct):
     def partition(self) -> Partition:
         """Its entry in the catalog."""
         return self.log.partitions[self.number]
+
+    def node_sets(self) -> Iterator[NodeSet]:
+        """Yield the node set of each epoch that is open or has records."""
+        how = self.log.replication
+        nodes_min = how.w + (not self.log.sequencer_stores)
+        for epoch in self.state.epochs:
+            if epoch.end is None or epoch.end > max(epoch.start, self.state.start):
+                yield NodeSet(
+                    self.log.name, epoch.placement.nodes, (how.n, how.w, how.r), how.copysets,
+                    how.scatter, epoch.end is None, nodes_min,
+                )  # fmt: skip
 
 
 class Host(Protocol):

@@ -109,7 +109,12 @@ class Sequencer:
 
     @property
     def problem(self) -> str:
-        """What holds it up."""
+        """Why it takes no records; empty if it does."""
+        if self.phase == "active" and not self._problem:
+            placement, up = self._state.epochs[-1].placement, self._host.up()
+            down = set(placement.nodes) - up
+            if down and not placement.can_write(up) and not self._can_renew():
+                return f"{Problem.NO_QUORUM}: {names(down)} down"
         return self._recovery.problem if self._recovery else self._problem
 
     def depose(self) -> None:
@@ -306,12 +311,16 @@ class Sequencer:
         self._release()
 
     def _avoid_dead_nodes(self) -> None:
-        """End the epoch if the living nodes can seal it, and can write in the next one."""
+        """End the epoch if the next one would work."""
+        is_young = self._loop.now < self.began_ns["active"] + SECOND // 2
+        if not is_young and self._can_renew():
+            self._host.end_term(self._id, self.term)
+
+    def _can_renew(self) -> bool:
+        """Tell whether the living nodes can seal this epoch, and can write in the next one."""
         host, up = self._host, self._host.up()
         better = self._known.log.placement(self._id, host.members, host.node, up)
-        is_young = self._loop.now < self.began_ns["active"] + SECOND // 2
-        if not is_young and self._state.epochs[-1].placement.can_seal(up) and better.can_write(up):
-            host.end_term(self._id, self.term)
+        return self._state.epochs[-1].placement.can_seal(up) and better.can_write(up)
 
     def _release(self) -> None:
         while self._window and self._window[0].has_quorum:

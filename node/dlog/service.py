@@ -10,7 +10,6 @@ import contextlib
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
-from itertools import islice
 from typing import Final, cast
 
 import msgspec
@@ -25,7 +24,7 @@ from node.dlog.records import Nodes
 from node.dlog.refusals import Problem, RefusalError
 from node.dlog.repair import Repair
 from node.dlog.sequencer import Sequencer
-from node.dlog.status import EPOCHS_MAX, ROWS_MAX, DlogSnapshot, PartitionSnapshot
+from node.dlog.status import EPOCHS_MAX, ROWS_MAX, DlogSnapshot, NodeSet, PartitionSnapshot
 from node.dlog.storage import Storage
 from node.kv import commands
 from node.kv.machine import KeyValueMachine
@@ -89,6 +88,8 @@ class Dlog:
         self._revisions: dict[int, int] = {}
         self._up: set[int] = set()
         self._disconnected: set[int] = set()
+        self._node_sets: tuple[NodeSet, ...] | None = None
+        """For the status. None after a change of the catalog or of an epoch."""
 
     # ---- the turn -------------------------------------------------------------------------
 
@@ -153,6 +154,7 @@ class Dlog:
         self._take_catalog(catalog)
 
     def _take_catalog(self, catalog: Catalog) -> None:
+        self._node_sets = None
         for log in catalog.logs:
             for number, partition in enumerate(log.partitions):
                 known = self.partitions.setdefault(partition.id, Known(log, number))
@@ -185,6 +187,8 @@ class Dlog:
         self._news.fire()
 
     def _take_state(self, known: Known, state: PartitionState) -> None:
+        if (state.epochs, state.start) != (known.state.epochs, known.state.start):
+            self._node_sets = None
         has_ended, known.state = state.ended and not known.state.ended, state
         if self.storage is not None:
             self.storage.follow(known.partition.id, state)
@@ -427,13 +431,16 @@ class Dlog:
             for partition, known in self.partitions.items()
             if self._raft.groups[self._group_of(partition)].core.leader in (0, self.node)
         )
+        if self._node_sets is None:
+            sets = {x._replace(log=""): x for known in everything for x in known.node_sets()}
+            self._node_sets = tuple(sets.values())
         stats = storage.log.stats()
         blocked = [n for n, x in self.sequencers.items() if x.phase == "sealing" and x.problem]
         needed = {node for known in everything for node in repair.silent(known)}
         for partition in blocked:
             needed.update(self.partitions[partition].state.epochs[-1].placement.nodes)
         return DlogSnapshot(
-            partitions=tuple(map(self._row, islice(shown, ROWS_MAX))),
+            partitions=tuple(map(self._row, sorted(shown, key=self._is_working)[:ROWS_MAX])),
             total=len(everything),
             copysets=tuple((+storage.copysets).most_common(ROWS_MAX)),
             stored_bytes=storage.live_bytes,
@@ -447,7 +454,13 @@ class Dlog:
             moving=tuple(x.partition.id for x in everything if repair.needs_former_members(x)),
             blocked=tuple(blocked),
             needed=tuple(sorted(needed)),
+            node_sets=self._node_sets,
         )
+
+    def _is_working(self, known: Known) -> bool:
+        """The status lists the other partitions first, so that its limit never hides a stopped one."""
+        sequencer = self.sequencers.get(known.partition.id)
+        return sequencer is not None and sequencer.is_ready and not sequencer.problem
 
     def _is_current(self) -> bool:
         """Tell whether the groups of the partitions have the same members as group 0, and are applied."""

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-from typing import Final, Literal
+from dataclasses import dataclass, field
+from typing import Final, Literal, NamedTuple
 
 from node.dlog.copysets import Rule
 from node.dlog.quorums import Placement, Replication
@@ -43,9 +43,29 @@ class PartitionSnapshot:
     @property
     def placement(self) -> Placement:
         """Where the newest epoch stores its records."""
-        return Placement(
-            Replication(*self.quorums, self.copysets, scatter=self.scatter), self.nodes
-        )
+        return _placement(self)
+
+
+class NodeSet(NamedTuple):
+    """Where some epochs store their records. `log` names one of the logs that have such an epoch."""
+
+    log: str
+    nodes: tuple[int, ...]
+    quorums: tuple[int, int, int]
+    copysets: Rule
+    scatter: int
+    is_open: bool
+    nodes_min: int
+    """The running nodes that the log needs for writes."""
+
+    @property
+    def placement(self) -> Placement:
+        """The same, with its methods."""
+        return _placement(self)
+
+
+def _placement(row: PartitionSnapshot | NodeSet) -> Placement:
+    return Placement(Replication(*row.quorums, row.copysets, scatter=row.scatter), row.nodes)
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,3 +96,5 @@ class DlogSnapshot:
     """The partitions that it leads and cannot seal."""
     needed: tuple[int, ...] = ()
     """The nodes that may have the only copy of a record that is `missing`, or in a `blocked` partition."""
+    node_sets: tuple[NodeSet, ...] = field(default=(), kw_only=True)
+    """The distinct node sets of all partitions, whoever leads them. A change of the members depends on them."""

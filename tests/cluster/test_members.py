@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import pytest
+
+from cluster.supervisor.log_guard import danger_to
 from cluster.view.voters import groups_with
+from node.dlog.status import NodeSet
 from node.status.metrics import GroupSnapshot
 
 
@@ -32,3 +36,31 @@ def test_a_frozen_leader_is_not_believed() -> None:
 def test_every_group_counts_for_itself() -> None:
     rows = {1: [row(5, 1, settled=True), row(2, 1, 2, settled=True, group=1)]}
     assert groups_with((1,), rows) == {0}
+
+
+def node_set(nodes=(1, 2, 3), w=2, *, is_open=True):
+    return NodeSet("orders", nodes, (len(nodes), w, 1), "partition", 1, is_open, w)
+
+
+@pytest.mark.parametrize(
+    ("stored", "dead", "leaving", "joining", "words"),
+    [
+        (node_set(), {2}, {2}, 1, ""),
+        (node_set(), {4, 5}, {4, 5}, 2, ""),
+        (node_set(), set(), {1, 2, 3}, 0, ""),
+        (node_set(), {2, 3}, {2, 3}, 2, "node start n2,n3"),
+        (node_set(), {2, 3}, {2}, 1, "dlog seal orders --accept-loss"),
+        (node_set(), {2, 3}, {5}, 1, "cannot be sealed without n2, n3"),
+        (node_set(w=1), {2}, {2}, 1, "cannot be sealed without n2"),
+        (node_set(), set(), {2, 3, 4, 5}, 0, "needs 2 running nodes"),
+        (node_set(w=3), {5}, {3, 4}, 0, "needs 3 running nodes"),
+        (node_set(w=3), {5}, {3, 4}, 2, ""),
+        (node_set(is_open=False), {2, 3}, {2, 3}, 2, ""),
+        (node_set((2, 3), is_open=False), {2, 3}, {2, 3}, 2, "only on n2, n3"),
+        (node_set((1, 8, 9)), set(), {5}, 1, ""),  # it waits for --accept-loss already
+    ],
+)
+def test_a_change_that_would_stop_a_log_is_refused(stored, dead, leaving, joining, words):
+    members = {1, 2, 3, 4, 5}
+    danger = danger_to(stored, members, members - dead, leaving, joining)
+    assert words in danger if words else not danger

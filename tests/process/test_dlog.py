@@ -360,5 +360,42 @@ def test_a_log_can_be_read_if_too_few_nodes_are_left_to_write(home):
     with launched(home) as (cluster, admin):
         admin.create("log")
         write(admin, numbered(0, 10))
-        cluster.node.remove("n2,n3")
+        with pytest.raises(CommandError, match=r"needs 2 running nodes.*raftdeck node add"):
+            cluster.node.remove("n2,n3")
+        cluster.node.remove("n2,n3", logs="stop")
         assert read(admin) == list(range(10))
+
+
+@long
+def test_dead_nodes_that_a_log_needs_leave_only_if_the_loss_is_accepted(home, capfd):
+    with launched(home, 5) as (cluster, admin):
+        admin.create("log")
+        write(admin, numbered(0, 10))
+        now = admin.seal("log")[0].now
+        cluster.wait_for(dlog.is_repaired, WAIT_S)
+        dead = ",".join(f"n{node}" for node in now.nodes if node != now.sequencer)
+        cluster.node.kill(dead)
+        cluster.wait_for(lambda x: "down" in "".join(dlog.troubles(x)), WAIT_S)
+        for verb in (cluster.node.remove, cluster.node.replace):
+            with pytest.raises(CommandError, match=f"log log would stop.*node start {dead}"):
+                verb(dead)
+        line = ["node", "replace", dead, "-c", cluster.spec.name]
+        assert (main(line), "--logs stop" in capfd.readouterr().err) == (6, True)
+        assert admin.members() == [1, 2, 3, 4, 5]
+        assert main([*line, "--logs", "stop"]) == 0
+        admin.seal("log", accept_loss=True)
+        write(admin, numbered(10, 11))
+        assert read(admin) == list(range(11))
+
+
+@long
+def test_a_log_survives_two_deaths_with_a_new_epoch_between_them(home):
+    with launched(home, 5) as (cluster, admin):
+        admin.create("log")
+        now = admin.describe("log")[0].now
+        victim = next(node for node in now.nodes if node != now.sequencer)
+        cluster.node.kill(victim)
+        now = admin.seal("log")[0].now
+        assert victim not in now.nodes
+        cluster.node.kill(now.sequencer)
+        write(admin, numbered(0, 1))

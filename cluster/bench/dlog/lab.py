@@ -84,7 +84,7 @@ def _round(settings: Settings, victims: list[int]) -> list[dict[str, Any]]:
         cluster.act("kill", selector)
         for node in victims:
             shutil.rmtree(cluster.spec.node_dir(node))
-        cluster.act("remove", selector)
+        cluster.act("remove", selector, logs="stop")
         return [
             {
                 "section": name,

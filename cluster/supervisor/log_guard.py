@@ -1,0 +1,61 @@
+"""Refuses a removal of nodes that would stop a distributed log, or lose its records.
+
+Every change of the members ends the open epochs. The next sequencer must then seal them, and a node that has
+left can never answer.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Set
+
+from cluster.exits import CommandError, Exit
+from cluster.view.dlog import reports
+from cluster.view.frames import ClusterFrame
+from node.dlog.copysets import with_substitutes
+from node.dlog.host import names
+from node.dlog.status import NodeSet
+
+
+def check_logs(frame: ClusterFrame, members: Set[int], leaving: Set[int], joining: int) -> None:
+    """Raise `CommandError` unless all logs continue after the change. A frozen node counts as alive."""
+    alive = {each.node for each in frame.nodes if each.process.state.alive}
+    every = list(reports(frame).values())
+    current = [report for report in every if report.members] or every
+    for node_set in (each for report in current for each in report.node_sets):
+        if danger := danger_to(node_set, members, alive, leaving, joining):
+            raise CommandError(
+                Exit.NO_QUORUM, f"{names(leaving)} cannot leave, and nothing was changed: {danger}"
+            )
+
+
+def danger_to(
+    node_set: NodeSet, members: Set[int], alive: Set[int], leaving: Set[int], joining: int
+) -> str:
+    """Say what the change would do to the epochs on a node set, and what to do instead; or nothing."""
+    log, placement, down = node_set.log, node_set.placement, members - alive
+    if not node_set.is_open:
+        for copyset in placement.copysets:
+            holders = set(with_substitutes(copyset, tuple(sorted(members))))
+            if holders <= down and holders & leaving:
+                return (
+                    f"log {log} would lose the records that are only on {names(holders)}."
+                    f" {_start(holders)} If the data is gone, repeat the command with --logs stop"
+                )
+        return ""
+    if (needed := down & set(placement.nodes)) and not placement.can_seal(alive):
+        return (
+            f"log {log} would stop, because its epoch cannot be sealed without {names(needed)}."
+            f" {_start(needed)} If the data is gone, repeat the command with --logs stop, and then run:"
+            f" raftdeck dlog seal {log} --accept-loss"
+        )
+    for before in (members, members & alive):
+        if len(before - leaving) + joining < node_set.nodes_min <= len(before):
+            return (
+                f"log {log} would stop, because it needs {node_set.nodes_min} running nodes. First run:"
+                " raftdeck node add. To give up its writes, repeat the command with --logs stop"
+            )
+    return ""
+
+
+def _start(nodes: Set[int]) -> str:
+    return f"First run: raftdeck node start {names(nodes).replace(' ', '')}."
