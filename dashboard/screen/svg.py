@@ -1,6 +1,7 @@
 """Writes a screen as an SVG picture that needs no other files.
 
-Every piece of text states its own length. So the columns are aligned in any fixed-width font.
+Every piece of text states its own length, so browsers align the columns in any fixed-width font. librsvg ignores
+that length and strips leading spaces, so the font size also matches the cells, and spaces are preserved.
 """
 
 from __future__ import annotations
@@ -20,9 +21,14 @@ from dashboard.presenter.text import Row, width_of
 from dashboard.screen.themes import BACKGROUNDS, style_of
 
 _FONTS: Final = "'DejaVu Sans Mono', Menlo, Consolas, 'Liberation Mono', monospace"
-_FORMAT: Final = re.sub(r"@font-face \{\{.*?\}\}\s*", "", CONSOLE_SVG_FORMAT, flags=re.DOTALL).replace(
-    "Fira Code, monospace", _FONTS
-)  # fmt: skip
+_FONT_PX: Final = 20.27
+"""Rich's cells are 12.2 px wide, and a character of these fonts advances by 0.602 of the font size."""
+_FORMAT: Final = (
+    re.sub(r"@font-face \{\{.*?\}\}\s*", "", CONSOLE_SVG_FORMAT, flags=re.DOTALL)
+    .replace("Fira Code, monospace", _FONTS)
+    .replace("{char_height}px", f"{_FONT_PX}px")
+    .replace('class="rich-terminal"', 'class="rich-terminal" xml:space="preserve"')
+)
 """Rich's own picture loads its font from another server."""
 
 

@@ -152,6 +152,17 @@ def picture_at(data_dir, path, *options):
     return " ".join(" ".join(root.itertext()).replace("\xa0", " ").split())
 
 
+def test_a_picture_keeps_its_columns_in_a_viewer_that_ignores_text_lengths(data_dir, tmp_path):
+    picture_at(data_dir, tmp_path / "a.svg")
+    text = (tmp_path / "a.svg").read_text(encoding="utf-8")
+    root = ElementTree.fromstring(text)
+    assert root.get("{http://www.w3.org/XML/1998/namespace}space") == "preserve"
+    piece = next(each for each in root.iter() if "FROZEN" in (each.text or ""))
+    font_px = float(text.partition("font-size: ")[2].partition("px")[0])
+    advance_px = font_px * 1233 / 2048  # of DejaVu Sans Mono and Menlo
+    assert float(piece.get("textLength")) / len(piece.text) == pytest.approx(advance_px, abs=0.01)
+
+
 def test_a_picture_shows_the_dashboard_at_a_moment_and_fetches_nothing(data_dir, tmp_path):
     path = tmp_path / "a.svg"
     end = picture_at(data_dir, path)
