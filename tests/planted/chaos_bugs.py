@@ -142,9 +142,14 @@ def tokens_are_not_checked() -> AbstractContextManager[object]:
     return patch.object(_Transaction, "_holds", lambda self, compare: True)
 
 
+def appends_before_recovery() -> AbstractContextManager[object]:
+    """A new sequencer accepts appends before it has found the end of the previous epoch."""
+    return dlog_bugs.planted("appends before recovery")
+
+
 BUGS: dict[str, raft_bugs.Planted] = {
     "crash-mid-compaction": history_is_not_saved,
-    "sequencer-gauntlet": lambda: dlog_bugs.planted("appends before recovery"),
+    "sequencer-gauntlet": appends_before_recovery,
     "lock-fencing": tokens_are_not_checked,
     "watch-gauntlet": late_watchers_skip_events,
     "amnesia-rejoin": damage_bugs.wiped_node_begins_anew,
