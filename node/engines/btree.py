@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Generator, Iterable, Iterator
+from contextlib import contextmanager
 from hashlib import sha256
 from pathlib import Path
 from typing import Final
@@ -56,8 +57,7 @@ class LmdbEngine(Engine[bytes]):
         """See `Engine.batch`."""
         before, size = _written_by_this_thread(), 0
         try:
-            self._reader.abort()  # LMDB cannot use a page again while a reader may see it
-            with self._env.begin(write=True) as writer:
+            with self._writer() as writer:
                 for key, value in changes:
                     size += len(key) + len(value or b"")
                     if value is None:
@@ -66,7 +66,6 @@ class LmdbEngine(Engine[bytes]):
                         writer.put(key, value)
                     else:
                         writer.put(_shortened(key), len(key).to_bytes(_LENGTH_BYTES) + key + value)
-            self._reader = self._env.begin()
         except lmdb.Error as error:
             raise self._failure(error) from None
         self._user_bytes += size
@@ -91,6 +90,16 @@ class LmdbEngine(Engine[bytes]):
     def close(self) -> None:
         """See `Engine.close`."""
         self._env.close()
+
+    @contextmanager
+    def _writer(self) -> Iterator[lmdb.Transaction[bytes]]:
+        """Run a write transaction. Reads continue after it, also if it fails."""
+        self._reader.abort()  # LMDB cannot use a page again while a reader may see it
+        try:
+            with self._env.begin(write=True) as writer:
+                yield writer
+        finally:
+            self._reader = self._env.begin()
 
     def _items(
         self, reader: lmdb.Transaction[bytes], start: bytes

@@ -9,20 +9,26 @@ The file `engine/GROUP.state` tells these cases apart:
     (other)     the files are removed, and the node rebuilds the engine from its snapshot and its log
 
 A node in power-loss mode does not write the boot id, so every kill is a power cut for its engine.
+
+A full disk is no error here. The engine keeps its batches in memory (`overflow`), and a state that cannot be
+written only means that the next start rebuilds the engine.
 """
 
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 import shutil
 import tempfile
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from importlib import import_module
 from pathlib import Path
 from typing import Final
 
 from node.config import DISK_ENGINES, NodeConfig
+from node.engines.ledger import LedgerEngine
+from node.engines.overflow import OverflowEngine, has_space, is_disk_full
 from node.engines.protocol import Engine, EngineError
 from node.identity import write_atomically
 
@@ -66,7 +72,7 @@ class EngineDirectory:
         try:
             if _text_of(self._path / _OWNER_FILE) != self._owner:
                 raise EngineError(f"{self._path}: it does not belong to this cluster and group")
-            self.engine = open_engine(self._name, self._path)
+            self.engine = self._with_overflow(open_engine(self._name, self._path))
         except EngineError as error:
             if self._name == "ledger":
                 self._path.rename(tempfile.mkdtemp(DAMAGED, f"{group}-", self._path.parent))
@@ -79,34 +85,83 @@ class EngineDirectory:
 
     def trust(self) -> None:
         """Note that the engine holds a complete state."""
-        write_atomically(self._state, self._in_use)
+        self._is_complete = True
+        if not self.engine.is_behind:
+            with self._unless_full():
+                self._write_state(self._in_use)
+
+    @contextlib.contextmanager
+    def incomplete(self) -> Iterator[None]:
+        """Let the next start remove the files if the process ends within this block. This needs no sync."""
+        with self._state.open("r+b", buffering=0) as file:
+            first, was_complete = file.read(1), self._is_complete
+            self._is_complete = False
+            os.pwrite(file.fileno(), b"?"[: len(first)], 0)
+            yield
+            self._is_complete = was_complete
+            if not self.engine.is_behind:
+                os.pwrite(file.fileno(), first, 0)
 
     def distrust(self) -> None:
         """Let the next start remove the files. This needs no free space."""
+        self._is_complete = False
         with self._state.open("w") as file:
             os.fsync(file.fileno())
 
     def clear(self, reason: str = "") -> None:
         """Replace `engine` by an empty one."""
         self.distrust()
-        with contextlib.suppress(EngineError):  # its files are removed anyway
+        with contextlib.suppress(EngineError, OSError):  # its files are removed anyway
             self.engine.close()
         self._begin_anew(reason)
 
     def close(self) -> None:
         """Sync and close the engine."""
-        self.engine.flush()
-        self.engine.close()
-        if self._state.read_text():
-            write_atomically(self._state, _CLOSED)
+        with self._unless_full():
+            with contextlib.closing(self.engine):
+                self.engine.flush()
+            if self._is_complete and not self.engine.is_behind:
+                self._write_state(_CLOSED)
+
+    def _write_state(self, text: str) -> None:
+        if not (self._path / _OWNER_FILE).exists():
+            write_atomically(self._path / _OWNER_FILE, self._owner)
+        write_atomically(self._state, text)
+
+    @contextlib.contextmanager
+    def _unless_full(self) -> Iterator[None]:
+        """Leave the block if the disk is full, and report that."""
+        try:
+            yield
+        except (EngineError, OSError) as error:
+            if not is_disk_full(error, self._path.parent):
+                raise
+            self._tell(f"engine {self._name}: the disk is full; the log has all data ({error})")
 
     def _begin_anew(self, reason: str) -> None:
         if reason:
             self._tell(f"engine {self._name} is rebuilt from snapshot and log: {reason}")
+        if self._name == "ledger":
+            self.engine = self._with_overflow(self._create())
+            return
+        self.engine = self._with_overflow(None)
+        with self._unless_full():
+            self.engine = self._with_overflow(self._create())
+
+    def _create(self) -> Engine[bytes]:
         if self._path.exists():
             shutil.rmtree(self._path)
-        self.engine = open_engine(self._name, self._path)
-        write_atomically(self._path / _OWNER_FILE, self._owner)
+        # LMDB maps a sparse file. Without space, that would end the process with SIGBUS.
+        if self._name != "ledger" and not has_space(self._path.parent):
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), str(self._path))
+        return open_engine(self._name, self._path)
+
+    def _with_overflow(self, engine: Engine[bytes] | None) -> Engine[bytes]:
+        """The ledger has its own backlog, because its proofs must cover the entries that wait."""
+        if isinstance(engine, LedgerEngine):
+            engine.keeps_backlog = True
+            return engine
+        return OverflowEngine(self._path.parent, engine, self._create)
 
 
 def _text_of(path: Path) -> str:

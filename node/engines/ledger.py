@@ -30,6 +30,7 @@ from node.engines.entries import (
 )
 from node.engines.memory import MemoryEngine
 from node.engines.merkle import BLOCK_LEAVES, MerkleTree, leaf_hash
+from node.engines.overflow import Backlog
 from node.engines.proofs import Proof, SignedHead
 from node.engines.protocol import Change, Engine, EngineError, EngineStats, Row
 from node.identity import write_atomically
@@ -108,10 +109,21 @@ class LedgerEngine(CheckedLedger, Engine[bytes]):
     def __init__(self, directory: Path) -> None:
         (directory / ENTRIES_FILE).touch(0o600)
         self._secret = _secret_in(directory.with_suffix(".key"))
+        self._unwritten: dict[int, Entry] = {}
+        """The entries of the backlog, by their place, in order."""
         super().__init__(directory)
         self._descriptor = os.open(self._path, os.O_RDWR | os.O_APPEND)
         os.ftruncate(self._descriptor, self.end)  # a kill may have left a part of a batch
         self._user_bytes, self._opened_end = 0, self.end
+        self._written_end = self.end
+        self.keeps_backlog = False
+        """Whether a batch waits in memory if the disk is full. Only for an owner whose log has it."""
+        self._backlog = Backlog(directory, self._append)
+
+    @property
+    def is_behind(self) -> bool:
+        """See `Engine.is_behind`."""
+        return bool(self._backlog.batches)
 
     def get(self, key: bytes) -> bytes | None:
         """See `Engine.get`."""
@@ -137,13 +149,35 @@ class LedgerEngine(CheckedLedger, Engine[bytes]):
         if not batch:
             return
         pieces[-3] = pack_prefix(size, is_last=True)
-        rest = memoryview(b"".join(pieces))
+        if self.keeps_backlog:
+            self._backlog.add(pieces, sum(map(len, pieces)))
+        else:
+            self._append(pieces)
+        if self.is_behind:
+            self._unwritten.update(_placed(pieces, self.end))
+        self._note(batch)
+
+    def _append(self, pieces: list[bytes]) -> None:
+        whole = b"".join(pieces)
+        rest = memoryview(whole)
         try:
             while rest:
                 rest = rest[os.write(self._descriptor, rest) :]
         except OSError as error:
+            os.ftruncate(self._descriptor, self._written_end)
             raise EngineError(f"{self._path}: {error.strerror}") from None
-        self._note(batch)
+        if self._unwritten:
+            for place, _ in _placed(pieces, self._written_end):
+                self._unwritten.pop(place, None)
+        self._written_end += len(whole)
+
+    def _entries(self, block: int, count: int) -> Iterator[Entry]:
+        first, written = block * BLOCK_LEAVES, self.tree.size - len(self._unwritten)
+        wanted = max(0, first - written), max(0, first + count - written)
+        unwritten = list(islice(self._unwritten.values(), *wanted))
+        if count > len(unwritten):
+            yield from super()._entries(block, count - len(unwritten))
+        yield from unwritten
 
     def snapshot(self) -> Generator[Row[bytes], None, None]:
         """Yield every entry. So a ledger that is rebuilt from a snapshot has the same root."""
@@ -163,19 +197,24 @@ class LedgerEngine(CheckedLedger, Engine[bytes]):
 
     def flush(self) -> None:
         """See `Engine.flush`."""
+        self._backlog.write()
         os.fdatasync(self._descriptor)
 
     def stats(self) -> EngineStats:
         """See `Engine.stats`."""
-        return EngineStats(self._user_bytes, self.end - self._opened_end)
+        return EngineStats(self._user_bytes, self._written_end - self._opened_end)
 
     def close(self) -> None:
-        """Close the file, and write the signed head."""
+        """Close the file, and write the signed head if the file has all its entries."""
         os.close(self._descriptor)
+        if self.is_behind:
+            return
         head = msgspec.json.encode(self.prove().head).decode()
         write_atomically(self._path.with_name(HEAD_FILE), head)
 
     def _entry_at(self, place: int) -> Entry:
+        if place in self._unwritten:
+            return self._unwritten[place]
         try:
             entry = unpack_entry(os.pread(self._descriptor, place & 0xFFFF_FFFF, place >> 32))
         except OSError as error:
@@ -184,6 +223,15 @@ class LedgerEngine(CheckedLedger, Engine[bytes]):
             offset = (place >> 32) - PREFIX.size
             raise EngineError(f"{self._path}: the entry at byte {offset} does not match its hash")
         return entry
+
+
+def _placed(pieces: list[bytes], offset: int) -> Iterator[tuple[int, Entry]]:
+    """Yield the place and entry of each prefix, leaf and hash in a batch that begins at `offset`."""
+    for leaf, link in zip(pieces[1::3], pieces[2::3], strict=True):
+        entry, size = unpack_entry(leaf + link), len(leaf) + HASH_BYTES
+        assert entry is not None
+        yield (offset + PREFIX.size) << 32 | size, entry
+        offset += PREFIX.size + size
 
 
 def read_head(path: Path) -> SignedHead:

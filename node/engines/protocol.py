@@ -35,6 +35,11 @@ class EngineStats(msgspec.Struct, frozen=True):
 class Engine(ABC, Generic[V]):
     """An ordered map. Keys are not empty. For one thread. Every method may raise `EngineError`."""
 
+    @property
+    def is_behind(self) -> bool:
+        """Whether the files lack batches, because the disk was full (`node.engines.overflow`)."""
+        return False
+
     def put(self, key: bytes, value: V) -> None:
         """Set one key."""
         self.batch([(key, value)])
