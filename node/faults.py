@@ -188,6 +188,11 @@ class DiskFaults:
             0 if self._cache is None else self._cache.unsynced_bytes,
         )
 
+    def write_back(self) -> None:
+        """Store what a lying disk has only cached. A clean stop calls this, because it cuts no power."""
+        if self._cache is not None and self._board.has_lied:
+            self._cache.write_back()
+
     def strikes(self) -> dict[int, int]:
         """Return how often each recent fault struck, by its number."""
         return {each.fault.number: each.bites for each in self._board.reports()}

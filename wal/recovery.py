@@ -144,7 +144,7 @@ def refuse_lost(found: Recovered, known_end: int) -> None:
     raise LostLogError(
         found.directory,
         f"the log ends at {position_text(found.end)}, and {known}: this is an older copy, or the end of"
-        " the log is gone",
+        " the log is gone, as after a power cut on a disk that lies about fsync",
     )
 
 

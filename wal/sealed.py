@@ -48,6 +48,14 @@ def read_sealed(fs: ReadFilesystem, directory: str) -> int | None:
         return None
     with closing(fs.open_read(path)) as file:
         content = file.pread(_BODY.size + _CRC.size + 1, 0)
+    if not content:
+        raise CorruptLogError(
+            directory,
+            0,
+            f"the disk lies about fsync, or has lost synced data ({SEALED_NAME} was synced and is empty),"
+            " so acknowledged entries may be missing. If a majority of the nodes runs, replace this one"
+            ' ("raftdeck node replace"); otherwise "raftdeck wal repair" keeps what is left',
+        )
     if len(content) == _BODY.size + _CRC.size:
         magic, version, end = _BODY.unpack_from(content)
         (stored,) = _CRC.unpack_from(content, _BODY.size)

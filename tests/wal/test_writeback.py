@@ -12,7 +12,7 @@ import pytest
 
 from tests.wal.disks import Killed, Rig, fails
 from tests.wal.support import IDENTITY, SMALL, batch, open_log, options, spans
-from wal import Log, OsFilesystem, PoisonedLogError, recover
+from wal import CorruptLogError, Log, OsFilesystem, PoisonedLogError, recover
 from wal.faults.draws import Stream
 from wal.faults.faults import Fault
 from wal.faults.power_cut import SECTOR_BYTES
@@ -250,3 +250,18 @@ def test_a_log_outlives_torn_cuts_one_after_another(tmp_path: Path, seed: int) -
         assert rig.cache is not None
         rig.cache.tear(draws.bits())
         rig.disk.owner_died()
+
+
+@pytest.mark.parametrize("is_written_back", [True, False])
+def test_a_lying_disk_keeps_a_stopped_log_unless_the_power_fails_first(wary, is_written_back):
+    log, _ = Log.open(wary.fs, wary.wal, IDENTITY, options(SMALL))
+    log.flush().wait()
+    wary.board.set(Fault("lie", 60_000))
+    assert log.seal_and_close()
+    assert wary.board.has_lied
+    if is_written_back:
+        wary.cache.write_back()
+        assert recover(wary.disk, wary.wal, IDENTITY).sealed
+    else:
+        with pytest.raises(CorruptLogError, match=r"the disk lies about fsync.*node replace"):
+            recover(wary.disk, wary.wal, IDENTITY)

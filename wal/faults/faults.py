@@ -147,6 +147,8 @@ class FaultBoard:
         """Strikes of all faults since the start."""
         self.bit_ns = -1
         """When a fault last struck, on the clock; -1: never."""
+        self.has_lied = False
+        """Whether any sync was skipped since the start."""
         self._clock = clock
         self._end = end
         self._tell = tell
@@ -242,7 +244,9 @@ class FaultBoard:
         """Tell whether the disk only pretends to sync."""
         with self._changed:
             lies = [each for each in self._standing if each.fault.kind == "lie"]
-        return any(self._bite(each, "sync", path) for each in lies)
+        skips = any(self._bite(each, "sync", path) for each in lies)
+        self.has_lied |= skips
+        return skips
 
     def freed(self, size: int) -> None:
         """Note that space was freed."""

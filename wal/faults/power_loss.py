@@ -307,6 +307,14 @@ class WriteBackFilesystem:
 
     # ---- the end ---------------------------------------------------------------------------
 
+    def write_back(self) -> None:
+        """Store everything that is unsynced, as a cache does in the end if the power stays on."""
+        with self._lock:
+            for directory in list(self._steps):
+                self.sync_dir(directory)
+            for inode in list(self._inodes.values()):
+                self.flush(inode)
+
     def power_off(self) -> AbstractContextManager[object]:
         """Stop all changes and new syncs of other threads, while the process ends."""
         return self._lock
