@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 
 from prometheus_client import Metric, generate_latest
 
+from cluster.view import dlog
 from cluster.view.frames import ClusterFrame, NodeFrame, ProcessState
 from node.lanes.peers import PEER_LANES
 from node.status.metrics import MetricSpec, NodeSnapshot, WalSnapshot, samples
@@ -52,6 +53,7 @@ VOTERS: Final = Family("raftdeck_group_voters", "gauge", "Nodes that vote in the
 NEEDED: Final = Family("raftdeck_group_quorum_voters", "gauge", "Voters that a decision needs.")
 ABLE: Final = Family("raftdeck_group_healthy_voters", "gauge", "Voters that are healthy.")
 FAULTS: Final = Family("raftdeck_faults", "gauge", "Faults that stand on purpose.")
+STOPPED: Final = Family("raftdeck_dlog_stopped_partitions", "gauge", "Partitions of distributed logs that take no records now.")
 SYNCS: Final = Family("raftdeck_wal_sync_duration_seconds", "histogram", "Time of a write to the log with its sync.")
 
 ETCD_HAS_LEADER: Final = Family("etcd_server_has_leader", "gauge", "1 if the node knows a leader.")
@@ -75,6 +77,8 @@ def own_points(frame: ClusterFrame) -> Iterator[Point]:
     """Yield the metrics under raftdeck's names."""
     frame = frame.slimmed(GROUPS_MAX)
     yield Point(FAULTS, {}, len(frame.faults))
+    if dlog.reports(frame):
+        yield Point(STOPPED, {}, len(dlog.stopped(frame)))
     for part in frame.nodes:
         yield from _of_node(part)
     known = (part.snapshot.groups for part in frame.nodes if part.snapshot is not None)

@@ -30,6 +30,7 @@ from cluster.view.frames import (
     Obstacle,
     ProcessState,
 )
+from cluster.view.progress import ProgressWatch
 from cluster.view.rates import HISTORY_MAX, Seen, rates_of, remember
 from node.lanes.admin import AdminPool, Reply
 from node.status.metrics import GroupSnapshot, NodeSnapshot, WalSnapshot
@@ -68,6 +69,7 @@ class Observer:
         """The newest instant for which the processes were checked."""
         self._states: dict[int, ProcessState] = {}
         self._vacancies = Vacancies()
+        self._progress = ProgressWatch()
         self._sequence = 0
         self.recording: bool | None = None
         self.faults: Callable[[], tuple[FaultTruth, ...]] = tuple
@@ -233,7 +235,8 @@ class Observer:
         at_s = self._at_ns(node) / 1e9
         if process.home.host:  # the difference between the clocks is an estimate, and it changes
             at_s = min(time.monotonic(), max(at_s, history[-1].at_s) if history else at_s)
-        if history and history[-1].snapshot.incarnation != snapshot.incarnation:
+        known = history[-1].snapshot if history else snapshot
+        if (known.pid, known.incarnation) != (snapshot.pid, snapshot.incarnation):
             history.clear()
         if not history:
             self._note_recovery(snapshot)
@@ -334,6 +337,7 @@ class Observer:
             recording=self.recording,
             faults=self.faults(),
         )
+        frame = self._progress.marked(frame, int(now * 1000))
         self._note_obstacles(frame, min(as_of_s, now))
         return frame
 
@@ -347,6 +351,9 @@ class Observer:
         self._noted_s = as_of_s
         for part in frame.nodes:
             obstacle, before = frame.obstacle(part.node), self._obstacles.pop(part.node, None)
+            was_stuck = part.fresh and before in (Obstacle.NO_PROGRESS, Obstacle.UNHEARD)
+            if was_stuck and obstacle is None and part.node not in frame.healthy():
+                obstacle = before  # it has only lost its leader
             if obstacle is not None:
                 self._obstacles[part.node] = obstacle
             if obstacle is before or not part.fresh:

@@ -79,11 +79,15 @@ class Publisher:
                 self._topics.discard(topic)
 
     def publish(self) -> None:
-        """Make and send a frame, if there is a subscriber or a recorder that needs it."""
+        """Make a frame, and send it to the subscribers and the recorder.
+
+        It is made without them too, because the observer finds stuck followers by comparing frames.
+        """
+        self._observer.recording = self._recorder is not None and self._recorder.works
+        frame = self._observer.frame(os.getpid())
         if not self.watched and self._recorder is None:
             return
-        self._observer.recording = self._recorder is not None and self._recorder.works
-        frame = self._observer.frame(os.getpid()).slimmed(STREAM_GROUPS_MAX)
+        frame = frame.slimmed(STREAM_GROUPS_MAX)
         document = frame.encode()
         if self.watched:
             stamp = FRAME_STAMP.pack(frame.sequence, frame.unix_ms)

@@ -8,9 +8,12 @@ from dataclasses import dataclass
 from typing import Final
 
 from cluster.exits import CommandError, Exit
+from cluster.view.dlog import stopped
 from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.tables import obstacles
 
 _TERM = re.compile(r"([a-z]+)(>=|=)([0-9]{1,3}|all)")
+_OF_HEALTH: Final = ("healthy", "caughtup")
 
 
 def _in_state(*states: ProcessState) -> Callable[[ClusterFrame], int]:
@@ -57,6 +60,10 @@ class _Condition:
         have, wanted = self.count(frame)
         return have >= wanted if self.relation == ">=" else have == wanted
 
+    def needs_logs(self, frame: ClusterFrame) -> bool:
+        """Tell whether this asks for the health of the whole cluster, which includes its distributed logs."""
+        return self.name in _OF_HEALTH and self.wanted in (None, len(frame.nodes))
+
 
 @dataclass(frozen=True, slots=True)
 class Conditions:
@@ -66,7 +73,10 @@ class Conditions:
 
     def __call__(self, frame: ClusterFrame) -> bool:
         """Tell whether a frame meets every condition."""
-        return all(term.holds(frame) for term in self.terms)
+        return all(term.holds(frame) for term in self.terms) and not self._stopped_logs(frame)
+
+    def _stopped_logs(self, frame: ClusterFrame) -> list[str]:
+        return stopped(frame) if any(term.needs_logs(frame) for term in self.terms) else []
 
     def missing(self, frame: ClusterFrame) -> str:
         """Describe the conditions that are not met."""
@@ -75,6 +85,10 @@ class Conditions:
             have, wanted = term.count(frame)
             if not term.holds(frame):
                 parts.append(f"{term.name} is {have}, wanted {term.relation}{wanted}")
+        if any(term.name in _OF_HEALTH and not term.holds(frame) for term in self.terms):
+            parts += obstacles(frame)
+        if logs := self._stopped_logs(frame):
+            parts.append(logs[0] + (f" (and {len(logs) - 1} more)" if logs[1:] else ""))
         return "; ".join(parts)
 
 

@@ -3,10 +3,19 @@
 from __future__ import annotations
 
 from collections import Counter
+from typing import Final
 
 from cluster.view.frames import ClusterFrame
 from node.dlog.records import Nodes
 from node.dlog.status import DlogSnapshot, PartitionSnapshot
+
+_PHASES: Final = {
+    "electing": "it has no sequencer",
+    "sealing": "its sequencer is sealing the last epoch",
+    "recovering": "its sequencer is recovering the last epoch",
+    "opening": "its sequencer is opening an epoch",
+}
+"""The phases in which a partition waits."""
 
 
 def reports(frame: ClusterFrame) -> dict[int, DlogSnapshot]:
@@ -39,6 +48,15 @@ def is_repaired(frame: ClusterFrame) -> bool:
         for copyset, records in copysets(frame).items()
         for node in found.keys() & copyset
     )
+
+
+def stopped(frame: ClusterFrame) -> list[str]:
+    """Say of each partition that takes no records now which one it is, and why."""
+    return [
+        f"log {row.log}, partition {row.number} is stopped: {row.problem or _PHASES[row.phase]}"
+        for row in partitions(frame)
+        if row.problem or row.phase in _PHASES
+    ]
 
 
 def troubles(frame: ClusterFrame) -> list[str]:

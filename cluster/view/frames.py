@@ -13,8 +13,9 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from enum import Enum
+from math import inf
 from typing import Any, Final, Literal
 
 import msgspec
@@ -71,6 +72,8 @@ class Obstacle(Enum):
     FAR_BEHIND = "far behind"
     DISK_FULL = "disk full"
     DISK_STALLED = "disk stalled"
+    NO_PROGRESS = "replication makes no progress"
+    UNHEARD = "not heard by the leader"
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,6 +116,8 @@ class NodeFrame:
     snapshot: NodeSnapshot | None = None
     snapshot_age_ms: int | None = None
     rates: NodeRates | None = None
+    stuck: tuple[int, ...] = field(default=(), kw_only=True)
+    """The groups whose leader waits for this follower in vain (`cluster.view.progress`)."""
 
     @property
     def fresh(self) -> bool:
@@ -126,6 +131,17 @@ class NodeFrame:
     def group(self, group: int = 0) -> GroupSnapshot | None:
         """Return the newest known state of a group on this node, whatever its age."""
         return None if self.snapshot is None else self.snapshot.group(group)
+
+    def silence_ms(self, peer: int) -> float | None:
+        """Return for how long this node had not heard a peer; infinity: never. None if unknown."""
+        for link in self.snapshot.links if self.snapshot else ():
+            if link.node == peer:
+                return inf if link.heard_ago_ns < 0 else link.heard_ago_ns / 1e6
+        return None
+
+    def misses(self, peer: int) -> bool:
+        """Tell whether this node has not heard a peer for `SILENT_MS`."""
+        return (self.silence_ms(peer) or 0) > SILENT_MS
 
 
 @dataclass(frozen=True, slots=True)
@@ -220,11 +236,15 @@ class ClusterFrame:
         return max(claims)[1] if claims else None
 
     def following(self, group: int = 0) -> tuple[int, ...]:
-        """Return the nodes that run, answer, and follow (or are) the leader in its term."""
+        """Return the nodes that run, answer, and follow (or are) the leader in its term.
+
+        A process counts only after the leader has heard it once.
+        """
         leader = self.leader(group)
         if leader is None:
             return ()
-        leading = self.node(leader).group(group)
+        lead = self.node(leader)
+        leading = lead.group(group)
         assert leading is not None
         return tuple(
             part.node
@@ -232,6 +252,7 @@ class ClusterFrame:
             if part.fresh
             and (state := part.group(group)) is not None
             and (state.leader, state.term) == (leader, leading.term)
+            and _has_heard(lead, part)
         )
 
     def present(self, group: int = 0) -> tuple[int, ...]:
@@ -256,14 +277,9 @@ class ClusterFrame:
         leader = self.leader(group)
         if leader is None:
             return fresh
-        own = self.node(leader).snapshot
-        assert own is not None
-        silent = {
-            link.node
-            for link in own.links
-            if link.heard_ago_ns < 0 or link.heard_ago_ns > SILENT_MS * 1_000_000
-        }
-        silent -= set(self.following(group))
+        lead = self.node(leader)
+        silent = {node for node in fresh if lead.misses(node)}
+        silent -= {node for node in self.following(group) if not self.node(node).stuck}
         return tuple(node for node in fresh if node not in silent)
 
     def voters(self, group: int = 0) -> tuple[int, ...]:
@@ -324,8 +340,13 @@ class ClusterFrame:
             return late
         if part.snapshot.wal.disk_full:
             return Obstacle.DISK_FULL
-        is_stalled = part.snapshot.wal.stalled_ns > STALLED_NS
-        return Obstacle.DISK_STALLED if is_stalled else None
+        if part.snapshot.wal.stalled_ns > STALLED_NS:
+            return Obstacle.DISK_STALLED
+        if not part.stuck:
+            return None
+        leader = self.leader(part.stuck[0])
+        is_unheard = leader is not None and self.node(leader).misses(node)
+        return Obstacle.UNHEARD if is_unheard else Obstacle.NO_PROGRESS
 
     def _late_peers(self, group: int) -> dict[int, Obstacle]:
         """Return the nodes that lack many entries of the leader's log."""
@@ -404,6 +425,15 @@ class ClusterFrame:
             return msgspec.convert(document, cls)
         except msgspec.ValidationError as error:
             raise FrameError(f"malformed frame: {error}") from None
+
+
+def _has_heard(lead: NodeFrame, part: NodeFrame) -> bool:
+    """Tell whether a leader has heard a node since that node's process began. True if unknown."""
+    silence_ms = lead.silence_ms(part.node)
+    if silence_ms is None or part.snapshot is None:
+        return True
+    uptime_ms = part.snapshot.uptime_ns / 1e6 + (part.snapshot_age_ms or 0)
+    return silence_ms + (lead.snapshot_age_ms or 0) <= uptime_ms
 
 
 def _slimmed(part: NodeFrame, kept: frozenset[int]) -> NodeFrame:

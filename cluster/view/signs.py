@@ -87,6 +87,8 @@ OBSTACLES: Final[Mapping[Obstacle, Standing]] = {
     Obstacle.FAR_BEHIND: Standing("⇣", "BEHIND", "warn"),
     Obstacle.DISK_FULL: Standing("", "DISK FULL", "warn"),
     Obstacle.DISK_STALLED: Standing("", "STALLED", "warn"),
+    Obstacle.NO_PROGRESS: Standing("", "STUCK", "warn"),
+    Obstacle.UNHEARD: Standing("", "UNHEARD", "warn"),
 }
 """Without a sign of its own, the node keeps that of its role."""
 FAULTS: Final = frozenset(

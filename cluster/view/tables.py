@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Final
 
-from cluster.view.frames import ClusterFrame, NodeFrame, ProcessState
+from cluster.view.frames import ClusterFrame, NodeFrame, Obstacle, ProcessState
 from cluster.view.signs import PROCESSES, ROLES, STARTING, UNKNOWN, ending
 from node.status.metrics import GroupSnapshot
 
@@ -59,7 +59,7 @@ def headline(frame: ClusterFrame, group: int = 0) -> str:
 def obstacles(frame: ClusterFrame) -> list[str]:
     """Say of each hindered node what keeps it from its work."""
     return [
-        f"n{part.node} {obstacle.value}{fetched(part)}"
+        f"n{part.node}{':' if obstacle is Obstacle.NO_PROGRESS else ''} {obstacle.value}{fetched(part)}"
         for part in frame.nodes
         if (obstacle := frame.obstacle(part.node)) is not None
     ]

@@ -60,7 +60,8 @@ def status(
     """Show every node: the state of its process, and its own report.
 
     This works without a leader. "–" means unknown. A role with "?" is the last one that a silent
-    node reported. --wait exits with 6 if the condition is not met in time.
+    node reported. --wait exits with 6 if the condition is not met in time. While a distributed log
+    is stopped, healthy=all and caughtup=all are not met.
     """
     if watch:
         _watch(cluster, group, **options)
@@ -80,7 +81,7 @@ def status(
     if not 0 <= group < frame.groups:
         raise CommandError(Exit.USAGE, f"no group {group}; there are 0 to {frame.groups - 1}")
     if options["as_json"]:
-        print_json(frame.encode() | {"leader": frame.leader(group)})
+        print_json(frame.encode() | _verdicts(frame, group))
     else:
         from cluster.view.dlog import troubles
         from cluster.view.tables import headline, status_table
@@ -93,6 +94,19 @@ def status(
                 note(f"fault: {fault.text} ({fault.left_ms / 1000:.1f} s left)")
     if problem is not None:
         raise problem
+
+
+def _verdicts(frame: ClusterFrame, group: int) -> dict[str, Any]:
+    """Return what the JSON document has beside the frame."""
+    from cluster.view.dlog import stopped
+
+    found = ((part.node, frame.obstacle(part.node, group)) for part in frame.nodes)
+    return {
+        "leader": frame.leader(group),
+        "healthy": frame.healthy(group),
+        "obstacles": [{"node": node, "reason": why.value} for node, why in found if why],
+        "stopped_logs": stopped(frame),
+    }
 
 
 def _watch(

@@ -46,7 +46,7 @@ CATALOGUE: Final[tuple[MetricSpec, ...]] = (
         "process_uptime_ns", "gauge", "Time since the process started.", "node", "uptime_ns"
     ),
     MetricSpec(
-        "node_incarnation", "gauge", "A number that differs between two processes of a node.", "node", "incarnation"
+        "node_incarnation", "gauge", "How often the node was started from its data directory.", "node", "incarnation"
     ),
     MetricSpec(
         "loop_lag_p99_ns", "gauge", "Lateness of the turn loop, recent turns.", "node",

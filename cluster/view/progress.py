@@ -1,0 +1,109 @@
+"""Finds the followers that are stuck: the leader waits for them, and they make no progress. Pure.
+
+One frame cannot tell, because a follower under load always lacks some entries. So `ProgressWatch` compares
+frames. A wait continues across elections: if no Append arrives anywhere, no leader lasts for a second.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from dataclasses import replace
+from typing import Final, NamedTuple
+
+from cluster.view.frames import ClusterFrame, NodeFrame
+from node.raft.quorum import quorum_size
+from node.status.metrics import GroupSnapshot
+
+STUCK_MS: Final = 1_000
+"""A follower is stuck after this time without progress, and after two election timeouts of its leader.
+These are longer on a busy machine."""
+
+_Members = list[tuple[NodeFrame, GroupSnapshot]]
+
+
+class _Wait(NamedTuple):
+    """When a node last made progress, and its state at that time."""
+
+    since_ms: int
+    starts: int
+    term: int
+    match: int
+    commit: int
+
+
+class ProgressWatch:
+    """Remembers since when each follower has made no progress."""
+
+    def __init__(self) -> None:
+        self._waits: dict[tuple[int, int], _Wait] = {}
+        """By group and node. A node that does not answer begins again when it returns."""
+
+    def marked(self, frame: ClusterFrame, now_ms: int) -> ClusterFrame:
+        """Return the frame with `NodeFrame.stuck`. `now_ms` is the frame's time on a monotonic clock."""
+        groups: defaultdict[int, _Members] = defaultdict(list)
+        for part in frame.nodes:
+            for state in part.snapshot.groups if part.fresh and part.snapshot else ():
+                if not (state.quiescent and state.group):  # group 0 shows who is not heard
+                    groups[state.group].append((part, state))
+        before, self._waits = self._waits, {}
+        stuck: defaultdict[int, list[int]] = defaultdict(list)
+        for group, members in groups.items():
+            claims = [member for member in members if member[1].role == "leader"]
+            if not claims and len(members) < quorum_size(len(members[0][1].voters or frame.nodes)):
+                continue
+            lead, leading = max(claims or members, key=lambda x: (x[1].term, x[1].last))
+            for part, state in members:
+                match = _awaited_match(part, state, lead, leading)
+                if match is None:
+                    continue
+                ages = part.snapshot_age_ms or 0, lead.snapshot_age_ms or 0
+                now = _Wait(
+                    now_ms - min(ages), part.process.starts, state.term, match, state.commit
+                )
+                wait = before.get((group, part.node))
+                if wait is None or _has_moved(wait, now):
+                    if part is lead or (not claims and state.last >= leading.last):
+                        continue  # it lacks nothing, so it only keeps a wait of an earlier term
+                    wait = now
+                self._waits[group, part.node] = wait
+                # Only the time counts in which both nodes ran, as their statuses prove.
+                is_late = now_ms - max(ages) - wait.since_ms >= _limit_ms(lead)
+                follows = (state.leader, state.term) == (lead.node, leading.term)
+                if is_late and follows and claims and part is not lead:
+                    stuck[part.node].append(group)
+        if not stuck:
+            return frame
+        nodes = tuple(replace(part, stuck=tuple(stuck[part.node])) for part in frame.nodes)
+        return replace(frame, nodes=nodes)
+
+
+def _awaited_match(
+    part: NodeFrame, state: GroupSnapshot, lead: NodeFrame, leading: GroupSnapshot
+) -> int | None:
+    """Return the index that a node has confirmed to the leader; None if nobody waits for the node."""
+    if leading.role != "leader":
+        return 0
+    if part is lead:
+        return None if any(peer.match for peer in leading.peers) else 0
+    match = next((peer.match for peer in leading.peers if peer.node == part.node), None)
+    if match is None or lead.misses(part.node):
+        return match
+    assert part.snapshot is not None
+    is_writing = state.last > state.durable and part.snapshot.wal.stalled_ns > 0
+    return (
+        None if match >= leading.last or is_writing else match
+    )  # a slow disk has its own obstacle
+
+
+def _has_moved(before: _Wait, now: _Wait) -> bool:
+    """A new leader knows no match index yet, so the commit index shows the progress across terms."""
+    return (
+        now.match > before.match
+        or now.starts != before.starts
+        or (now.term != before.term and now.commit > before.commit)
+    )
+
+
+def _limit_ms(lead: NodeFrame) -> int:
+    assert lead.snapshot is not None
+    return max(STUCK_MS, 2 * lead.snapshot.election_timeout_ns // 1_000_000)
