@@ -153,6 +153,7 @@ def _run_guarded(
         log.abort()
         raise
     sealed = log.seal_and_close()
+    disk.write_back()
     guard.close(log.durable)
     if not sealed:
         failure = process.log_failure()
