@@ -77,13 +77,14 @@ def desk_of(healthy_frame):
     return make
 
 
-def test_without_a_subscriber_and_a_recorder_no_frame_is_made(desk_of):
+def test_without_a_subscriber_and_a_recorder_only_the_periodic_frame_is_made(desk_of):
+    """The observer needs it to find stuck followers."""
     publisher, _, watcher, events = desk_of()
     publisher.publish()
     events.add("killed", "n1 killed", cause="user")
     publisher.publish_events()
     publisher.close()
-    assert watcher.made == 0
+    assert watcher.made == 1
 
 
 def test_a_frame_is_made_once_for_subscribers_and_recorder(desk_of, healthy_frame):
