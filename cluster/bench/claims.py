@@ -66,19 +66,19 @@ class Table(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Measurement(msgspec.Struct, frozen=True):
-    """One command and the rows that it printed. `load`: the load average before it, and after it."""
+    """One command and the rows that it printed. `load`: the load average before it, and after it if known."""
 
     command: str
     date: str
     commit: str | None
     seconds: float
-    load: tuple[float, float]
+    load: tuple[float, float | None]
     machine: dict[str, Any]
     rows: list[dict[str, Any]]
 
 
 class Results(msgspec.Struct, frozen=True):
-    """A file of results. `runs` has the names of claims.toml."""
+    """A file of results. `runs` has the names of claims.toml and of scripts/performance.toml."""
 
     schema: Literal["raftdeck.claim-results/1"]
     runs: dict[str, Measurement]

@@ -44,11 +44,11 @@ of ten large hosts. Text in “quotation marks” is the document's own.
 `golang-github-coreos-bbolt-dev`. Without `--quick`, the stores and tables are larger, and there are more rounds.
 
 `--out` saves after each command. It keeps an earlier result, and says so, if the new run fails or fills fewer rows.
-In a checkout, the first command below renews the results that come with raftdeck, and this page. After a change to a
-rule, the second one is enough.
+In a checkout, the first command below renews the results that come with raftdeck. The second one writes this page
+and [the performance page](performance.md) from them; after a change to a rule, it is enough.
 
-    raftdeck claims --run --quick --out cluster/bench/claims.json --markdown docs/reference/claims.md  # not tested: minutes
-    raftdeck claims --markdown docs/reference/claims.md  # not tested: it changes the checkout
+    raftdeck claims --run --quick --out cluster/bench/claims.json    # not tested: it takes minutes
+    .venv/bin/python -m scripts.performance                          # not tested: it changes the checkout
 """
 
 
@@ -95,7 +95,7 @@ def as_text(found: Sequence[Finding], width: int) -> str:
     for origin in dict.fromkeys(f"{x.date}, commit {_commit(x)}, {_machine(x)}" for x in runs):
         lines += textwrap.wrap(f"Measured on {origin}.", width)
     if runs:
-        loads = [load for run in runs for load in run.load]
+        loads = [load for run in runs for load in run.load if load is not None]
         lines.append(f"The load average was {min(loads):.1f} to {max(loads):.1f}.")
     return "\n".join([*lines, f"{len(found)} claims: {tally(found)}."])
 
@@ -113,7 +113,7 @@ def as_markdown(found: Sequence[Finding]) -> str:
     lines += ["", "## The runs", "", "The load is the load average before and after the command.", ""]  # fmt: skip
     lines += _head("command", "date", "commit", "machine", "load", "seconds")
     for run in _runs(found).values():
-        load = "{:.1f}, {:.1f}".format(*run.load)
+        load = ", ".join(f"{load:.1f}" for load in run.load if load is not None)
         cells = run.date, _commit(run), _machine(run), load, f"{run.seconds:.0f}"
         lines.append(_line(f"`{run.command}`", *cells))
     return "\n".join(lines) + "\n"
@@ -130,6 +130,11 @@ def as_document(found: Sequence[Finding]) -> dict[str, Any]:
         for x in found
     ]
     return {"schema": "raftdeck.claims/2", "claims": claims}
+
+
+def origin(run: Measurement) -> str:
+    """Return when and where a command ran, as part of a sentence."""
+    return f"on {run.date} at commit {_commit(run)}, with {_machine(run)}; load average {run.load[0]:.1f} at the start"
 
 
 def _row(finding: Finding) -> str:

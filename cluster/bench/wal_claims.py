@@ -40,17 +40,12 @@ SEED4: Final[tuple[Claim4, ...]] = (
     Claim4("flush, no sync", 3_556, Variant("", "naive,commit=buffered"), 1),
     Claim4("sync, period 1", 107_601, Variant("", "naive"), 1),
     Claim4("sync, period 10", 63_919, Variant("", "naive,commit=buffered", "periods"), 10),
-    Claim4(
-        "overwriting batches of 31", 98_265,
-        Variant("", "naive,commit=buffered,prepare=recycle", "periods"), 31,
-    ),
-    Claim4(
-        "overwriting batches of 10", 101_750,
-        Variant("", "naive,commit=buffered,prepare=recycle", "periods"), 10,
-    ),
+    Claim4("overwriting batches of 31", 98_265, Variant("", "naive,prepare=recycle"), 1),
+    Claim4("overwriting batches of 10", 101_750, Variant("", "naive,prepare=recycle"), 1),
 )  # fmt: skip
-"""CWal's stream has its own buffer, so without a flush it writes every 8 KiB. Its batched mode syncs
-after a batch and overwrites the file from the start. Ours overwrites a reused segment."""
+"""CWal's stream has its own buffer, so without a flush it writes every 8 KiB. Its batched mode still syncs
+every entry, and starts again at the top of the file after each batch. Our log overwrites a recycled segment
+instead, so the batch size makes no difference here; `bench cwal` runs the mode itself."""
 
 SYNC_INCREASE_CLAIMED: Final = 0.35
 """CWal's article: fsync "causes a 35 % increase in time"."""

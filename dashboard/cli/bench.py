@@ -387,9 +387,10 @@ def peers_command(
 
 @verb("sim", example="raftdeck bench sim --quick")
 @click.option("--quick", is_flag=True, help="100 seeds a round, 3 rounds: about three minutes.")
+@rounds_option
 @on_option("the seeds")
 @json_option
-def sim_command(quick: bool, on: str, *, as_json: bool) -> int:
+def sim_command(quick: bool, on: str, *, rounds: int | None, as_json: bool) -> int:
     """Measure how many simulated clusters a core runs per minute.
 
     Each cluster has five nodes, runs for eight virtual seconds, and gets at least 60 operations and
@@ -397,7 +398,8 @@ def sim_command(quick: bool, on: str, *, as_json: bool) -> int:
     """
     from cluster.bench.sim import Settings, sim, table
 
-    report = sim(replace(Settings(100, 3) if quick else Settings(), on=on), note)
+    settings = Settings(100, 3) if quick else Settings()
+    report = sim(replace(settings, on=on, rounds=rounds or settings.rounds), note)
     return _conclude(report, table(report), as_json=as_json)
 
 

@@ -2,21 +2,15 @@
 
 from __future__ import annotations
 
-import contextlib
 import shutil
-from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from cluster.exits import CommandError, Exit
 from dashboard.cli.bench import data_option, new_file, scratch
 from dashboard.cli.support import json_option, note, print_json, verb
-
-if TYPE_CHECKING:
-    from cluster.bench.claims import Measurement
-    from dashboard.cli.claims_run import Runner
 
 _FILE = click.Path(path_type=Path, dir_okay=False)
 
@@ -57,7 +51,7 @@ def claims_command(
     """
     from cluster.bench import claims, claims_page
     from cluster.bench.report import commit
-    from dashboard.cli.claims_run import Runner
+    from dashboard.cli.claims_run import Runner, measure_all, write_whole
 
     every = claims.table().claim
     chosen = [claim for claim in every if source.lower() in claim.source.lower()]
@@ -73,10 +67,10 @@ def claims_command(
     failures: dict[str, str] = {}
     if run:
         stored = claims.read_results(out) if out and out.exists() else {}
-        names = list(dict.fromkeys(claim.run for claim in chosen if claim.run))
+        wanted = {claim.run: claims.table().run[claim.run] for claim in chosen if claim.run}
         with scratch(given["data"]) as directory:
             runner = Runner(directory, commit(), given["quick"], note)
-            runs, failures = _measure(runner, names, stored, out)
+            runs, failures = measure_all(runner, wanted, stored, out)
     else:
         runs = stored = claims.read_results(given["results"] or claims.SHIPPED)
     found = claims.findings(chosen, runs, failures)
@@ -87,48 +81,6 @@ def claims_command(
         width = min(110, max(60, shutil.get_terminal_size().columns))
         click.echo(claims_page.as_text(shown, width))
     if markdown:
-        _write(markdown, claims_page.as_markdown(claims.findings(every, stored, {})).encode())
+        write_whole(markdown, claims_page.as_markdown(claims.findings(every, stored, {})).encode())
     is_complete = all(finding.verdict is not claims.Verdict.NOT_MEASURED for finding in found)
     return Exit.HELD if is_complete else Exit.UNKNOWN
-
-
-def _measure(
-    runner: Runner, names: Sequence[str], stored: dict[str, Measurement], out: Path | None
-) -> tuple[dict[str, Measurement], dict[str, str]]:
-    """Return the new measurements, and the reasons of the failed ones. Add the good ones to `stored` and `out`."""
-    from cluster.bench.claims import encode_results, table
-    from dashboard.cli.claims_run import lost_claims
-
-    runs, failures = {}, {}
-    for number, name in enumerate(names, 1):
-        note(f"[{number}/{len(names)}] {name}")
-        try:
-            runs[name] = runner.measure(table().run[name])
-        except CommandError as error:
-            failures[name] = str(error)
-            kept = f" {out} keeps the earlier result." if name in stored else ""
-            note(f"  not measured: {error}{kept}")
-            continue
-        if name in stored and (lost := lost_claims(name, stored[name], runs[name])):
-            note(f"  {out} keeps the earlier result, because this run lacks: {', '.join(lost)}")
-            continue
-        stored[name] = runs[name]
-        if out:
-            _write(out, encode_results(stored))
-    return runs, failures
-
-
-def _write(path: Path, content: bytes) -> None:
-    """Replace a file in one step, so that a full disk or Ctrl-C leaves the old one."""
-    draft = path.with_name(f".{path.name}.new")
-    try:
-        if path.exists() and not path.is_file():
-            path.write_bytes(content)  # a pipe or a device must stay what it is
-        else:
-            draft.write_bytes(content)
-            draft.replace(path)
-    except OSError as error:
-        raise CommandError(Exit.UNFIT, f"{path}: {error.strerror}") from None
-    finally:
-        with contextlib.suppress(OSError):  # it is gone after a success
-            draft.unlink()

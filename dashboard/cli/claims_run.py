@@ -1,7 +1,8 @@
-"""`raftdeck claims --run`: runs each command of claims.toml once, and keeps the rows that it prints."""
+"""Runs each command once, and keeps the rows that it prints: for `claims --run` and scripts/performance.py."""
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import subprocess
@@ -9,13 +10,13 @@ import sys
 import tempfile
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
 
-from cluster.bench.claims import Measurement, Run, Verdict, judge, rows_of, table
+from cluster.bench.claims import Measurement, Run, Verdict, encode_results, judge, rows_of, table
 from cluster.bench.report import machine
 from cluster.exits import CommandError, Exit
 from cluster.supervisor.processes import module_environment
@@ -24,6 +25,8 @@ PROGRAM: Final = (sys.executable, "-P", "-m", "dashboard.cli.main")
 COMMAND_S_MAX: Final = 3_600.0
 """The longest command takes ten minutes on a quiet machine."""
 CLEAN_UP_S_MAX: Final = 60.0
+_WITHOUT_FILES: Final = ("sim", "check")
+"""Benches that have no `--data`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,7 +54,8 @@ class Runner:
         command = " ".join(("raftdeck", *words))
         self.say(f"  $ {command}")
         facts, began = machine(self.directory), time.monotonic()
-        where = [] if words[0] == "test" else ["--data", str(self.directory)]
+        has_data = words[0] != "test" and words[1] not in _WITHOUT_FILES
+        where = ["--data", str(self.directory)] if has_data else []
         code, output, last_line = self._call([*words, *where, "--json"])
         try:
             document = json.loads(output)
@@ -107,3 +111,44 @@ def lost_claims(name: str, old: Measurement, new: Measurement) -> list[str]:
         and judge(claim, new).verdict is Verdict.NOT_MEASURED
         and judge(claim, old).verdict is not Verdict.NOT_MEASURED
     ]
+
+
+def measure_all(
+    runner: Runner, wanted: Mapping[str, Run], stored: dict[str, Measurement], out: Path | None
+) -> tuple[dict[str, Measurement], dict[str, str]]:
+    """Return the new measurements, and the reasons of the failed ones. Add the good ones to `stored` and `out`."""
+    runs, failures = {}, {}
+    for number, (name, run) in enumerate(wanted.items(), 1):
+        runner.say(f"[{number}/{len(wanted)}] {name}")
+        try:
+            runs[name] = runner.measure(run)
+        except CommandError as error:
+            failures[name] = str(error)
+            kept = f" {out} keeps the earlier result." if name in stored else ""
+            runner.say(f"  not measured: {error}{kept}")
+            continue
+        if name in stored and (lost := lost_claims(name, stored[name], runs[name])):
+            runner.say(
+                f"  {out} keeps the earlier result, because this run lacks: {', '.join(lost)}"
+            )
+            continue
+        stored[name] = runs[name]
+        if out:
+            write_whole(out, encode_results(stored))
+    return runs, failures
+
+
+def write_whole(path: Path, content: bytes) -> None:
+    """Replace a file in one step, so that a full disk or Ctrl-C leaves the old one."""
+    draft = path.with_name(f".{path.name}.new")
+    try:
+        if path.exists() and not path.is_file():
+            path.write_bytes(content)  # a pipe or a device must stay what it is
+        else:
+            draft.write_bytes(content)
+            draft.replace(path)
+    except OSError as error:
+        raise CommandError(Exit.UNFIT, f"{path}: {error.strerror}") from None
+    finally:
+        with contextlib.suppress(OSError):  # it is gone after a success
+            draft.unlink()
