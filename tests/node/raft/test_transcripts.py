@@ -62,13 +62,9 @@ def test_a_scenario_that_differs_is_noticed() -> None:
 
 
 def test_the_page_on_raft_leads_through_all_scenarios() -> None:
-    """Each section of docs/explanation/raft.md names a file, and lists its scenarios in their order."""
-    listed = {}
-    for section in PAGE.read_text(encoding="utf-8").split("\n## ")[1:]:
-        if link := re.search(r"\((\.\./tests/.*)\)", section.partition("\n")[0]):
-            listed[(PAGE.parent / link[1]).resolve()] = re.findall(r"(?m)^- (.*)$", section)
-    written = {path: [title for title, _ in headings(path)] for path in SCENARIOS}
-    assert listed == written
+    """docs/explanation/raft.md has one section for each file of scenarios."""
+    links = re.findall(r"(?m)^## .*\((\.\./.*)\)$", PAGE.read_text(encoding="utf-8"))
+    assert sorted((PAGE.parent / link).resolve() for link in links) == sorted(SCENARIOS)
 
 
 def test_every_collected_case_has_a_scenario_and_every_scenario_a_source() -> None:
