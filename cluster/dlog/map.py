@@ -12,17 +12,30 @@ from cluster.client.types import (
     DefiniteError,
     Get,
     KeyValue,
+    ModelQuery,
     Range,
-    key_after,
     prefix_end,
 )
 from cluster.dlog.errors import LogError
+from cluster.etcd.paging import dialogue
 from node.dlog.loop import Later, Loop
 from node.kv import commands
 from node.kv.commands import Operation, OutcomeCode
-from node.kv.model import OPERATIONS_MAX, Compare, RefusedError, Step, Txn, result_of
+from node.kv.model import (
+    OPERATIONS_MAX,
+    TO_THE_END,
+    Compare,
+    RefusedError,
+    Select,
+    Step,
+    Txn,
+    Why,
+    pack,
+    result_of,
+    unpack_result,
+)
 
-Subject = Operation | Get | Range
+Subject = Operation | Get | Range | ModelQuery
 T = TypeVar("T")
 
 
@@ -61,14 +74,27 @@ class Map:
         return item
 
     async def below(self, prefix: bytes) -> dict[bytes, KeyValue]:
-        """Return the items whose keys begin with a prefix, by the rest of their keys."""
-        found, start = dict[bytes, KeyValue](), prefix
-        while True:
-            page = await self.do(Range(start, prefix_end(prefix)))
-            found |= {item.key[len(prefix) :]: item for item in page.items}
-            if not page.more:
-                return found
-            start = key_after(page.items[-1].key)
+        """Return the items whose keys begin with a prefix, by the rest of their keys.
+
+        All pages are read at one revision. It needs a client of one group.
+        """
+        queries = dialogue(Select(prefix or b"\0", prefix_end(prefix) or TO_THE_END))
+        try:
+            query = next(queries)
+            while True:
+                answer = await self.do(ModelQuery(pack(query)))
+                query = queries.send(unpack_result(answer).accepted())
+        except StopIteration as end:
+            return {
+                x.key[len(prefix) :]: KeyValue(
+                    x.key, x.value, x.create_revision, x.mod_revision, x.version
+                )
+                for x in end.value.items
+            }
+        except RefusedError as error:
+            if error.why is not Why.COMPACTED:
+                raise DefiniteError(f"the replicated map refuses the read: {error}") from None
+        return await self.below(prefix)  # its revision was compacted between two pages
 
     async def swap(self, key: bytes, old: KeyValue | None, value: bytes) -> bool:
         """Set a key if it still has the value that was read."""
