@@ -49,6 +49,9 @@ async def _compact(host: Host, storage: Storage, known: Known) -> int:
             batch = storage.batch(partition, head.epoch, head.offset)
             assert batch is not None, "its head is there"
             smaller = keys.without_older(batch) if head.end <= state.checkpoint.stable else batch
+            assert (smaller.head.offset, smaller.head.end) == (head.offset, head.end), (
+                "offsets stay"
+            )
             keys.note(head.origin)
             if smaller is not batch:
                 written = storage.write(smaller)

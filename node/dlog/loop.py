@@ -146,6 +146,7 @@ class Loop:
 
     def spawn(self, task: Task, owner: object = None) -> None:
         """Start a coroutine. Coroutines begin in the order of these calls."""
+        assert task not in self._tasks, "a coroutine is started once"
         self._tasks[task] = owner
         self._ready.append(task)
 

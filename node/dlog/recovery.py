@@ -27,6 +27,9 @@ class Recovery:
     """The recovery of one epoch, from the checkpoint at `start` on, by the leader of `term`."""
 
     def __init__(self, host: Host, partition: int, term: int, epoch: Epoch, start: int) -> None:
+        assert epoch.end is None, "a closed epoch never changes"
+        assert term > epoch.number, "only a higher term fences the old sequencer"
+        assert start >= epoch.start, "the opening of an epoch writes a checkpoint"
         self.problem = ""
         self.accepts_loss = False
         """Whether nodes that have left the cluster count as sealed and empty."""
@@ -63,6 +66,7 @@ class Recovery:
 
         A gap that is known to be released is lost data. It does not end the epoch, and consumers report it.
         """
+        assert self.accepts_loss or self._placement.can_seal(sealed.keys()), "the seal comes first"
         heads = [head for answer in sealed.values() for head in answer.heads]
         released = max((head.released for head in heads), default=0)
         kept = []

@@ -102,6 +102,7 @@ class Repair:
             if self._host.node in epoch.placement.nodes or self._has_former_members(epoch):
                 span = Describe(known.partition.id, epoch.number, start, end)
                 end, gaps = await self._check(epoch, span)
+        assert end >= start, "a step never goes back"
         kept = (gap for gap in walk.gaps.values() if not walk.offset <= gap.start < end)
         if gaps or walk.offset < walk.reached:
             walk.again_at = loop.now + _AGAIN_NS

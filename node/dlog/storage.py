@@ -127,6 +127,7 @@ class Storage:
     def write(self, batch: Batch) -> Later[None]:
         """Write a batch. Once it is durable, it replaces an earlier copy."""
         head, index = batch.head, self._index + 1
+        assert len(batch.payload) == head.size, "the receiver of a payload has checked it"
         self._index += 2
         durable: Later[None] = Later()
         self._writing[head.partition, head.epoch, head.offset] = durable
@@ -152,6 +153,7 @@ class Storage:
             )
         if group in self._sealing:
             await self._sealing[group]
+        assert self.seals.get(group, 0) >= request.term, "a seal is never lowered"
         copies = self._of(request.partition, request.epoch)
         return Heads(
             [copy.head for copy in copies[bisect_right(copies, request.start, key=_end) :]]
@@ -246,6 +248,7 @@ class Storage:
         del copies[which]
 
     def _bury(self, copy: _Copy) -> None:
+        assert copy.live, "a copy dies once"
         copy.live = False
         self.live_bytes -= copy.size
         self._dead_bytes += copy.size
@@ -273,5 +276,7 @@ class Storage:
         while self._on_disk and not self._on_disk[0].live:
             last = self._on_disk.popleft()
             self._dead_bytes -= last.size
+        assert min(self._dead_bytes, self.live_bytes) >= 0
+        assert self._on_disk or not (self._dead_bytes or self.live_bytes), "every byte has a copy"
         if last is not None:
             self.log.release(_BATCHES, last.payload.base_index + 1, 0)
