@@ -44,6 +44,11 @@ R = TypeVar("R", bound=Reply)
 TIMEOUT_S: Final = 10.0
 
 
+def _new_id() -> int:
+    """Return the first id for new partitions. A counter would repeat after a restore. JSON keeps 53 bits."""
+    return secrets.randbits(52)
+
+
 class Admin(Closing):
     """Any thread may use it. Partitions are given by their numbers; None means all.
 
@@ -94,7 +99,7 @@ class Admin(Closing):
     def create(self, /, name: str, partitions: int = 1, **settings: Any) -> LogSpec:
         """Create a log, and wait for its sequencers. The settings are fields of `LogSpec`."""
         settings.setdefault("replication", self.replication(settings.get("nodes")))
-        log = changes.divided(LogSpec(name, **settings), partitions, secrets.randbits(52))
+        log = changes.divided(LogSpec(name, **settings), partitions, _new_id())
         changes.check(log, self.members())
 
         def add(catalog: Catalog) -> Catalog:
@@ -135,13 +140,15 @@ class Admin(Closing):
 
     def split(self, name: str, partition: int) -> LogSpec:
         """End a partition, and give its keys to two new ones."""
-        log = self._change_log(name, lambda log: changes.split(log, partition))
+        log = self._change_log(name, lambda log: changes.split(log, partition, first_id=_new_id()))
         self._await_successors(log, 2)
         return log
 
     def merge(self, name: str, first: int, second: int) -> LogSpec:
         """End two partitions with neighbouring keys, and give their keys to a new one."""
-        log = self._change_log(name, lambda log: changes.merge(log, first, second))
+        log = self._change_log(
+            name, lambda log: changes.merge(log, first, second, first_id=_new_id())
+        )
         self._await_successors(log, 1)
         return log
 

@@ -101,31 +101,32 @@ def divided(log: LogSpec, count: int, first_id: int) -> LogSpec:
     )
 
 
-def split(log: LogSpec, number: int) -> LogSpec:
-    """Close a partition. Two new ones take half of its keys each."""
+def split(log: LogSpec, number: int, *, first_id: int | None = None) -> LogSpec:
+    """Close a partition. Two new ones take half of its keys each. See `merge` for `first_id`."""
     old = partition_of(log, number)
     if old.high - old.low < 2:
         raise LogError(f"partition {number} has only one hash of keys left")
-    return _succeeded(log, [old], [old.low, (old.low + old.high) // 2, old.high])
+    return _succeeded(log, [old], [old.low, (old.low + old.high) // 2, old.high], first_id)
 
 
-def merge(log: LogSpec, first: int, second: int) -> LogSpec:
-    """Close two partitions. A new one takes their keys."""
+def merge(log: LogSpec, first: int, second: int, *, first_id: int | None = None) -> LogSpec:
+    """Close two partitions. A new one takes their keys, and `first_id`; without that, the next id."""
     left, right = sorted((partition_of(log, n) for n in (first, second)), key=lambda x: x.low)
     if left.high != right.low:
         raise LogError(
             f"the keys of partitions {first} and {second} are not neighbours; see: raftdeck dlog describe {log.name}"
         )
-    return _succeeded(log, [left, right], [left.low, right.high])
+    return _succeeded(log, [left, right], [left.low, right.high], first_id)
 
 
-def _succeeded(log: LogSpec, parents: list[Partition], bounds: list[int]) -> LogSpec:
+def _succeeded(
+    log: LogSpec, parents: list[Partition], bounds: list[int], first_id: int | None
+) -> LogSpec:
     for parent in parents:
         if parent.closed:
             raise LogError(f"partition {log.partitions.index(parent)} was split or merged before")
     ids = tuple(parent.id for parent in parents)
     old = (replace(each, closed=True) if each.id in ids else each for each in log.partitions)
-    new = (
-        Partition(n, *its, ids) for n, its in enumerate(pairwise(bounds), log.partitions[-1].id + 1)
-    )
+    first_id = log.partitions[-1].id + 1 if first_id is None else first_id
+    new = (Partition(n, *its, ids) for n, its in enumerate(pairwise(bounds), first_id))
     return replace(log, partitions=(*old, *new))

@@ -111,6 +111,7 @@ class Consumer(Closing):
 
         Raises `TrimmedError` or `DataLossError`; the next call continues behind the gap. Raises another
         `ClientError` if a partition cannot be read for the time of the timeout; the next call tries again.
+        Raises `DivergedError` if a restore of the cluster has taken back records that it has read.
         """
         deadline = time.monotonic() + wait_s
         while True:

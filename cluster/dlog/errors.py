@@ -24,6 +24,10 @@ class BehindEndError(LogError):
     """The partition does not have this offset yet."""
 
 
+class DivergedError(BehindEndError):
+    """Records that a consumer has read are no longer in the log, and their offsets may be used again."""
+
+
 class QueryError(LogError):
     """The SQL engine cannot answer the query."""
 

@@ -19,7 +19,7 @@ from cluster.closing import Closing
 from cluster.dlog.admin import TIMEOUT_S, Admin
 from cluster.dlog.changes import find
 from cluster.dlog.consumer import Consumer
-from cluster.dlog.errors import LogError, RebalancedError
+from cluster.dlog.errors import DivergedError, LogError, RebalancedError
 from cluster.dlog.groups import KAFKA, Generation, Offset, Progress, key_of
 from cluster.dlog.reader import Entry
 from cluster.etcd.store import Store
@@ -66,7 +66,8 @@ class GroupConsumer(Closing):
         self._follow, self._is_share_final = follow, False
         self._consumer: Consumer | None = None
         self._committed: Mapping[int, Offset] = {}
-        self._polled_in: int | None = None
+        self._members = Generation()
+        self._polled_in: tuple[int, Generation] | None = None
         """The generation of the first record that the caller has got and not committed."""
         self._lease, self._name = contextlib.ExitStack(), ""
         self._look_at = self._joined_at = 0.0
@@ -91,7 +92,7 @@ class GroupConsumer(Closing):
         return is_done and self._is_share_final and not self._follow
 
     def poll(self, wait_s: float = 1.0) -> list[Entry]:
-        """See `Consumer.poll`."""
+        """See `Consumer.poll`. After `DivergedError` it continues at the committed offsets."""
         deadline = time.monotonic() + wait_s
         while True:
             if time.monotonic() >= self._look_at:
@@ -99,18 +100,26 @@ class GroupConsumer(Closing):
             pause = max(0, min(deadline, self._look_at) - time.monotonic())
             if self._consumer is None or self._consumer.has_ended:
                 time.sleep(pause)
-            elif entries := self._consumer.poll(pause):
-                self._polled_in = self._polled_in or self.generation
+            elif entries := self._poll(self._consumer, pause):
+                self._polled_in = self._polled_in or (self.generation, self._members)
                 return entries
             if self.has_ended or time.monotonic() >= deadline:
                 return []
+
+    def _poll(self, consumer: Consumer, wait_s: float) -> list[Entry]:
+        try:
+            return consumer.poll(wait_s)
+        except DivergedError:  # the positions are void, and must not be committed
+            self.rewind()
+            raise
 
     @property
     def progress(self) -> Progress:
         """The offsets after the records that `poll` has returned, with the generation of the first of them."""
         positions = self._consumer.positions if self._consumer else {}
         offsets = {self._log.partitions[n].id: Offset(offset) for n, offset in positions.items()}
-        return Progress(self._group, self._polled_in or self.generation, offsets)
+        number, members = self._polled_in or (self.generation, self._members)
+        return Progress(self._group, number, offsets, members)
 
     def commit(self, unprocessed: Sequence[Entry] = ()) -> None:
         """Commit `progress`, but for a rest of the last `poll`. Raises `RebalancedError`, and then rewinds."""
@@ -144,19 +153,19 @@ class GroupConsumer(Closing):
     def _look(self) -> None:
         """Follow the newest generation."""
         began = time.monotonic()
-        number, log, sharing = self._agree()
-        if number != self.generation:
+        number, members, log, sharing = self._agree()
+        if (number, members) != (self.generation, self._members):
             self._stop_reading()
             share = families(log)[sharing.index(self._name) :: len(sharing)]
             self.partitions = sorted(n for family in share for n in family)
-            self._log, self.generation = log, number
+            self._log, self.generation, self._members = log, number, members
         # Another member may be dead. That shows only when its lease has ended.
         self._is_share_final = len(sharing) == 1 or began > self._joined_at + self._session_s + 1
         if self._consumer is None and self.partitions:
             self._consumer = self._resume()
         self._look_at = time.monotonic() + LOOK_S
 
-    def _agree(self) -> tuple[int, LogSpec, list[str]]:
+    def _agree(self) -> tuple[int, Generation, LogSpec, list[str]]:
         """Begin a generation if members or partitions have changed. Return it, our log, and who shares that."""
         run, groups, group = self._admin.session.run, self._admin.groups, self._group
         while True:
@@ -169,7 +178,8 @@ class GroupConsumer(Closing):
             if self._name not in members:
                 self._join()
             elif generation == (wanted := Generation(tuple(members), sizes)):
-                return number, log, [name for name, its in members.items() if its == log.name]
+                sharing = [name for name, its in members.items() if its == log.name]
+                return number, generation, log, sharing
             else:
                 run(groups.advance, group, number, wanted)
 
@@ -204,7 +214,8 @@ class GroupConsumer(Closing):
             chosen = {log.partitions[number].id: Offset(end) for number, end in ends.items()}
             try:
                 admin.session.run(
-                    admin.groups.commit, Progress(self._group, self.generation, chosen)
+                    admin.groups.commit,
+                    Progress(self._group, self.generation, chosen, self._members),
                 )
             except RebalancedError:
                 return None

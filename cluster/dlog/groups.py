@@ -54,12 +54,17 @@ class Progress(NamedTuple):
     generation: int | None
     """None: whoever commits is no member, and nothing fences it."""
     offsets: Mapping[int, Offset]
+    members: Generation | None = None
+    """Those of that generation. After a restore its number may repeat, but the names of members are random."""
 
     @property
     def guards(self) -> list[Compare]:
         """Compares that hold while the generation is the newest."""
         key = key_of(self.group, "generation")
-        return [] if self.generation is None else [Compare(key, "version", "=", self.generation)]
+        guards = [] if self.generation is None else [Compare(key, "version", "=", self.generation)]
+        if self.members is not None:
+            guards.append(Compare(key, "value", "=", msgspec.json.encode(self.members)))
+        return guards
 
     @property
     def puts(self) -> list[Put]:

@@ -15,12 +15,20 @@ from typing import cast
 import msgspec
 
 from cluster.client.types import NoQuorumDefiniteError
-from cluster.dlog.errors import BehindEndError, DataLossError, GapError, TrimmedError, error_of
+from cluster.dlog.errors import (
+    BehindEndError,
+    DataLossError,
+    DivergedError,
+    GapError,
+    TrimmedError,
+    error_of,
+)
 from cluster.dlog.router import Router
 from cluster.dlog.transactions import Transactions
 from node.dlog import copies
 from node.dlog.catalog import LogSpec
 from node.dlog.copies import Found, Gap
+from node.dlog.epochs import Epoch
 from node.dlog.host import names
 from node.dlog.loop import MS, patience
 from node.dlog.messages import HEADS_MAX, Describe, Failed, Place
@@ -55,6 +63,8 @@ class _Ahead:
 
     def __init__(self, *, committed: bool) -> None:
         self.batches: deque[Found] = deque()
+        self.epochs: dict[int, Epoch] = {}
+        """Those of the batches, by their numbers."""
         self._committed = committed
         self._open: dict[int, list[Head]] = {}
         """By producer: the batches of the transaction whose end was not seen yet."""
@@ -67,7 +77,10 @@ class _Ahead:
         """Whether the outcome of the first batch is known."""
         return bool(self.batches) and self.batches[0].head.offset not in self._undecided
 
-    def extend(self, batches: Iterable[Found]) -> None:
+    def extend(self, batches: Iterable[Found], epoch: Epoch) -> None:
+        if not self.batches:
+            self.epochs.clear()
+        self.epochs[epoch.number] = epoch
         for found in batches:
             self.batches.append(found)
             head, origin = found.head, found.head.origin
@@ -126,6 +139,10 @@ class Reader:
         self._number, self._id, self._copies = number, log.partitions[number].id, log.replication.r
         self._committed = transactions is not None
         self._ahead = _Ahead(committed=self._committed)
+        self._last_read: tuple[Epoch, int] | None = None
+        """An epoch, and an offset that the reader has read in it."""
+        self._trusted: tuple[int, int] | None = None
+        """The identity of a later epoch that is known to follow `_last_read`."""
 
     async def read(self, deadline: int) -> list[Batch]:
         """Return the next batches; none if none comes for a while. The first may begin before `offset`.
@@ -144,6 +161,11 @@ class Reader:
                 batches = await copies.fetch(self._loop, wanted, timeout) if wanted else []
                 if batches or not wanted:
                     self.offset = self._ahead.drop(len(batches), self.offset)
+                    if batches:
+                        self._last_read = (
+                            self._ahead.epochs[wanted[0].head.epoch],
+                            batches[-1].head.end - 1,
+                        )
                     return batches
                 trouble = "the node that has it does not answer"
             self._move_to(self.offset)
@@ -170,6 +192,7 @@ class Reader:
             place = await self._router.locate(self._id, offset, deadline, committed=committed)
             if isinstance(place, Failed):
                 raise error_of(place, self._number)
+            await self._check_history(place, deadline)
             self.place = place
             if self.offset < place.start:
                 raise self._skip(TrimmedError, place.start)
@@ -178,6 +201,32 @@ class Reader:
             if self._loop.now >= deadline:
                 raise BehindEndError(f"partition {self._number} ends at offset {place.released}")
             await self._loop.sleep(50 * MS)  # this sequencer may not know yet that it is deposed
+
+    async def _check_history(self, place: Place, deadline: int) -> None:
+        """Raise `DivergedError` if the last record that was read is no longer in its epoch.
+
+        A restore always begins a new epoch. So the reader asks only once for each epoch.
+        """
+        if self._last_read is None or place.epoch is None:
+            return
+        (epoch, offset), found = self._last_read, place.epoch
+        if found.identity in (epoch.identity, self._trusted):
+            return
+        while True:
+            there = await self._router.locate(self._id, offset, deadline)
+            if isinstance(there, Failed):
+                raise error_of(there, self._number)
+            if offset < there.released or (there.epoch and there.epoch.number >= epoch.number):
+                break
+            if self._loop.now >= deadline:
+                raise BehindEndError(f"partition {self._number} ends at offset {there.released}")
+            await self._loop.sleep(50 * MS)  # this sequencer may not know yet that it is deposed
+        if offset >= there.start and (there.epoch and there.epoch.identity) != epoch.identity:
+            raise DivergedError(
+                f"partition {self._number} no longer has the record that this consumer read at offset"
+                f" {offset}: the cluster was restored, or a loss was accepted; create a new consumer"
+            )
+        self._trusted = found.identity
 
     def _skip(self, kind: type[GapError], end: int) -> GapError:
         start = self.offset
@@ -202,7 +251,7 @@ class Reader:
         readable = [
             *takewhile(lambda x: isinstance(x, Found) and len(x.holders) >= needed, stretch)
         ]
-        self._ahead.extend(cast("list[Found]", readable))
+        self._ahead.extend(cast("list[Found]", readable), epoch)
         if readable:
             return ""
         if nodes - answered:

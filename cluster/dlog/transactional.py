@@ -17,8 +17,9 @@ from cluster.closing import Closing
 from cluster.dlog.admin import TIMEOUT_S, Admin
 from cluster.dlog.errors import AbortedError, FencedError, LogError
 from cluster.dlog.group_consumer import GroupConsumer
+from cluster.dlog.groups import Progress
 from cluster.dlog.producer import Producer, Receipt
-from node.dlog.records import Record
+from node.dlog.records import Marker, Record
 
 
 class TransactionalProducer(Closing):
@@ -61,11 +62,11 @@ class TransactionalProducer(Closing):
         except BaseException:
             if self._number:
                 with contextlib.suppress(ClientError):  # it also expires, or the next one aborts it
-                    self._run(self._transactions.end, self._holder, "abort", self._used())
+                    self._end("abort")
             self._fail(consumer)
             raise
         try:
-            self._run(self._transactions.end, self._holder, "commit", self._used())
+            self._end("commit")
         except BaseException:
             self._fail(consumer)
             raise
@@ -109,7 +110,7 @@ class TransactionalProducer(Closing):
                 self._has_failed = False
             for producer in self._producers.values():
                 producer.writer.used.clear()
-            self._number = self._run(self._transactions.extend, self._holder)
+            self._number = self._extend()
 
     def _prepare(self, consumer: GroupConsumer | None) -> None:
         with _aborting():
@@ -117,15 +118,19 @@ class TransactionalProducer(Closing):
                 for producer in self._producers.values():
                     producer.flush()
             except ClientError:
-                self._run(self._transactions.extend, self._holder)  # it may know the cause
+                self._extend()  # it may know the cause
                 raise
             if sum(producer.acknowledged for producer in self._producers.values()) != self._sent:
                 raise AbortedError("a record of the transaction has failed")
             if consumer is not None:
-                self._run(self._transactions.extend, self._holder, (), consumer.progress)
+                self._extend(consumer.progress)
 
-    def _used(self) -> list[int]:
-        return [x for producer in self._producers.values() for x in list(producer.writer.used)]
+    def _extend(self, progress: Progress | None = None) -> int:
+        return self._run(self._transactions.extend, self._holder, (), progress, number=self._number)
+
+    def _end(self, outcome: Marker) -> None:
+        used = [x for producer in self._producers.values() for x in list(producer.writer.used)]
+        self._run(self._transactions.end, self._holder, outcome, used, number=self._number)
 
     def _fail(self, consumer: GroupConsumer | None) -> None:
         self._number, self._has_failed = 0, True

@@ -1,6 +1,6 @@
 """The coordinator of transactions over logs. It has no process: every client runs it, on keys of group 0.
 
-    ended → open       the producer begins; the transaction gets the next number
+    ended → open       the producer begins; the transaction gets a higher number
     open → ending      the decision: one write, which also commits the offsets of consumer groups
     ending → ended     every partition has its marker
 
@@ -11,7 +11,9 @@ A producer begins the next transaction only after all commit markers are durable
 still open in a partition, and that the key no longer tells of, was aborted ("presumed abort"). That is why a
 batch which comes late cannot block a partition for ever.
 
-Clocks only decide when a transaction expires. They never decide whether it is atomic.
+Clocks decide when a transaction expires. Epochs and transaction numbers also jump to the clock, so that a
+cluster that was restored from a copy does not give out the numbers of its lost future again. Both rise
+whatever the clock says, so no clock decides whether a transaction is atomic.
 """
 
 from __future__ import annotations
@@ -29,6 +31,7 @@ from cluster.dlog.groups import Groups, Offset, Progress, checked, key_of
 from cluster.dlog.map import Map, decoded
 from cluster.dlog.router import Router
 from node.dlog.copysets import stable_hash
+from node.dlog.ids import EPOCH_MS
 from node.dlog.messages import Append, Failed
 from node.dlog.producers import Open
 from node.dlog.records import Marker, Origin, Record, pack
@@ -70,6 +73,29 @@ class State(msgspec.Struct, frozen=True, omit_defaults=True):
     """The ids of those that get a marker."""
     offsets: dict[str, dict[int, Offset]] = {}
     """By group. They count once the transaction commits."""
+    skipped: int = 0
+    """How many numbers below `number` no transaction had."""
+
+    @property
+    def count(self) -> int:
+        """How many transactions have begun."""
+        return self.number - self.skipped
+
+    def begun(self, now_ms: int) -> State:
+        """Return the state with the next transaction open."""
+        number = max(self.number + 1, now_ms)
+        skipped = self.skipped + number - self.number - 1
+        return replace(
+            self, number=number, skipped=skipped, phase="open", outcome="", began_ms=now_ms
+        )
+
+    def expect(self, number: int | None) -> None:
+        """Raise `AbortedError` unless the caller's transaction is the newest one. See `extend`."""
+        if number is None or (self.number == number if number else self.phase != "open"):
+            return
+        raise AbortedError(
+            f"the transaction of {self.name} is not the one that the cluster knows; was the cluster restored?"
+        )
 
 
 def producer_of(name: str) -> int:
@@ -105,29 +131,34 @@ class Transactions:
             if old.name not in ("", name):
                 raise LogError(f"the id {name} has the same hash as {old.name}; choose another one")
             if epoch and epoch not in (old.epoch, old.resumable):
-                raise _fenced(name)
-            new = replace(
-                old, name=name, epoch=old.epoch + 1, resumable=epoch, timeout_ms=timeout_ms
-            )
+                raise _fenced(name, epoch, old)
+            following = max(old.epoch + 1, _epoch_at(self._map.wall_ms()))
+            new = replace(old, name=name, epoch=following, resumable=epoch, timeout_ms=timeout_ms)
             if await self._decide(producer, revision, new, "abort"):
                 return Holder(producer, new.epoch)
 
     async def extend(
-        self, holder: Holder, partitions: Iterable[int] = (), progress: Progress | None = None
+        self,
+        holder: Holder,
+        partitions: Iterable[int] = (),
+        progress: Progress | None = None,
+        *,
+        number: int | None = None,
     ) -> int:
         """Begin a transaction unless one is open. Add partitions or offsets to it, and return its number.
 
+        `number` is the transaction that the caller has open, and 0 if it has none. Kafka's requests do not say.
         Raises `FencedError`, `AbortedError`, or its subclass `RebalancedError`.
         """
         added = set(partitions)
         while True:
             revision, state = await self._own(holder)
+            state.expect(number)
             if state.phase == "ending":
                 await self._finish(holder.producer, revision, state)
                 continue
             if state.phase == "ended":
-                number, now = state.number + 1, self._map.wall_ms()
-                state = replace(state, number=number, phase="open", outcome="", began_ms=now)
+                state = state.begun(self._map.wall_ms())
             state = replace(state, partitions=tuple(sorted({*state.partitions, *added})))
             if progress is None:
                 if await self._store(holder.producer, revision, state):
@@ -154,7 +185,14 @@ class Transactions:
         _, state = await self._own(holder)
         return state.number if state.phase == "open" and partition in state.partitions else 0
 
-    async def end(self, holder: Holder, outcome: Marker, partitions: Iterable[int] = ()) -> None:
+    async def end(
+        self,
+        holder: Holder,
+        outcome: Marker,
+        partitions: Iterable[int] = (),
+        *,
+        number: int | None = None,
+    ) -> None:
         """Commit or abort the open transaction. It has written to `partitions`, and to those added before.
 
         Before a commit, all its records must be acknowledged. The call may be repeated. Raises as `extend`.
@@ -162,6 +200,7 @@ class Transactions:
         added = set(partitions)
         while True:
             revision, state = await self._own(holder)
+            state.expect(number)
             if state.phase != "open":
                 if state.outcome != outcome:
                     raise LogError(f"{state.name} has no open transaction to {outcome}")
@@ -226,7 +265,7 @@ class Transactions:
             return revision, state
         if holder.epoch == state.resumable:
             raise AbortedError(f"the transaction took longer than {state.timeout_ms / 1000:g} s")
-        raise _fenced(state.name)
+        raise _fenced(state.name, holder.epoch, state)
 
     async def _store(
         self,
@@ -272,5 +311,14 @@ class Transactions:
             )
 
 
-def _fenced(name: str) -> FencedError:
+def _epoch_at(wall_ms: int) -> int:
+    """Return the seconds since 2026. Kafka's gateway has 31 bits for an epoch, which last for 68 years."""
+    return (wall_ms - EPOCH_MS) // 1000
+
+
+def _fenced(name: str, epoch: int, state: State) -> FencedError:
+    if epoch > state.epoch:
+        return FencedError(
+            "the cluster was restored from a copy that is older than this producer; create a new producer"
+        )
     return FencedError(f"another producer has taken the transactional id {name}")

@@ -159,7 +159,10 @@ class Transaction:
 
         try:
             reads = await gather(self._prewrite(key, lock(key)) for key in (primary, *others))
-            commit = max(await self._timestamps.take(), self._start + 1, *reads)
+            now = await self._timestamps.take()
+            if self._timestamps.source == "central" and now <= self._start:
+                raise AbortedError("the cluster was restored since the transaction began")
+            commit = max(now, self._start + 1, *reads)
         except ClientError as error:
             await self._tidy_up(None)
             raise AbortedError(str(error)) from error

@@ -68,7 +68,7 @@ def transactions(**options: Any) -> None:
             {
                 "id": state.name,
                 "epoch": state.epoch,
-                "transaction": state.number,
+                "transaction": state.count,
                 "state": words,
                 "timeout_s": state.timeout_ms / 1000,
             }

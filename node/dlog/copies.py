@@ -98,9 +98,10 @@ async def fetch(loop: Loop, wanted: Sequence[Found], timeout: int) -> list[Batch
                     got[head.offset] = Batch(head, payload)
     batches = []
     for found in wanted:
-        if found.head.offset not in got:
+        batch = got.get(found.head.offset)
+        if batch is None or batch.head.totals != found.head.totals:  # another one, after a restore
             break
-        batches.append(got[found.head.offset])
+        batches.append(batch)
     return batches
 
 

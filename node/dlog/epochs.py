@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from itertools import pairwise
+
 from msgspec.structs import replace
 
 from node.dlog.producers import Open, ProducerState
@@ -18,6 +20,13 @@ class Epoch(Value, frozen=True):
     start: int
     end: int | None = None
     """The offset after its last record; None while it is open. Once it is set, it never changes."""
+    opened_ms: int = 0
+    """Unix time. A restore from a copy repeats terms and offsets, but not this. 0 in older data."""
+
+    @property
+    def identity(self) -> tuple[int, int]:
+        """What no other epoch of the partition has, also in another future of a copy."""
+        return self.number, self.opened_ms
 
     def limit(self, released: int) -> int:
         """Return up to where it can be read, if the partition can be read up to `released`."""
@@ -66,5 +75,10 @@ class PartitionState(Value, frozen=True):
 
     def next_version(self) -> PartitionState:
         """Count the version up, and forget the epochs without records."""
+        for earlier, later in pairwise(self.epochs):
+            assert earlier.number < later.number, "each epoch has a higher term"
+            assert earlier.end == later.start, (
+                "only the newest epoch is open, and offsets have no holes"
+            )
         kept = (e for e in self.epochs[:-1] if e.limit(0) > max(e.start, self.start))
         return replace(self, version=self.version + 1, epochs=(*kept, *self.epochs[-1:]))

@@ -66,9 +66,13 @@ class Producers:
         return tuple(self._states.values())
 
     def duplicate(self, origin: Origin, count: int) -> int | None:
-        """Return the offset of a batch if the log has it already. A second marker does no harm."""
+        """Return the offset of a batch if the log has it already. A second marker does no harm.
+
+        The transaction must match too, because two producers may hold one epoch after a restore.
+        """
         known = self._states.get(origin.producer)
-        if known and known.epoch == origin.epoch and not origin.marker:
+        writer = origin.epoch, origin.transaction
+        if known and (known.epoch, known.transaction) == writer and not origin.marker:
             for batch in known.batches:
                 if (batch.sequence, batch.count) == (origin.sequence, count):
                     return batch.offset
@@ -137,3 +141,4 @@ class Producers:
         self._states[producer] = replace(known, offset=head.offset, transaction=origin.transaction)
         if len(self._states) > PRODUCERS_MAX:
             del self._states[self._silent_longest().producer]
+        assert len(self._states) <= PRODUCERS_MAX

@@ -158,6 +158,7 @@ class Sequencer:
         self._recovery = None
         for found in tail:
             self._count(found.head)
+        assert self.released >= epoch.start, "an epoch never ends before it begins"
         epochs = (*self._state.epochs[:-1], replace(epoch, end=self.released))
         self._state = replace(self._state, epochs=epochs)
 
@@ -187,9 +188,11 @@ class Sequencer:
     async def _lead(self) -> None:
         """Open an epoch, and keep it until the settings or the members ask for another one."""
         host, known = self._host, self._known
+        assert self._state.open_epoch is None, "the last epoch is closed before the next one opens"
+        assert self.next_offset == self.released, "an epoch begins where the last one has ended"
         settings = known.log.nodes, host.members
         placement = known.log.placement(self._id, host.members, host.node, host.up())
-        opening = Epoch(self.term, host.node, placement, self.released)
+        opening = Epoch(self.term, host.node, placement, self.released, None, host.wall_ms())
         self._state = replace(self._state, epochs=(*self._state.epochs, opening))
         await self._commit()
         self._enter("active")
@@ -208,6 +211,7 @@ class Sequencer:
             self._host.end_term(self._id, request.term)
 
     def _enter(self, phase: Phase) -> None:
+        assert not self.is_ready, "a new epoch needs a new term, and so a new sequencer"
         self.phase = phase
         self.began_ns.setdefault(phase, self._loop.now)
         self._known.changed.fire()
@@ -216,6 +220,9 @@ class Sequencer:
         """Write our state with a new checkpoint, and wait until Raft has applied it."""
         producers, opened = self._producers.states(), tuple(self._producers.open.values())
         checkpoint = Checkpoint(self.released, self._totals, producers, opened)
+        assert checkpoint.offset >= self._state.checkpoint.offset, "released offsets stay released"
+        assert self._state.start <= checkpoint.offset, "only released records are trimmed"
+        assert checkpoint.stable <= checkpoint.offset
         self._state = replace(self._state, checkpoint=checkpoint).next_version()
         version = self._state.version
         while not self._host.propose(self._id, self.term, self._state):
@@ -235,6 +242,9 @@ class Sequencer:
             covered = released_batches()
             await self._commit()
             self._tail_batches -= covered
+            assert self._tail_batches >= len(self._window), (
+                "a checkpoint covers only released batches"
+            )
 
     # ---- the path of a batch --------------------------------------------------------------
 
@@ -265,6 +275,9 @@ class Sequencer:
 
     def _number(self, request: Append, times: list[int]) -> Head:
         """Make the head of the next batch. Raises `RefusalError` if it could not be stored now."""
+        assert self.phase == "active"
+        assert self._known.state.open_epoch is not None, "Raft has the epoch before its records"
+        assert self.next_offset == (self._window[-1].head.end if self._window else self.released)
         size, up = len(request.payload), self._host.up()
         if not self._host.has_space(size):
             raise RefusalError(Problem.DISK_FULL)
@@ -325,10 +338,15 @@ class Sequencer:
     def _release(self) -> None:
         while self._window and self._window[0].has_quorum:
             flight = self._window.popleft()
+            assert flight.head.offset == self.released, (
+                "batches are released in order, without holes"
+            )
+            assert flight.head.epoch == self.term
             self._window_bytes -= flight.head.size
             self._problem = ""
             self._count(flight.head)
             flight.answer.set(Done(flight.head.offset))
+        assert bool(self._window) == (self._window_bytes > 0)
         self._known.changed.fire()
 
     def _count(self, head: Head) -> None:

@@ -272,10 +272,9 @@ def test_a_request_of_a_closed_connection_does_not_end_a_later_transaction(serve
     fetch = built(
         FetchRequest, {"max_wait_ms": 500, "min_bytes": 1, "max_bytes": 9, "topics": wanted}
     )
-    end = built(
-        EndTxnRequest,
-        {"transactional_id": topic, "committed": True, **fields_of(Holder(producer_of(topic), 1))},
-    )
+    (epoch,) = (x.epoch for x in admin.session.run(admin.transactions.states) if x.name == topic)
+    holder = fields_of(Holder(producer_of(topic), epoch))
+    end = built(EndTxnRequest, {"transactional_id": topic, "committed": True, **holder})
     host, port = servers.split(",")[0].split(":")
     with socket.create_connection((host, int(port)), WAIT_S) as connection:
         for request, version in ((fetch, 4), (end, 0)):

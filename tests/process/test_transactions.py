@@ -5,15 +5,29 @@ from __future__ import annotations
 import contextlib
 import json
 import shlex
+import shutil
 
 import pytest
 
-from cluster import Consumer, GroupConsumer, Percolator, Record, Store, TransactionalProducer
-from cluster.dlog.errors import AbortedError, FencedError, LogError, RebalancedError
+from cluster import (
+    Admin,
+    Consumer,
+    GroupConsumer,
+    LocalCluster,
+    Percolator,
+    Producer,
+    Record,
+    Store,
+    TransactionalProducer,
+)
+from cluster.dlog.errors import AbortedError, DivergedError, FencedError, LogError, RebalancedError
 from cluster.dlog.groups import key_of
-from cluster.percolator.timestamps import SOURCES
+from cluster.dlog.transactions import producer_of
+from cluster.etcd.store import with_prefix
+from cluster.percolator.timestamps import SOURCES, Timestamps
+from cluster.percolator.transaction import Transaction
 from dashboard.cli.main import main
-from node.kv.model import Grant, Put
+from node.kv.model import Compact, Delete, Grant, Put, RefusedError, Txn
 from tests.process.test_dlog import WAIT_S, launched, numbered, read, write
 
 
@@ -217,3 +231,94 @@ def test_one_group_reads_two_logs_and_waits_for_the_share_of_a_dead_member(admin
             while not consumer.has_ended:
                 values.update(int(entry.value or 0) for entry in consumer.poll())
     assert values == set(range(20))
+
+
+@pytest.mark.parametrize("compacts", [False, True])
+def test_all_pages_of_a_prefix_are_read_at_one_revision(admin, compacts):
+    keys = [b"/pages/%d" % n for n in range(8)]
+    for key in keys:
+        admin.map.put(key, bytes(400_000))
+    shared, asked = admin.session.map_of(admin.map), []
+    do = shared.do
+
+    async def do_and_write(subject):
+        asked.append(subject)
+        if len(asked) == 2:
+            Store(admin.map).do(Txn(then=[Put(key, b"new") for key in (keys[0], keys[-1])]))
+            if compacts:
+                with contextlib.suppress(RefusedError):  # the cluster was faster
+                    Store(admin.map).do(Compact(admin.map.put(b"/other", b"").revision))
+        return await do(subject)
+
+    shared.do = do_and_write
+    found = admin.session.run(shared.below, b"/pages/")
+    Store(admin.map).do(Delete(b"/pages/", b"/pages0"))
+    assert (len(asked) > 1, len(found)) == (True, 8)
+    assert found[b"0"].value[:3] == found[b"7"].value[:3]
+
+
+@pytest.mark.parametrize("later", [0, 1])
+def test_a_commit_fails_if_the_cluster_has_forgotten_the_transaction(admin, producer_for, later):
+    """The key of the transactional id goes back, as in a restore. It tells of an earlier commit."""
+    producer, key = producer_for("restored"), b"/dlog/transactions/%d" % producer_of("restored")
+    left_open(producer, b"1").close()
+    copy = admin.map.get(key).item.value
+    for _ in range(later):
+        left_open(producer, b"1").close()
+    transaction = left_open(producer, b"2")
+    admin.map.put(key, copy)
+    with pytest.raises(AbortedError, match="restored"):
+        transaction.close()
+    left_open(producer, b"3").close()
+    assert read(admin) == [1] * (1 + later) + [3]
+
+
+def test_a_member_cannot_commit_in_another_generation_with_the_same_number(admin):
+    write(admin, numbered(0, 3))
+    with GroupConsumer(admin.endpoints, "log", "again", session_s=WAIT_S) as old:
+        assert polled(old, 3) == [0, 1, 2]
+        Store(admin.map).do(Delete(*with_prefix(key_of("again", ""))))  # as before its first member
+        with GroupConsumer(admin.endpoints, "log", "again", session_s=WAIT_S) as new:
+            assert new.generation == old.generation
+            with pytest.raises(RebalancedError):
+                old.commit()
+
+
+def test_percolator_aborts_if_its_counter_has_gone_back(admin):
+    shared = admin.session.map_of(admin.map)
+    timestamps = Timestamps(shared, "central")
+    transaction = Transaction(shared, timestamps, 1)
+    admin.session.run(transaction.begin)
+    transaction._start += 1_000  # it began in a future that a restore has undone
+    transaction.put(b"restored", b"1")
+    with pytest.raises(AbortedError, match="restored since"):
+        admin.session.run(transaction.commit)
+
+
+@pytest.mark.long("dlog")
+def test_open_clients_take_nothing_of_a_restored_cluster_for_their_own(home):
+    data, copy = home / "data", home / "copy"
+    with launched(home) as (cluster, admin):
+        spec = cluster.spec
+        admin.create("log")
+        write(admin, numbered(0, 2))
+    shutil.copytree(data, copy)
+    with contextlib.ExitStack() as stack:
+        with LocalCluster.launch(spec) as cluster:
+            endpoints = cluster.endpoints()
+            plain = stack.enter_context(Producer(endpoints, "log", timeout=WAIT_S))
+            plain.send(b"2").result()
+            consumer = stack.enter_context(Consumer(endpoints, "log", timeout=WAIT_S))
+            assert polled(consumer, 3) == [0, 1, 2]
+            old = stack.enter_context(TransactionalProducer(endpoints, "p", timeout=WAIT_S))
+        shutil.rmtree(data)
+        shutil.copytree(copy, data)
+        with LocalCluster.launch(spec), Admin(endpoints, WAIT_S) as admin:
+            with TransactionalProducer(endpoints, "p", timeout=WAIT_S) as new:
+                left_open(new, b"3").close()
+                with pytest.raises(FencedError):
+                    left_open(old, b"4").close()
+            plain.send(b"5").result()
+            assert read(admin) == [0, 1, 3, 5]
+            with pytest.raises(DivergedError, match="offset 2"):
+                polled(consumer, 1)

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import msgspec
 import pytest
 
+from node.dlog.epochs import PartitionState
 from node.dlog.producers import PRODUCERS_MAX, Open, Producers
 from node.dlog.records import SEQUENCES, Head, Origin, Totals
 from node.dlog.refusals import RefusalError
@@ -54,4 +56,27 @@ def test_a_producer_with_an_open_transaction_is_never_forgotten():
     table = Producers()
     for offset in range(PRODUCERS_MAX + 1):
         table.add(head(offset, Origin(offset + 1, transaction=int(offset == 0))))
-    assert (table.duplicate(Origin(1), 1), table.duplicate(Origin(2), 1)) == (0, None)
+    assert table.duplicate(Origin(1, transaction=1), 1) == 0
+    assert table.duplicate(Origin(2), 1) is None
+
+
+def test_a_batch_of_another_transaction_is_no_duplicate_although_the_epoch_is_the_same():
+    table = Producers()
+    table.add(head(0, Origin(1, 5, 0, transaction=7)))
+    for other in (Origin(1, 5, 0, transaction=6), Origin(1, 5, 0, transaction=8)):
+        assert table.duplicate(other, 1) is None
+        with pytest.raises(RefusalError):
+            table.check(other)
+
+
+def test_a_partition_state_without_opening_times_can_be_read():
+    how = {"n": 1, "w": 1, "r": 1, "copysets": "partition", "block": 8, "scatter": 2}
+    stored = [
+        3,
+        [[2, 1, {"replication": how, "nodes": [1]}, 0, None]],
+        0,
+        [9, [0, 0, 0], [], []],
+        False,
+    ]
+    state = msgspec.msgpack.decode(msgspec.msgpack.encode(stored), type=PartitionState)
+    assert (state.open_epoch.identity, state.checkpoint.offset) == ((2, 0), 9)
