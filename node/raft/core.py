@@ -321,6 +321,7 @@ class Core(Follower):
 
     def persisted(self, token: PersistToken, now: int) -> None:
         """Handle the news that the storage request `token`, and all before it, are durable."""
+        assert self.durable_hard_state.term <= token.hard_state.term <= self.term, "writes in order"
         self.durable_hard_state = token.hard_state
         if token.epoch == self._outbox.epoch and token.last_index > self.durable_index:
             assert self.log.term_at(token.last_index) == token.last_term
@@ -339,7 +340,18 @@ class Core(Follower):
             self.leadership.replicate(self.commit, now)
         if self._asks:
             self._ask_leader(now)
+        self._assert_invariants()
         return self._outbox.take(self._hard_state(), self.log, self.commit)
+
+    def _assert_invariants(self) -> None:
+        """Check the state on which every write and message of a `Ready` is based."""
+        log, last_index = self.log, self.log.last_index
+        assert log.start.index <= self.commit <= last_index, "the commit index is within the log"
+        assert self.durable_index <= last_index, "only entries of the log count as durable"
+        assert self.release_limit <= self.commit, "only committed entries may be released"
+        assert log.last_term <= self.term, "no entry is of a later term than the node"
+        leads = self.leadership is not None
+        assert leads == (self.role is Role.LEADER) == (self.leader == self.config.node)
 
     # ---- changes of role: see `voter` ------------------------------------------------------
 
@@ -354,6 +366,8 @@ class Core(Follower):
     def _lead(self, now: int) -> None:
         assert self.role is Role.CANDIDATE
         assert self._hard_state_is_durable(), "the own vote is durable first"
+        assert self.vote == self.config.node, "a leader has voted for itself"
+        assert self.log.last_term < self.term, "a term has one leader, and that one leads it once"
         self.role = Role.LEADER
         self.leader = self.config.node
         self.leaders_seen += 1
@@ -380,6 +394,7 @@ class Core(Follower):
     def _commit_up_to(self, index: int) -> None:
         if self.leadership is not None and index > self.commit:
             self.leadership.uncommitted_bytes -= self.log.bytes_between(self.commit, index)
+            assert self.leadership.uncommitted_bytes >= 0, "an entry is committed once"
         super()._commit_up_to(index)
 
     def _answer_stale(self, message: Message) -> None:

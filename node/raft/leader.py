@@ -289,6 +289,7 @@ class Leadership:
                 self._outbox.send_now.append(TimeoutNow(*head, int(transfer.reason)))
 
     def _replicate_to(self, peer: NodeId, progress: Progress, commit: Index) -> None:
+        assert progress.match < progress.next <= self._log.last_index + 1, "progress within the log"
         config = self._config
         while progress.may_send(config.window_messages_max, config.window_bytes_max):
             if progress.next > self._log.last_index or self._is_compacted(progress):

@@ -107,6 +107,7 @@ class Progress:
 
     def sent(self, last_index: Index, size: int) -> None:
         """Record an Append of `size` bytes that ends at `last_index`."""
+        assert last_index >= self.next, "an Append begins at the next index"
         if self.state is ProgressState.PROBE:
             self.paused = True
             return

@@ -105,6 +105,7 @@ class PendingReads:
         """Assign all new reads to a new round that starts `now` at `commit`. Return True if there are any."""
         if not self._waiting:
             return False
+        assert not self._rounds or self._rounds[-1][2] <= commit, "a later read has no older index"
         contexts = [context for context, _, _ in self._waiting]
         lease = any(lease for _, _, lease in self._waiting)
         self._rounds.append((self.start_round(), now, commit, lease, contexts))

@@ -132,6 +132,7 @@ class Voter(ABC):
 
     def _change_role(self, role: Role, now: int, leader: NodeId = NO_NODE) -> None:
         """Become a follower or candidate. A leader must resign before."""
+        assert role is Role.FOLLOWER or leader == NO_NODE, "a candidate has no leader"
         if leader == NO_NODE:
             self._lose_leader(Reason.LATER_TERM, now)  # unless the caller has noted a better reason
         elif leader != self.leader:
@@ -170,6 +171,7 @@ class Voter(ABC):
         if not self.memberships.may_campaign(self.config.node):
             self._reset_election_timer(now)  # a learner, or removed: it waits to be told more
             return
+        assert now >= self._promised_until, "a node does not campaign against a lease"
         self.elections_started += 1
         self._lose_leader(Reason.SILENCE, now)
         self._change_role(Role.PRE_CANDIDATE, now)
@@ -239,6 +241,7 @@ class Voter(ABC):
         ) and is_up_to_date(self.log, message.last_index, message.last_term)
         if grant:
             if self.vote != message.sender:
+                assert self.vote == NO_NODE, "one vote per term"
                 self.vote = message.sender
                 self._outbox.new_hard_state = True
             self._reset_election_timer(now)
