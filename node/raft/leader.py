@@ -223,6 +223,7 @@ class Leadership:
             return
         progress.active = True
         progress.received = max(progress.received, message.received)
+        progress.restarted = message.received < progress.match
         progress.full = message.full
         self.offer.take_answer(message)
         if progress.round < message.round <= self.reads.round:

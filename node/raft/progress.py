@@ -42,6 +42,7 @@ class Progress:
         "offered",
         "paused",
         "received",
+        "restarted",
         "round",
         "state",
         "was_alive",
@@ -65,6 +66,8 @@ class Progress:
         """The follower may be fetching a snapshot that ends here, and needs the log after it."""
         self.full = False
         """Whether its disk was full at its last answer to a heartbeat."""
+        self.restarted = False
+        """Whether its last answer to a heartbeat knew less than `match`, as after a restart."""
         self.round = 0
         self.inflight: deque[tuple[Index, int]] = deque()
         self.inflight_bytes = 0
@@ -138,6 +141,10 @@ class Progress:
 
     def refused(self, prev_index: Index, resume_at: Index) -> bool:
         """Handle a refusal of `prev_index`: probe from `resume_at`. False: the refusal was old."""
+        if self.restarted and prev_index == self.match == self.next - 1:
+            # It has lost entries that it had stored, and an operator has accepted the loss. If the refusal
+            # is only late, a lower `match` costs a probe and nothing else.
+            self.match = self.received = NO_INDEX
         if not self.match < prev_index < self.next:
             return False
         if self.state is ProgressState.PROBE and prev_index != self.next - 1:

@@ -509,3 +509,24 @@ def test_heartbeats_leave_at_their_interval():
         cluster.settle()
     gaps = {later - earlier for earlier, later in pairwise(beats)}
     assert gaps == {core.config.heartbeat_ns}
+
+
+@pytest.mark.parametrize("writes", [0, 2], ids=["idle", "busy"])
+def test_a_follower_that_returns_with_a_shorter_log_gets_the_entries_again(writes, monkeypatch):
+    """An operator has accepted the loss, after `wal repair` or with an older copy of the directory."""
+    cluster = Cluster(3)
+    cluster.elect(1)
+    for word in "abc":
+        cluster.propose(1, word)
+        cluster.settle()
+    with monkeypatch.context() as lost:
+        lost.setattr(cluster, "check", lambda: None)  # for a while, the leader's `match` is untrue
+        del cluster.nodes[2].disk.batches[2:]
+        cluster.crash(2)
+        for _ in range(writes):
+            cluster.propose(1, "later")
+        cluster.run(500 * MS)
+    assert cluster.nodes[2].disk.batches == cluster.nodes[1].disk.batches
+    assert cluster.core(2).commit == cluster.core(1).commit == 4 + writes
+    assert cluster.core(1).role is Role.LEADER
+    cluster.check()
