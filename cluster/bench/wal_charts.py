@@ -23,10 +23,10 @@ _BAR_WIDTH: Final = 26
 _LEGEND: Final = "Bars are logarithmic, but for ours beside bare. × first: over the first row."
 Row = Mapping[str, Any]
 
-_SVG: Final = """<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width} {height}">
+_SVG: Final = """<svg xmlns="http://www.w3.org/2000/svg" xml:space="preserve" viewBox="0 0 {width} {height}">
 <style>
 .{unique_id}-matrix {{ font-family: ui-monospace, Menlo, Consolas, monospace;
-  font-size: {char_height}px; line-height: {line_height}px; }}
+  font-size: 20.27px; line-height: {line_height}px; }}
 {styles}
 </style>
 <rect width="100%" height="100%" fill="#ffffff"/>
@@ -39,7 +39,8 @@ _SVG: Final = """<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width} {h
 </g>
 </svg>
 """
-"""Rich's own frame loads a font from the network. This one uses the fonts of the reader's machine."""
+"""Rich's own frame loads a font from the network. This one uses the fonts of the reader's machine.
+The font size matches rich's cells of 12.2 px, because librsvg ignores the stated length of a text."""
 
 
 def drawn(report: BenchReport, *, colour: bool) -> str:
