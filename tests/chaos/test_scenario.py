@@ -34,10 +34,14 @@ def test_a_scenario_is_written_as_it_was_read_and_has_a_planted_bug(name, tmp_pa
     assert name in BUGS or name == "random"
 
 
-def test_the_guide_names_every_fault_and_its_example_passes(tmp_path):
+def test_the_guide_has_the_planted_bug_of_every_scenario():
+    table = GUIDE.partition("planted bugs: begin")[2].partition("planted bugs: end")[0]
+    assert sorted(row.split("`")[1] for row in table.splitlines() if "`" in row) == sorted(BUGS)
+
+
+def test_the_example_of_each_fault_parses_and_that_of_the_guide_passes(tmp_path):
     for action in ACTIONS:
         assert parse_command(action.example.partition(" --seed")[0]).verb is action
-        assert f"`{action.word}`" in GUIDE or not action.counts
     (tmp_path / "mine.toml").write_text(GUIDE.split("```toml\n")[1].split("```")[0])
     assert simulate_scenario(load(tmp_path / "mine.toml").lasting(3), 1, tmp_path).verdict == "pass"
 

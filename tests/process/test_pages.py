@@ -1,7 +1,7 @@
 """The README and the pages in docs/, followed word for word, each in a copy of the checkout.
 
-The README is part of the default tests; the other pages are the long suite `docs`.
-docs/contributing/write-a-page.md says what counts as a step, and when an output matches.
+The README is part of the default tests; the other pages are the long suite `manual`.
+docs/contributing/contribute.md says what counts as a step, and when an output matches.
 """
 
 from __future__ import annotations
@@ -15,6 +15,8 @@ from pathlib import Path
 
 import pytest
 
+from cluster.bench.report import BenchReport, judge, limit
+from cluster.exits import Exit
 from cluster.local import end_cluster_of
 from cluster.paths import list_runs
 from tests.process.terminal import ALTERNATE_ON, ESCAPES, Terminal
@@ -48,6 +50,14 @@ def _pattern_of_line(line: str) -> str:
 
 def _kind(found: re.Match[str]) -> str:
     return " " if found[0].isspace() else "^ o" if " " in found[0] else "0"
+
+
+def exit_code_of(command: Command, printed: str) -> int:
+    """The page states the code. For a bench it follows from the verdicts, which depend on the machine."""
+    if command.line.startswith("raftdeck bench "):
+        verdicts = re.findall(r"  goal [^:\n]+: (\w+)$", printed, re.M)
+        return Exit.FAILED if "missed" in verdicts else Exit.UNKNOWN if "unknown" in verdicts else 0
+    return command.exit_code
 
 
 class Person:
@@ -100,10 +110,8 @@ class Person:
 
     def runs(self, command: Command) -> None:
         printed, wanted = self.types(command.line), pattern_of(list(command.output))
-        codes = {0, 130} if "Ctrl-C" in command.comment else {command.exit_code}
-        if command.line.startswith("raftdeck bench ") and "Error:" not in printed:
-            codes |= {1, 3}  # whether a goal holds depends on the machine
-        assert int(self.types("echo $?")) in codes, f"$ {command.line}\n{printed[-4000:]}"
+        code = exit_code_of(command, printed)
+        assert int(self.types("echo $?")) == code, f"$ {command.line}\n{printed[-4000:]}"
         assert re.fullmatch(wanted, printed) or not command.output, (
             f"$ {command.line}\n{printed}\nis not\n{wanted}"
         )
@@ -190,3 +198,16 @@ def test_any_node_may_lead() -> None:
     wanted = pattern_of(["killed o o o o x  not o"])
     assert re.fullmatch(wanted, "killed x ^ o o o  not o\n")
     assert not re.fullmatch(wanted, "killed x ^ o o o  not x\n")
+
+
+@pytest.mark.parametrize(
+    ("ratios", "code"),
+    [
+        ([judge("a", 2, 1), judge("no goal", 2, None)], 0),
+        ([judge("a", None, 1), limit("b", 2, 1)], 1),
+        ([judge("a", None, 1), limit("b", 1, 2)], 3),
+    ],
+)
+def test_a_bench_must_exit_with_the_code_of_its_verdicts(ratios, code) -> None:
+    printed = "\n".join(BenchReport("wal", [{}], ratios).ratio_lines())
+    assert exit_code_of(Command("raftdeck bench wal"), printed) == code

@@ -1,4 +1,4 @@
-"""Reads the steps of the README and of the pages in docs/. docs/contributing/write-a-page.md has the rules."""
+"""Reads the steps of the README and of the pages in docs/. docs/contributing/contribute.md has the rules."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ PROGRAM = re.compile(
     r"(\w+=\S+ )*(raftdeck |scripts/|(source )?\.venv/|(python|pytest|pipx?|export|curl|sqlite3) )"
 )
 """An indented block has commands if one of its lines begins like this. Otherwise it is a table or a drawing."""
-ALWAYS_RUN = ("scripts/demo", "scripts/test")
-"""The build machine runs these two itself."""
+ALWAYS_RUN = re.compile(r"git clone .*|scripts/demo|scripts/test")
+"""The build machine runs these itself."""
 
 
 @dataclass(frozen=True)
@@ -40,7 +40,7 @@ class Command:
 
     @property
     def is_run(self) -> bool:
-        return not re.search(r"not tested: \S", self.comment) and self.bare not in ALWAYS_RUN
+        return not (re.search(r"not tested: \S", self.comment) or ALWAYS_RUN.fullmatch(self.bare))
 
     @property
     def exit_code(self) -> int:
