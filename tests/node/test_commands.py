@@ -103,14 +103,39 @@ def _shape(command):
 @given(st.binary(max_size=120))
 def test_garbage_decodes_to_none_or_to_what_encodes_to_it(garbage):
     command = decode(garbage, 0, len(garbage))
-    assert command is None or isinstance(command, tuple)
+    assert command is None or _encoded(command) == garbage
 
 
 @given(OPERATIONS, st.integers(0, 200), st.integers(1, 255))
-def test_a_flipped_header_byte_never_raises(operation, position, flip):
+def test_a_damaged_entry_decodes_to_none_or_to_what_encodes_to_it(operation, position, flip):
+    """Random bytes are almost never an entry. One changed byte often leaves another valid one."""
     entry = bytearray(encode(operation, 3, 4, 2))
     entry[position % len(entry)] ^= flip
-    decode(entry, 0, len(entry))
+    command = decode(entry, 0, len(entry))
+    assert command is None or _encoded(command) == entry
+
+
+def _encoded(command):
+    opcode, session, seq, acked_below, _, _, value, nested = command
+    if opcode == Opcode.NOOP:
+        return value or commands.encode_noop()
+    if opcode == Opcode.OPEN_SESSION:
+        return encode_open_session(nonce=value)
+    if opcode == Opcode.BATCH:
+        operation = batch([Operation(*_shape(inner)) for inner in nested])
+    else:
+        operation = Operation(*_shape(command))
+    return encode(operation, session, seq, acked_below)
+
+
+def test_an_open_session_carries_a_nonce_of_exactly_16_bytes():
+    nonce = bytes(range(16))
+    entry = encode_open_session(nonce=nonce)
+    assert entry == b"\x01\x01" + bytes(30) + nonce
+    assert _encoded(decode(entry, 0, 48)) == entry
+    assert decode(entry, 0, 47) is decode(entry + b"x", 0, 49) is decode(entry, 0, 32) is None
+    with pytest.raises(EncodeError, match="a nonce has 16"):
+        encode_open_session(nonce=b"short")
 
 
 @given(OPERATIONS, st.data())

@@ -74,7 +74,6 @@ def write(store: SnapshotStore, index: int, *chunks: bytes) -> SnapshotWriter:
     writer = store.begin(GROUP, LogStart(Index(index), Term(3)), MEMBERS)
     for chunk in chunks:
         writer.write(chunk)
-    assert writer.queued_bytes >= 0
     writer.finish()
     return writer
 
@@ -234,6 +233,19 @@ def test_a_chunk_that_a_start_would_refuse_fails_when_it_is_written(
     assert error_of(write(store, 5, b"x" * 1000)) is None
     assert error_of(write(store, 9, b"x" * 1001)) is not None
     assert read_all(tmp_path) == [b"x" * 1000]
+
+
+def test_a_chunk_counts_as_queued_until_the_runner_has_written_it(tmp_path: Path) -> None:
+    store, runner = store_in(tmp_path)
+    writer = store.begin(GROUP, LogStart(Index(5), Term(3)), MEMBERS)
+    with patch.object(runner, "run") as held:
+        writer.write(bytes(100))
+        writer.write(bytes(50))
+    queued = [writer.queued_bytes]
+    for call in held.call_args_list:
+        runner.run(*call.args)
+        queued.append(writer.queued_bytes)
+    assert queued == [108 + 58, 58, 0], "a chunk has 8 bytes of length and CRC"
 
 
 def test_a_large_snapshot_is_synced_as_it_grows(tmp_path: Path) -> None:

@@ -179,7 +179,7 @@ def test_durable_batches_leave_memory_oldest_first_and_are_read_from_the_disk(ri
     assert all(in_memory(rig.store, base) for base in range(1, 21)), "not durable: not forgotten"
     rig.sync()
     kept = [base for base in range(1, 21) if in_memory(rig.store, base)]
-    assert kept == list(range(14, 21)) or kept == list(range(13, 21))
+    assert kept == list(range(13, 21)), "eight batches of less than 1,000 bytes fit, nine do not"
     for base in range(1, 21):
         assert rig.body(base).endswith(b"%03d" % base * 300)
 
