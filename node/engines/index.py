@@ -44,6 +44,22 @@ class KeyIndex:
         if not keys and self._bounds:
             del self._sorted[number], self._fresh[number], self._bounds[max(0, number - 1)]
 
+    def discard_all(self, removed: list[bytes]) -> None:
+        """Remove keys. Neighbours that come in order, as from a range, are removed together."""
+        first = 0
+        while first < len(removed):
+            number = self._sorted_bucket(removed[first])
+            keys = self._sorted[number]
+            start = bisect_left(keys, removed[first])
+            run = removed[first : first + min(RUN_KEYS, len(keys) - start)]
+            if keys[start : start + len(run)] == run:
+                del keys[start + 1 : start + len(run)]
+                self.discard(run[0])
+            else:
+                for key in run:
+                    self.discard(key)
+            first += len(run)
+
     def between(self, start: bytes, end: bytes) -> Iterator[list[bytes]]:
         """Yield the keys with start ≤ key < end, in order. The set must not change meanwhile."""
         while start < end:

@@ -34,13 +34,18 @@ class MemoryEngine(Engine[V]):
     def batch(self, changes: Iterable[Change[V]], time_ms: int = 0) -> None:
         """See `Engine.batch`."""
         values = self._values
+        removed: list[bytes] = []
         for key, value in changes:
             if value is not None:
                 if key not in values:
+                    if removed:  # the key may be one of them
+                        self._index.discard_all(removed)
+                        removed.clear()
                     self._index.add(key)
                 values[key] = value
             elif values.pop(key, None) is not None:
-                self._index.discard(key)
+                removed.append(key)
+        self._index.discard_all(removed)
 
     def snapshot(self) -> Generator[Row[V], None, None]:
         """Copy the references. An old value stays in memory only until it was read."""

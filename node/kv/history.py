@@ -49,6 +49,9 @@ class History:
 
     def add(self, page: Page) -> None:
         """Append a page."""
+        assert not self._pages or self._pages[-1].revision < page.events[0].item.mod_revision, (
+            "pages are in order, and a revision is in one page"
+        )
         self._pages.append(page)
         self.size += page.size
 
@@ -68,6 +71,8 @@ class History:
             self.size -= page.size
             self.lose(page.revision)
             yield page.revision
+        assert pages or not self.size, "`size` is the sum over all pages"
+        assert self.kept_from <= self.oldest, "what may be watched is kept"
 
     def since(self, revision: int, skip: int = 0) -> Iterator[Event]:
         """Yield the events from a revision on, without its first `skip` ones."""

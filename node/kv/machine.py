@@ -17,6 +17,7 @@ from __future__ import annotations
 import hashlib
 import struct
 from collections.abc import Iterator, Sequence
+from contextlib import nullcontext
 from itertools import chain, groupby
 from operator import itemgetter
 from typing import Any, Final, Self
@@ -45,9 +46,10 @@ from node.kv.outcomes import Outcome, Outcomes
 from node.kv.reads import Watchers, answer_read
 from node.kv.records import HEAD, ITEMS, LEASES, SESSIONS, Encoded, numbered, whole_table
 from node.kv.sessions import Session, SessionBounds, SessionTable
-from node.kv.state import State
+from node.kv.state import State, Steps
 from node.kv.writes import apply_write
 from node.limits import (
+    BATCH_ENTRIES_MAX,
     DETAIL_BYTES_MAX,
     ITEM_BYTES,
     KEY_BYTES_MAX,
@@ -80,6 +82,8 @@ _BATCH_ABORTED: Final = int(OutcomeCode.BATCH_ABORTED)
 _AFTER_ITEMS: Final = bytes([ITEMS[0] + 1])
 TICK_MS: Final = 500
 """While there are leases, the leader writes the time so often. A new leader gives them at most so much more."""
+WRITTEN_AT_ONCE_MAX: Final = BATCH_ENTRIES_MAX * 5 // 4
+"""Changes in one write to the engine: the largest batch of puts, with its sessions and history."""
 LEDGER_SHARE: Final = 32
 """A snapshot of a ledger has all its entries, and a ledger grows about three times as fast as the log. If the
 state counts as this part of it, the ledger grows by more than a third between two snapshots."""
@@ -144,17 +148,31 @@ class KeyValueMachine:
 
         If the lengths do not match the size of the body, every entry gets BAD_OPERATION.
         """
+        steps = self.apply_in_steps(meta, leader_time_ms, body)
+        try:
+            while True:
+                next(steps)
+        except StopIteration as end:
+            outcomes: Outcomes = end.value
+            return outcomes
+
+    def apply_in_steps(self, meta: BatchMeta, leader_time_ms: int, body: Buffer) -> Steps[Outcomes]:
+        """See `StateMachine.apply_in_steps`, and `apply`. An ordinary batch needs only one step."""
         state = self.state
-        state.index, state.term = meta.last_index, meta.term
-        state.time_ms = max(state.time_ms, leader_time_ms)
+        state.begin_batch(meta.last_index, meta.term, leader_time_ms)
         if state.leases:
-            state.expire()
+            yield from state.expire()
         self._result_room = RESULTS_BYTES_MAX
-        outcomes = self._apply_entries(meta, body)
+        outcomes = yield from self._apply_entries(meta, body)
+        assert len(outcomes) == meta.count, "one outcome per entry"
         state.end_batch()
         if self.disk is not None:
             self._save()
-        state.commit()
+        if len(state.pending) <= WRITTEN_AT_ONCE_MAX:
+            state.commit()
+        else:
+            with nullcontext() if self.disk is None else self.disk.incomplete():
+                yield from state.commit_in_steps()
         return outcomes
 
     def _save(self) -> None:
@@ -164,7 +182,7 @@ class KeyValueMachine:
             pending[numbered(SESSIONS, number)] = saved
         pending[HEAD] = self.state.head()
 
-    def _apply_entries(self, meta: BatchMeta, body: Buffer) -> Outcomes:
+    def _apply_entries(self, meta: BatchMeta, body: Buffer) -> Steps[Outcomes]:
         start = 4 * meta.count
         lengths: tuple[int, ...] = ()
         if start <= len(body):
@@ -185,7 +203,7 @@ class KeyValueMachine:
             if not done:
                 end = start + lengths[index]
                 command = decode(source, start, end)
-                outcomes.add(self._apply_one(int(meta.base_index) + index, command))
+                outcomes.add((yield from self._apply_one(int(meta.base_index) + index, command)))
                 done, start = 1, end
             index += done
         return outcomes
@@ -253,12 +271,12 @@ class KeyValueMachine:
         fresh = seq > session.newest and seq >= session.floor
         return session, self._sessions.room(session) if fresh else 0
 
-    def _apply_one(self, index: int, command: Command | None) -> Outcome:
+    def _apply_one(self, index: int, command: Command | None) -> Steps[Outcome]:
         """Apply the entry at `index`. `command` is None if the entry could not be decoded."""
         if command is None:
             return Outcome(_BAD_OPERATION, self.revision)
         if command[1]:
-            return self._apply_once(index, command)
+            return (yield from self._apply_once(index, command))
         if command[0] == _OP_OPEN_SESSION:
             session_id = ids.session_id(bytes(command[6]), index)
             while session_id in self._sessions:
@@ -270,7 +288,7 @@ class KeyValueMachine:
             self.state.revision = max(self.state.revision, least)
         return Outcome(_OK, self.revision)
 
-    def _apply_once(self, index: int, command: Command) -> Outcome:
+    def _apply_once(self, index: int, command: Command) -> Steps[Outcome]:
         """Apply a command of a session, unless its sequence number was applied before."""
         opcode, session_id, seq, acked_below, key, _, value, _ = command
         session = self._sessions.touch(session_id)
@@ -292,7 +310,9 @@ class KeyValueMachine:
         elif opcode == _OP_BATCH:
             outcome = self._apply_batch(command[7])
         elif opcode == _OP_REQUEST:
-            outcome = self._apply_request(bytes(value), ids.lease_id(session_id, seq, index))
+            outcome = yield from self._apply_request(
+                bytes(value), ids.lease_id(session_id, seq, index)
+            )
             is_plain = outcome == Outcome(_OK, self.revision)
             if is_plain and seq > session.newest and self._sessions.room(session) > 0:
                 # In a run it takes no space, and an engine on disk writes the session with each batch.
@@ -304,14 +324,14 @@ class KeyValueMachine:
         self._sessions.record(session, seq, outcome)
         return outcome
 
-    def _apply_request(self, packed: bytes, new_lease: int) -> Outcome:
+    def _apply_request(self, packed: bytes, new_lease: int) -> Steps[Outcome]:
         """Apply a request of etcd's model. The detail is its result."""
         try:
             request = unpack_write(packed)
         except ValueError:
             return Outcome(_BAD_OPERATION, self.revision)
         room = max(RESULT_BYTES_MIN, min(RESULT_BYTES_MAX, self._result_room))
-        result = apply_write(self.state, request, new_lease, room)
+        result = yield from apply_write(self.state, request, new_lease, room)
         self._result_room -= len(result)
         return Outcome(_OK, self.revision, b"" if result == pack(Result(self.revision)) else result)
 
@@ -356,6 +376,7 @@ class KeyValueMachine:
 
     def freeze(self) -> Frozen:
         """Return the current state, which can be read in chunks while writes continue."""
+        assert not self.state.is_partial, "a snapshot holds only whole batches"
         if self.disk is None:
             self._save()
             self.state.commit()
@@ -397,7 +418,7 @@ class KeyValueMachine:
         `[revision, [item, …], more]` for start ≤ key < end. `[3, query]` returns `[result]`, both
         encoded as `model` does.
         """
-        return self._answer(query)[0]
+        return self.query_all([query])[0]
 
     def query_all(self, queries: Sequence[object]) -> list[object]:
         """Answer queries in order until the reply is full: at least one, perhaps not all.
@@ -405,6 +426,7 @@ class KeyValueMachine:
         If there are fewer results than queries, the client asks again for the rest. Raises
         ValueError for a malformed query.
         """
+        assert not self.state.is_partial, "a reader sees only whole batches"
         results: list[object] = []
         size = 0
         for query in queries:

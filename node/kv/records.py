@@ -97,13 +97,18 @@ def whole_table(engine: Engine[Any], table: bytes) -> list[Any]:
 
 def overlaid(
     rows: Iterator[tuple[bytes, V]], changes: Mapping[bytes, V | None], start: bytes, end: bytes
-) -> Iterator[tuple[bytes, V]]:
-    """Return the ordered `rows` from `start` to `end`, as they are after some changes."""
+) -> Iterator[tuple[bytes, V | None]]:
+    """Return the ordered `rows` from `start` to `end`, as they are after some changes.
+
+    A row that was deleted or replaced still appears, with None. So each `next` takes a short time, even
+    in a long range of deleted rows.
+    """
     inside = {key: value for key, value in changes.items() if start <= key < end}
     if not inside:
         return rows
     changed = sorted((key, value) for key, value in inside.items() if value is not None)
-    return merge((row for row in rows if row[0] not in inside), changed, key=itemgetter(0))
+    masked = ((key, None if key in inside else value) for key, value in rows)
+    return merge(masked, changed, key=itemgetter(0))
 
 
 def unpack_record(packed: bytes) -> Record:

@@ -100,6 +100,8 @@ class Session:
 
     def keep(self, seq: int, outcome: Outcome) -> None:
         """Keep the outcome of a new number."""
+        assert seq >= self.floor, "a number below the floor is never applied"
+        assert seq not in self._singles, "each number is applied once"
         self._singles[seq] = outcome
         self.newest = max(self.newest, seq)
         self.kept += 1
@@ -107,7 +109,8 @@ class Session:
 
     def keep_run(self, first: int, count: int, revision: int) -> None:
         """Keep a run of outcomes. `first` must be above `newest`."""
-        assert first > self.newest
+        assert first > self.newest, "each number is applied once"
+        assert first >= self.floor, "a number below the floor is never applied"
         last = self._runs[-1] if self._runs else None
         if last is not None and (last.end, last.revision + last.end - last.first) == (
             first,
@@ -131,6 +134,7 @@ class Session:
 
     def raise_floor(self, floor: int) -> None:
         """Drop the outcomes below `floor`."""
+        assert floor >= self.floor, "a lower floor would let an old operation be applied again"
         singles, runs = self._singles, self._runs
         numbers: Iterable[int] = range(self.floor, floor)
         if floor - self.floor > len(singles):
@@ -153,6 +157,7 @@ class Session:
             runs[0] = _Run(floor, cut.end, cut.revision + floor - cut.first)
         self.floor = floor
         self.kept -= dropped
+        assert self.kept >= len(singles), "`kept` counts the singles and the runs"
 
     def saved(self, number: int) -> SavedSession:
         """Return the record of this session."""
@@ -218,6 +223,7 @@ class SessionTable:
     def close(self, session_id: int) -> None:
         """Forget a session that exists."""
         self.size -= self._sessions.pop(session_id).size
+        assert self._sessions or not self.size, "`size` is the sum over all sessions"
         if session_id in self._saved:
             self._changed.add(session_id)
         else:
@@ -259,6 +265,7 @@ class SessionTable:
         """
         session.keep_run(first, count, revision)
         self.size += REPLY_BYTES * count
+        assert self.size <= self._bounds.replies_bytes, "a run never evicts"
 
     def acknowledge(self, session: Session, floor: int) -> None:
         """Raise the floor of a session, because the client has all answers below it."""

@@ -2,15 +2,23 @@
 
 The changes of a batch gather in `pending`, where later entries of the batch see them. `commit` gives them to
 the engine as one atomic write.
+
+One entry can delete any number of keys. Such work is a generator (`Steps`) that pauses every few ms, so that
+the node can exchange heartbeats. The pauses never change the result. Until the last step the state
+`is_partial`, and nobody else may read it.
 """
 
 from __future__ import annotations
 
 import heapq
-from collections.abc import Iterator, Sequence
-from itertools import chain
-from typing import Any, Final
+from collections.abc import Generator, Iterator, Sequence
+from itertools import chain, islice, repeat
+from operator import itemgetter
+from typing import Any, Final, TypeVar
 
+import msgspec
+
+from node.engines.memory import MemoryEngine
 from node.engines.protocol import Engine
 from node.kv.history import EVENT_BYTES, History
 from node.kv.model import TO_THE_END, Event, Item, RefusedError, Why, upper_bound
@@ -28,10 +36,32 @@ from node.kv.records import (
     overlaid,
     whole_table,
 )
+from node.limits import KIB
 
 EXPIRED_MAX: Final = 128
 """Leases that end in one batch. Each takes about 30 µs."""
+STEP_WORK: Final = 1_024
+"""Work between two pauses: each key counts 1, and 1 more per KiB of its value. A key takes 1 to 10 µs."""
+SKIPPED_PER_WORK: Final = 16
+"""So many events or pending changes that a scan only passes count as one key."""
+_FOUND_AT_ONCE: Final = 64
+"""Keys that a delete reads before it counts its work. Their values have at most 64 MiB."""
 _ATTACHED: Final = Attached()
+
+_T = TypeVar("_T")
+Steps = Generator[None, None, _T]
+"""Work that yields where it may pause, and then returns its result."""
+Rows = Iterator[tuple[bytes, Any]]
+"""Names in the engine with their records, in order. The reader skips a row with None (`overlaid`)."""
+
+
+class Removal(msgspec.Struct, frozen=True):
+    """The keys that a delete has found: their names in the engine, and their totals."""
+
+    names: list[bytes]
+    key_bytes: int
+    value_bytes: int
+    has_leases: bool
 
 
 class State:
@@ -47,6 +77,10 @@ class State:
         self.history = History(whole_table(engine, PAGES), head)
         self.leases: dict[int, Lease] = {lease.id: lease for lease in whole_table(engine, LEASES)}
         self.pending: dict[bytes, Any] = {}
+        self.is_partial = False
+        """Whether a batch has begun and is not completely in the engine."""
+        self.work = 0
+        """Since the last pause: see STEP_WORK."""
         self._events: list[Event] = []
         self._event_bytes = 0
         """If this is above the limit of the history, the events are not kept: they might fill the memory."""
@@ -61,8 +95,24 @@ class State:
         kept = history.kept_from, history.oldest, history.compacted_ms, history.bytes_max
         return Head(*totals, *kept, list(self.alarms))
 
+    def begin_batch(self, index: int, term: int, time_ms: int) -> None:
+        """Begin the batch that ends at `index`."""
+        assert not self.is_partial, "batches are applied one after the other"
+        self.index, self.term, self.time_ms = index, term, max(self.time_ms, time_ms)
+        self.is_partial, self.work = True, 0
+
+    def must_pause(self, work: int) -> bool:
+        """Count some work. Tell whether the step is over."""
+        self.work += work
+        if self.work < STEP_WORK:
+            return False
+        self.work = 0
+        return True
+
     def end_batch(self) -> None:
         """Move the events of this batch into the history."""
+        assert 0 <= self.keys <= self.item_bytes, "each key has at least one byte"
+        assert self.keys or not self.item_bytes, "an empty map has no bytes"
         if self._event_bytes > self.history.bytes_max:
             self.history.lose(self.revision)
         elif self._events:
@@ -78,6 +128,16 @@ class State:
         """Write what is pending."""
         self.engine.batch(self.pending.items(), self.time_ms)
         self.pending.clear()
+        self.is_partial = False
+
+    def commit_in_steps(self) -> Steps[None]:
+        """Write what is pending, in several writes. The caller makes them atomic for a crash."""
+        changes = iter(self.pending.items())
+        while part := list(islice(changes, STEP_WORK)):
+            self.engine.batch(part, self.time_ms)
+            yield
+        self.pending.clear()
+        self.is_partial = False
 
     # --- keys -----------------------------------------------------------------------------
 
@@ -88,7 +148,12 @@ class State:
         return item
 
     def scan(self, key: bytes, end: bytes, revision: int = 0) -> Iterator[tuple[bytes, Item]]:
-        """Return the rows of a range as they were at a revision (0: now). Raises `RefusedError`."""
+        """Return the items of a range as they were at a revision (0: now). Raises `RefusedError`."""
+        rows = self.rows(key, end, revision)
+        return filter(itemgetter(1), rows) if revision > 0 or self.pending else rows
+
+    def rows(self, key: bytes, end: bytes, revision: int = 0) -> Rows:
+        """Like `scan`, for a reader that pauses."""
         bound = upper_bound(key, end)
         if end:
             rows = self._rows(ITEMS + key, ITEMS + bound)
@@ -120,6 +185,7 @@ class State:
 
     def put_run(self, pairs: Sequence[tuple[bytes, bytes]], first: int, lease: int = 0) -> None:
         """Set keys at consecutive revisions. Every put of every replica passes this loop."""
+        assert self.revision <= first <= self.revision + 1, "revisions have no gaps"
         pending, stored, note = self.pending, self.engine.get, self._events.append
         key_bytes = new_bytes = old_bytes = 0
         room = self.history.bytes_max - self._event_bytes
@@ -151,6 +217,7 @@ class State:
         old = self.get(key)
         if old is None:
             return
+        assert self.revision <= revision <= self.revision + 1, "revisions have no gaps"
         self.pending[ITEMS + key] = None
         if old.lease:
             self.pending[numbered(ATTACHED, old.lease) + key] = None
@@ -161,7 +228,57 @@ class State:
         if self._event_bytes <= self.history.bytes_max:
             self._events.append(Event(Item(key, b"", 0, revision, 0), old))
 
-    def _rows(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, Any]]:
+    def find_removal(self, rows: Rows) -> Steps[Removal]:
+        """Note the keys in some rows for `remove_all`. This changes nothing, and keeps no value."""
+        names: list[bytes] = []
+        value_bytes = name_bytes = leases = 0
+        while True:
+            first, before, count = len(names), value_bytes, 0
+            for count, (name, old) in enumerate(islice(rows, _FOUND_AT_ONCE), 1):  # noqa: B007
+                if old is not None:
+                    names.append(name)
+                    value_bytes += len(old.value)
+                    leases |= old.lease
+            name_bytes += sum(map(len, names[first:]))
+            if self.must_pause(count + (value_bytes - before) // KIB):
+                yield
+            if count < _FOUND_AT_ONCE:
+                key_bytes = name_bytes - len(ITEMS) * len(names)
+                return Removal(names, key_bytes, value_bytes, has_leases=bool(leases))
+
+    def remove_all(self, removal: Removal, revision: int) -> Steps[None]:
+        """Delete the keys of a removal. None of them has changed since it was found."""
+        names, item_bytes = removal.names, removal.key_bytes + removal.value_bytes
+        event_bytes = EVENT_BYTES * len(names) + removal.key_bytes + item_bytes
+        if removal.has_leases or self._event_bytes + event_bytes <= self.history.bytes_max:
+            for name in names:
+                if self._remove_and_count(name[len(ITEMS) :], revision):
+                    yield
+            return
+        # The history will lose these events, so the old items need not be read again.
+        for first in range(0, len(names), STEP_WORK):
+            part = names[first : first + STEP_WORK]
+            if isinstance(self.engine, MemoryEngine):  # no crash can expose a part of the batch
+                self.engine.batch(zip(part, repeat(None)))
+                self.pending.update(dict.fromkeys(self.pending.keys() & part))
+            else:
+                self.pending.update(zip(part, repeat(None)))
+            self.revision = revision
+            if self.must_pause(len(part)):
+                yield
+        self.keys -= len(names)
+        self.item_bytes -= item_bytes
+        self._event_bytes += event_bytes
+
+    def _remove_and_count(self, key: bytes, revision: int) -> bool:
+        """Delete a key that exists. Tell whether the step is over."""
+        before = self.item_bytes
+        self.remove(key, revision)
+        assert self.item_bytes < before, "the key exists"
+        return self.must_pause(1 + (before - self.item_bytes) // KIB)
+
+    def _rows(self, start: bytes, end: bytes) -> Rows:
+        self.work += len(self.pending) // SKIPPED_PER_WORK
         return overlaid(self.engine.scan(start, end), self.pending, start, end)
 
     # --- leases ---------------------------------------------------------------------------
@@ -181,17 +298,25 @@ class State:
         if len(self._deadlines) > 2 * len(self.leases):
             self._sort_deadlines()
 
-    def keys_of(self, lease: int) -> list[bytes]:
+    def keys_of(self, lease: int) -> Steps[list[bytes]]:
         """Return the keys of a lease, in order."""
         start = numbered(ATTACHED, lease)
-        rows = self._rows(start, start + upper_bound(b"", TO_THE_END))
-        return [name[len(start) :] for name, _ in rows]
+        keys = []
+        for name, attached in self._rows(start, start + upper_bound(b"", TO_THE_END)):
+            if attached is not None:
+                keys.append(name[len(start) :])
+            if self.must_pause(1):
+                yield
+        return keys
 
-    def revoke(self, lease: int) -> None:
+    def revoke(self, lease: int) -> Steps[None]:
         """End a lease, and delete all its keys at one revision."""
         revision = self.revision + 1
-        for key in self.keys_of(lease):
-            self.remove(key, revision)
+        for key in (yield from self.keys_of(lease)):
+            if self._remove_and_count(key, revision):
+                yield
+        if self.must_pause(1):
+            yield
         del self.leases[lease]
         self.pending[numbered(LEASES, lease)] = None
 
@@ -205,13 +330,13 @@ class State:
             heapq.heappop(self._deadlines)
         return None
 
-    def expire(self) -> None:
+    def expire(self) -> Steps[None]:
         """Revoke leases whose time is over."""
         for _ in range(EXPIRED_MAX):
             lease = self.first_to_end()
             if lease is None or lease.deadline_ms > self.time_ms:
                 return
-            self.revoke(lease.id)
+            yield from self.revoke(lease.id)
 
     def _sort_deadlines(self) -> None:
         self._deadlines = sorted((lease.deadline_ms, lease.id) for lease in self.leases.values())

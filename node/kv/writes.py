@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import operator
-from collections.abc import Iterator
 from typing import Final
 
 from msgspec.structs import replace
@@ -35,21 +34,22 @@ from node.kv.model import (
     without_value,
 )
 from node.kv.records import ITEMS, overlaid
-from node.kv.state import State
+from node.kv.state import Removal, Rows, State, Steps
 from node.limits import KIB, LEASES_MAX
 
 ALARMS_MAX: Final = 64
 """Two kinds for each of 15 members, twice."""
 WORK_MAX: Final = 50_000
-"""What one transaction may read: each key counts 1, and 1 more per KiB of its value. All replicas wait for
-it, up to 0.2 s, and keep up to 50 MB."""
+"""What one transaction may read: each key counts 1, and 1 more per KiB of its value. Later writes wait for
+it, up to 0.2 s, and all replicas keep up to 50 MB."""
 _STEP_WORK: Final = 10
 _EVENTS_PER_WORK: Final = 16
+"""These three decide which transactions are refused. A change would replay stored logs differently."""
 _RELATIONS: Final = {"=": operator.eq, "!=": operator.ne, "<": operator.lt, ">": operator.gt}
 _MISSING: Final = Item(b"", b"", 0, 0, 0)
 
 
-def apply_write(state: State, request: Write, new_lease: int, bytes_max: int) -> bytes:
+def apply_write(state: State, request: Write, new_lease: int, bytes_max: int) -> Steps[bytes]:
     """Apply a request. Return its encoded `Result`, which may have `bytes_max` bytes.
 
     `new_lease` is the id for a `Grant` that names none.
@@ -59,30 +59,31 @@ def apply_write(state: State, request: Write, new_lease: int, bytes_max: int) ->
         if state.alarms and needs_space(request):
             raise RefusedError(Why.NO_SPACE if state.alarms[0].kind == "NOSPACE" else Why.CORRUPT)
         if isinstance(request, Step):
-            packed = pack(transaction.run(request))
+            packed = pack((yield from transaction.run(request)))
         elif isinstance(request, TimeToLive):
-            packed = pack(_describe(state, request))
+            packed = pack((yield from _time_to_live(state, request, bytes_max)))
+        elif isinstance(request, Revoke):
+            yield from state.revoke(state.lease(request.lease).id)
+            return pack(Result(state.revision))
         else:
             return pack(_administer(state, request, new_lease))
         if len(packed) > bytes_max:
             raise RefusedError(Why.RESULT_TOO_LARGE)
     except RefusedError as error:
         return pack(Result(state.revision, refused=error.why, oldest=error.oldest))
-    transaction.commit()
+    yield from transaction.commit()
     return packed
 
 
 def _administer(
-    state: State, request: Compact | Grant | Revoke | KeepAlive | Alarm, new_lease: int
+    state: State, request: Compact | Grant | KeepAlive | Alarm, new_lease: int
 ) -> Result:
     match request:
         case Grant():
             return _grant(state, request, new_lease)
         case KeepAlive(lease):
             state.renew(lease, state.lease(lease).ttl_s)
-            return _describe(state, TimeToLive(lease))
-        case Revoke(lease):
-            state.revoke(state.lease(lease).id)
+            return _describe(state, lease, [])
         case Compact(revision):
             history = state.history
             if revision > state.revision:
@@ -110,13 +111,27 @@ def _grant(state: State, request: Grant, new_lease: int) -> Result:
     while number in state.leases:
         number += 1 << 42
     state.renew(number, max(request.ttl_s, TTL_S_MIN))
-    return _describe(state, TimeToLive(number))
+    return _describe(state, number, [])
 
 
-def _describe(state: State, request: TimeToLive) -> Result:
+def _time_to_live(state: State, request: TimeToLive, bytes_max: int) -> Steps[Result]:
     lease = state.lease(request.lease)
-    found = map(state.get, state.keys_of(lease.id) if request.keys else ())
-    items = [without_value(item) for item in found if item]
+    keys = (yield from state.keys_of(lease.id)) if request.keys else []
+    if sum(map(len, keys)) > bytes_max:
+        raise RefusedError(Why.RESULT_TOO_LARGE)
+    items = []
+    for key in keys:
+        item = state.get(key)
+        assert item is not None, "a lease lists only keys that exist"
+        assert item.lease == lease.id, "a key belongs to one lease"
+        items.append(without_value(item))
+        if state.must_pause(1 + len(item.value) // KIB):
+            yield
+    return _describe(state, lease.id, items)
+
+
+def _describe(state: State, number: int, items: list[Item]) -> Result:
+    lease = state.lease(number)
     left_s = (lease.deadline_ms - state.time_ms) // 1000
     return Result(state.revision, items, lease=lease.id, ttl_s=lease.ttl_s, left_s=left_s)
 
@@ -130,35 +145,45 @@ class _Transaction:
     def __init__(self, state: State) -> None:
         self._state = state
         self._work = 0
+        self._writes: list[Item | Removal] = []
+        """In order. No key is in two of them (`model.unpack_write`)."""
         self._changes: dict[bytes, Item | None] = {}
+        """The first `_merged` writes by name. Only a later step that reads needs them."""
+        self._merged = 0
 
-    def run(self, step: Step) -> Result:
+    def run(self, step: Step) -> Steps[Result]:
         """Run one step. Raises `RefusedError`."""
         self._charge(_STEP_WORK)
+        if self._state.must_pause(1):
+            yield
         match step:
             case Put():
                 return self._put(step)
             case Delete():
-                return self._delete(step)
+                return (yield from self._delete(step))
             case Select():
-                return self._select(step)
+                return (yield from self._select(step))
             case Txn(compares, then, otherwise):
-                succeeded = all(map(self._holds, compares))
-                results = [self.run(inner) for inner in (then if succeeded else otherwise)]
+                succeeded, results = True, []
+                for compare in compares:
+                    succeeded = succeeded and (yield from self._holds(compare))
+                for inner in then if succeeded else otherwise:
+                    results.append((yield from self.run(inner)))
                 return Result(self._revision, succeeded=succeeded, results=results)
 
-    def commit(self) -> None:
+    def commit(self) -> Steps[None]:
         """Make all changes, at one revision."""
         revision = self._revision
-        for name, item in self._changes.items():
-            if item is None:
-                self._state.remove(name[len(ITEMS) :], revision)
+        for write in self._writes:
+            if isinstance(write, Removal):
+                yield from self._state.remove_all(write, revision)
             else:
-                self._state.put(item.key, item.value, revision, item.lease)
+                self._state.put(write.key, write.value, revision, write.lease)
+        assert self._state.revision == revision, "the result names the revision of the changes"
 
     @property
     def _revision(self) -> int:
-        return self._state.revision + bool(self._changes)
+        return self._state.revision + bool(self._writes)
 
     def _put(self, step: Put) -> Result:
         old, revision = self._state.get(step.key), self._state.revision + 1
@@ -169,7 +194,7 @@ class _Transaction:
         base = old or _MISSING
         if step.previous or step.keep_value:
             self._charge(len(base.value) // KIB)
-        self._changes[ITEMS + step.key] = Item(
+        item = Item(
             step.key,
             base.value if step.keep_value else step.value,
             base.create_revision or revision,
@@ -177,49 +202,75 @@ class _Transaction:
             base.version + 1,
             base.lease if step.keep_lease else step.lease,
         )
+        self._writes.append(item)
         return Result(revision, [old] if old and step.previous else ())
 
-    def _delete(self, step: Delete) -> Result:
+    def _delete(self, step: Delete) -> Steps[Result]:
         """A delete may remove any number of keys. Without `previous`, it keeps none of their values."""
-        items = list(self._read(self._rows(step.key, step.end))) if step.previous else ()
-        names = [name for name, _ in self._rows(step.key, step.end)]
-        self._changes |= dict.fromkeys(names)
-        return Result(self._revision, items, len(names))
+        items = (yield from self._read(self._rows(step.key, step.end))) if step.previous else ()
+        removal = yield from self._state.find_removal(self._rows(step.key, step.end))
+        if removal.names:
+            self._writes.append(removal)
+        return Result(self._revision, items, len(removal.names))
 
-    def _select(self, step: Select) -> Result:
-        found = list(self._read(self._rows(step.key, step.end, step.revision)))
+    def _select(self, step: Select) -> Steps[Result]:
+        found = yield from self._read(self._rows(step.key, step.end, step.revision))
         if step.sort_by == "value":  # views have no order
             found = [replace(item, value=bytes(item.value)) for item in found]
         items, more = arranged(step, found)
         return Result(self._revision, items, len(found), more)
 
-    def _rows(self, key: bytes, end: bytes, revision: int = 0) -> Iterator[tuple[bytes, Item]]:
+    def _rows(self, key: bytes, end: bytes, revision: int = 0) -> Rows:
         state = self._state
         if revision > 0:
             state.require(revision, state.history.oldest)
             self._charge(sum(1 for _ in state.history.since(revision + 1)) // _EVENTS_PER_WORK)
-            return state.scan(key, end, revision)
-        self._charge(len(self._changes) // _EVENTS_PER_WORK)
+            return state.rows(key, end, revision)
+        changed = sum(
+            len(new.names) if isinstance(new, Removal) else 1
+            for new in self._writes[self._merged :]
+        )
+        self._charge((len(self._changes) + changed) // _EVENTS_PER_WORK)
+        for write in self._writes[self._merged :]:
+            if isinstance(write, Removal):
+                self._changes |= dict.fromkeys(write.names)
+            else:
+                self._changes[ITEMS + write.key] = write
+        self._merged = len(self._writes)
         return overlaid(
-            state.scan(key, end), self._changes, ITEMS + key, ITEMS + upper_bound(key, end)
+            state.rows(key, end), self._changes, ITEMS + key, ITEMS + upper_bound(key, end)
         )
 
-    def _read(self, rows: Iterator[tuple[bytes, Item]]) -> Iterator[Item]:
+    def _read(self, rows: Rows) -> Steps[list[Item]]:
+        items = []
         for _, item in rows:
+            self._charge_row(item)
+            if item is not None:
+                items.append(item)
+            if self._state.must_pause(1):
+                yield
+        return items
+
+    def _charge_row(self, item: Item | None) -> None:
+        if item is not None:
             self._charge(1 + (len(item.key) + len(item.value)) // KIB)
-            yield item
 
     def _charge(self, work: int) -> None:
         self._work += work
         if self._work > WORK_MAX:
             raise RefusedError(Why.TOO_MUCH_WORK)
+        self._state.work += work
 
-    def _holds(self, compare: Compare) -> bool:
+    def _holds(self, compare: Compare) -> Steps[bool]:
         relation, kind = _RELATIONS[compare.relation], type(compare.operand)
         holds = kind is int and relation(0, compare.operand)
         self._charge(_STEP_WORK)
-        for item in self._read(self._state.scan(compare.key, compare.end)):
-            holds = relation(kind(getattr(item, compare.field)), compare.operand)
-            if not holds:
-                break
+        for _, item in self._state.rows(compare.key, compare.end):
+            self._charge_row(item)
+            if self._state.must_pause(1):
+                yield
+            if item is not None:
+                holds = relation(kind(getattr(item, compare.field)), compare.operand)
+                if not holds:
+                    break
         return bool(holds)

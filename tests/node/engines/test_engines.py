@@ -48,6 +48,18 @@ def test_an_engine_behaves_like_a_sorted_dictionary_also_after_it_was_closed(nam
             engine.flush()
 
 
+def test_removed_ranges_leave_the_index_of_the_memory_engine_exact(monkeypatch):
+    monkeypatch.setattr("node.engines.index.BUCKET_KEYS", 8)
+    rng, engine, model = Random(3), MemoryEngine(), set()
+    for _ in range(200):
+        start = rng.randrange(100)
+        gone = [b"%03d" % n for n in range(start, start + rng.randrange(60), rng.choice([1, 1, 2]))]
+        new = [b"%03d" % rng.randrange(150) for _ in range(rng.randrange(30))]
+        engine.batch([(key, None) for key in gone] + [(key, b"") for key in new])
+        model = model - set(gone) | set(new)
+        assert [key for key, _ in engine.scan(b"", END)] == sorted(model)
+
+
 @pytest.mark.parametrize("name", ENGINES)
 def test_a_snapshot_does_not_see_later_writes(name, tmp_path):
     rng, model, copy = Random(2), dict.fromkeys(KEYS, b"first"), MemoryEngine[bytes]()
