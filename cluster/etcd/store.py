@@ -17,7 +17,14 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
 from cluster.client.api import Client
-from cluster.client.types import ClientError, ModelQuery, ReadMode, prefix_end
+from cluster.client.types import (
+    FOLLOWER,
+    LINEARIZABLE,
+    ClientError,
+    ModelQuery,
+    ReadMode,
+    prefix_end,
+)
 from cluster.etcd.paging import POLL_S, dialogue
 from node.kv import commands
 from node.kv.model import (
@@ -96,14 +103,25 @@ class Store:
 
         A result has only whole revisions. One without events tells the progress, 50 times a second. After
         an error, a new watch continues at `next_event[0]` of the last result.
+
+        Raises `RefusedError` (FUTURE) if a linearizable watch finds the map at a lower revision than before:
+        the cluster was restored, and will use those revisions again for other changes.
         """
         now = self.do(ReadSummary())
+        is_linearizable = self.mode in (LINEARIZABLE, FOLLOWER) or (self.mode, self.node) == (
+            None,
+            None,
+        )
         if 0 < revision < now.oldest:
             raise RefusedError(Why.COMPACTED, now.oldest)
 
         def follow(revision: int, reader: int) -> Iterator[Result]:
+            reached = now.revision
             while True:
                 result = self.do(ReadEvents(key, end, revision, reader=reader, watchers=1))
+                if is_linearizable and result.revision < reached:
+                    raise RefusedError(Why.FUTURE)
+                reached = result.revision
                 yield result
                 revision = result.next_event[0]
                 if revision > result.revision:

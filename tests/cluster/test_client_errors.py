@@ -223,3 +223,14 @@ def test_no_quorum_errors_are_of_both_kinds():
         assert issubclass(mixed, NoQuorumError)
         assert issubclass(mixed, kind)
         assert not issubclass(mixed, other)
+
+
+def test_a_refusal_has_the_code_of_the_node():
+    s = script()
+    for _ in ("the open_session is refused", "the put is refused"):
+        s.put()
+        (completion,) = s.refuse(s.poll_one(), Status.DISK_FULL, leader=1)
+        assert completion.error.status is Status.DISK_FULL
+        s.put()
+        while not s.ok(s.poll_one()):
+            pass

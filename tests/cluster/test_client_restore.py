@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+from concurrent.futures import Future
+from types import SimpleNamespace
+
 import pytest
 
 from cluster.client.core import ClientCore
+from cluster.etcd.store import Store
 from node.kv import commands, model
 from node.kv.machine import KeyValueMachine
 from node.kv.model import Grant, KeepAlive, RefusedError, Why
@@ -93,6 +97,25 @@ def test_a_client_accepts_a_leader_whose_term_went_back():
     for _ in range(2):  # only a confirmed leader gets a second request before it has answered
         s.put()
         s.poll_one()
+
+
+def test_a_watch_ends_when_the_revision_goes_back():
+    cluster, writer = Cluster(), client(1)
+    cluster.write(writer, commands.put(b"k", b"copied"))
+    restored = cluster.copy()
+
+    def submit(query, *_):
+        answer = Future()
+        answer.set_result(cluster.machine.query([3, query.packed])[0])
+        return answer
+
+    cluster.write(writer, commands.put(b"k", b"lost"))
+    watch = Store(SimpleNamespace(submit=submit)).watch(b"k")
+    assert next(watch).next_event == (3, 0)
+    cluster = restored
+    with pytest.raises(RefusedError) as refusal:
+        next(watch)
+    assert refusal.value.why is Why.FUTURE
 
 
 def test_ids_in_stored_logs_never_change():
