@@ -8,7 +8,7 @@ snapshot. Three things are new:
 * The membership: nodes 1 to n vote. So nobody needs the old nodes.
 * The term: it begins at 1. No vote of the old cluster counts here.
 
-The index goes on from the old log, because it gives sessions their numbers.
+The index goes on from the old log, because sessions without a nonce are named by it (`node.kv.ids`).
 
 The directory is made beside its place, as `.NAME.PID.tmp`, and renamed when it is complete and durable.
 """
