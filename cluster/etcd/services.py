@@ -310,7 +310,8 @@ class Services:
         while key:
             query = ReadPage(key, model.TO_THE_END, revision or summary.revision, ALL)
             page = await self._member.read(query, LOCAL)
-            key, crc = page.next_key, crc32c(model.pack(page.items), crc)
+            # Item by item, because members cut the pages of one revision at different keys.
+            key, crc = page.next_key, crc32c(b"".join(map(model.pack, page.items)), crc)
         return summary, crc
 
     @_call

@@ -73,9 +73,11 @@ def _page(state: State, query: ReadPage) -> Result:
     state.require(query.revision, state.history.oldest if query.is_first else 0)
     items: list[Item] = []
     count = size = 0
-    for _, item in state.scan(query.key, query.end, query.revision):
-        if count == LOOKED_AT_MAX or size > RANGE_REPLY_BYTES_MAX:
-            return Result(state.revision, items, count, next_key=item.key)
+    for looked_at, (name, item) in enumerate(state.rows(query.key, query.end, query.revision)):
+        if looked_at == LOOKED_AT_MAX or size > RANGE_REPLY_BYTES_MAX:
+            return Result(state.revision, items, count, next_key=name[len(ITEMS) :])
+        if item is None:
+            continue
         if count < query.wanted:
             items.append(without_value(item) if query.keys_only else item)
         count += 1

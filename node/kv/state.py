@@ -44,6 +44,8 @@ STEP_WORK: Final = 1_024
 """Work between two pauses: each key counts 1, and 1 more per KiB of its value. A key takes 1 to 10 µs."""
 SKIPPED_PER_WORK: Final = 16
 """So many events or pending changes that a scan only passes count as one key."""
+UNDONE_KEYS: Final = 4_200
+"""A read of the past undoes the changes of so many keys at a time: a little more than a page has."""
 _FOUND_AT_ONCE: Final = 64
 """Keys that a delete reads before it counts its work. Their values have at most 64 MiB."""
 _ATTACHED: Final = Attached()
@@ -155,21 +157,41 @@ class State:
     def rows(self, key: bytes, end: bytes, revision: int = 0) -> Rows:
         """Like `scan`, for a reader that pauses."""
         bound = upper_bound(key, end)
+        if revision > 0 and revision != self.revision:
+            self.require(revision, self.history.kept_from)
+            return self._past_rows(key, bound, revision)
         if end:
-            rows = self._rows(ITEMS + key, ITEMS + bound)
-        else:
-            item = self.get(key)
-            rows = iter([(ITEMS + key, item)] if item else [])
-        if revision <= 0 or revision == self.revision:
-            return rows
-        self.require(revision, self.history.kept_from)
+            return self._rows(ITEMS + key, ITEMS + bound)
+        item = self.get(key)
+        return iter([(ITEMS + key, item)] if item else [])
+
+    def _past_rows(self, key: bytes, bound: bytes, revision: int) -> Rows:
+        """Undo the events after a revision, for one part of the range at a time."""
+        while key < bound:
+            past, stop = self._changed_since(revision, key, bound)
+            rows = self._rows(ITEMS + key, ITEMS + stop)
+            hidden = ((name, None if name in past else item) for name, item in rows)
+            yield from heapq.merge(hidden, past.items(), key=itemgetter(0))
+            key = stop
+
+    def _changed_since(
+        self, revision: int, key: bytes, bound: bytes
+    ) -> tuple[dict[bytes, Item | None], bytes]:
+        """Return the first keys of a range that changed after a revision, and where these end.
+
+        The keys are names in the engine, in order, each with its item at that revision.
+        """
         past: dict[bytes, Item | None] = {}
+        is_one_key = bound == key + b"\0"
         for event in chain(self.history.since(revision + 1), self._events):
             if key <= event.item.key < bound and event.item.mod_revision > revision:
-                past.setdefault(ITEMS + event.item.key, event.previous)
-                if not end:
+                past.setdefault(event.item.key, event.previous)
+                if is_one_key:
                     break
-        return overlaid(rows, past, ITEMS + key, ITEMS + bound)
+                if len(past) > 2 * UNDONE_KEYS:
+                    *first, bound = sorted(past)[: UNDONE_KEYS + 1]
+                    past = {changed: past[changed] for changed in first}
+        return {ITEMS + changed: past[changed] for changed in sorted(past)}, bound
 
     def require(self, revision: int, oldest: int) -> None:
         """Raise `RefusedError` unless a revision can be read, and is not before `oldest`."""

@@ -139,7 +139,12 @@ def late_watchers_skip_events() -> AbstractContextManager[object]:
 
 def tokens_are_not_checked() -> AbstractContextManager[object]:
     """Every holder of a lock may write, also one whose lease has ended."""
-    return patch.object(_Transaction, "_holds", lambda self, compare: True)
+
+    def planted(self, compare):
+        yield
+        return True
+
+    return patch.object(_Transaction, "_holds", planted)
 
 
 def appends_before_recovery() -> AbstractContextManager[object]:

@@ -100,6 +100,22 @@ def test_a_watch_gets_all_deletes_at_one_revision_or_is_told_that_they_are_lost(
         tight.read(ReadEvents(*ALL, done.revision))
 
 
+def test_a_page_of_the_past_undoes_only_its_own_part_of_a_large_change(monkeypatch):
+    monkeypatch.setattr("node.kv.machine.MemoryEngine", Counting)
+    monkeypatch.setattr("node.kv.state.UNDONE_KEYS", 45)
+    monkeypatch.setattr("node.kv.reads.LOOKED_AT_MAX", 40)
+    replicas = filled(history_bytes=1 << 20)
+    engine = replicas.machines[0].state.engine
+    counts = [engine.rows]
+    before_the_puts = replicas.read(Select(*ALL, 1), between=lambda: counts.append(engine.rows))
+    assert [item.key for item in before_the_puts.items] == [b"other"]
+    assert max(map(int.__sub__, counts[1:], counts)) < 50
+    before = replicas.read(Select(*ALL))
+    replicas.do(Delete(*PREFIX))
+    assert replicas.read(Select(*ALL, before.revision)).items == before.items
+    assert replicas.do(Select(*ALL, before.revision)).items == before.items
+
+
 @pytest.mark.parametrize("engine", DISK_ENGINES)
 def test_a_kill_leaves_the_whole_delete_or_nothing_or_an_engine_to_rebuild(engine, tmp_path):
     found = []
