@@ -49,7 +49,7 @@ def partition_of(log: LogSpec, number: int) -> Partition:
 
 def check(log: LogSpec, members: Sequence[int] | None) -> None:
     """Refuse settings that contradict each other, or the `members`, if they are given."""
-    if not (isinstance(log.name, str) and re.match(NAME_PATTERN, log.name)):
+    if not re.match(NAME_PATTERN, str(log.name)):
         raise LogError(f"log {log.name!r}: a name has 1 to 249 letters, digits, '.', '_' or '-'")
     try:
         msgspec.json.decode(msgspec.json.encode(log), type=LogSpec)
