@@ -25,7 +25,7 @@ PROGRAM: Final = (sys.executable, "-P", "-m", "dashboard.cli.main")
 COMMAND_S_MAX: Final = 3_600.0
 """The longest command takes ten minutes on a quiet machine."""
 CLEAN_UP_S_MAX: Final = 60.0
-_WITHOUT_FILES: Final = ("sim", "check")
+_WITHOUT_FILES: Final = ("sim", "check", "peers")
 """Benches that have no `--data`."""
 
 
