@@ -20,7 +20,7 @@ def last_line(tmp_path: Path, text: str) -> str:
 
 
 def test_what_to_do_about_a_lost_log_is_quoted_whole(tmp_path):
-    """It once ended in "remove /home/anna/": the rest of the path had been cut."""
+    """A path that is cut short would tell the user to remove the wrong directory."""
     directory = tmp_path / ("d" * 100) / "n2"
     remedy = LogGuard(directory).remedy
     reason = "the log ends at segment 2, byte 500, and it was durable up to segment 2, byte 4,000"

@@ -18,7 +18,7 @@ def seen_at(at_s: float) -> Seen:
 
 @pytest.mark.parametrize("interval_s", [0.002, 0.005, 0.025, 0.1])
 def test_rates_are_known_however_often_a_node_is_asked(interval_s: float) -> None:
-    """A verb at work polls every few ms; rates once vanished from the screen while it did."""
+    """A running command polls every few ms, and the rates must stay on the screen meanwhile."""
     history: deque[Seen] = deque(maxlen=HISTORY_MAX)
     for step in range(round(3 / interval_s) + 1):
         remember(history, seen_at(step * interval_s))

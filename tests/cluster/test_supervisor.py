@@ -203,7 +203,7 @@ DEEP_LIST = b"\x91" * 1_010 + b"\xc0"
     ],
 )
 def test_an_argument_too_deep_to_be_written_down_is_refused(cluster, request_):
-    """A frame of 1 KB once ended the supervisor, and every node with it, by a RecursionError."""
+    """A RecursionError would end the supervisor, and every node with it."""
     before = hello(cluster)
     ask([request_])
     after = hello(cluster)

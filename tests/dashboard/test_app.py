@@ -231,7 +231,7 @@ def test_the_reader_is_asked_where_files_are_shown_also_while_time_is_held(rig, 
 
 
 def test_a_key_that_meets_a_full_terminal_is_painted_as_soon_as_there_is_room(rig, monkeypatch):
-    """No tick paints here. Before, each such key waited for a tick with news, up to 200 ms."""
+    """No tick paints here, so the key itself must cause the painting."""
     reader, writer = os.pipe()
     os.set_blocking(writer, False)
     try:

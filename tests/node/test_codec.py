@@ -284,7 +284,7 @@ def test_trailing_and_missing_bytes_are_refused_and_the_next_frame_is_read():
     ],
 )
 def test_a_frame_that_promises_much_costs_little(bomb):
-    """Nested array headers of 3 bytes each once cost 128 KiB each: 70 ms for a frame of 3 KB."""
+    """Without a limit per array, each nested header of 3 bytes would allocate 128 KiB."""
     frame = seal(bomb, TO, 0)
     tracemalloc.start()
     try:
@@ -349,7 +349,7 @@ def test_the_forged_batch_is_sound_when_nothing_is_changed():
 
 
 def test_a_batch_of_a_newer_format_is_refused_like_any_other():
-    """It is the peer that is newer, not our log: no reason to end (it once was exit 76)."""
+    """The peer is newer, not our log, so the node has no reason to exit."""
     head = bytearray(forged(GOOD_BODY, count=2)[0][:60])
     head[4] = 3
     from wal.checksum import crc32c

@@ -202,7 +202,7 @@ def test_a_log_with_too_much_queued_takes_no_batches_but_hears_its_leader(follow
 
 
 def test_what_waits_for_a_stalled_disk_is_bounded_and_the_newest_is_kept(follower, monkeypatch):
-    """One answer per heartbeat, for hours: they once all waited in memory."""
+    """A disk can stall for hours, and every heartbeat adds an answer."""
     batch = batch_of(1, 1, b"x")
     follower.turn(append_to(2, batch))
     for _ in range(LATE_MESSAGES_MAX + 50):
@@ -238,7 +238,7 @@ def applied(node: Node) -> list[int]:
 
 
 def test_a_slice_ends_when_its_time_is_over_however_many_groups_wait():
-    """Every group once got its batch in every turn: 1,024 of them, late or not."""
+    """One batch for each of 1,024 groups would make a turn too long."""
     node = loaded(groups=50, batches=3)
     node.clock.step = 1 * MS
     node.turn(apply_ns=5 * MS)

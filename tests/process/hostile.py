@@ -74,7 +74,7 @@ def honest_peer_frames(to: NodeId, sender: Sender) -> list[Frame]:
 
 
 def newer_batch(to: NodeId, sender: Sender) -> Frame:
-    """A batch of a format that nobody knows, once the end of a node."""
+    """A batch of an unknown format, which must not end the node."""
     batch = batch_of(7, 1, b"one")
     header = bytearray(batch.header)
     header[4] = 9

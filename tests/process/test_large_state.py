@@ -1,4 +1,4 @@
-"""A state of 1.5 GB, and a follower that is 1 GiB behind. The figures of ADR 17 come from here.
+"""A state of 1.5 GB, and a follower that is 1 GiB behind.
 
 Needs 16 GB of disk and 8 GB of memory. Speeds are printed and not judged.
 """

@@ -43,7 +43,7 @@ def test_what_is_kept_behind_a_release_is_never_less_than_asked(count, limit, by
 
 
 def test_a_leader_with_a_slow_disk_does_not_count_itself_as_having_what_it_committed() -> None:
-    """Found by the simulator: it could not reach its own log's end after a power cut."""
+    """Otherwise it releases entries that it needs again after a power cut."""
     lone = Lone(3, make_log([1, 1]))
     lone.lead()
     lone.sync()
