@@ -149,8 +149,12 @@ class OverflowEngine(Engine[bytes]):
 
     def close(self) -> None:
         """See `Engine.close`."""
-        if self._inner is not None:
-            self._inner.close()
+        try:
+            if self._inner is not None:
+                self._inner.close()
+        except EngineError:
+            if not self.is_behind:  # otherwise RocksDB only repeats that its last write failed
+                raise
 
     def _write(self, batch: list[Change[bytes]]) -> None:
         if self._inner is None:

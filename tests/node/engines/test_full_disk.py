@@ -126,3 +126,16 @@ def test_files_with_a_part_of_a_large_batch_are_not_trusted(end, tmp_path):
     disk.engine.close()
     with closing(opened(tmp_path, "lmdb")) as disk:
         assert content(disk.engine) == (ITEMS if end == "after" else {})
+
+
+@pytest.mark.parametrize("name", DISK_ENGINES)
+def test_a_stop_directly_after_space_has_returned_is_clean(name, tmp_path):
+    """RocksDB refuses writes for some seconds more. Then the log must supply the backlog."""
+    disk = filled(tmp_path, name)
+    with full_disk():
+        shrink(disk.engine)
+    disk.engine.put(b"0400", b"short")
+    disk.close()
+    wanted = ITEMS if name.startswith("rocksdb") else LEFT
+    with closing(opened(tmp_path, name)) as disk:
+        assert content(disk.engine) == wanted
