@@ -37,6 +37,7 @@ from node.kv.model import Delete
 from tests.process.test_dlog import WAIT_S, launched, write
 
 long = pytest.mark.long("dlog")
+exhaustive = pytest.mark.long("scenarios")
 WORDS = ("hot pizza", "cold soup", "pizza, not hot")
 
 
@@ -90,7 +91,7 @@ def drain(work):
         pass
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(n, marks=long) for n in range(1, 21))])
+@pytest.mark.parametrize("seed", [0, *(pytest.param(n, marks=exhaustive) for n in range(1, 21))])
 def test_sql_equals_a_scan_of_all_records_whatever_the_archiver_has_done(
     admin, work, warehouse, seed
 ):
