@@ -25,7 +25,7 @@ def test_a_frame_survives_msgpack_and_json(healthy_frame, make_frame, make_node)
 
 
 def test_the_largest_cluster_fits_into_one_answer(make_frame, make_node):
-    """`raftdeck status` asks for all groups; 16 elections each and the limit was 4 MiB once."""
+    """`raftdeck status` asks for all groups, and each of them reports up to 16 elections."""
     runs = tuple([1 << 40, 1 << 20] * RUNS_MAX)
     peers = tuple(PeerSnapshot(peer, 1 << 40, 1 << 40, "replicate") for peer in range(1, NODES_MAX))
     nodes = []
