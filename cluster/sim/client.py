@@ -1,29 +1,14 @@
-"""Simulated clients: the real `ClientCore` on the simulated network, with a small workload."""
+"""Simulated clients: a small workload of reads and writes on a few shared keys."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Protocol
 
-from cluster.client.core import ClientCore, group_of
-from cluster.client.types import (
-    LEASE,
-    ClientConfig,
-    Completion,
-    DefiniteError,
-    Get,
-    GetResult,
-    ReadMode,
-    Ticket,
-    read_mode,
-)
-from cluster.sim.heap import EventHeap
-from cluster.sim.network import Network
-from cluster.sim.node import CLUSTER_ID
+from cluster.client.types import GetResult, read_mode
+from cluster.sim.caller import Caller, ClientWorld
 from cluster.sim.oracle import Op
-from cluster.sim.plan import MS, SECOND, Plan
+from cluster.sim.plan import MS, SECOND
 from node.kv.commands import Operation, batch, cas, delete, put
-from node.kv.outcomes import Outcome
 from node.raft.types import NodeId
 from wal.faults.draws import Stream
 
@@ -36,49 +21,20 @@ _TIMEOUTS_NS = (60 * MS, 150 * MS, 300 * MS, 600 * MS)
 """Some clients give up early and find the new leader, while others still ask the old one."""
 
 
-class ClientWorld(Protocol):
-    """What a client needs from the world around it."""
-
-    heap: EventHeap
-    network: Network
-    plan: Plan
-
-    def is_up(self, node: NodeId) -> bool:
-        """Tell whether a node's process runs, so that clients can connect."""
-
-    def floor(self, group: int, at_ns: int) -> int:
-        """Return the highest revision of a group that any client had received at a time."""
-
-    def completed(self, op: Op) -> None:
-        """Called when an operation has ended."""
-
-
-class SimClient:
+class SimClient(Caller):
     """One client with one to three operations at a time. Its last operation must be acknowledged."""
 
     def __init__(self, world: ClientWorld, number: int) -> None:
         """Make client `number` (from 1). Its endpoint in the network is -number."""
         plan = world.plan
-        self.number = number
-        self.history: list[Op] = []
-        self.acked = 0
-        self._world = world
-        self._heap = world.heap
         self._stream = Stream(plan.seed, "client", number)
-        nodes = [NodeId(node) for node in plan.node_ids]
-        config = ClientConfig(
-            request_timeout_ns=self._stream.pick(_TIMEOUTS_NS), request_timeout_ns_max=1200 * MS
-        )
-        nonce = Stream(plan.seed, "session", number).bits() or 1
-        self._core = ClientCore(CLUSTER_ID, nodes, plan.groups, config, first=number, nonce=nonce)
-        self._open: dict[Ticket, Op] = {}
+        super().__init__(world, number, self._stream.pick(_TIMEOUTS_NS))
         self._width = 1 + self._stream.below(3)
         self._think_ns = plan.pace_ns * self._width
         self._begun = 0
         self._limit = plan.operations
         self._skipped = {at for client, at in plan.skipped if client == number}
         self._patience = self._stream.pick(_PATIENCE_NS)
-        self._timer_at: int | None = None
         self._known: dict[bytes, bytes | None] = {}
         self._last: Op | None = None
         self._finishing = False
@@ -92,11 +48,6 @@ class SimClient:
         """Begin the workload."""
         for _ in range(self._width):
             self._heap.after(self._stream.below(self._think_ns + 1), self._next)
-
-    def learn(self, members: Sequence[NodeId]) -> None:
-        """Take the present nodes, as a real client does from the run directory."""
-        self._core.set_nodes(members)
-        self._drive()
 
     def finish(self, members: Sequence[NodeId]) -> None:
         """End the workload: at once, or when the client has done its minimum of operations.
@@ -119,18 +70,7 @@ class SimClient:
         key = self._key()
         op = Op(self.number, "put", 0, key, {key: self._value()})
         self._last = op
-        self._invoke(op, put(key, op.writes[key] or b""), _LAST_DEADLINE_NS)
-
-    def receive(self, source: int, frame: object) -> None:
-        """Take a reply frame from a node."""
-        assert isinstance(frame, list)
-        self._core.receive(NodeId(source), frame, self._heap.now)
-        self._drive()
-
-    def node_lost(self, node: NodeId) -> None:
-        """Notice that the connection to a node broke."""
-        self._core.peer_lost(node, self._heap.now)
-        self._drive()
+        self._write(op, put(key, op.writes[key] or b""), _LAST_DEADLINE_NS)
 
     # ---- workload ------------------------------------------------------------------------
 
@@ -153,7 +93,9 @@ class SimClient:
         roll = self._stream.below(100)
         key = self._key()
         if roll < 36:
-            self._invoke(Op(self.number, "get", 0, key, {}), Get(key))
+            plan = self._world.plan
+            mode = read_mode(Stream(plan.seed, "mode", self.number, self._begun).pick(plan.reads))
+            self._read(Op(self.number, "get", 0, key, {}), mode, self._patience)
         elif roll < 70:
             value = self._value()
             self._invoke(Op(self.number, "put", 0, key, {key: value}), put(key, value))
@@ -177,80 +119,12 @@ class SimClient:
             self._stream.below(1 << 30)
         )
 
-    def _invoke(self, op: Op, subject: Operation | Get, patience: int = 0) -> None:
-        now = self._heap.now
-        patience = patience or self._patience
-        op.group = group_of(op.key, self._world.plan.groups)
-        op.invoked = now
-        op.floor = self._world.floor(op.group, now)
-        self.history.append(op)
-        if isinstance(subject, Get):
-            mode = self._mode(op)
-            ticket = self._core.submit_read(subject, now, now + patience, mode=mode)
-        else:
-            ticket = self._core.submit_write(subject, now, now + patience)
-        self._open[ticket] = op
-        self._drive()
+    def _invoke(self, op: Op, operation: Operation) -> None:
+        self._write(op, operation, self._patience)
 
-    def _mode(self, op: Op) -> ReadMode:
-        """Choose the mode of a read, and note what it promises.
-
-        A lease or an age promises nothing if a fault changes clocks. Then only the value must fit the
-        revision in the answer.
-        """
-        modes = self._world.plan.reads
-        mode = read_mode(
-            Stream(self._world.plan.seed, "mode", self.number, self._begun).pick(modes)
-        )
-        if mode.max_age_ms or (mode == LEASE and not self._world.plan.keeps_time):
-            op.linearizable = False
-            age_ns = mode.max_age_ms * MS if self._world.plan.keeps_time else op.invoked
-            op.floor = self._world.floor(op.group, op.invoked - age_ns)
-        return mode
-
-    # ---- driving the core ----------------------------------------------------------------
-
-    def _drive(self) -> None:
-        now = self._heap.now
-        while outgoing := self._core.poll(now):
-            refused = False
-            for request in outgoing:
-                for ticket, session, seq in self._core.stamps(request):
-                    self._open[ticket].names[session, seq] = None
-                if self._world.is_up(request.node):
-                    parts = [bytes(part) for part in request.parts]
-                    self._world.network.send(-self.number, request.node, parts)
-                else:
-                    self._core.not_sent(request, now)
-                    refused = True
-            if not refused:
-                break
-        for completion in self._core.take_completions():
-            self._complete(completion)
-        due = self._core.next_deadline()
-        if due is not None and (self._timer_at is None or due < self._timer_at):
-            self._timer_at = max(due, now)
-            self._heap.at(self._timer_at, self._timer, self._timer_at)
-
-    def _timer(self, armed: int) -> None:
-        if armed == self._timer_at:
-            self._timer_at = None
-            self._drive()
-
-    def _complete(self, completion: Completion) -> None:
-        op = self._open.pop(completion.ticket)
-        op.completed = self._heap.now
-        result = completion.result
-        if completion.error is not None:
-            definite = isinstance(completion.error, DefiniteError)
-            op.status = "refused" if definite else "unknown"
-        else:
-            assert isinstance(result, Outcome | GetResult)
-            op.status = "ok"
-            op.result = result
-            self.acked += 1
+    def _ended(self, op: Op) -> None:
+        if op.status == "ok":
             self._learn(op)
-        self._world.completed(op)
         if op is self._last:
             if op.status != "ok":
                 self._heap.after(_RETRY_NS, self._invoke_last)

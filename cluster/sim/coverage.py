@@ -54,6 +54,16 @@ class Mark(Enum):
     ROT_READ = "a running node reads bits that turned over, and ends"
     WIPE_REFUSED = "a wiped node stays out"
     SWAP_REFUSED = "a start refuses another node's directory"
+    HELD_TO = "a held frame goes to a later life of its receiver"
+    HELD_FROM = "a held frame leaves after its sender has restarted"
+    RESET = "a connection breaks between living nodes"
+    LOWER_LIFE = "a node restarts with a lower number of its life"
+    RESTORED = "the whole cluster is restored under open clients"
+    WRITE_UNDONE = "a restore takes an acknowledged write back"
+    LEASE_RENEWED = "a lease is renewed"
+    LEASE_REVOKED = "a lease with keys is revoked"
+    LEASE_EXPIRED = "a lease with keys expires"
+    LEASE_GONE = "a request names a lease that has ended"
 
 
 MARKS: Final = tuple(Mark)
@@ -129,12 +139,16 @@ class CoverageWatch:
     def __init__(self, coverage: Coverage) -> None:
         """Fill `coverage`."""
         self.coverage = coverage
+        self._lives: dict[NodeId, int] = {}
         self._roles: dict[tuple[NodeId, GroupId], Role] = {}
         self._memberships: dict[tuple[NodeId, GroupId], tuple[Membership, Index]] = {}
         """The membership in force, and the index of its entry."""
 
     def started(self, node: SimNode) -> None:
         """Called when a node has been assembled."""
+        if node.life < self._lives.get(node.node, 0):
+            self.coverage.sometimes(Mark.LOWER_LIFE)
+        self._lives[node.node] = node.life
         if node.tore:
             self.coverage.sometimes(Mark.TORN_TAIL)
         for number, group in node.multi.groups.items():

@@ -9,6 +9,7 @@ from __future__ import annotations
 import errno
 import os
 from collections.abc import Callable
+from copy import deepcopy
 from dataclasses import dataclass
 from typing import Final
 
@@ -160,6 +161,19 @@ class SimDisk(MemoryDisk):
         self.durable_names.clear()
         self.pending.clear()
         self._shortened.clear()
+
+    def copy(self) -> SimDisk:
+        """Return a disk with the same files and the same cache. No process may use this one."""
+        assert not self.handles
+        other = SimDisk()
+        files = (self.names, self.durable_names, self.pending, self.kept)
+        other.names, other.durable_names, other.pending, other.kept = deepcopy(files)
+        return other
+
+    def restore(self, copy: SimDisk) -> None:
+        """Take over all files of a copy, which cannot be used again."""
+        self.exchange(copy)
+        self.kept = copy.kept
 
     def exchange(self, other: SimDisk) -> None:
         """Swap the directories of two disks. Each disk keeps its `kept`."""

@@ -14,12 +14,13 @@ from cluster.sim.damage import DamagedWorld, DamagePlay, RotMoment
 from cluster.sim.heap import EventHeap
 from cluster.sim.network import Network
 from cluster.sim.plan import MS
-from cluster.sim.schedule import CLOCKS, DAMAGE, DEATHS, Fault, FaultKind
+from cluster.sim.schedule import CLOCKS, DAMAGE, DEATHS, LIVES, Fault, FaultKind
 from node.raft.types import NodeId
 from wal.faults.draws import Stream
 
 _CUTS = (
-    FaultKind.CUT, FaultKind.CUT_IN, FaultKind.CUT_OUT, FaultKind.BRIDGE, FaultKind.RING
+    FaultKind.CUT, FaultKind.CUT_IN, FaultKind.CUT_OUT, FaultKind.BRIDGE, FaultKind.RING,
+    FaultKind.RESET,
 )  # fmt: skip
 _SOFT = (FaultKind.LOSS, FaultKind.DELAY, FaultKind.CORRUPT)
 _TRAP_NS = 60 * MS
@@ -51,6 +52,9 @@ class FaultyWorld(DamagedWorld, Protocol):
 
     def change_members(self, fault: Fault, victims: Sequence[NodeId]) -> bool:
         """Let the operator remove and add nodes. False if the atlas does not allow it."""
+
+    def begin_life_fault(self, fault: Fault, victims: tuple[NodeId, ...]) -> None:
+        """Begin a fault of `LIVES`."""
 
 
 class FaultPlay:
@@ -123,7 +127,7 @@ class FaultPlay:
         self._exits += 1
         number = -self._exits
         self._down[node].add(number)
-        self._world.heap.after(_RESTART_NS, self._end_death, node, number)
+        self._world.heap.after(_RESTART_NS, self.revive, node, number)
 
     # ---- one fault -----------------------------------------------------------------------
 
@@ -136,6 +140,9 @@ class FaultPlay:
             if not victims:
                 self._world.note(f"fault {fault} strikes no node: the atlas allows none")
                 return
+        if fault.kind in LIVES:
+            self._world.begin_life_fault(fault, victims)
+            return
         if fault.kind is FaultKind.MEMBERS:
             self._world.fault_began(fault, victims)
             if not self._world.change_members(fault, victims):
@@ -144,7 +151,7 @@ class FaultPlay:
         if fault.kind in DEATHS and fault.amount:
             self._await_write(fault, victims)
             return
-        self._hit(fault, victims)
+        self.hit(fault, victims)
 
     def _await_write(self, fault: Fault, victims: tuple[NodeId, ...]) -> None:
         """Strike in the middle of the next write of the first victim, or after a while."""
@@ -154,12 +161,13 @@ class FaultPlay:
             nonlocal fired
             if not fired and not self._healed:
                 fired = True
-                self._hit(fault, victims)
+                self.hit(fault, victims)
 
         self._world.nodes[victims[0]].trap = fire
         self._world.heap.after(_TRAP_NS, fire)
 
-    def _hit(self, fault: Fault, victims: tuple[NodeId, ...]) -> None:
+    def hit(self, fault: Fault, victims: tuple[NodeId, ...]) -> None:
+        """Begin a fault now, for its duration."""
         heap = self._world.heap
         self._apply(fault, victims, partial(heap.at, heap.now + fault.duration_ns))
 
@@ -167,9 +175,9 @@ class FaultPlay:
         self._world.fault_began(fault, victims)
         if fault.kind in DEATHS:
             for node in victims:
-                self._kill(node, fault)
+                self.kill(node, fault)
             for node in victims:
-                at_end(self._end_death, node, fault.number)
+                at_end(self.revive, node, fault.number)
         elif fault.kind in DAMAGE:
             self._hurt(fault, victims, at_end)
         elif fault.kind is FaultKind.PAUSE:
@@ -201,18 +209,18 @@ class FaultPlay:
         damage = self._damage
         if fault.kind is FaultKind.SWAP:
             for node in victims:
-                self._kill(node, fault)
+                self.kill(node, fault)
             damage.swap(fault, victims)
             self._swaps[fault.number] = fault, victims
             for node in victims:
-                self._end_death(node, fault.number)  # it fails: the data belongs to another node
+                self.revive(node, fault.number)  # it fails: the data belongs to another node
             at_end(self._put_back, fault.number)
             return
         for node in victims:
             if fault.kind is FaultKind.WIPE:
-                self._kill(node, fault)
+                self.kill(node, fault)
                 damage.wipe(fault, node)
-                at_end(self._end_death, node, fault.number)
+                at_end(self.revive, node, fault.number)
             elif fault.kind is FaultKind.ROT:
                 self._rot(fault, node, at_end)
             else:
@@ -222,12 +230,12 @@ class FaultPlay:
     def _rot(self, fault: Fault, node: NodeId, at_end: _AtEnd) -> None:
         moment = self._damage.moment_of_rot(fault, node)
         if moment is not RotMoment.RUNNING:
-            self._kill(node, fault)
+            self.kill(node, fault)
         if moment is RotMoment.STARTED:
-            self._end_death(node, fault.number)
+            self.revive(node, fault.number)
         self._damage.rot(fault, node)
         if moment is RotMoment.DOWN:
-            at_end(self._end_death, node, fault.number)
+            at_end(self.revive, node, fault.number)
 
     def _end_short(self, node: NodeId) -> None:
         self._world.nodes[node].disk.short = None
@@ -238,11 +246,11 @@ class FaultPlay:
             return
         fault, pair = self._swaps.pop(number)
         for node in pair:
-            self._kill(node, fault)
+            self.kill(node, fault)
         self._damage.swap(fault, pair)
         for node in pair:
             self._world.nodes[node].out = ""
-            self._end_death(node, fault.number)
+            self.revive(node, fault.number)
 
     def _victims(self, fault: Fault) -> tuple[NodeId, ...]:
         """Return the nodes that have the role of the victims now."""
@@ -266,7 +274,8 @@ class FaultPlay:
             case _:
                 return tuple(nodes)
 
-    def _kill(self, node: NodeId, fault: Fault) -> None:
+    def kill(self, node: NodeId, fault: Fault) -> None:
+        """End a node's process. It stays down until `revive` is called for this fault."""
         victim = self._world.nodes[node]
         was_up = victim.up
         if fault.kind is FaultKind.POWER:
@@ -277,7 +286,8 @@ class FaultPlay:
         if was_up:
             self._world.connection_lost(node)
 
-    def _end_death(self, node: NodeId, number: int) -> None:
+    def revive(self, node: NodeId, number: int) -> None:
+        """Start a node that fault `number` has killed, unless another fault keeps it down."""
         if self._healed and self._world.nodes[node].up:
             return
         self._down[node].discard(number)

@@ -9,6 +9,9 @@ not hide an error in the product from the other.
 Exactly-once is checked in every run. An operation took effect if the state machine answered OK with a new
 revision; (session, sequence number) identifies the operation. The other checks cost more, so only one seed of
 `ALL_EVERY` runs them: linearizability by revisions and by search, equal replicas, and the logs on disk.
+
+A restore of the whole cluster ends a timeline. The oracle judges each timeline against its own log. So a write
+may be missing later only if its client had the answer before the restore.
 """
 
 from __future__ import annotations
@@ -31,10 +34,19 @@ from cluster.check.replicas import check_replicas
 from cluster.check.verdict import Finding, Verdict
 from cluster.sim.coverage import Mark
 from cluster.sim.history import contents_of, history_of, replicas_of
-from cluster.sim.oracle import Applied, Op, OracleError, Replay, check_history, check_replica
+from cluster.sim.oracle import (
+    Applied,
+    Op,
+    OracleError,
+    Replay,
+    check_expiries,
+    check_history,
+    check_replica,
+)
+from cluster.sim.timeline import Timeline
 from cluster.sim.transactions import TransactionUsers
 from cluster.sim.world import World
-from node.kv.commands import OutcomeCode, unpack_prefix, unpack_stamp
+from node.kv.commands import Opcode, OutcomeCode, unpack_prefix, unpack_stamp
 from node.kv.machine import KeyValueMachine
 from node.kv.outcomes import Outcome
 from node.raft.types import GroupId
@@ -44,6 +56,7 @@ ALL_EVERY: Final = 4
 _SECONDS_MAX: Final = 10.0
 """Enough for a history of a hundred operations. One that needs more should be examined."""
 _LOG: Final = "wal"
+_WRITES: Final = (Opcode.PUT, Opcode.DELETE, Opcode.CAS, Opcode.BATCH)
 
 
 @dataclass(slots=True)
@@ -83,25 +96,44 @@ def judge_run(world: World) -> WorldResult:
                 )
             )
         return _result(world, [write.status for write in world.log.history.writes], [])
-    history = [op for client in world.clients for op in client.history]
-    replays = []
-    digests = []
-    for group in world.groups:
-        committed = world.committed(group)
-        judge_sessions([op for op in history if op.group == group], list(committed.values()))
-        replay = Replay()
-        for base, (count, body, _) in committed.items():
-            replay.apply(base, count, body)
-        replays.append(replay)
-        digests.append(_common_digest(world, group, replay))
+    history = world.timeline.operations = world.operations()
+    replays = [_judge_timeline(world, timeline) for timeline in (*world.undone, world.timeline)]
+    _check_lease_ids([each[0] for each in replays])
+    digests = [_common_digest(world, group, replays[-1][group]) for group in world.groups]
+    for mark in +replays[-1][0].leases.marks:
+        world.sometimes(mark)
     if any(node.malformed for node in world.nodes.values()):
         world.sometimes(Mark.CORRUPT_DROPPED)
     if any(node.disk.shorts_mended for node in world.nodes.values()):
         world.sometimes(Mark.SHORT_MENDED)
-    check_history(history, replays)
     judge_world(world)
     statuses = {"ok": Status.OK, "unknown": Status.INFO}
     return _result(world, [statuses.get(op.status, Status.FAIL) for op in history], digests)
+
+
+def _judge_timeline(world: World, timeline: Timeline) -> list[Replay]:
+    """Compare the answers that the clients got in a timeline with its log. Return each group's replay."""
+    history, replays = timeline.operations, []
+    for group in world.groups:
+        committed = timeline.committed(group)
+        judge_sessions([op for op in history if op.group == group], list(committed.values()))
+        replay = Replay()
+        for base, (count, body, _) in committed.items():
+            replay.advance(*timeline.times[group, base])
+            replay.apply(base, count, body)
+        replays.append(replay)
+    check_history(history, replays)
+    if world.plan.keeps_time:
+        check_expiries(history, replays[0])
+    return replays
+
+
+def _check_lease_ids(replays: Sequence[Replay]) -> None:
+    """No id names two leases, because a client may still hold the first one after a restore."""
+    owners: dict[int, tuple[int, int]] = {}
+    for lease, name in (grant for replay in replays for grant in replay.leases.grants):
+        if owners.setdefault(lease, name) != name:
+            raise OracleError(f"lease {lease} is granted to {owners[lease]}, and again to {name}")
 
 
 def _result(world: World, statuses: list[Status], digests: list[str]) -> WorldResult:
@@ -137,8 +169,8 @@ def judge_sessions(operations: Sequence[Op], batches: Sequence[Applied]) -> None
     attempts: list[Attempt] = []
     known: dict[tuple[int, int], tuple[int, int]] = {}
     for number, op in enumerate(operations):
-        if op.kind == "get" or not (op.names or op.status == "ok"):
-            continue  # reads change nothing, and neither do operations that were never sent
+        if op.kind in ("get", "lease") or not (op.names or op.status == "ok"):
+            continue  # reads and unsent operations change nothing; the oracle judges leases
         name = next(iter(op.names), (0, number))
         known.update(dict.fromkeys(op.names, name))
         attempts.append(Attempt(*name, _status(op)))
@@ -158,7 +190,10 @@ def _status(op: Op) -> Status:
 
 
 def _changes(batches: Sequence[Applied]) -> list[tuple[int, int, int]]:
-    """Return (session, sequence number, revision) of each entry that made a new revision."""
+    """Return (session, sequence number, revision) of each write that made a new revision.
+
+    The end of a lease makes revisions too, which the next outcome shows.
+    """
     found = []
     revision = 0
     for count, body, outcomes in batches:
@@ -167,7 +202,9 @@ def _changes(batches: Sequence[Applied]) -> list[tuple[int, int, int]]:
             if outcome.revision > revision:
                 revision = outcome.revision
                 prefix, seq, _ = unpack_stamp(body, start)
-                found.append((unpack_prefix(prefix)[4], seq, revision))
+                opcode, *_, session = unpack_prefix(prefix)
+                if opcode in _WRITES and outcome.code == OutcomeCode.OK:
+                    found.append((session, seq, revision))
             start += int.from_bytes(body[4 * place : 4 * place + 4], "little")
     return found
 

@@ -69,6 +69,7 @@ class Network:
         self._profile = profile
         self._deliver = deliver
         self._links: dict[tuple[int, int], Link] = {}
+        self._generation = 0
 
     def link(self, source: int, target: int) -> Link:
         """Return the link from `source` to `target`."""
@@ -92,6 +93,10 @@ class Network:
         self._profile = LinkProfile(
             profile.delay_min, profile.delay_spread, profile.delay_tail, in_order=profile.in_order
         )
+
+    def drop_all(self) -> None:
+        """Lose all frames that are under way."""
+        self._generation += 1
 
     def send(self, source: int, target: int, frame: object, bulk: bool = False) -> None:
         """Send a frame. `bulk` frames have their own lane."""
@@ -126,10 +131,10 @@ class Network:
         if link.in_order:
             arrival = max(arrival, link.last_arrival.get(bulk, 0))
             link.last_arrival[bulk] = arrival
-        self._heap.at(arrival, self._arrive, link, source, target, frame)
+        self._heap.at(arrival, self._arrive, self._generation, source, target, frame)
 
-    def _arrive(self, link: Link, source: int, target: int, frame: object) -> None:
-        if link.cuts:
+    def _arrive(self, generation: int, source: int, target: int, frame: object) -> None:
+        if self._links[source, target].cuts or generation != self._generation:
             self.dropped += 1
             return
         self._deliver(source, target, frame)

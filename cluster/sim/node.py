@@ -8,12 +8,13 @@ replies, and the file system and driver below the log.
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import Protocol, cast
 
+from cluster.sim.clock import SimClock
 from cluster.sim.disk import SimDisk
 from cluster.sim.driver import HeapDriver, HeapOperations, StorageObserver, Unwatched
 from cluster.sim.heap import EventHeap
@@ -31,6 +32,7 @@ from node.kv.outcomes import Outcome, Outcomes
 from node.kv.state import State
 from node.lanes.client_wire import decode_request
 from node.lanes.codec import Sender, WireError, decode_peer_frame, encode_alone
+from node.lanes.lives import Freshness, PeerLives, life_number
 from node.limits import DISK_FULL_RETRY_NS, FORGET_SPREAD_NS
 from node.multiraft import MultiRaft
 from node.ports import FrozenState, StateMachine, StoredGroup
@@ -61,6 +63,8 @@ _COUNTED = "INCARNATION"
 _CLIENT_BYTES = 4
 
 Assemble = Callable[[Member, Mapping[GroupId, StoredGroup], Ports], MultiRaft]
+ValueFrame = tuple[Sender, list[Message]]
+"""A frame between nodes in a world without `Plan.codec`."""
 
 
 class NodeWorld(Protocol):
@@ -88,12 +92,17 @@ class NodeWorld(Protocol):
     def sending(self, message: Message) -> None:
         """Called for each message that a node sends."""
 
+    def holds(self, message: Message, frame: object) -> bool:
+        """Tell whether a fault holds a frame back. Then the fault sends it later."""
+
     def applied(
         self,
         place: tuple[NodeId, GroupId],
         meta: BatchMeta,
         body: Buffer,
         outcome: Sequence[Outcome],
+        *,
+        time_ms: int = 0,
     ) -> None:
         """Called when a batch was applied to a replica, with the result."""
 
@@ -107,35 +116,6 @@ class NodeWorld(Protocol):
         """Called when a running node found damage on its disk, and ends."""
 
 
-class SimClock:
-    """A node's own monotonic clock. It has its own zero and its own rate, which a fault may change."""
-
-    __slots__ = ("_heap", "_rate", "_since", "_start")
-
-    def __init__(self, heap: EventHeap, offset: int) -> None:
-        """Run at the rate of virtual time."""
-        self._heap = heap
-        self._since = heap.now
-        self._start = heap.now + offset
-        self._rate = 1000
-
-    def now_ns(self) -> int:
-        """See `node.ports.Clock`."""
-        return self._start + (self._heap.now - self._since) * self._rate // 1000
-
-    def due_at(self, local_ns: int) -> int:
-        """Return the first virtual time at which this clock shows at least `local_ns`."""
-        return self._since - (self._start - local_ns) * 1000 // self._rate
-
-    def run_at(self, rate: int) -> None:
-        """Continue at `rate` permille of virtual time."""
-        self._start, self._since, self._rate = self.now_ns(), self._heap.now, rate
-
-    def jump(self, by_ns: int) -> None:
-        """Jump ahead by `by_ns`, as after a machine's sleep."""
-        self._start += by_ns
-
-
 @dataclass(frozen=True, slots=True)
 class _Observed:
     """Wraps a state machine, and reports its inputs and results."""
@@ -146,7 +126,15 @@ class _Observed:
 
     def apply(self, meta: BatchMeta, leader_time_ms: int, body: Buffer) -> Outcomes:
         outcomes = self.machine.apply(meta, leader_time_ms, body)
-        self.world.applied(self.place, meta, body, outcomes)
+        self.world.applied(self.place, meta, body, outcomes, time_ms=leader_time_ms)
+        return outcomes
+
+    def apply_in_steps(
+        self, meta: BatchMeta, leader_time_ms: int, body: Buffer
+    ) -> Generator[None, None, Outcomes]:
+        machine = cast("KeyValueMachine", self.machine)
+        outcomes = yield from machine.apply_in_steps(meta, leader_time_ms, body)
+        self.world.applied(self.place, meta, body, outcomes, time_ms=leader_time_ms)
         return outcomes
 
     def load(self, chunks: Iterator[bytes]) -> Iterator[None]:
@@ -193,6 +181,7 @@ class SimNode:
         self.up = False
         self.paused = False
         self.incarnation = 0
+        """How often the node was started. Its peers see `life` instead."""
         self.turns = 0
         self.malformed = 0
         """Malformed frames, over all lives."""
@@ -221,6 +210,12 @@ class SimNode:
         """Of the distributed log, in the last life of the node."""
         self._operations: HeapOperations | None = None
         self._sender = Sender(CLUSTER_ID, self.node, 1)
+        self._lives = PeerLives()
+
+    @property
+    def life(self) -> int:
+        """The number of the node's latest process (`node.lanes.lives`)."""
+        return self._sender.incarnation
 
     @property
     def multi(self) -> MultiRaft:
@@ -255,10 +250,12 @@ class SimNode:
         assert not self.up
         plan = self._world.plan
         self.incarnation += 1
-        self._sender = Sender(CLUSTER_ID, self.node, self.incarnation)
+        started_at = self.clock.wall_ns() + self.incarnation * MS  # here a start takes no time
+        self._sender = Sender(CLUSTER_ID, self.node, life_number(started_at))
+        self._lives = PeerLives()
         self.disk.fuse = fuse
         kept = self.disk.kept
-        # Any log is accepted: nothing here restores an older copy.
+        # Any log is accepted: no fault puts back an older copy of a single node.
         known_end = int(_COUNTED in kept)
         options = OpenOptions(
             plan.policy, partial(self._make_driver, self), self._draw_uid, known_end=known_end
@@ -309,6 +306,7 @@ class SimNode:
             hold_bytes_max=plan.hold_bytes_max,
             piece_bytes=plan.piece_bytes,
             dlog_groups=plan.dlog_groups,
+            life=self.life,
         )
         dlog = self._open_records() if plan.dlog_groups else None
         ports = Ports(self.clock, self, self.store, self, self._open_snapshots(), dlog=dlog)
@@ -322,7 +320,7 @@ class SimNode:
         options = OpenOptions(self._world.plan.policy, make_driver, self._draw_uid)
         opened = Log.open(self.disk, DLOG_DIRECTORY, LogIdentity(CLUSTER_ID, self.node), options)
         self.records = Storage(opened, self.store, self._wake)
-        return DlogPorts(lambda: self.records, lambda: self.clock.now_ns() // MS, self.incarnation)
+        return DlogPorts(lambda: self.records, lambda: self.clock.now_ns() // MS, self.life)
 
     def _open_snapshots(self) -> SnapshotStore:
         """Open the snapshots on the same disk. Their thread is events on the heap as well."""
@@ -415,11 +413,9 @@ class SimNode:
         codec = world.plan.codec
         for message in messages:
             world.sending(message)
-            frame: object = message
-            bulk = isinstance(message, Bulk)
-            if codec:
-                frame = self._encoded(message)
-            network.send(self.node, message.to, frame, bulk)
+            frame = self._encoded(message) if codec else (self._sender, [message])
+            if not world.holds(message, frame):
+                network.send(self.node, message.to, frame, isinstance(message, Bulk))
 
     def reply(self, client: bytes, parts: Sequence[Buffer]) -> None:
         """See `node.ports.ReplySink`."""
@@ -465,15 +461,7 @@ class SimNode:
         requests, self._requests = self._requests, []
         for client, parts in requests:
             multi.take_request(decode_request(parts, client))
-        messages: list[Message] = []
-        for frame in frames:
-            if isinstance(frame, list):
-                try:
-                    messages += decode_peer_frame(self.node, frame)[1]
-                except WireError:
-                    self.malformed += 1
-            else:
-                messages.append(frame)  # type: ignore[arg-type]  # a Message, by value
+        messages = self._admitted(frames)
         try:
             multi.turn(self.clock.now_ns(), messages, self._world.plan.apply_ns)
             failure = store.failure
@@ -492,6 +480,23 @@ class SimNode:
         if multi.has_backlog:
             self._wake()
         self._arm_timer()
+
+    def _admitted(self, frames: Sequence[object]) -> list[Message]:
+        """Decode frames, and drop those that a real node drops. They have no numbers, so duplicates pass."""
+        messages: list[Message] = []
+        now = self.clock.now_ns()
+        for frame in frames:
+            try:
+                if isinstance(frame, list):
+                    sender, decoded = decode_peer_frame(self.node, frame)
+                else:
+                    sender, decoded = cast("ValueFrame", frame)
+            except WireError:
+                self.malformed += 1
+                continue
+            if self._lives.admit(sender, "", now) is Freshness.FRESH:
+                messages += decoded
+        return messages
 
     def _arm_timer(self) -> None:
         """Keep one timer event, at or before the deadline. Deadlines mostly move later."""

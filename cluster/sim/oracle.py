@@ -1,6 +1,6 @@
 """Compares the clients' answers with the log that the cluster committed.
 
-Theory of operation. `Replay` is a second, small state machine (60 lines, written from the specification and
+Theory of operation. `Replay` is a second, small state machine (written from the specification and
 not from `node.kv`). It applies the committed batches, so it knows the real order of all operations. The
 history is linearizable if this order explains every answer and respects real time. Because the order is
 known, one pass is enough, without a search:
@@ -16,7 +16,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from cluster.client.types import GetResult
-from node.kv import ids
+from cluster.sim.coverage import Mark
+from cluster.sim.leases import LeaseTable
+from node.kv import ids, model
 from node.kv.commands import OutcomeCode, decode
 from node.kv.outcomes import Outcome
 from node.raft.types import Buffer
@@ -81,7 +83,15 @@ class Replay:
         self.items: dict[bytes, Item] = {}
         self.past: dict[bytes, list[tuple[int, Item | None]]] = {}
         """Per key, (revision, item) of every change, oldest first."""
+        self.leases = LeaseTable()
+        self.lease_answers: dict[tuple[int, int], tuple[int, int, model.Why | None]] = {}
+        """By session and sequence number: the revision, the lease and the refusal in the answer."""
         self._sessions: dict[int, _Session] = {}
+
+    def advance(self, time_ms: int, at_ns: int) -> None:
+        """Take the time of the next batch, and when it was first applied. Leases may expire."""
+        for keys in self.leases.advance(time_ms, at_ns):
+            self._change([(3, key, None, b"") for key in keys])
 
     def apply(self, base_index: int, count: int, body: Buffer) -> None:
         """Apply one batch body (ARCHITECTURE §4.1)."""
@@ -99,8 +109,11 @@ class Replay:
             elif opcode == 6:
                 self._sessions.pop(session_id, None)
             elif opcode and self._is_fresh(session_id, seq, acked_below):
-                parts = command[7] or (command,)
-                self._change([(part[0], part[4], part[5], bytes(part[6])) for part in parts])
+                if opcode == 8:
+                    self._request(bytes(command[6]), (session_id, seq), base_index + position)
+                else:
+                    parts = command[7] or (command,)
+                    self._change([(part[0], part[4], part[5], bytes(part[6])) for part in parts])
             start = end
 
     def at(self, key: bytes, revision: int) -> Item | None:
@@ -111,6 +124,27 @@ class Replay:
                 break
             found = item
         return found
+
+    def _request(self, packed: bytes, name: tuple[int, int], index: int) -> None:
+        """Apply a request about a lease."""
+        request, leases = model.unpack_write(packed), self.leases
+        assert isinstance(request, model.Grant | model.Put | model.KeepAlive | model.Revoke)
+        named, refused = 0, None
+        if isinstance(request, model.Grant):
+            named = ids.lease_id(*name, index)
+            leases.grant(named, request.ttl_s, name)
+        elif request.lease not in leases.living:
+            refused = model.Why.LEASE_NOT_FOUND
+            leases.marks[Mark.LEASE_GONE] += 1
+        elif isinstance(request, model.Put):
+            leases.attached[request.key] = request.lease
+            self._change([(2, request.key, None, request.value)])
+        elif isinstance(request, model.KeepAlive):
+            named = request.lease
+            leases.renew(named, name)
+        else:
+            self._change([(3, key, None, b"") for key in leases.revoke(request.lease)])
+        self.lease_answers[name] = (self.revision, named, refused)
 
     def _is_fresh(self, session_id: int, seq: int, acked_below: int) -> bool:
         session = self._sessions.get(session_id)
@@ -160,6 +194,8 @@ def check_history(history: Sequence[Op], replays: Sequence[Replay]) -> None:
         if op.status == "ok":
             _check_answer(op, replay)
         elif op.status == "refused":
+            if any(name in replay.lease_answers for name in op.names):
+                raise OracleError(f"{op}: refused for certain, and applied all the same")
             for key, value in op.writes.items():
                 if value is not None and _revision_of(replay, key, value):
                     raise OracleError(f"{op}: refused for certain, and applied all the same")
@@ -177,10 +213,29 @@ def _check_answer(op: Op, replay: Replay) -> None:
             )
         return
     assert op.result is not None
+    if op.kind == "lease":
+        _check_lease_answer(op, replay, op.result)
+        return
     if op.result.code == OutcomeCode.OK:
         _check_effect(op, replay)
         return
     _check_refusal(op, replay, op.result)
+
+
+def _check_lease_answer(op: Op, replay: Replay, outcome: Outcome) -> None:
+    """A request about a lease is in the log once, and has the answer of the replay."""
+    result = model.unpack_result(outcome.detail) if outcome.detail else model.Result(op.revision)
+    expected = [replay.lease_answers[name] for name in op.names if name in replay.lease_answers]
+    if expected != [(outcome.revision, result.lease, result.refused)]:
+        raise OracleError(f"{op}: answered {result}; the committed log means {expected}")
+
+
+def check_expiries(history: Sequence[Op], replay: Replay) -> None:
+    """No lease expires before its time has passed since its holder asked for the last renewal."""
+    sent = {name: op.invoked for op in history if op.kind == "lease" for name in op.names}
+    for expiry in replay.leases.expiries:
+        if expiry.is_early(sent[expiry.renewed_by]):
+            raise OracleError(f"{expiry}: too early; renewed at {sent[expiry.renewed_by]} or later")
 
 
 def _check_effect(op: Op, replay: Replay) -> None:

@@ -8,7 +8,7 @@ from typing import Literal, get_args
 
 from cluster.sim.driver import DiskTimes
 from cluster.sim.network import LinkProfile
-from cluster.sim.schedule import ALL_KINDS, CLOCKS, Fault, FaultKind, draw_faults
+from cluster.sim.schedule import ALL_KINDS, CLOCKS, LIVES, Fault, FaultKind, draw_faults, draw_lives
 from node.dlog.copysets import RULES
 from node.dlog.quorums import Replication
 from node.raft.types import HOLD_BYTES_MAX
@@ -37,6 +37,7 @@ _SOAK_FAULTS = (30, 60)
 _SHORT_HOLD_PERMILLE = 600
 _SOAK_RARE = (2, 3, 4, 5)
 _MODES_PERMILLE = 250
+_LEASES_PERMILLE = 200
 READS = ("linearizable", "lease", "lease", "follower", "stale:0.2")
 """The modes of reads, in the seeds that use them."""
 _PREPARATIONS: tuple[Prepare, ...] = ("recycle", "append", "zero_fill", "fallocate")
@@ -99,6 +100,8 @@ class Plan:
     """Further groups, for partitions. With them, the clients use a log (`cluster.sim.dlog`)."""
     transactions: bool = False
     """Whether they use transactions (`cluster.sim.transactions`)."""
+    leases: bool = field(default=False, kw_only=True)
+    """Whether one more client holds leases of keys (`cluster.sim.holder`). It needs one group."""
 
     @property
     def keeps_time(self) -> bool:
@@ -115,7 +118,9 @@ def draw_plan(seed: int, profile: Profile = DEFAULT_PROFILE) -> Plan:
     """Draw the plan of a seed. ValueError for a profile that does not exist."""
     if profile not in PROFILES:
         raise ValueError(f"profile {profile!r} is not one of {', '.join(PROFILES)}")
-    plan = _DRAWN[profile](seed)
+    plan = _with_lives(_DRAWN[profile](seed))
+    if plan.groups == 1 and not plan.dlog_groups:
+        plan = replace(plan, leases=Stream(seed, "leases").chance(_LEASES_PERMILLE))
     hold = Stream(seed, "hold")
     if hold.chance(_SHORT_HOLD_PERMILLE):
         # A node that was down for a while needs a snapshot.
@@ -127,6 +132,17 @@ def draw_plan(seed: int, profile: Profile = DEFAULT_PROFILE) -> Plan:
     if corrupts and Stream(seed, "codec").chance(500):
         return replace(plan, codec=True)  # without bytes there is no bit to flip
     return plan
+
+
+def _with_lives(plan: Plan) -> Plan:
+    """Add faults of `LIVES`. The judges of a distributed log know no restore."""
+    kinds = [kind for kind in LIVES if kind is not FaultKind.RESTORE or not plan.dlog_groups]
+    first = max(fault.number for fault in plan.faults) + 1
+    lives = draw_lives(plan.seed, first, plan.safety_ns, plan.election_ms_max * MS, kinds)
+    if not lives:
+        return plan
+    faults = sorted((*plan.faults, *lives), key=lambda fault: (fault.at_ns, fault.number))
+    return replace(plan, faults=tuple(faults))
 
 
 def _draw_swarm(seed: int) -> Plan:

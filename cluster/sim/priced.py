@@ -85,7 +85,10 @@ class _PricedNode(SimNode):
         return self._processor_at
 
     def receive(self, source: int, frame: object) -> None:
-        work = sum(self._prices.following.of(*batch) for batch in _batches(frame))
+        work = sum(
+            self._prices.following.of(*batch)
+            for batch in _batches(frame[1][0] if isinstance(frame, tuple) else frame)
+        )
         if isinstance(frame, list) and isinstance(request := decode_request(frame), WriteRequest):
             work = self._prices.leading.of(request.count, len(request.body))
         self._heap.at(self._work(work), super().receive, source, frame)

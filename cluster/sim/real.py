@@ -32,6 +32,10 @@ _COMMANDS: Final = {
     FaultKind.WIPE: "file wipe {victims}",
     FaultKind.SWAP: "file swap leader,follower",
     FaultKind.MEMBERS: "node churn all",
+    FaultKind.HOLD: "net jitter {victims} --by 500ms",
+    FaultKind.RESET: "net partition {victims}",
+    FaultKind.RESTORE: "node kill all",
+    FaultKind.WALL_CLOCK: "node kill {victims}",
 }
 """The nearest real fault of each kind."""
 

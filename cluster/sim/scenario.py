@@ -88,6 +88,7 @@ def _plan_of(scenario: Scenario, seed: int) -> Plan:
         election_ms_min=shape.election_ms, election_ms_max=2 * shape.election_ms,
         clients=4, keys=8, operations=FOREVER, operations_min=0, pace_ns=8 * SECOND // RATE,
         reads=("linearizable",), compaction=CompactionPolicy(20_000, 4_000), virtual_ns_min=0,
+        leases=False,
     )  # fmt: skip
 
 

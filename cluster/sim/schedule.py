@@ -66,12 +66,25 @@ class FaultKind(Enum):
     MEMBERS = "members"
     """The operator removes the victims and adds `amount` new nodes. When all groups have changed their
     members, the removed nodes run on for the duration."""
+    HOLD = "hold"
+    """`amount` permille of the frames to and from a victim are held back. The victim restarts after a third
+    of the duration, so they arrive in its next life."""
+    RESET = "reset"
+    """As CUT, but both ends of each connection notice that it broke, although all processes live."""
+    RESTORE = "restore"
+    """All nodes stop, are copied, and start again. At the end they restart from the copy. Clients stay open."""
+    WALL_CLOCK = "wall-clock"
+    """A victim restarts at the end, with its wall clock set back by `amount` ms; 0: to 1970. So its new life
+    has a lower number than its peers know."""
 
 
 CLOCKS = (FaultKind.CLOCK_RATE, FaultKind.CLOCK_JUMP)
 
 DAMAGE = (FaultKind.SHORT_WRITE, FaultKind.ROT, FaultKind.WIPE, FaultKind.SWAP)
 """Faults that damage stored data. They are drawn separately (`_draw_damage`)."""
+
+LIVES = (FaultKind.HOLD, FaultKind.RESET, FaultKind.RESTORE, FaultKind.WALL_CLOCK)
+"""Faults in which an earlier life meets a later one (`cluster.sim.lives`). `draw_lives` draws them."""
 
 DEATHS = (FaultKind.CRASH, FaultKind.POWER)
 """With an `amount`, they wait a short time for a write of the first victim, and strike in its middle."""
@@ -129,6 +142,8 @@ _CHANGES = (
 """Changes of the members: who leaves, and how many new nodes come."""
 ROT_BITS_MAX = 3
 STORY_PERMILLE = 400
+LIVES_PERMILLE = 150
+"""For each kind of `LIVES`. So half of the seeds have none of them."""
 
 
 _IN_WORDS = {
@@ -199,6 +214,43 @@ def draw_faults(
             for number in range(len(faults), len(faults) + times)
         ]
     return tuple(sorted(faults, key=lambda fault: (fault.at_ns, fault.number)))
+
+
+def draw_lives(
+    seed: int, first: int, until_ns: int, election_ns: int, kinds: Sequence[FaultKind] = LIVES
+) -> list[Fault]:
+    """Draw faults of `LIVES`, with the numbers from `first` on. A long run gets a draw every 6 seconds.
+
+    `election_ns` is the longest election timeout. All steps of a fault fit in before `until_ns`.
+    """
+    faults: list[Fault] = []
+    for kind in kinds:
+        for turn in range(max(1, until_ns // (6000 * _MS))):
+            stream = Stream(seed, "lives", kind.value, turn)
+            if not stream.chance(LIVES_PERMILLE):
+                continue
+            victims, duration, amount = _draw_life(stream, kind, election_ns)
+            duration = min(duration, until_ns // 2)
+            latest = until_ns - duration - 100 * _MS
+            at_ns = stream.between(min(election_ns, latest), latest)
+            faults.append(Fault(first + len(faults), at_ns, kind, victims, duration, amount))
+    return faults
+
+
+def _draw_life(stream: Stream, kind: FaultKind, election_ns: int) -> tuple[str, int, int]:
+    """Return victims, duration and amount."""
+    match kind:
+        case FaultKind.HOLD:
+            victims = stream.pick(("one", "one", "one", "leader"))
+            return victims, stream.between(600, 1500) * _MS, stream.between(200, 500)
+        case FaultKind.RESET:
+            duration = stream.pick((_MS, 20 * _MS, election_ns // 2, election_ns))
+            return stream.pick(_ONE_VICTIM), duration, 0
+        case FaultKind.RESTORE:
+            return "all", election_ns + stream.between(200, 1000) * _MS, 0
+        case _:
+            back_ms = stream.pick((0, stream.between(1_000, 10_000), 3_600_000))
+            return stream.pick(("one", "leader")), stream.between(1, 400) * _MS, back_ms
 
 
 def _draw_story(stream: Stream, number: int, until_ns: int) -> list[Fault]:

@@ -10,20 +10,25 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from cluster.sim.caller import Caller
 from cluster.sim.client import SimClient
 from cluster.sim.coverage import Coverage, CoverageWatch, Mark
 from cluster.sim.dlog import LogUsers
 from cluster.sim.faults import FaultPlay
 from cluster.sim.heap import EventHeap
+from cluster.sim.holder import LeaseHolder
 from cluster.sim.invariants import GroupInvariants
+from cluster.sim.lives import LifePlay
 from cluster.sim.members import Operator
 from cluster.sim.network import Network
 from cluster.sim.node import Assemble, SimNode
 from cluster.sim.onlooker import Change
 from cluster.sim.oracle import Applied, Op, OracleError
 from cluster.sim.plan import MS, Plan
-from cluster.sim.schedule import Fault
+from cluster.sim.probe import Probe
+from cluster.sim.schedule import LIVES, Fault
 from cluster.sim.seals import SealWatch
+from cluster.sim.timeline import Timeline
 from cluster.sim.trace import Trace
 from cluster.sim.transactions import TransactionUsers
 from node.assembly import assemble
@@ -80,12 +85,12 @@ class World:
         self.cover = None if coverage is None else CoverageWatch(coverage)
         self.heap = EventHeap()
         self.network = Network(self.heap, plan.seed, plan.links, self._deliver)
-        self._floors = [[(0, 0)] for _ in range(plan.groups)]
-        """Per group, each rise of the highest acknowledged revision: when, and to what."""
         self.trace = Trace() if tracing else None
         self.groups = [GroupId(number) for number in range(plan.groups + plan.dlog_groups)]
         voters = [NodeId(node) for node in plan.node_ids]
-        self.watches = [GroupInvariants(voters) for _ in self.groups]
+        self.timeline = Timeline.begin(len(self.groups), voters)
+        self.undone: list[Timeline] = []
+        """The timelines that a restore has ended."""
         self._build = build
         self.nodes = {node: SimNode(self, node, build) for node in voters}
         """Every node that there ever was, by number."""
@@ -93,15 +98,25 @@ class World:
         users = TransactionUsers if plan.transactions else LogUsers
         self.log = users(self) if plan.dlog_groups else None
         self.clients = [SimClient(self, n) for n in range(1, plan.clients + 1) if not self.log]
+        is_probed = not self.log and any(fault.kind in LIVES for fault in plan.faults)
+        self.probes = [Probe(self, plan.clients + n) for n in (1, 2) if is_probed]
+        self.callers: list[Caller] = [*self.clients, *self.probes]
+        """All clients of the map, by number."""
+        if plan.leases:
+            self.callers.append(LeaseHolder(self, len(self.callers) + 1))
         self.play = FaultPlay(self)
+        self._lives = LifePlay(self)
         self.operator = Operator(self, self.play.atlas)
         self.faults = len(plan.faults)
         self.copies = 0
         """Batches that were appended to the log again, so that old segments can go."""
         self._transfers = Stream(plan.seed, "transfers")
         self._past_elections = 0
-        self._bodies: list[dict[int, Applied]] = [{} for _ in self.groups]
-        self._headers: dict[tuple[int, int, int], bytes] = {}
+
+    @property
+    def watches(self) -> list[GroupInvariants]:
+        """The invariants of each group."""
+        return self.timeline.watches
 
     # ---- the two phases ------------------------------------------------------------------
 
@@ -110,13 +125,14 @@ class World:
         plan, heap = self.plan, self.heap
         for node in self.nodes.values():
             node.boot()
-        for client in self.clients:
+        for client in self.callers:
             client.start()
         self._run_faults()
         self.play.heal()
+        self._lives.heal()
         self.note("healed")
         self.operator.replace_lost()
-        for client in self.clients:
+        for client in self.callers:
             client.finish(self.operator.wish)
         if self.log is not None:
             self.log.finish()
@@ -144,7 +160,7 @@ class World:
         self.heap.after(self._transfers.between(0, _TRANSFER_NS_MAX), self._ask_for_transfer)
 
     def _agreed(self) -> bool:
-        if not self.operator.settled or not all(client.done for client in self.clients):
+        if not self.operator.settled or not all(client.done for client in self.callers):
             return False
         if self.log is not None and self.log.missing():
             return False
@@ -157,7 +173,12 @@ class World:
                 return False
             if self.leader(group) is None:
                 return False
-        return True
+        return not self._has_leases()
+
+    def _has_leases(self) -> bool:
+        """Tell whether a lease is left. After healing nobody renews them, so all must expire."""
+        members = (node for node in self.members() if node.up)
+        return any(node.machine(FIRST_GROUP).due_ms is not None for node in members)
 
     def members(self) -> list[SimNode]:
         """Return the voters that did not lose their disk for good: at least a quorum."""
@@ -171,7 +192,7 @@ class World:
         return [node for node in self.nodes.values() if not node.retired]
 
     def _what_is_missing(self) -> str:
-        waiting = [client.number for client in self.clients if not client.done]
+        waiting = [client.number for client in self.callers if not client.done]
         states = [
             f"node {node.node} group {number}: {group.core.role.value} of term {group.core.term},"
             f" last {group.core.log.last_index}, commit {group.core.commit},"
@@ -181,6 +202,7 @@ class World:
             for number, group in node.multi.groups.items()
         ]
         states += self.log.missing() if self.log else []
+        states += ["a lease does not expire"] if self._has_leases() else []
         down = [node.node for node in self.present() if not node.up]
         return (
             f"{self.plan.liveness_ns / 1e9:.0f} s after healing: clients {waiting} wait,"
@@ -197,9 +219,11 @@ class World:
 
     def committed(self, group: GroupId) -> dict[Index, Applied]:
         """Return the committed batches of a group in order, by their first index."""
-        bodies = self._bodies[group]
-        places = (meta.base_index for meta in self.watches[group].committed)
-        return {base: bodies[base] for base in places}
+        return self.timeline.committed(group)
+
+    def operations(self) -> list[Op]:
+        """Return the operations of all clients, without those that a restore has taken back."""
+        return [op for caller in self.callers for op in caller.history]
 
     # ---- for the faults ------------------------------------------------------------------
 
@@ -223,7 +247,7 @@ class World:
         for peer in self.nodes.values():
             if peer.node != node and peer.up:
                 self.heap.after(delay, peer.peer_lost, node, peer.incarnation)
-        for client in self.clients:
+        for client in self.callers:
             self.heap.after(delay, client.node_lost, node)
         if self.log is not None:
             self.heap.after(delay, self.log.node_lost, node)
@@ -231,6 +255,10 @@ class World:
     def change_members(self, fault: Fault, victims: Sequence[NodeId]) -> bool:
         """See `FaultyWorld`."""
         return self.operator.change(fault, victims)
+
+    def begin_life_fault(self, fault: Fault, victims: tuple[NodeId, ...]) -> None:
+        """See `FaultyWorld`."""
+        self._lives.begin(fault, victims)
 
     def join(self) -> NodeId:
         """See `StaffedWorld`."""
@@ -272,15 +300,19 @@ class World:
         """See `ClientWorld`."""
         return self.nodes[node].up
 
+    def addresses(self) -> list[NodeId]:
+        """See `ClientWorld`."""
+        return list(self.nodes)
+
     def floor(self, group: int, at_ns: int) -> int:
         """See `ClientWorld`."""
-        rises = reversed(self._floors[group])
+        rises = reversed(self.timeline.floors[group])
         return next(revision for since, revision in rises if since <= max(0, at_ns))
 
     def completed(self, op: Op) -> None:
         """See `ClientWorld`."""
         if op.status == "ok":
-            floors = self._floors[op.group]
+            floors = self.timeline.floors[op.group]
             if op.revision > floors[-1][1]:
                 floors.append((self.heap.now, op.revision))
         if self.cover is not None:
@@ -356,19 +388,26 @@ class World:
         else:
             self.watches[message.group].sent(message)
 
+    def holds(self, message: Message, frame: object) -> bool:
+        """See `NodeWorld`."""
+        return self._lives.holds(message, frame)
+
     def applied(
         self,
         place: tuple[NodeId, GroupId],
         meta: BatchMeta,
         body: Buffer,
         outcome: Sequence[Outcome],
+        *,
+        time_ms: int = 0,
     ) -> None:
         """See `NodeWorld`."""
         node, group = place
         self.watches[group].applied(node, meta, outcome)
-        bodies = self._bodies[group]
+        bodies = self.timeline.bodies[group]
         if meta.base_index not in bodies:
             bodies[meta.base_index] = (meta.count, bytes(body), outcome)
+            self.timeline.times[group, meta.base_index] = (time_ms, self.heap.now)
 
     def died(self, node: SimNode, reason: str) -> None:
         """See `NodeWorld`. A process whose log failed ends, and is restarted later."""
@@ -404,7 +443,7 @@ class World:
         if target < 0 and self.log is not None:
             self.log.receive(source, target, frame)
         elif target < 0:
-            self.clients[-target - 1].receive(source, frame)
+            self.callers[-target - 1].receive(source, frame)
         else:
             self.nodes[NodeId(target)].receive(source, frame)
 
@@ -414,7 +453,7 @@ class World:
         group = GroupId(header.group)
         if header.kind is Kind.BATCH:
             name = (header.group, header.term, header.base_index)
-            if self._headers.setdefault(name, record.header) != record.header:
+            if self.timeline.headers.setdefault(name, record.header) != record.header:
                 raise OracleError(f"batch {name} has different bytes on different nodes")
             base, term = Index(header.base_index), Term(header.term)
             return group, BatchMeta(term, base, header.count, 64 + header.payload_len)

@@ -43,13 +43,20 @@ CLUES = {
     "lost log begun anew": Clue(22, "begins anew: what it promised is forgotten"),
     "identity not checked": Clue(10, "starts from another node's directory"),
     "short write counts as whole": Clue(13, "refuses a disk that nobody damaged"),
+    "read rounds begin anew": Clue(38, "kind='get'.* was acknowledged before"),
+    "session id is its index": Clue(19, "exactly-once: lost|acknowledged, and at"),
+    "lower life ignored for good": Clue(4, "LivenessError"),
+    "broken connection ends the promise": Clue(34, "kind='get'.* was acknowledged before"),
+    "leases run on the leader's clock": Clue(7, "Expiry.*too early"),
+    "idle leader tells no time": Clue(4, r"clients \[\] wait.*a lease does not expire"),
+    "renewal is ignored": Clue(7, "OracleError"),
     "read before the term commits": Clue(69, "OracleError"),
     "read before it is applied": Clue(14, "OracleError"),
     "torn tail is kept": Clue(291, "refuses a disk that nobody damaged"),
     "late completion accepted": Clue(94, "AssertionError: .*persisted"),
     "votes compared by index": Clue(244, "leader completeness"),
 }
-"""Bugs of the core and of damaged disks, found by seeds."""
+"""Bugs of the core, of damaged disks, of earlier lives and of leases, found by seeds."""
 
 CRASH_POINT_CLUES = {
     "release before the checkpoint": Clue(8, "entries .* are missing"),

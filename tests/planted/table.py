@@ -1,7 +1,7 @@
 """How soon the simulator finds each planted bug, and how small the schedule is that shows it.
 
     python tests/planted/table.py            print both tables
-    python tests/planted/table.py --write    put them into docs/simulator.md
+    python tests/planted/table.py --write    put them into docs/reference/planted-bugs.md
 
 A table's figures are those of the day: a change of the plans, of the product's sends or of its
 storage requests gives every seed another story.
@@ -29,7 +29,7 @@ from cluster.sim.plan import Profile  # noqa: E402
 from cluster.sim.shrink import operations_of, shrink  # noqa: E402
 from cluster.sim.world import World  # noqa: E402
 
-DOCUMENT = ROOT / "docs" / "simulator.md"
+DOCUMENT = ROOT / "docs" / "reference" / "planted-bugs.md"
 BEGIN, END = "<!-- planted bugs: begin -->", "<!-- planted bugs: end -->"
 SEEDS = 300
 RARE_SEEDS = 2_000
@@ -97,7 +97,8 @@ def hunt_all() -> Iterator[Found | str]:
     """Look for every bug of core and disks in lite, and for those not found there in swarm."""
     bugs: Any = load("raft_bugs.py")
     damage: Any = load("damage_bugs.py")
-    every = {**bugs.THE_FIVE, **bugs.MORE, **damage.DAMAGE, **bugs.RARE}
+    lives: Any = load("life_bugs.py")
+    every = {**bugs.THE_FIVE, **bugs.MORE, **damage.DAMAGE, **lives.LIVES, **bugs.RARE}
     for name, planted in every.items():
         rare = name in bugs.RARE
         found = hunt(name, planted, "lite", SEEDS)

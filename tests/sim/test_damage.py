@@ -15,7 +15,7 @@ from cluster.sim.node import SimNode
 from cluster.sim.plan import MS, SECOND, Plan, draw_plan
 from cluster.sim.plan_file import decode_plan, encode_plan
 from cluster.sim.record import record_run
-from cluster.sim.schedule import DAMAGE, Fault, FaultKind
+from cluster.sim.schedule import DAMAGE, LIVES, Fault, FaultKind
 from cluster.sim.world import World
 from cluster.view.frames import ProcessState
 from node.raft.types import NodeId
@@ -25,7 +25,7 @@ from wal.faults.draws import Stream
 from wal.reader import Stop, read_frames
 from wal.segment import segment_number
 
-QUIET = replace(draw_plan(1, "lite"), faults=(), codec=False)
+QUIET = replace(draw_plan(1, "lite"), faults=(), codec=False, leases=False)
 
 
 def plan_with(*faults: tuple[FaultKind, int, int, int], nodes: int = 5) -> Plan:
@@ -262,7 +262,8 @@ def test_a_node_that_refuses_an_undamaged_disk_is_a_bug() -> None:
 
 def test_damage_moves_no_other_fault() -> None:
     for seed in range(1, 60):
-        faults = [f for f in draw_plan(seed, "lite").faults if f.kind is not FaultKind.MEMBERS]
+        later = (FaultKind.MEMBERS, *LIVES)
+        faults = [f for f in draw_plan(seed, "lite").faults if f.kind not in later]
         first = min([f.number for f in faults if f.kind in DAMAGE], default=len(faults))
         assert all((f.kind in DAMAGE) == (f.number >= first) for f in faults)
 

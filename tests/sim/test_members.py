@@ -10,7 +10,7 @@ from cluster.sim.atlas import FaultAtlas, Flip
 from cluster.sim.campaign import SeedFailure, outcome_of
 from cluster.sim.coverage import Coverage, Mark
 from cluster.sim.plan import MS, SECOND, Plan, draw_plan
-from cluster.sim.schedule import Fault, FaultKind
+from cluster.sim.schedule import LIVES, Fault, FaultKind
 from cluster.sim.world import World
 from node.raft.types import NodeId
 from node.storage.compaction import CompactionPolicy
@@ -117,7 +117,7 @@ def test_a_change_that_would_leave_too_few_good_disks_is_refused() -> None:
 
 def test_changes_of_members_move_no_other_fault() -> None:
     for seed in range(1, 60):
-        faults = draw_plan(seed, "lite").faults
+        faults = [fault for fault in draw_plan(seed, "lite").faults if fault.kind not in LIVES]
         first = min(
             [fault.number for fault in faults if fault.kind is FaultKind.MEMBERS],
             default=len(faults),

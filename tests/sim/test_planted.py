@@ -35,7 +35,8 @@ def load_planted(name: str) -> ModuleType:
 
 bugs = load_planted("raft_bugs.py")
 damage = load_planted("damage_bugs.py")
-FREQUENT = {**bugs.THE_FIVE, **bugs.MORE, **damage.DAMAGE}
+lives = load_planted("life_bugs.py")
+FREQUENT = {**bugs.THE_FIVE, **bugs.MORE, **damage.DAMAGE, **lives.LIVES}
 
 
 RUNS: tuple[RunSeed, ...] = (
@@ -68,6 +69,13 @@ def test_a_planted_bug_is_found(name: str) -> None:
 @pytest.mark.parametrize("name", bugs.RARE)
 def test_a_planted_bug_that_needs_a_coincidence_is_found(name: str) -> None:
     find(bugs.RARE[name], CLUES[name], range(1, RARE_SEEDS_MAX + 1))
+
+
+@pytest.mark.long("simulator")
+@pytest.mark.parametrize("seed", sorted({CLUES[name].seed for name in lives.LIVES}))
+def test_the_seed_of_a_clue_holds_without_its_bug(seed: int) -> None:
+    outcome = run_seed(seed)
+    assert not isinstance(outcome, SeedFailure), str(outcome)
 
 
 def test_a_crash_of_the_planted_code_itself_is_no_finding() -> None:

@@ -1,0 +1,23 @@
+"""Seeds that no earlier run has tried. A failure names the command that repeats it."""
+
+import secrets
+
+import pytest
+
+from cluster.sim.parallel import Task, run_task
+
+SEEDS = {"lite": 150, "swarm": 150, "dlog": 25, "transactions": 25}
+"""Together about two minutes of one slow core."""
+
+
+@pytest.mark.long("seeds")
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("profile", SEEDS)
+def test_new_seeds_hold(profile, capsys):
+    task = Task(10**9 + secrets.randbelow(10**12), SEEDS[profile], profile)
+    with capsys.disabled():  # also if the run never ends
+        print(f"\nraftdeck sim run --profile {profile} --seed {task.first} --seeds {task.seeds}")
+    total = run_task(task, 1, lambda *_: None)
+    assert not total.failures, "\n".join(map(str, total.failures))
+    assert total.seeds == task.seeds
+    assert total.acked > 10 * task.seeds
