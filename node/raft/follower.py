@@ -14,6 +14,7 @@ from node.raft.membership import Memberships
 from node.raft.messages import Append, AppendReply, Heartbeat, HeartbeatReply, SnapshotOffer
 from node.raft.types import (
     NO_INDEX,
+    NO_NODE,
     NO_TERM,
     Batch,
     CoreConfig,
@@ -130,6 +131,8 @@ class Follower(Voter):
         if place.index <= self.commit or self.log.matches(place.index, place.term):
             return False
         assert self.role is not Role.LEADER, "a leader has every committed entry"
+        if place.term > self.term:  # at a start: a restored node has a snapshot, but no stored term
+            self._enter_term(place.term, NO_NODE)
         conflict = self.log.batch_of(place.index)
         if conflict is not None:
             self._truncate(conflict.base_index)

@@ -7,8 +7,8 @@ from hypothesis import strategies as st
 
 from node.raft.messages import Heartbeat
 from node.raft.progress import releasable
-from node.raft.types import Index, NodeId
-from tests.node.raft.kit import make_log, make_view
+from node.raft.types import Index, LogStart, NodeId, Term
+from tests.node.raft.kit import Cluster, make_log, make_view
 from tests.node.raft.letters import ack
 from tests.node.raft.lone import Lone
 
@@ -66,3 +66,14 @@ def test_a_follower_takes_the_limit_only_as_far_as_it_has_committed() -> None:
     head = (lone.core.config.group, NodeId(2), NodeId(1), lone.core.term)
     lone.step(Heartbeat(*head, Index(3), 0, Index(3)))
     assert lone.core.release_limit == lone.core.commit == 0
+
+
+def test_a_node_that_starts_from_a_snapshot_alone_takes_the_term_of_the_snapshot():
+    """`snapshot restore` and `recover` leave a snapshot, and a log without any record."""
+    cluster = Cluster(1)
+    cluster.nodes[1].disk.snapshot = LogStart(Index(7), Term(3))
+    cluster.nodes[1].boot(cluster.now)
+    assert (cluster.core(1).term, cluster.core(1).vote) == (3, 0)
+    cluster.turn(1)
+    cluster.elect(1)
+    assert (cluster.core(1).term, cluster.core(1).commit) == (4, 8)
