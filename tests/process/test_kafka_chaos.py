@@ -175,9 +175,10 @@ def test_kcat_loses_nothing_and_writes_nothing_twice(shaken, home):
             lines = "".join(f"{n}:{n}\n" for n in range(sent, sent + 100))
             print(lines, end="", file=plain.stdin, flush=True)
             atomic = [*kcat, "-P", "-t", "out", "-K", ":", "-X", "transactional.id=kcat"]
-            subprocess.run(
-                atomic, input=lines, text=True, check=True, timeout=WAIT_S, capture_output=True
+            done = subprocess.run(
+                atomic, input=lines, text=True, check=False, timeout=WAIT_S, capture_output=True
             )
+            assert done.returncode == 0, done.stderr
             sent += 100
             if all(path.stat().st_size for path in paths):
                 members[0].kill()
