@@ -151,7 +151,8 @@ def test_a_pipeline_loses_nothing_and_repeats_nothing(shaken, library):
 def test_kcat_loses_nothing_and_writes_nothing_twice(shaken, home):
     """A consumer of a group may print a record again after a rebalance: kcat commits only now and then."""
     cluster, admin, over = shaken
-    kcat = ["kcat", "-b", cluster.kafka_bootstrap(), "-q", "-E"]
+    # Without -m, kcat gives a whole transaction 5 s, which would test the speed of the machine.
+    kcat = ["kcat", "-b", cluster.kafka_bootstrap(), "-q", "-E", "-m", str(int(WAIT_S))]
     group = [
         *kcat,
         "-u",
