@@ -54,6 +54,7 @@ class DlogPorts(msgspec.Struct, frozen=True):
     """Returns the storage, and creates it if there is none. None: the disk is too full for that."""
     wall_ms: Callable[[], int]
     incarnation: int
+    """The number of this process (`node.lanes.lives`). Calls are numbered from it."""
 
 
 class Dlog:
@@ -68,7 +69,7 @@ class Dlog:
     ) -> None:
         """`groups` are the Raft groups of the partitions."""
         self.node: int = raft.pulse.node
-        self.loop = Loop(self._send, (ports.incarnation % (1 << 20) << 42) + 1)
+        self.loop = Loop(self._send, ports.incarnation + 1)
         self.members: Nodes = ()
         self.leaving: Nodes = ()
         self.partitions: dict[int, Known] = {}
