@@ -6,7 +6,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Generator, Iterator, Sequence
 from typing import Protocol
 
 import msgspec
@@ -155,8 +155,13 @@ class StateMachine(Protocol):
     def load(self, chunks: Iterator[bytes]) -> Iterator[None]:
         """Replace the state by that of a snapshot, one chunk per step. Raises ValueError if it is malformed."""
 
-    def apply(self, meta: BatchMeta, leader_time_ms: int, body: Buffer) -> Outcomes:
-        """Apply a whole batch. Return one outcome per entry. Never raises for any input."""
+    def apply_in_steps(
+        self, meta: BatchMeta, leader_time_ms: int, body: Buffer
+    ) -> Generator[None, None, Outcomes]:
+        """Apply a whole batch, a few ms per step. Return one outcome per entry. Never raises for any input.
+
+        Between two steps, the caller must not query or freeze the machine. It may drop the steps, and `load`.
+        """
 
     def query_all(self, queries: Sequence[object]) -> list[object]:
         """Answer read queries (ARCHITECTURE §8) from the current state. Raises ValueError if one is malformed.

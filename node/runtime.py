@@ -105,6 +105,8 @@ class GroupRuntime:
         self._granted: deque[tuple[Index, ReadRequest]] = deque()
         self._loading: tuple[Loaded, Iterator[None]] | None = None
         """An installed snapshot, and the steps that load it."""
+        self._applying: Iterator[None] | None = None
+        """The remaining steps of the batch after `applied`, if it has begun."""
         self._next_context = 0
         self._led_term = Term(0)
         self._led_since_ns = 0
@@ -136,6 +138,7 @@ class GroupRuntime:
             return False
         self.attention[self._group] = self
         self.bytes_at_snapshot = self.bytes_applied
+        self._applying = None
         self._loading = snapshot, self.machine.load(snapshot.chunks)
         return True
 
@@ -281,20 +284,24 @@ class GroupRuntime:
     def apply_next(self) -> bool:
         """Apply one committed batch and answer its clients, then answer one read.
 
-        So neither writes nor reads can block the other. Returns whether there is more to do.
+        So neither writes nor reads can block the other. A long batch takes several calls, and reads
+        wait for its end. Returns whether there is more to do.
         """
         if self._loading is not None:
             self._load_next()
             return True
-        if self._may_apply:
-            self._apply_batch()
+        if self._applying is None and self._may_apply:
+            self._applying = self._apply_batch()
+        for _ in self._applying or ():
+            return True
+        self._applying = None
         self._serve_granted()
         return self.has_backlog
 
     @property
     def is_loading(self) -> bool:
-        """Whether the state machine holds only a part of its state, because a snapshot is being loaded."""
-        return self._loading is not None
+        """Whether the state machine holds only a part of a snapshot, or of a long batch."""
+        return self._loading is not None or self._applying is not None
 
     def _load_next(self) -> None:
         """Load the next chunk of an installed snapshot."""
@@ -309,12 +316,12 @@ class GroupRuntime:
         self._has_leases = self.machine.due_ms is not None
         self.applied = snapshot.place.index
 
-    def _apply_batch(self) -> None:
+    def _apply_batch(self) -> Iterator[None]:
         base = Index(self.applied + 1)
         batch = self._store.read(self._group, base)
         assert batch.meta.last_index <= self.core.commit, "only whole batches are committed"
         body = self.compression.plain(batch)
-        outcomes = self.machine.apply(batch.meta, batch.leader_time_ms, body)
+        outcomes = yield from self.machine.apply_in_steps(batch.meta, batch.leader_time_ms, body)
         assert len(outcomes) == batch.meta.count, "one outcome per entry"
         self.applied = batch.meta.last_index
         self._has_leases = self.machine.due_ms is not None
@@ -337,7 +344,7 @@ class GroupRuntime:
     def has_backlog(self) -> bool:
         """Whether `apply_next` has something to do."""
         due = bool(self._granted) and self._granted[0][0] <= self.applied
-        return due or self._may_apply or self._loading is not None
+        return due or self._may_apply or self.is_loading
 
     @property
     def _may_apply(self) -> bool:

@@ -124,16 +124,10 @@ class _Observed:
     world: NodeWorld
     place: tuple[NodeId, GroupId]
 
-    def apply(self, meta: BatchMeta, leader_time_ms: int, body: Buffer) -> Outcomes:
-        outcomes = self.machine.apply(meta, leader_time_ms, body)
-        self.world.applied(self.place, meta, body, outcomes, time_ms=leader_time_ms)
-        return outcomes
-
     def apply_in_steps(
         self, meta: BatchMeta, leader_time_ms: int, body: Buffer
     ) -> Generator[None, None, Outcomes]:
-        machine = cast("KeyValueMachine", self.machine)
-        outcomes = yield from machine.apply_in_steps(meta, leader_time_ms, body)
+        outcomes = yield from self.machine.apply_in_steps(meta, leader_time_ms, body)
         self.world.applied(self.place, meta, body, outcomes, time_ms=leader_time_ms)
         return outcomes
 
