@@ -71,7 +71,7 @@ class ClusterSpec(NodeSettings):
     metrics: str = ""
     """Where the cluster serves metrics for Prometheus: "PORT" or "HOST:PORT"; "": nowhere."""
     on: str = ""
-    """Where the nodes run: "ray" or "ray://HOST:PORT" (docs/hosts.md); "": on this machine."""
+    """Where the nodes run: "ray" or "ray://HOST:PORT" (docs/how-to/hosts.md); "": on this machine."""
     is_scratch: bool = False
     """With `on`: whether the hosts delete the nodes' data when the cluster ends. For tests and benches."""
 
@@ -128,7 +128,7 @@ class ClusterSpec(NodeSettings):
     def require_local(self, what: str) -> None:
         """Raise `CommandError` (usage) if the files of the nodes are on other hosts."""
         if self.on:
-            text = f"{what} needs the files of the nodes, and these are on the hosts of Ray; see docs/hosts.md"
+            text = f"{what} needs the files of the nodes, and these are on the hosts of Ray; see docs/how-to/hosts.md"
             raise CommandError(Exit.USAGE, text)
 
     def node_dir(self, node: int) -> Path:

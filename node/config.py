@@ -116,10 +116,10 @@ class NodeSettings:
     )
     retain_s: int = _setting(0, "Keep log entries for S seconds, but at most 1 GiB.", "S")
     tcp_port: int = _setting(
-        0, "Nodes talk to each other over TCP with CURVE, on this port and the next two. 0: no TCP. With --on, see docs/hosts.md.", "PORT"
+        0, "Nodes talk to each other over TCP with CURVE, on this port and the next two. 0: no TCP. With --on, see docs/how-to/hosts.md.", "PORT"
     )  # fmt: skip
     engine: str = _setting(
-        "memory", "Where a node keeps the keys (docs/engines.md).", choices=ENGINES
+        "memory", "Where a node keeps the keys (docs/explanation/engines.md).", choices=ENGINES
     )
     history_bytes: int = _setting(
         0, "Keep so much history for watches and past revisions. 0: 4 MiB, or 64 MiB with --etcd (at the default segment size).", "BYTES",

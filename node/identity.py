@@ -4,7 +4,7 @@
 
 A directory with a log but without this file is refused, because files were deleted or mixed up.
 With the wrong log a node could vote twice in one term. An empty directory is refused too if the
-node has run before: it contained votes and entries that other nodes rely on (docs/adr/0010).
+node has run before: it contained votes and entries that other nodes rely on (docs/contributing/adr/0010).
 
 The file is written atomically: temporary file, fsync, rename, fsync of the directory.
 """

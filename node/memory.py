@@ -1,7 +1,7 @@
 """Lets the C library keep freed memory for the next batch.
 
 By default, glibc returns large blocks to the kernel soon. The next batch then pays a page fault for every
-4 KiB. With values of 1 MiB, that was a third of a node's processor time (docs/performance.md).
+4 KiB. With values of 1 MiB, that was a third of a node's processor time (docs/reference/performance.md).
 """
 
 from __future__ import annotations

@@ -54,7 +54,7 @@ assert _HEAD.size == FRAME_BYTES_MIN
 
 
 class Kind(IntEnum):
-    """The kinds of records (docs/ARCHITECTURE.md §4.2)."""
+    """The kinds of records (docs/reference/formats.md)."""
 
     BATCH = 1
     HARD_STATE = 2

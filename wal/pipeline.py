@@ -10,7 +10,7 @@ The committer allows `wal.committer.JOBS_MAX` jobs at a time. It begins or relea
 is under way, so the two threads never need two files.
 
 Whether this is faster depends on the file system: ext4 lets a write wait while the same pages are being
-written to the disk (docs/wal-measured.md).
+written to the disk (docs/reference/performance.md).
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """`SyncPolicy`: how a log uses its disk. Every optimisation is one field. Sizes are in bytes.
 
-docs/wal.md explains each field, and `raftdeck bench wal` measures what it costs and saves. `PRESETS` names
+docs/explanation/wal.md explains each field, and `raftdeck bench wal` measures what it costs and saves. `PRESETS` names
 sets of fields. `TUNING` is the table of parameters in the tuning guide of the BookKeeper workshop.
 `policy_of_text` reads a policy that a person wrote (`low_latency,io=direct`). `with_fallbacks` replaces what
 a file system cannot do.

@@ -63,7 +63,7 @@ from wal.segment import (
 RecoveryMode = Literal["default", "strict"]
 """What an open does about a torn tail. default: cuts it, and says so. strict: refuses the log and
 changes nothing, so that you can look at the log first. Both refuse corruption;
-what salvages more is a tool (`raftdeck wal repair`), never an open. docs/durability.md has the table."""
+what salvages more is a tool (`raftdeck wal repair`), never an open. docs/explanation/durability.md has the table."""
 RECOVERY_MODES: Final[tuple[RecoveryMode, ...]] = get_args(RecoveryMode)
 
 _OWN: Final = frozenset({int(Kind.SEAL), int(Kind.OPEN)})

@@ -1,6 +1,6 @@
 """Claims of the BookKeeper workshop and of CWal about write-ahead logs, with a measurement for each.
 
-The claims are copied from the tables of these documents (docs/sources.md), which do not say on which machine
+The claims are copied from the tables of these documents (docs/reference/sources.md), which do not say on which machine
 they were measured. So only ratios can be compared, not absolute figures.
 """
 

@@ -1,1 +1,1 @@
-"""Faults, scenarios, workloads and reports of `raftdeck test`. Begin with docs/chaos.md, then `run`."""
+"""Faults, scenarios, workloads and reports of `raftdeck test`. Begin with docs/how-to/chaos.md, then `run`."""

@@ -8,7 +8,7 @@ applied in any order. Keys and values must be `bytes`; anything else raises a Ty
 anything is sent.
 
 Reads are linearizable. A `mode` of `cluster.client.types` chooses another promise: `LEASE`, `FOLLOWER` or
-`stale(seconds)` (docs/reads.md). With `node`, only that node may answer, and without a `mode` it answers
+`stale(seconds)` (docs/explanation/reads.md). With `node`, only that node may answer, and without a `mode` it answers
 with what it has applied.
 
     with Client(endpoints) as client:

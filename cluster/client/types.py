@@ -114,7 +114,7 @@ class ClientConfig:
 
 
 class ReadMode(msgspec.Struct, frozen=True, cache_hash=True):
-    """What a read promises, and which nodes may answer it: docs/reads.md. Use one of the names below."""
+    """What a read promises, and which nodes may answer it: docs/explanation/reads.md. Use one of the names below."""
 
     consistency: Consistency
     max_age_ms: int = 0

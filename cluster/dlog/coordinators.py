@@ -4,7 +4,7 @@
     /dlog/marks/7          the time mark of that number (`node.dlog.ids.Snowflake`)
 
 A client routes a key by rendezvous hashing. If that coordinator does not answer, it asks the next one.
-Ids of different coordinators are unique, but not ordered. docs/dlog.md says for which services that is enough.
+Ids of different coordinators are unique, but not ordered. docs/explanation/dlog.md says for which services that is enough.
 """
 
 from __future__ import annotations

@@ -1,1 +1,1 @@
-"""etcd on the deck (docs/etcd.md). `store` is its model for Python, and `gateway` serves its gRPC API."""
+"""etcd on the deck (docs/how-to/etcd.md). `store` is its model for Python, and `gateway` serves its gRPC API."""

@@ -84,7 +84,9 @@ class Services:
             raise AttributeError(name)
 
         async def refuse(_request: Any, context: Any) -> None:
-            await context.abort(StatusCode.UNIMPLEMENTED, f"raftdeck has no {name}: docs/etcd.md")
+            await context.abort(
+                StatusCode.UNIMPLEMENTED, f"raftdeck has no {name}: docs/how-to/etcd.md"
+            )
 
         return refuse
 

@@ -46,7 +46,7 @@ def connect(on: str) -> Any:
         if "token" in str(error).lower():
             why = "it is not running, or its token is not in ~/.ray/auth_token or RAY_AUTH_TOKEN"
         advice = (
-            "start it: ray get-auth-token --generate && ray start --head; see docs/hosts.md"
+            "start it: ray get-auth-token --generate && ray start --head; see docs/how-to/hosts.md"
             if on == "ray"
             else "on that host, run: ray start --head --ray-client-server-port 10001"
         )
@@ -122,7 +122,7 @@ class RayPool:
             if (error := task.exception()) is None:
                 result.set_result(task.result())
             else:
-                text = f"Ray could not run a task: {last_line(error)}; see docs/hosts.md"
+                text = f"Ray could not run a task: {last_line(error)}; see docs/how-to/hosts.md"
                 result.set_exception(CommandError(Exit.UNFIT, text))
 
         try:

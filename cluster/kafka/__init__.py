@@ -1,4 +1,4 @@
-"""Kafka's API on the distributed log (docs/kafka.md). It needs the extra `kafka`.
+"""Kafka's API on the distributed log (docs/how-to/kafka.md). It needs the extra `kafka`.
 
 `gateway` has the sockets, and `wire` the bytes. `topics`, `records`, `groups` and `transactions` answer the
 requests. Only the members of consumer groups are in the gateway's memory; all else is in the cluster.

@@ -1,4 +1,4 @@
-"""Turns a `ClusterFrame` into Prometheus's metric families (docs/metrics.md).
+"""Turns a `ClusterFrame` into Prometheus's metric families (docs/how-to/metrics.md).
 
 The metrics of a node come from `node.status.metrics.CATALOGUE`. This file adds what only the frame knows, such
 as health and quorum. A node that is dead, frozen or silent has only those: its last status proves nothing.

@@ -1,1 +1,1 @@
-"""Transactions with snapshot isolation on the replicated map (docs/transactions.md). Read `transaction` first."""
+"""Transactions with snapshot isolation on the replicated map (docs/explanation/transactions.md). Read `transaction` first."""

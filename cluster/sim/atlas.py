@@ -7,7 +7,7 @@ either notice the damage and stay out, or no longer need the damaged data. Then 
 forgotten something, and every quorum of the other nodes has a copy of all committed entries.
 
 **Where a bit may flip.** After a crash, a log can't distinguish damage in its last flush from a torn tail
-(docs/durability.md). It cuts the tail, and acknowledged data with it. Every log of this kind does that. So bits
+(docs/explanation/durability.md). It cuts the tail, and acknowledged data with it. Every log of this kind does that. So bits
 flip only before `Recovered.proved`: there, a later intact frame proves that the data was durable. In a
 snapshot any bit may flip, because the header, each chunk and the trailer have a CRC.
 

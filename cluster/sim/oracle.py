@@ -94,7 +94,7 @@ class Replay:
             self._change([(3, key, None, b"") for key in keys])
 
     def apply(self, base_index: int, count: int, body: Buffer) -> None:
-        """Apply one batch body (ARCHITECTURE §4.1)."""
+        """Apply one batch body (docs/reference/formats.md)."""
         data = bytes(body)
         start = 4 * count
         for position in range(count):

@@ -127,7 +127,7 @@ class LocalHome:
         self._measured, self._usage = None, Usage(False, None, None)
 
     def _command(self, lifeline: int) -> list[str]:
-        """Return the command line of the node (docs/ARCHITECTURE.md, §9)."""
+        """Return the command line of the node (docs/explanation/architecture.md)."""
         start = [sys.executable, "-P", "-m", self._module]
         arguments = ["--config", str(self._config_path), "--parent-pid", str(os.getpid())]
         return start + arguments + ["--lifeline-fd", str(lifeline)]

@@ -79,7 +79,7 @@ def _admin(options: Options) -> Iterator[Admin]:
 )
 @common
 def sql(query: str | None, form: str | None, output: Path | None, **options: Any) -> None:
-    """Query logs with SQL (docs/analytics.md).
+    """Query logs with SQL (docs/how-to/analytics.md).
 
     Each log is a table. It has the columns partition, offset, time, appended, key and value, and one for each
     field of JSON values. After a second of CPU time, a query uses only idle cores, so that appends come first.
@@ -553,7 +553,7 @@ def rm(name: str, yes: bool, **options: Any) -> None:
     epilog="\b\nExample:\n  raftdeck archive add orders",
 )
 def archive_group() -> None:
-    """Move the records of logs into Parquet files (docs/analytics.md)."""
+    """Move the records of logs into Parquet files (docs/how-to/analytics.md)."""
 
 
 @click.group(
@@ -564,7 +564,7 @@ def archive_group() -> None:
     epilog="\b\nExample:\n  raftdeck view create sales --from orders --window 1m",
 )
 def view_group() -> None:
-    """Keep windows and joins of logs up to date (docs/analytics.md)."""
+    """Keep windows and joins of logs up to date (docs/how-to/analytics.md)."""
 
 
 for _group, _verbs in ((archive_group, (add, ls, run)), (view_group, (create, list_views, rm))):

@@ -246,7 +246,7 @@ def replication_command(
 def paper_command(
     *, quick: bool, dash: bool, programs: bool, html: Path | None, data: Path | None, **options: Any
 ) -> int:
-    """Measure what the throughput paper claims (docs/sources.md).
+    """Measure what the throughput paper claims (docs/reference/sources.md).
 
     It says that write-ahead logs (WAL) scale better than state machine replication (SMR). This measures
     independent logs, replication with a sync per entry, and replication with group commit. It prints the
@@ -294,7 +294,7 @@ def scale_command(
     """Predict the speed of clusters in which each node has its own host.
 
     Fits a model of costs to a REPORT of `bench replication --json`, and checks it on loads that were not
-    fitted. Then runs the simulator with these costs. docs/replication.json is such a report.
+    fitted. Then runs the simulator with these costs. docs/reference/replication.json is such a report.
     """
     from cluster.bench.scale.run import NODES, Hosts, scale, sections
 
@@ -430,7 +430,7 @@ def _policies(
     multiple=True,
     callback=_policies,
     metavar="POLICY",
-    help="Measure this policy as well (docs/wal.md); may be given more than once.",
+    help="Measure this policy as well (docs/explanation/wal.md); may be given more than once.",
 )
 @click.option(
     "--peers", is_flag=True, help="Also measure SQLite, LMDB and RocksDB, if they are installed."

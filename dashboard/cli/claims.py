@@ -45,7 +45,7 @@ def claims_command(
     """Show the claims of the source documents: reproduced, refuted, or out of reach here.
 
     Without --run, the verdicts come from the measurements that come with raftdeck. SOURCE is a part of
-    the name of a document. docs/claims.md tells what --run needs.
+    the name of a document. docs/reference/claims.md tells what --run needs.
 
     Exit codes: 0 every claim has a verdict, 3 a claim was not measured.
     """

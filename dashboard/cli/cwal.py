@@ -1,4 +1,4 @@
-"""`raftdeck wal convert` and `raftdeck wal cwal`: CWal files (docs/cwal.md)."""
+"""`raftdeck wal convert` and `raftdeck wal cwal`: CWal files (docs/reference/formats.md)."""
 
 from __future__ import annotations
 

@@ -112,7 +112,7 @@ def _given(options: Options, *wanted: str) -> dict[str, Any]:
 @_alterable
 @common
 def create(name: str, partitions: int, **options: Any) -> None:
-    """Create a log, and say what it promises. docs/dlog.md explains the choices."""
+    """Create a log, and say what it promises. docs/explanation/dlog.md explains the choices."""
     how = _given(options, "n", "w", "r", "copysets", "block", "scatter")
     for option, rule in (("block", "sticky"), ("scatter", "cidon")):
         if option in how and how.get("copysets") != rule:
@@ -364,7 +364,7 @@ _LAB: Final = LazyVerb(
     epilog="\b\nExample:\n  raftdeck dlog produce orders hello\n  raftdeck dlog consume orders",
 )
 def dlog() -> None:
-    """Write and read distributed logs (docs/dlog.md)."""
+    """Write and read distributed logs (docs/explanation/dlog.md)."""
 
 
 for _verb in (create, ls, describe, produce, consume, seal, trim, alter, split, merge, rm, schema, coordinator, ids, groups, transactions):  # fmt: skip

@@ -9,7 +9,9 @@ import click
 from dashboard.cli.nodes import group_of
 from dashboard.cli.support import attach, cluster_option, json_option, note, print_json, verb
 
-disk = group_of("disk", "Cause disk faults on nodes. docs/durability.md explains each fault.")
+disk = group_of(
+    "disk", "Cause disk faults on nodes. docs/explanation/durability.md explains each fault."
+)
 net = group_of("net", "Cut or disturb the links between nodes. Clients still reach every node.")
 clock = group_of("clock", "Make the clocks of nodes wrong. What a clock gains or loses, it keeps.")
 file = group_of(

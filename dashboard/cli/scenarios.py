@@ -106,7 +106,7 @@ if TYPE_CHECKING:
 def test(wanted: tuple[str, ...], *, listing: bool, as_json: bool, **given: Any) -> int:  # fmt: skip
     """Run scenarios: faults on a real cluster under load. Judge them, and write a report for each.
 
-    An option replaces what the scenario's file says. docs/chaos.md explains how to write one.
+    An option replaces what the scenario's file says. docs/how-to/chaos.md explains how to write one.
 
     Exit codes: 0 pass, 1 fail, 2 a wrong file or option, 3 unknown (a fault had no effect, for example).
     """

@@ -72,7 +72,7 @@ SETTINGS: Final[tuple[Setting, ...]] = (
         "prepare", str, "How log segments are prepared.", _POLICY.prepare, choices=get_args(Prepare)
     ),
     Setting(
-        "wal", str, "How the log uses its disk: names and fields (docs/wal.md).", "natural",
+        "wal", str, "How the log uses its disk: names and fields (docs/explanation/wal.md).", "natural",
         "POLICY",
     ),
 )  # fmt: skip

@@ -263,7 +263,7 @@ def on_option(what: str) -> Callable[[_Function], _Function]:
             check_on(text)
         return text or ""
 
-    words = f"Run {what} on the hosts of Ray (docs/hosts.md). [this machine]"
+    words = f"Run {what} on the hosts of Ray (docs/how-to/hosts.md). [this machine]"
     return click.option("--on", callback=check, metavar="ray[://HOST:PORT]", help=words)
 
 
@@ -275,7 +275,7 @@ def json_option(function: _Function) -> _Function:
 
 
 def mode_option(function: _Function) -> _Function:
-    """Add `--mode`: what reads promise (docs/reads.md). The value is a `ReadMode`, or None."""
+    """Add `--mode`: what reads promise (docs/explanation/reads.md). The value is a `ReadMode`, or None."""
 
     def parse(context: click.Context, option: click.Parameter, text: str | None) -> ReadMode | None:
         from cluster.client.types import read_mode

@@ -1,1 +1,1 @@
-"""The course: lessons as data, the experiments that they run, and their player (docs/lessons.md)."""
+"""The course: lessons as data, the experiments that they run, and their player (docs/how-to/lessons.md)."""

@@ -6,7 +6,7 @@
     answers = { yes = '^[0-9]+$', no = "exit code 6" }
 
 The answer to a question is never in the file. The player reads it from the output that the learner has just
-seen. docs/how-to/add-a-lesson.md explains every key.
+seen. docs/contributing/add-a-lesson.md explains every key.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The web server of `raftdeck serve`: textual-serve with a guard in front (docs/browser.md).
+"""The web server of `raftdeck serve`: textual-serve with a guard in front (docs/how-to/dashboard.md).
 
 textual-serve gives us the terminal for the browser, and carries bytes between a websocket and a process. It
 checks nobody, so `_guard` checks every request. The token is the first part of every path, and is not a

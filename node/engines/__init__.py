@@ -1,1 +1,1 @@
-"""Storage engines: ordered maps that hold the state of the replicated map (docs/engines.md)."""
+"""Storage engines: ordered maps that hold the state of the replicated map (docs/explanation/engines.md)."""

@@ -1,4 +1,4 @@
-"""Opens the engine of a group, and decides whether its files can be trusted (docs/adr/0021).
+"""Opens the engine of a group, and decides whether its files can be trusted (docs/contributing/adr/0021).
 
 An engine is not synced while the node runs: the log and the snapshots hold everything. If the process is
 killed, the kernel still has all that the engine wrote. After a power cut, its files may be in any state.

@@ -1,4 +1,4 @@
-"""Entries: the operations of the key-value store as bytes (docs/ARCHITECTURE.md §4.3).
+"""Entries: the operations of the key-value store as bytes (docs/reference/formats.md).
 
     off size field
      0   1   opcode           0 noop 1 open_session 2 put 3 delete 4 cas 5 batch
@@ -75,7 +75,7 @@ class Opcode(IntEnum):
 
 
 class OutcomeCode(IntEnum):
-    """The state machine's answer to one entry (docs/ARCHITECTURE.md §7).
+    """The state machine's answer to one entry (docs/reference/formats.md).
 
     ABSENT: a delete, or a CAS that expects a value, found no such key. CONFLICT: a CAS found
     another value. The detail is that value, cut at `DETAIL_BYTES_MAX`. Only OK means that something

@@ -1,4 +1,4 @@
-"""The recent changes of the map. Watches read them forwards, and reads of the past undo them (docs/adr/0020).
+"""The recent changes of the map. Watches read them forwards, and reads of the past undo them (docs/contributing/adr/0020).
 
 The history is limited in bytes, so it always fits into memory. The engine has a copy for the next start.
 """

@@ -1,4 +1,4 @@
-"""The data model of etcd: requests and their results, for clients and nodes (docs/etcd.md).
+"""The data model of etcd: requests and their results, for clients and nodes (docs/how-to/etcd.md).
 
 Fields mean what they mean in etcd's rpc.proto. So `key` and `end` name the keys with key ≤ k < end. An empty
 `end` names only `key`, and `TO_THE_END` has no upper bound.

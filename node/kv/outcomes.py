@@ -15,7 +15,7 @@ import msgspec
 
 
 class Outcome(msgspec.Struct, frozen=True, gc=False):
-    """The state machine's answer to one entry (codes: docs/ARCHITECTURE.md §7)."""
+    """The state machine's answer to one entry (codes: docs/reference/formats.md)."""
 
     code: int
     revision: int

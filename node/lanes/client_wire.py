@@ -1,4 +1,4 @@
-"""Frames of the client lane, for both of its ends (docs/ARCHITECTURE.md §8).
+"""Frames of the client lane, for both of its ends (docs/reference/formats.md).
 
 Request: part 0 = msgpack `[2, kind, request_id, cluster_id, group, extra]`.
 
@@ -83,7 +83,7 @@ class Status(IntEnum):
 
 
 class Consistency(IntEnum):
-    """What a read promises (docs/reads.md)."""
+    """What a read promises (docs/explanation/reads.md)."""
 
     LINEARIZABLE = 0
     """The leader answers, after a round of heartbeats (ReadIndex, thesis §6.4)."""

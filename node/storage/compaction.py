@@ -57,7 +57,7 @@ from node.runtime import GroupRuntime
 _ALWAYS_DUE: Final = 1 << 62
 """More bytes than any state or log has."""
 LOG_STATES: Final = 3
-"""The log between two snapshots is at least the state times this factor (docs/adr/0019)."""
+"""The log between two snapshots is at least the state times this factor (docs/contributing/adr/0019)."""
 LOG_STATES_SMALL: Final = 8
 """The same for a small state, whose log is quickly read at a start."""
 CHUNK_BYTES: Final = 256 << 10

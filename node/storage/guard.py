@@ -5,7 +5,7 @@
 From inside its directory a node cannot tell an older copy from its newest state: both are whole. With
 an older copy it would forget entries that it acknowledged, and could vote twice in a term. So it writes
 down beside its directory how far its log was durable. Positions only grow: a log that ends before this
-one is an older copy, was emptied, or lost its end. It is refused (docs/adr/0010).
+one is an older copy, was emptied, or lost its end. It is refused (docs/contributing/adr/0010).
 
 The position is written before the writes that made it durable are acknowledged: the first of each life
 and of each segment always, and synced; later ones once in `INTERVAL_NS`, and at a clean stop. A crash

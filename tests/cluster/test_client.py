@@ -1,4 +1,4 @@
-"""The real client over real sockets (docs/ARCHITECTURE.md §8)."""
+"""The real client over real sockets (docs/reference/formats.md)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which failures of a client are definite, and which are not (docs/ARCHITECTURE.md §8)."""
+"""Which failures of a client are definite, and which are not (docs/reference/formats.md)."""
 
 from __future__ import annotations
 

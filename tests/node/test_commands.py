@@ -1,4 +1,4 @@
-"""The entry codec (docs/ARCHITECTURE.md §4.3)."""
+"""The entry codec (docs/reference/formats.md)."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """A process that a supervisor can supervise and that is no Raft node: it elects nobody.
 
-It keeps ARCHITECTURE §9's promises about processes (dies with its parent, watches its lifeline,
+It keeps docs/explanation/architecture.md's promises about processes (dies with its parent, watches its lifeline,
 answers `status` and `stop`, stops on SIGTERM) and invents the protocol state that a test asks for
 by entry options. What it proves is about supervision only.
 

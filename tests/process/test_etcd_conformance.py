@@ -37,7 +37,7 @@ DIFFERENCES = {
     r"^alarm list: .out.header": "etcd 3.4 sends no header here",
     r"\.Status\.version$": "ours always says 3.5.1",
 }
-"""Fields that may differ, as "COMMAND: .PATH", with the reason. docs/etcd.md has the same list."""
+"""Fields that may differ, as "COMMAND: .PATH", with the reason. docs/how-to/etcd.md has the same list."""
 
 
 class Side:

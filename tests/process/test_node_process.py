@@ -1,4 +1,4 @@
-"""One real node process, from its first line to its exit code (ARCHITECTURE §9).
+"""One real node process, from its first line to its exit code (docs/explanation/architecture.md).
 
 What a failing or full disk makes of it: `test_node_disk.py`.
 """

@@ -146,7 +146,7 @@ def test_over_a_whole_run_a_quorum_of_disks_stays_whole() -> None:
 def test_a_bit_that_may_turn_over_is_corruption_and_one_that_may_not_would_be_cut(
     seed: int,
 ) -> None:
-    """The last flush is spared: there a flip reads as a torn tail (docs/durability.md)."""
+    """The last flush is spared: there a flip reads as a torn tail (docs/explanation/durability.md)."""
     world = World(replace(QUIET, seed=seed, safety_ns=SECOND, virtual_ns_min=0))
     world.run()
     disk = world.nodes[NodeId(1)].disk

@@ -1,4 +1,4 @@
-"""Damage that a crash cannot explain is refused, and nothing is changed (ARCHITECTURE §5)."""
+"""Damage that a crash cannot explain is refused, and nothing is changed (docs/explanation/durability.md)."""
 
 from __future__ import annotations
 

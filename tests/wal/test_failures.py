@@ -1,4 +1,4 @@
-"""Full disks, failed syncs and early ends (ARCHITECTURE §5, "Failure")."""
+"""Full disks, failed syncs and early ends (docs/explanation/durability.md, "Failure")."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One damaged byte, at every place: a torn tail is told from corruption (ARCHITECTURE §5)."""
+"""One damaged byte, at every place: a torn tail is told from corruption (docs/explanation/durability.md)."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """The rules of a power cut: which unsynced data may survive. All simulated disks use them.
 
-They follow the assumptions of docs/durability.md:
+They follow the assumptions of docs/explanation/durability.md:
 
 - Changes of names reach the disk in order: all of them, the first ones, or none.
 - Any of a file's unsynced sectors may reach the disk.

@@ -82,7 +82,7 @@ class Tables:
             for field, title in titles.items()
         ]
         return Section(
-            "The write-amplification paper (docs/sources.md), measured",
+            "The write-amplification paper (docs/reference/sources.md), measured",
             texts,
             ("WHO", *_COLUMNS.values()),
             rows,

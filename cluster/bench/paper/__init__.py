@@ -1,1 +1,1 @@
-"""`bench smr-vs-wal`: the throughput paper (docs/sources.md), measured."""
+"""`bench smr-vs-wal`: the throughput paper (docs/reference/sources.md), measured."""

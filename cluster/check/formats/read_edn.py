@@ -8,7 +8,7 @@ repeats a few of them a hundred thousand times. The tag of a tagged value (`#jep
 `#inst "…"`, `#:ns{…}`) is dropped. Every value is hashable.
 
 This is our own reader because the one maintained library reads 2,700 lines a second
-(docs/adr/0008).
+(docs/contributing/adr/0008).
 """
 
 from __future__ import annotations

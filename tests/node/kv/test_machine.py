@@ -1,4 +1,4 @@
-"""The key-value state machine (docs/ARCHITECTURE.md §7): outcomes, totality, ranges, digest."""
+"""The key-value state machine (docs/reference/formats.md): outcomes, totality, ranges, digest."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Sessions (docs/ARCHITECTURE.md §7, thesis §6.3): never twice, bounded, the same everywhere."""
+"""Sessions (docs/reference/formats.md, thesis §6.3): never twice, bounded, the same everywhere."""
 
 from __future__ import annotations
 
