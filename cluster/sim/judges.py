@@ -97,9 +97,14 @@ def judge_run(world: World) -> WorldResult:
             )
         return _result(world, [write.status for write in world.log.history.writes], [])
     history = world.timeline.operations = world.operations()
-    replays = [_judge_timeline(world, timeline) for timeline in (*world.undone, world.timeline)]
-    _check_lease_ids([each[0] for each in replays])
+    timelines = (*world.undone, world.timeline)
+    replays = [_replays_of(timeline, world.groups) for timeline in timelines]
     digests = [_common_digest(world, group, replays[-1][group]) for group in world.groups]
+    for timeline, own in zip(timelines, replays, strict=True):
+        check_history(timeline.operations, own)
+        if world.plan.keeps_time:
+            check_expiries(timeline.operations, own[0])
+    _check_lease_ids([own[0] for own in replays])
     for mark in +replays[-1][0].leases.marks:
         world.sometimes(mark)
     if any(node.malformed for node in world.nodes.values()):
@@ -111,10 +116,10 @@ def judge_run(world: World) -> WorldResult:
     return _result(world, [statuses.get(op.status, Status.FAIL) for op in history], digests)
 
 
-def _judge_timeline(world: World, timeline: Timeline) -> list[Replay]:
-    """Compare the answers that the clients got in a timeline with its log. Return each group's replay."""
+def _replays_of(timeline: Timeline, groups: Sequence[GroupId]) -> list[Replay]:
+    """Check exactly-once in a timeline, and return the replay of each group's log."""
     history, replays = timeline.operations, []
-    for group in world.groups:
+    for group in groups:
         committed = timeline.committed(group)
         judge_sessions([op for op in history if op.group == group], list(committed.values()))
         replay = Replay()
@@ -122,9 +127,6 @@ def _judge_timeline(world: World, timeline: Timeline) -> list[Replay]:
             replay.advance(*timeline.times[group, base])
             replay.apply(base, count, body)
         replays.append(replay)
-    check_history(history, replays)
-    if world.plan.keeps_time:
-        check_expiries(history, replays[0])
     return replays
 
 

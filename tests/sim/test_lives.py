@@ -39,8 +39,10 @@ def starts(world):
     return sorted(node.incarnation for node in world.nodes.values())
 
 
-def test_held_frames_arrive_after_the_restart_of_their_receiver_and_of_their_sender():
-    world, marks = run(Fault(0, SECOND, FaultKind.HOLD, "one", 900 * MS, 400))
+def test_held_frames_arrive_after_the_restart_of_their_receiver_and_of_their_sender(monkeypatch):
+    monkeypatch.setattr("cluster.sim.lives._SET_BACK_PERMILLE", 0)
+    world, marks = run(Fault(1, SECOND, FaultKind.HOLD, "one", 900 * MS, 400))
+    assert not marks[Mark.LOWER_LIFE], "else its peers ignore the victim for a second"
     assert marks[Mark.HELD_TO] > 0
     assert marks[Mark.HELD_FROM] > 0
     assert starts(world) == [1, 1, 2]
