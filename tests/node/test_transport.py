@@ -405,7 +405,7 @@ def test_seeded_garbage_on_both_lanes_leaves_the_transport_in_order(rig):
 
 
 def test_a_turn_takes_a_bounded_number_of_frames_however_small(rig):
-    """Tiny frames once counted their bytes only: over a million of them fitted one turn."""
+    """A limit on bytes alone would admit over a million tiny frames to one turn."""
     for lane in ("control", "data"):
         dealers = [rig.dealer(lane) for _ in range(8)]
         count = 8 * PEER_HIGH_WATER_MARK
