@@ -31,7 +31,7 @@ class Probe(Caller):
         super().__init__(world, number, _TIMEOUT_NS)
         self._key = b"p%d" % number
         self._puts = 0
-        self._then: dict[int, Callable[[], object]] = {}
+        self._then: dict[int, Callable[[], None]] = {}
         """What follows each open put, by the `id` of its operation."""
         self._finished = False
 
@@ -57,7 +57,7 @@ class Probe(Caller):
         """Close the session. The next put opens another one."""
         self._core.close_sessions()
 
-    def put(self, count: int, then: Callable[[], object] = lambda: None) -> None:
+    def put(self, count: int, then: Callable[[], None] = lambda: None) -> None:
         """Put `count` times, one after the other, and call `then`."""
         if self._finished:
             return
