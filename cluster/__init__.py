@@ -10,6 +10,8 @@ Each is imported when it is first asked for: `raftdeck --help` needs none of the
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
+from wal.redirect import keep_old_names
+
 if TYPE_CHECKING:
     from cluster.analytics.warehouse import Warehouse
     from cluster.client.api import AsyncClient, Client
@@ -72,3 +74,6 @@ def __getattr__(name: str) -> Any:
     if name not in _HOMES:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     return getattr(import_module(_HOMES[name]), name)
+
+
+keep_old_names(__name__)

@@ -31,6 +31,7 @@ from typing import TYPE_CHECKING, Any, Final, Self
 import msgspec
 
 from cluster.actions import ActionResult
+from cluster.compat import OldNodeVerbs
 from cluster.control import REQUEST_TIMEOUT_S, Control, FrameStream
 from cluster.exits import CommandError, Exit, exit_of_node
 from cluster.gateway.endpoints import HOST, WHOLE_CLUSTER, Api, Published
@@ -50,7 +51,7 @@ from cluster.pidfd import pidfd_open, pidfd_send_signal
 from cluster.spec import KEEPERS_S, SPEC_FILE, ClusterSpec, load_spec, require_extra
 from cluster.stored import how_to_begin
 from cluster.supervisor.processes import NodeProgram, module_environment
-from cluster.verbs import Verbs
+from cluster.verbs import DiskVerbs, Verbs
 from cluster.view.conditions import parse_conditions
 from cluster.view.frames import ClusterFrame, Event, FaultTruth, NodeFrame, ProcessState
 from node.config import DISK_ENGINES, lane_endpoint
@@ -138,7 +139,7 @@ def _end(pidfd: int, name: str) -> None:
         raise CommandError(Exit.UNFIT, f"{name} does not end")
 
 
-class LocalCluster:
+class LocalCluster(OldNodeVerbs):
     """A running cluster of processes. For one thread."""
 
     def __init__(self, run_dir: Path, lifeline: int = -1) -> None:
@@ -148,7 +149,7 @@ class LocalCluster:
         self._step = ""
         self.seeds: Random | None = None
         """If it is set, it gives a seed to every verb that has none."""
-        self.node, self.disk = Verbs("node", self.act), Verbs("disk", self.act)
+        self.node, self.disk = Verbs("node", self.act), DiskVerbs("disk", self.act)
         self.net, self.clock = Verbs("net", self.act), Verbs("clock", self.act)
         self.file = Verbs("file", self.act)
         with contextlib.ExitStack() as opening:
@@ -434,6 +435,9 @@ def _start_supervisor(spec: ClusterSpec, lifeline: int | None, program: NodeProg
 
     A data directory that holds a cluster keeps its id, so that clients find the same cluster.
     """
+    paths = tuple(str(path.absolute()) for path in spec.entry_paths)
+    if (named := NodeProgram(spec.entry_module, paths, spec.entry_options)) != NodeProgram():
+        program = program or named
     if spec.on:
         require_extra("ray", "ray")
         assert program is None, "a special node runs only on this machine"

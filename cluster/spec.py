@@ -17,15 +17,17 @@ import json
 import re
 import secrets
 import shlex
-from dataclasses import asdict, dataclass, field, fields, replace
+from collections.abc import Mapping
+from dataclasses import KW_ONLY, asdict, dataclass, field, fields, replace
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Any, Final
 
+from cluster.compat import takes_old_spec_order
 from cluster.exits import CommandError, Exit
 from cluster.gateway.endpoints import APIS, HOST, Api
 from cluster.paths import check_name
-from node.config import NODES_MAX, ConfigError, NodeConfig, NodeSettings, policy_from
+from node.config import NODES_MAX, ConfigError, EntryOption, NodeConfig, NodeSettings, policy_from
 from node.identity import write_atomically
 
 KEEPERS_S: Final = 80.0
@@ -48,6 +50,7 @@ _LEFTOVER = re.compile(r"\.CLUSTER\.json\.[0-9]+\.tmp")
 """A launcher that was killed while it wrote the first `CLUSTER.json` leaves this file."""
 
 
+@takes_old_spec_order
 @dataclass(frozen=True, slots=True)
 class ClusterSpec(NodeSettings):
     """One cluster: everything that a supervisor needs to know."""
@@ -74,6 +77,13 @@ class ClusterSpec(NodeSettings):
     """Where the nodes run: "ray" or "ray://HOST:PORT" (docs/how-to/hosts.md); "": on this machine."""
     is_scratch: bool = False
     """With `on`: whether the hosts delete the nodes' data when the cluster ends. For tests and benches."""
+    _: KW_ONLY
+    # The earlier way to give `LocalCluster.launch` a `NodeProgram`. These three are never stored.
+    entry_module: str = field(default="node", repr=False, compare=False)
+    entry_paths: tuple[Path, ...] = field(default=(), repr=False, compare=False)
+    entry_options: Mapping[str, EntryOption] = field(
+        default_factory=dict, repr=False, compare=False
+    )
 
     def __post_init__(self) -> None:
         """Check every field. The first wrong one raises `CommandError` (usage)."""
@@ -150,7 +160,8 @@ class ClusterSpec(NodeSettings):
     def to_json(self) -> str:
         """Return the content of `CLUSTER.json`. It does not contain its own place."""
         document = asdict(self) | {"format": SPEC_FORMAT}
-        del document["data_dir"]
+        for name in ("data_dir", *_IGNORED):
+            del document[name]
         return json.dumps(document, indent=2, sort_keys=True) + "\n"
 
     @classmethod
@@ -252,7 +263,7 @@ def prepare_data_dir(spec: ClusterSpec) -> ClusterSpec:
 
 
 def _typed(document: dict[str, Any]) -> dict[str, Any]:
-    known = {spec.name for spec in fields(ClusterSpec)} - {"data_dir"}
+    known = {spec.name for spec in fields(ClusterSpec)} - {"data_dir"} - _IGNORED
     if unknown := sorted(document.keys() - known - _IGNORED):
         raise CommandError(Exit.USAGE, f"unknown key {unknown[0]!r}")
     for name in ("power_loss", "is_scratch", "archive", "telemetry", *APIS):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from cluster.actions import ACTIONS, ACTIONS_BY_COMMAND, ActionResult, Group
+from cluster.compat import OldDiskCall
 from cluster.options import OPTIONS
 
 
@@ -43,6 +44,10 @@ class Verbs:
 
         run.__doc__ = f"{verb.help} Keywords: {', '.join([*names, 'seed'])}."
         return run
+
+
+class DiskVerbs(Verbs, OldDiskCall):
+    """The verbs for disks."""
 
 
 def _text(value: object) -> str:

@@ -3,3 +3,7 @@
 `main` starts the process. `process` is its main loop. `multiraft` runs one turn of all groups, and
 `runtime` is one group. `config` declares the settings of a node.
 """
+
+from wal.redirect import keep_old_names
+
+keep_old_names(__name__)

@@ -4,74 +4,30 @@ Start with `Log.open`. The byte layouts are in `wal.frame` and `wal.segment`, wr
 reading in `wal.recovery`.
 """
 
-from wal.committer import Committer, CommitterState
-from wal.driver import Driver, InlineDriver, JobRunner, ThreadDriver
-from wal.errors import (
-    ClosedLogError,
-    CorruptLogError,
-    DiskFullError,
-    FrameError,
-    IdentityMismatchError,
-    LockedError,
-    LostLogError,
-    OtherFormatError,
-    PoisonedLogError,
-    RecordTooLargeError,
-    ReleasedError,
-    TornTailError,
-    WalError,
-)
-from wal.filesystem import File, Filesystem, OsFilesystem
-from wal.frame import Kind, Record, RecordHeader, batch_record, hard_state_record
-from wal.group_log import BatchRef, GroupLog
-from wal.job import AppendHandle, Job
-from wal.log import Log, LogStats, OpenOptions
-from wal.pipeline import PipelineDriver
-from wal.policy import SyncPolicy
-from wal.recovery import Recovered, TornTail, recover
-from wal.segment import LogIdentity
-from wal.segment_io import SegmentIO
+from importlib import import_module
+from importlib.util import find_spec
+from typing import TYPE_CHECKING
 
-__all__ = [
-    "AppendHandle",
-    "BatchRef",
-    "ClosedLogError",
-    "Committer",
-    "CommitterState",
-    "CorruptLogError",
-    "DiskFullError",
-    "Driver",
-    "File",
-    "Filesystem",
-    "FrameError",
-    "GroupLog",
-    "IdentityMismatchError",
-    "InlineDriver",
-    "Job",
-    "JobRunner",
-    "Kind",
-    "LockedError",
-    "Log",
-    "LogIdentity",
-    "LogStats",
-    "LostLogError",
-    "OpenOptions",
-    "OsFilesystem",
-    "OtherFormatError",
-    "PipelineDriver",
-    "PoisonedLogError",
-    "Record",
-    "RecordHeader",
-    "RecordTooLargeError",
-    "Recovered",
-    "ReleasedError",
-    "SegmentIO",
-    "SyncPolicy",
-    "ThreadDriver",
-    "TornTail",
-    "TornTailError",
-    "WalError",
-    "batch_record",
-    "hard_state_record",
-    "recover",
-]
+from wal.redirect import keep_old_names
+
+if TYPE_CHECKING:
+    from wal.exports import *  # noqa: F403
+else:
+    # Every package imports `wal.redirect`, and `raftdeck --help` must not pay for the whole log.
+
+    def __getattr__(name: str) -> object:
+        """Import a submodule or an exported name."""
+        if name.isidentifier() and not name.startswith("_") and find_spec(f"wal.{name}"):
+            return import_module(f"wal.{name}")
+        if name == "__all__" or not name.startswith("_"):
+            exports = import_module("wal.exports")
+            if name == "__all__" or name in exports.__all__:
+                return globals().setdefault(name, getattr(exports, name))
+        raise AttributeError(f"module 'wal' has no attribute {name!r}")
+
+    def __dir__() -> list[str]:
+        """List the exported names, too."""
+        return sorted({*globals(), *import_module("wal.exports").__all__})
+
+
+keep_old_names(__name__)

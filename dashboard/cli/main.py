@@ -9,6 +9,7 @@ from typing import Final
 import click
 
 from dashboard.cli.support import CONTEXT, LazyGroup, LazyVerb, State, run
+from dashboard.compat import modernise
 
 VERBS: Final[dict[str, LazyVerb]] = {
     "demo": LazyVerb(
@@ -122,7 +123,7 @@ def raftdeck(state: State, debug: bool, config: Path | None) -> None:
 
 def main(arguments: list[str] | None = None) -> int:
     """Run `raftdeck`; return its exit code (`cluster.exits`)."""
-    return run(raftdeck, arguments)
+    return run(raftdeck, modernise(sys.argv[1:] if arguments is None else arguments))
 
 
 if __name__ == "__main__":
