@@ -12,7 +12,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from cluster.exits import CommandError
 from cluster.metrics.exporter import page_of
-from cluster.metrics.families import Point, all_points, family_of, text_of
+from cluster.metrics.families import STOPPED, Point, all_points, family_of, text_of
 from cluster.spec import ClusterSpec
 from node.status.metrics import CATALOGUE, LaneSnapshot, TrafficSnapshot, WalSnapshot
 
@@ -126,6 +126,7 @@ def test_rules_and_docs_name_only_metrics_that_exist(busy_frame):
     exported = {point.family.name + point.suffix for point in all_points(busy_frame)}
     exported |= {point.family.name for point in all_points(busy_frame)}
     exported |= {family_of(spec).name for spec in CATALOGUE}
+    exported.add(STOPPED.name)  # only a cluster with logs has it; test_health.py shows its export
     page = (ROOT / "docs" / "how-to" / "metrics.md").read_text(encoding="utf-8")
     assert set(re.findall(r"raftdeck_\w+", RULES.read_text() + page)) <= exported
     of_etcd = {point.family.name for point in all_points(busy_frame)} - {
