@@ -57,6 +57,9 @@ _UNSAFE: Final = re.compile(
     r"[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff\ufffe\uffff]"
 )
 """Controls of terminals, overrides of the writing direction, and what XML or UTF-8 cannot hold."""
+_BINARY: Final = re.compile(rb"[\x00-\x08\x0e-\x1a\x1c-\x1f]")
+"""Control characters that no text has. Logs have tabs, form feeds and colours."""
+_NAMED_MAX: Final = 5
 
 
 class TextError(CommandError):
@@ -162,6 +165,97 @@ def lines_of(
             raise TextError(name, too_long, line=number)
     if (line := "".join(begun)).strip():
         yield number, line
+
+
+class Tally:
+    """Counts lines, and remembers the numbers of the first few."""
+
+    def __init__(self) -> None:
+        self.count = 0
+        self._first: list[int] = []
+
+    def add(self, line: int) -> None:
+        """Count a line."""
+        self.count += 1
+        if self.count <= _NAMED_MAX:
+            self._first.append(line)
+
+    def describe(self, quality: str) -> str:
+        """Return a phrase such as "2 lines without text (lines 4, 9)"."""
+        lines = "line" if self.count == 1 else "lines"
+        numbers = ", ".join(map(str, self._first)) + ", ..." * (self.count > _NAMED_MAX)
+        return f"{self.count:,} {lines} {quality} ({lines} {numbers})"
+
+
+class RecordSplitter:
+    """Splits a stream into one record per line, where the stream may be text or binary.
+
+    Text becomes UTF-8 without byte order marks, carriage returns at line ends and blank lines. From
+    the first line that is not text, all lines stay as they are, because there every byte may be data.
+    For the same reason UTF-16 needs its mark, and a carriage return alone ends a line only if the
+    stream has no newline.
+    """
+
+    def __init__(self, name: object, *, limit: int, raw: bool = False) -> None:
+        """A line has at most `limit` bytes. With `raw`, all lines stay as they are."""
+        self._name, self._limit, self._raw = name, limit, raw
+        self._decoder: Decoder | None = None
+        self._rest, self._count = b"", 0
+        self._is_first, self._ends_with_cr = not raw, False
+        self.blank = Tally()
+        """The lines that were left out."""
+        self.binary_from = 0
+        """The first line that is not text; 0 if there is none."""
+
+    def split(self, block: bytes) -> list[bytes]:
+        """Return the records that a block completes. An empty block is the end. Raises TextError."""
+        final = not block
+        if self._is_first:
+            block, self._rest = self._rest + block, b""
+            if not final and any(mark.startswith(block) for mark, _ in _MARKS):
+                self._rest = block
+                return []
+            self._is_first = False
+            if marked_encoding(block) not in (None, "utf-8"):
+                self._decoder = Decoder(self._name)
+        if self._decoder is not None:
+            block = self._decoder.decode(block, final=final).encode()
+        content = self._rest + block
+        if not (self._raw or self._count) and (final or len(content) > self._limit):
+            head = content.rpartition(b"\r")[0]
+            self._ends_with_cr = b"\n" not in content and bool(head) and _is_text(head)
+        if self._ends_with_cr:
+            content = content.replace(b"\r", b"\n")
+        *lines, self._rest = content.split(b"\n")
+        if final and self._rest:
+            lines.append(self._rest)
+        first, self._count = self._count + 1, self._count + len(lines)
+        if len(self._rest) > self._limit:
+            reason = f"it is longer than the {self._limit:,} bytes of a record"
+            raise TextError(self._name, reason, line=self._count + (not final))
+        return lines if self._raw else self._cleaned(lines, first)
+
+    def _cleaned(self, lines: list[bytes], first: int) -> list[bytes]:
+        all_text = _is_text(b"\n".join(lines))
+        records: list[bytes] = []
+        for number, line in enumerate(lines, first):
+            if not all_text and not _is_text(line):
+                self._raw, self.binary_from = True, number
+                return records + lines[number - first :]
+            record = line.removeprefix(codecs.BOM_UTF8).rstrip(b"\r")
+            if record and not record.isspace():
+                records.append(record)
+            else:
+                self.blank.add(number)
+        return records
+
+
+def _is_text(content: bytes) -> bool:
+    try:
+        content.decode()
+    except UnicodeDecodeError:
+        return False
+    return _BINARY.search(content) is None
 
 
 def decode_text(content: bytes, name: object) -> str:

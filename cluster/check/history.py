@@ -190,7 +190,21 @@ def build_history(events: Iterable[Event]) -> History:
             if began is None and event.f == "txn":
                 began = _begun_before(history, event)
             _complete(began, event, rank)
+    _check_nemesis(history)
     return history
+
+
+def _check_nemesis(history: History) -> None:
+    """Refuse a client's answer that was taken for a fault, because it would not be judged."""
+    answers = [event for event in history.nemesis if event.type is EventType.OK]
+    used = {operation.f for operation in history.operations} if answers else set()
+    for event in answers:
+        if event.f in used:
+            raise HistoryError(
+                event.line,
+                f"{event.f!r} ends with ok, but its process is nil, a keyword or the nemesis;"
+                " give the client a number",
+            )
 
 
 def _begun_before(history: History, event: Event) -> Operation:

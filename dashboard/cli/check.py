@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, cast
 import click
 
 from cluster.exits import CommandError, Exit
+from cluster.text import printable
 from dashboard.cli.support import json_option, note, print_json, verb
 
 if TYPE_CHECKING:
@@ -115,6 +116,8 @@ def check(
         print_json(document)
     else:
         _tell(document)
+    for warning in document["warnings"]:
+        note(f"note: {printable(warning)}")
     return int(judgement.verdict.exit_code)
 
 
@@ -156,7 +159,7 @@ def _check_history(
     except OutOfBudgetError as error:
         judgement = undecided(str(error))
     except HistoryError as error:
-        raise CommandError(Exit.USAGE, f"{file}: {error}") from None
+        raise CommandError(Exit.USAGE, printable(f"{file}: {error}")) from None
     document["verdict"] = judgement.verdict.value
     document["checks"] = [finding.document() for finding in judgement.findings]
     document["seconds"] = {"read": read_s, "all": round(budget.elapsed, 3)}
@@ -315,15 +318,13 @@ def _tell(document: dict[str, Any]) -> None:
             f" {counts['unknown']:,} of unknown outcome; {document['seconds']['all']:.2f} s"
         )
     _tell_checks(document)
-    for warning in document["warnings"]:
-        note(f"note: {warning}")
 
 
 def _tell_checks(document: dict[str, Any]) -> None:
     for found in document["checks"]:
-        click.echo(f"  {found['name']}: {found['verdict']}: {found['reason']}")
+        click.echo(printable(f"  {found['name']}: {found['verdict']}: {found['reason']}"))
         for line in found["lines"]:
-            click.echo(f"    {line}")
+            click.echo(printable(f"    {line}", keep="\n\t"))
 
 
 @verb("check", example="raftdeck bench check --quick\nraftdeck bench check --labelled DIR --json")

@@ -9,6 +9,7 @@ import pytest
 from cluster.text import (
     DEPTH_MAX,
     Decoder,
+    RecordSplitter,
     TextError,
     decode_text,
     lines_of,
@@ -81,3 +82,36 @@ def test_control_characters_are_shown_as_escapes():
     assert printable("a\x1b[2J\x9b\r\n\u202e\udc80") == r"a\x1b[2J\x9b\r\n\u202e\udc80"
     assert printable(b"\xff\x07\t\n", keep="\n\t") == "\\xff\\x07\t\n"
     assert printable("Crème\xa0👩\u200d💻 日本") == "Crème\xa0👩\u200d💻 日本"
+
+
+def split(content, size, **options):
+    splitter = RecordSplitter("f", limit=40, **options)
+    blocks = [content[at : at + size] for at in range(0, len(content), size)]
+    return [record for block in (*blocks, b"") for record in splitter.split(block)], splitter
+
+
+@pytest.mark.parametrize("size", [1, 1000])
+@pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-32"])
+def test_records_of_text_are_the_same_in_every_form(encoding, end, size):
+    records, splitter = split(
+        ("k1,é\n \n" + "k2,b\n" * 20).replace("\n", end).encode(encoding), size
+    )
+    assert records == ["k1,é".encode()] + [b"k2,b"] * 20
+    assert splitter.blank.describe("without text") == "1 line without text (line 2)"
+
+
+@pytest.mark.parametrize("size", [1, 1000])
+@pytest.mark.parametrize("first", [b"\x08\x01\r", b"\x80\r", b"a\0b\0\r"])
+def test_binary_records_stay_as_they_are(first, size):
+    records, splitter = split(b"text\n" + first + b"\n\na\r\nb\rc", size)
+    assert (records, splitter.binary_from) == ([b"text", first, b"", b"a\r", b"b\rc"], 2)
+
+
+def test_raw_records_keep_marks_carriage_returns_and_blank_lines():
+    assert split(b"\xff\xfea\r\n\n \n", 1, raw=True)[0] == [b"\xff\xfea\r", b"", b" "]
+
+
+def test_a_record_that_is_too_long_names_its_line():
+    with pytest.raises(TextError, match="f: line 2: it is longer than the 40 bytes"):
+        split(b"a\n" + b"x" * 100, 7)

@@ -6,6 +6,7 @@ import io
 import re
 from collections.abc import Callable, Iterator
 from enum import Enum
+from functools import partial
 from itertools import chain
 from typing import BinaryIO, Final
 
@@ -14,6 +15,7 @@ from cluster.check.formats.read_edn import read_edn
 from cluster.check.formats.read_json import read_json
 from cluster.check.formats.read_log import read_log
 from cluster.check.formats.text import extended, pieces_of
+from cluster.check.formats.values import DEPTH_MAX
 from cluster.check.history import Event, History, HistoryError, build_history
 
 
@@ -28,11 +30,7 @@ class Format(Enum):
     """The log text of `jepsen.util`, or Jepsen's history.txt."""
 
 
-_READERS: Final[dict[Format, Callable[[Iterator[str]], Iterator[Event]]]] = {
-    Format.JSON: read_json,
-    Format.EDN: read_edn,
-    Format.LOG: read_log,
-}
+_COMMENTS: Final = re.compile(r"(?:\s*+(?:#(?=\s|#+\s)|//)[^\n]*+)*+")
 _JSON_BEGINS: Final = re.compile(r'\s*(?:\{\s*"|\[\s*(?:\{\s*"|\]\s*$)|\{\s*\}\s*$)')
 _EDN_BY_TEXT: Final = re.compile(
     r'\s*\[?\s*\{\s*"(?:[^"\\]|\\.)*"\s+(?::(?!true|false|null)[A-Za-z]|[^\s:])'
@@ -45,6 +43,7 @@ def sniff(text: str) -> Format:
     """Return the format of a text by its first characters. Raises HistoryError if it is empty."""
     if not text.strip():
         raise HistoryError(0, "empty: there is no event in it")
+    text = _COMMENTS.sub("", text, count=1)
     if _JSON_BEGINS.match(text) and not _EDN_BY_TEXT.match(text):
         return Format.JSON
     return Format.EDN if _EDN_BEGINS.match(text) else Format.LOG
@@ -72,11 +71,19 @@ def read_history(
     begin = ""
     while not begin.strip() and len(longer := extended(begin, pieces)) > len(begin):
         begin = longer
-    reader = _READERS[format_ or sniff(begin)]
+    notes: list[str] = []
+    readers: dict[Format, Callable[[Iterator[str]], Iterator[Event]]] = {
+        Format.JSON: read_json,
+        Format.EDN: read_edn,
+        Format.LOG: partial(read_log, warn=notes.append),
+    }
+    reader = readers[format_ or sniff(begin)]
     try:
         history = build_history(reader(chain((begin,), pieces)))
     except RecursionError:
-        raise HistoryError(0, "its values are nested too deeply for a history") from None
+        reason = f"its values are nested too deeply; the limit is {DEPTH_MAX} levels"
+        raise HistoryError(0, reason) from None
+    history.warnings[:0] = notes
     if not history.operations:
         raise HistoryError(0, "it contains no operation of a client")
     return history

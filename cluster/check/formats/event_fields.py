@@ -20,6 +20,10 @@ def event_of(fields: Mapping[Any, Any], line: int) -> Event:
     """Return the event that a map describes. Raises HistoryError if it is not an event."""
     if "process" not in fields or "type" not in fields:
         fields = _plain_names(fields)
+    if "value" not in fields:
+        for name in fields:
+            if isinstance(name, str) and name.strip(" :").lower() == "value":
+                raise HistoryError(line, f"a field {name!r}; write it as 'value'")
     value = freeze(fields.get("value"))
     f = fields.get("f")
     if f is None and (_is_transaction(value) or (value is None and fields.get("type") in _VAGUE)):

@@ -21,12 +21,12 @@ from typing import Final, NamedTuple
 
 from cluster.check.formats.event_fields import event_of
 from cluster.check.formats.text import extended
-from cluster.check.formats.values import Keyword, Table
+from cluster.check.formats.values import DEPTH_MAX, Keyword, Table
 from cluster.check.history import Event, HistoryError
 
 _WORD: Final = re.compile(
     r"""
-      \#?"(?:[^"\\]|\\.)*"?          # a text, or a pattern; open if the piece ends in it
+      \#?"(?:[^"\\]++|\\.)*+"?       # a text, or a pattern; open if the piece ends in it
     | \n                             # counted
     | [\[({][^\[\](){}"\\;\#^@`~]*+[\])}]                         # a collection of atoms
     | \#\{|\#_|[\[\](){}]
@@ -38,7 +38,7 @@ _WORD: Final = re.compile(
     """,
     re.VERBOSE | re.DOTALL,
 )
-_CLOSED: Final = re.compile(r'#?"(?:[^"\\]|\\.)*"', re.DOTALL)
+_CLOSED: Final = re.compile(r'#?"(?:[^"\\]++|\\.)*+"', re.DOTALL)
 _CLOSES: Final = {"[": "]", "(": ")", "{": "}", "#{": "}"}
 _ENDS: Final = frozenset(_CLOSES.values())
 _CHARACTERS: Final = {
@@ -52,7 +52,6 @@ _FLOAT: Final = re.compile(r"[+-]?\d+(?:\.\d*)?(?:[eE][+-]?\d+)?M?")
 _HEXADECIMAL: Final = re.compile(r"[+-]?0[xX][0-9a-fA-F]+N?")
 _ATOMS_MAX: Final = 100_000
 """Atoms in the cache. A full cache is cleared."""
-_DEPTH_MAX: Final = 200
 _SHOWN_MAX: Final = 40
 _REFUSED: Final = frozenset("\\#^@`~")
 """No atom begins with one of these."""
@@ -92,7 +91,10 @@ class _Frame:
         if self.bracket == "{":
             if len(items) % 2:
                 raise HistoryError(self.line, "a map with a key and no value")
-            return Table(zip(items[::2], items[1::2], strict=True))
+            table = Table(zip(items[::2], items[1::2], strict=True))
+            if 2 * len(table) < len(items):
+                raise HistoryError(self.line, "a map has the same key twice; remove one")
+            return table
         return frozenset(items) if self.bracket == "#{" else tuple(items)
 
 
@@ -175,8 +177,8 @@ class EdnReader:
             raise HistoryError(stack[-1].line, f"{stack[-1].bracket!r} is never closed")
 
     def _open(self, bracket: str) -> None:
-        if len(self._stack) > _DEPTH_MAX:
-            raise HistoryError(self._line, f"more than {_DEPTH_MAX} brackets are open")
+        if len(self._stack) > DEPTH_MAX:
+            raise HistoryError(self._line, f"more than {DEPTH_MAX} brackets are open")
         self._stack.append(_Frame(bracket, self._line))
 
     def _close(self, bracket: str) -> _Frame:

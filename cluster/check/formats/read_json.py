@@ -27,9 +27,10 @@ from itertools import chain
 from typing import Any, Final
 
 from cluster.check.formats.event_fields import event_of
-from cluster.check.formats.text import extended, lines_of
+from cluster.check.formats.text import extended, numbered_lines
 from cluster.check.formats.values import freeze
 from cluster.check.history import Event, EventType, HistoryError
+from cluster.text import Decoder, TextError, unique_fields
 
 HISTORY_SCHEMA: Final = "raftdeck.history/1"
 _HELD: Final = re.compile(r'\s*\{\s*"history"\s*:\s*\[')
@@ -44,8 +45,12 @@ _HUGE: Final = "a number of more than 4,300 digits"
 
 def model_of(begin: bytes) -> str | None:
     """Return the model that the first line of a history in raftdeck's own format names, or None."""
-    lines = (line.strip() for line in begin.splitlines())
-    first = next((line for line in lines if line and not line.startswith((b"#", b"//"))), b"")
+    try:
+        text = Decoder("history").decode(begin)
+    except TextError:  # the reader reports it, with its line
+        text = begin.decode(errors="replace")
+    lines = (line.strip() for line in text.split("\n"))
+    first = next((line for line in lines if line and not line.startswith(("#", "//"))), "")
     with contextlib.suppress(ValueError, RecursionError):  # another format, or not a history
         document = json.loads(first)
         if isinstance(document, dict) and document.get("schema") == HISTORY_SCHEMA:
@@ -82,16 +87,25 @@ class _Numbers(dict[str, int]):
         return found
 
 
+def _decoder() -> json.JSONDecoder:
+    return json.JSONDecoder(parse_int=_Numbers().__getitem__, object_pairs_hook=unique_fields)
+
+
+def _refusal(error: ValueError, line: int) -> HistoryError:
+    """Explain why valid JSON was refused: a huge number, or a repeated field."""
+    return HistoryError(line, _HUGE if "integer string conversion" in str(error) else str(error))
+
+
 def _lines(pieces: Iterable[str]) -> Iterator[tuple[int, dict[str, Any]]]:
-    decode = json.JSONDecoder(parse_int=_Numbers().__getitem__).decode
-    for number, line in enumerate(lines_of(pieces), 1):
-        if line and not line.isspace() and not line.lstrip().startswith(("#", "//")):
+    decode = _decoder().decode
+    for number, line in numbered_lines(pieces):
+        if not line.lstrip().startswith(("#", "//")):
             try:
                 document = decode(line)
             except json.JSONDecodeError as error:
-                raise HistoryError(number, f"no JSON: {error}") from None
-            except ValueError:
-                raise HistoryError(number, _HUGE) from None
+                raise HistoryError(number, f"no JSON: {error.msg} (column {error.colno})") from None
+            except ValueError as error:
+                raise _refusal(error, number) from None
             yield number, _checked(document, number)
 
 
@@ -99,7 +113,7 @@ def _array(text: str, pieces: Iterator[str]) -> Iterator[tuple[int, dict[str, An
     """Yield the items of a list one by one: all at once would take ten times the memory of the text."""
     held = _HELD.match(text)
     place = held.end() if held else text.index("[") + 1
-    decode = json.JSONDecoder(parse_int=_Numbers().__getitem__).raw_decode
+    decode = _decoder().raw_decode
     number, gone, separator = 0, 0, _FIRST
     while (end := _END.match(text, place)) is None:
         try:
@@ -114,8 +128,8 @@ def _array(text: str, pieces: Iterator[str]) -> Iterator[tuple[int, dict[str, An
                 raise HistoryError(gone + error.lineno, f"no JSON: {error.msg}") from None
             gone += text.count("\n", 0, place)
             text, place = longer, 0
-        except ValueError:
-            raise HistoryError(0, _HUGE) from None
+        except ValueError as error:
+            raise _refusal(error, gone + text.count("\n", 0, place) + 1) from None
         else:
             number += 1
             yield number, _checked(document, number)
@@ -147,8 +161,14 @@ def _events_of(operations: list[tuple[int, dict[str, Any]]]) -> Iterator[Event]:
         f, key, value = str(asked["f"]), freeze(asked.get("key")), freeze(asked.get("value"))
         ends.append((call, 0, Event(process, EventType.INVOKE, f, value, key, call, line=line)))
         said = document.get("Output")
-        if type(ret) is not int or not isinstance(said, Mapping) or said.get("unknown"):
+        if said is None or (isinstance(said, Mapping) and said.get("unknown")):
+            if "Output" not in document and ret is not None:
+                raise HistoryError(line, "Return without Output; write null if it is unknown")
             continue
+        if not isinstance(said, Mapping):
+            raise HistoryError(line, f"Output {reprlib.repr(said)}; it is an object, or null")
+        if type(ret) is not int:
+            raise HistoryError(line, f"Return {reprlib.repr(ret)}; it is a whole number (ns)")
         type_ = EventType.FAIL if said.get("failed") else EventType.OK
         position = said.get("position")
         if position is not None and type(position) is not int:

@@ -3,45 +3,95 @@
     INFO  jepsen.util - 4	:invoke	:write	3
     INFO  jepsen.util - 4	:ok	:write	3
 
-The text before the process, and the spaces between the words, do not matter. A line without a
-process and `:invoke`, `:ok`, `:fail` or `:info` is skipped. The text after the value is an error
-message, and need not be EDN.
+The text before the process, and the spaces between the words, do not matter. The text after the
+value is an error message, and need not be EDN.
+
+Other lines are skipped and counted, unless a verdict could depend on them. So a line is refused if
+it resembles an event. A line that is no log message either is refused if an operation began before
+it and never ends, because the line may be that end.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
-from itertools import chain
+from collections.abc import Callable, Hashable, Iterator
 from typing import Final
 
 from cluster.check.formats.event_fields import event_type, process_of
 from cluster.check.formats.read_edn import EdnReader
-from cluster.check.formats.text import lines_of
+from cluster.check.formats.text import numbered_lines
 from cluster.check.history import NEMESIS, Event, EventType, HistoryError
+from cluster.text import Tally
 
 _EVENT: Final = re.compile(
-    r"(?:^|[\s:-])(?P<process>\d+|:?[A-Za-z][\w.-]*)\s+:(?P<type>invoke|ok|fail|info)\b"
+    r"(?:^|[\s:-])(?P<process>\d+|:?[A-Za-z][\w.-]{0,200}+)\s+:(?P<type>invoke|ok|fail|info)\b"
     r"(?:\s+:?(?P<f>[^\s,\[\]{}\"]+))?(?P<rest>.*)$"
 )
+_RESEMBLES_EVENT: Final = re.compile(
+    r"""(?:^|[-:]\s)\s*+"?\d++"?[\s,;|]*+"?(?::[a-z]++(?:[\s,;|"]++:|\s*$)|:?(?:invoke|ok|fail|info)\b)"""
+    r"|(?:^|[-:]\s)\s*+:(?:invoke|ok|fail)\s++:\w|\s:(?:invoke|ok|fail)\t",
+    re.IGNORECASE,
+)
+"""A process with a misspelt type or with other separators, or a type without a process."""
+_SECOND_EVENT: Final = re.compile(r"\d\s++:(?:invoke|ok|fail|info)\s++:\w")
+_QUOTED: Final = re.compile(r'"(?:[^"\\]++|\\.)*+"')
+_MESSAGE: Final = re.compile(
+    r"\s*+(?:[#;]|//|at \S+\(|Caused by: )"
+    r"|.{0,100}?\b(?:TRACE|DEBUG|INFO|WARN|WARNING|ERROR|FATAL)\b.{0,200}?[-:]\s++[^\d\s]"
+)
+"""A comment, a line of a stack trace, or a logger's message that does not begin with a process."""
+_FORM: Final = "PROCESS :invoke|:ok|:fail|:info :f VALUE"
 
 
-def read_log(pieces: Iterator[str]) -> Iterator[Event]:
-    """Yield the events of a log. Raises HistoryError, also if no line is an event."""
-    found = False
-    reader = EdnReader()
-    # Not `str.splitlines`: it also splits at characters that a value may contain.
-    lines = chain.from_iterable(line.removesuffix("\r").split("\r") for line in lines_of(pieces))
-    for number, line in enumerate(lines, 1):
+def read_log(
+    pieces: Iterator[str], *, warn: Callable[[str], None] = lambda _: None
+) -> Iterator[Event]:
+    """Yield the events of a log, and tell `warn` which lines were skipped.
+
+    Raises HistoryError, also if no line is an event.
+    """
+    reader, skipped = EdnReader(), Tally()
+    found, unreadable = False, 0
+    begun: dict[Hashable, int] = {}
+    for number, line in numbered_lines(pieces):
         match = _EVENT.search(line)
-        if match is None:
+        if match is None or match["process"] == ":type":  # the latter is a map in a report
+            if _RESEMBLES_EVENT.search(line):
+                raise HistoryError(number, f"this event cannot be read; a line reads: {_FORM}")
+            skipped.add(number)
+            unreadable = unreadable if _MESSAGE.match(line) else number
             continue
         found = True
-        yield _event_of(match, number, reader)
+        _check_alone(match["rest"], number)
+        event = _event_of(match, number, reader)
+        earlier = begun.pop(event.process, None)
+        if event.type is EventType.INVOKE and event.process != NEMESIS:
+            _check_end(earlier, unreadable)
+            begun[event.process] = number
+        yield event
     if not found:
+        raise HistoryError(1, f"no event here; a line reads: {_FORM}")
+    _check_end(min(begun.values(), default=None), unreadable)
+    if skipped.count:
+        warn(f"skipped {skipped.describe('without an event')}")
+
+
+def _check_end(begun: int | None, unreadable: int) -> None:
+    """Refuse an unreadable line after the invocation of an operation that never ends."""
+    if begun is not None and begun < unreadable:
         raise HistoryError(
-            1, "no event here; a line reads: PROCESS :invoke|:ok|:fail|:info :f VALUE"
+            unreadable,
+            f"it cannot be read, and may end the operation of line {begun}; correct or remove it",
         )
+
+
+def _check_alone(rest: str, line: int) -> None:
+    """Refuse a second event in a line, which would be taken for the error message of the first."""
+    if _SECOND_EVENT.search(rest) is None:
+        return
+    before, *after = _SECOND_EVENT.split(_QUOTED.sub("", rest), maxsplit=1)
+    if after and sum(map(before.count, "[{(")) == sum(map(before.count, ")}]")):
+        raise HistoryError(line, "two events in one line; put each in its own")
 
 
 def _event_of(match: re.Match[str], line: int, reader: EdnReader) -> Event:

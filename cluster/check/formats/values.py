@@ -6,6 +6,9 @@ from collections.abc import Hashable
 from contextlib import suppress
 from typing import Any, Final
 
+DEPTH_MAX: Final = 200
+"""Levels of collections in a value."""
+
 
 class Keyword(str):
     """An EDN keyword without its colon. It equals the string with the same letters."""
@@ -30,17 +33,22 @@ _PLAIN: Final = frozenset((int, str, type(None), Keyword))
 """Almost all values have one of these types."""
 
 
-def freeze(value: Any) -> Hashable:
-    """Return a JSON value in hashable form: lists become tuples, objects become tables."""
+def freeze(value: Any, *, depth: int = 0) -> Hashable:
+    """Return a JSON value in hashable form: lists become tuples, objects become tables.
+
+    Raises RecursionError if it has more than `DEPTH_MAX` levels.
+    """
     if type(value) in _PLAIN:
         return value  # type: ignore[no-any-return]  # its type was checked in the line above
+    if depth > DEPTH_MAX:
+        raise RecursionError
     if isinstance(value, list):
-        return tuple([freeze(item) for item in value])
+        return tuple([freeze(item, depth=depth + 1) for item in value])
     if isinstance(value, dict):
         if value.keys() == {"base64"} and isinstance(value["base64"], str):
             with suppress(ValueError):  # a map that only looks like encoded bytes
                 return _bytes_of(value["base64"])
-        return Table((key, freeze(item)) for key, item in value.items())
+        return Table((key, freeze(item, depth=depth + 1)) for key, item in value.items())
     assert isinstance(value, Hashable)
     return value
 
