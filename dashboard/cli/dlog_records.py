@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import os
 import select
 import sys
@@ -23,6 +24,7 @@ from cluster.dlog.producer import Producer
 from cluster.dlog.reader import Entry
 from cluster.dlog.transactional import TransactionalProducer
 from cluster.exits import Exit
+from cluster.text import PIECE_BYTES, RecordSplitter, TextError, printable
 from dashboard.cli.dlog_support import (
     NATURAL,
     SCHEMA,
@@ -39,7 +41,6 @@ from dashboard.cli.support import (
     verb,
 )
 from node.dlog.records import RECORD_BYTES_MAX, Record
-from node.limits import MIB
 
 _PROGRESS_S: Final = 2.0
 
@@ -56,6 +57,11 @@ _PROGRESS_S: Final = 2.0
     type=click.File("rb"),
     metavar="FILE",
     help="Each line is a record. [stdin]",
+)
+@click.option(
+    "--raw",
+    is_flag=True,
+    help="Store each line byte for byte, up to its newline. Use it for binary data.",
 )
 @click.option("--separator", metavar="TEXT", help="Split each line at TEXT into key and value.")
 @click.option(
@@ -75,7 +81,11 @@ _PROGRESS_S: Final = 2.0
 )
 @common
 def produce(name: str, values: Sequence[str], source: BinaryIO | None, **options: Any) -> None:
-    """Append records to a log. If there is no such log, it is created."""
+    """Append records to a log. If there is no such log, it is created.
+
+    Text is stored as UTF-8, without byte order marks, Windows line ends and blank lines. From the
+    first line that is not text, lines are stored byte for byte.
+    """
     if values and source:
         raise click.UsageError("give values or --input, not both")
     separator, sent = os.fsencode(options["separator"] or ""), 0
@@ -84,7 +94,11 @@ def produce(name: str, values: Sequence[str], source: BinaryIO | None, **options
         key, value = line.split(separator, 1) if separator and separator in line else (None, line)
         return Record(value, key, schema=options["schema"])
 
-    pieces = [[*map(os.fsencode, values)]] if values else _lines(source or sys.stdin.buffer)
+    pieces = (
+        [[*map(os.fsencode, values)]]
+        if values
+        else _lines(source or sys.stdin.buffer, raw=options["raw"])
+    )
     if options["transaction"] is not None:
         _produce_atomically(name, ([*map(record_of, lines)] for lines in pieces), options)
         return
@@ -149,22 +163,30 @@ def _created(admin: Admin, name: str) -> str:
     return name
 
 
-def _lines(source: BinaryIO) -> Iterator[list[bytes]]:
-    """Yield the lines that have come, at least once a second. A carriage return stays in its line."""
-    rest = b""
+def _lines(source: BinaryIO, *, raw: bool) -> Iterator[list[bytes]]:
+    """Yield the records that have come, at least once a second. Report what was not read as text."""
+    splitter = RecordSplitter(source.name, limit=RECORD_BYTES_MAX, raw=raw)
     if source.isatty():
         note("type one record per line; end with Ctrl-D")
     while True:
         if not select.select([source], [], [], 1.0)[0]:
             yield []
-        elif block := os.read(source.fileno(), MIB // 4):
-            *lines, rest = (rest + block).split(b"\n")
-            yield lines
-            if len(rest) > RECORD_BYTES_MAX:
-                raise LogError(f"a line is longer than the {RECORD_BYTES_MAX:,} bytes of a record")
-        else:
-            yield [rest] if rest else []
-            return
+            continue
+        block, was_text = os.read(source.fileno(), PIECE_BYTES), not splitter.binary_from
+        try:
+            records = splitter.split(block)
+        except TextError as error:
+            raise LogError(str(error)) from None
+        if was_text and splitter.binary_from:
+            note(
+                f"note: line {splitter.binary_from} is not UTF-8 text, so it and all later lines are"
+                " stored byte for byte; save a text as UTF-8, or add --raw for binary data"
+            )
+        yield records
+        if not block:
+            break
+    if splitter.blank.count:
+        note(f"note: skipped {splitter.blank.describe('without text')}; --raw stores them")
 
 
 @verb(
@@ -200,7 +222,8 @@ def consume(
 ) -> int:
     """Print the records of a log, one per line.
 
-    With --json, each line is a document. It exits with 1 if records are lost.
+    With --json, each line is a document. It exits with 1 if records are lost. A terminal gets
+    control characters as escapes; a file or a pipe gets the bytes as they are.
     """
     if start not in ("earliest", "latest") and not start.isdecimal():
         raise click.UsageError("--from takes earliest, latest or an offset")
@@ -209,6 +232,7 @@ def consume(
             "a group chooses partitions and offsets itself, and reads only committed records"
         )
     left, code, follow = count or sys.maxsize, Exit.HELD, options["follow"]
+    line_of = _terminal_line if sys.stdout.isatty() else _line
     with (
         open_admin(options) as admin,
         _consumer(admin, name, partitions, start, options) as consumer,
@@ -216,7 +240,7 @@ def consume(
         while left and not consumer.has_ended:
             try:
                 entries = consumer.poll()
-                _print(b"".join(_line(x, options) + b"\n" for x in entries[:left]))
+                _print(b"".join(line_of(x, options) + b"\n" for x in entries[:left]))
                 rest, left = entries[left:], max(0, left - len(entries))
                 if isinstance(consumer, GroupConsumer):
                     consumer.commit(rest)
@@ -263,6 +287,15 @@ def _consumer(
     return Consumer(
         admin.endpoints, name, where, partitions=partitions or None, committed=committed, **shared
     )
+
+
+def _terminal_line(entry: Entry, options: Options) -> bytes:
+    """Return a record in a form that a terminal shows and does not obey."""
+    line = _line(entry, options)
+    shown = printable(line, keep="\n\t").encode()
+    if options["as_json"] and shown != line:  # JSON has its own escapes
+        return json.dumps(json.loads(line), separators=(",", ":")).encode()
+    return shown
 
 
 def _line(entry: Entry, options: Options) -> bytes:

@@ -104,7 +104,7 @@ def read(admin, name="log", **options):
 
 def test_a_file_comes_back_byte_for_byte_also_after_a_seal(said, tmp_path):
     (tmp_path / "in").write_bytes(b"one\r\n\ntwo\n")
-    assert "3 records written" in said(f"produce log --input {tmp_path}/in")
+    assert "3 records written" in said(f"produce log --raw --input {tmp_path}/in")
     said("seal log")
     said("produce log k=v --separator =")
     assert said("consume log") == "one\r\n\ntwo\nv\n"
