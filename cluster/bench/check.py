@@ -24,6 +24,7 @@ from cluster.check.judge import Rules, judge
 from cluster.check.linearizable.methods import Method
 from cluster.check.sample import SampleSpec, sample_history
 from cluster.check.verdict import Verdict
+from cluster.text import read_text
 from cluster.view.tables import aligned
 
 _LIMITS_S: Final = {"witness": 10.0, "wgl": 60.0}
@@ -94,7 +95,7 @@ def _measure(content: bytes, way: Method) -> tuple[float, float]:
 def _labelled(directory: Path) -> tuple[dict[str, Any], list[Ratio]]:
     """Judge every history of a directory whose verdict is known."""
     longest, wrong, count = 0.0, [], 0
-    for number, line in enumerate((directory / "VERDICTS.tsv").read_text().splitlines(), 1):
+    for number, line in enumerate(read_text(directory / "VERDICTS.tsv").splitlines(), 1):
         fields = line.split()
         if not fields:
             continue

@@ -19,6 +19,7 @@ import msgspec
 from cluster.bench.engines.tables import CLAIMED
 from cluster.bench.page import figure
 from cluster.exits import CommandError, Exit
+from cluster.text import TextError, read_json
 
 SHIPPED: Final = Path(__file__).with_suffix(".json")
 """The results that come with raftdeck."""
@@ -103,11 +104,12 @@ def table() -> Table:
 def read_results(path: Path) -> dict[str, Measurement]:
     """Read a file of results. Raises `CommandError`."""
     try:
-        return msgspec.json.decode(path.read_bytes(), type=Results).runs
+        return msgspec.convert(read_json(path), Results).runs
     except OSError as error:
         raise CommandError(Exit.USAGE, f"{path}: {error.strerror}") from None
-    except msgspec.DecodeError as error:
-        text = f"{path}: this is no file of `raftdeck claims --run` ({error}); name another file"
+    except (msgspec.DecodeError, TextError) as error:
+        why = str(error).removeprefix(f"{path}: ")
+        text = f"{path}: this is no file of `raftdeck claims --run` ({why}); name another file"
         raise CommandError(Exit.USAGE, text) from None
 
 

@@ -16,6 +16,7 @@ from cluster.chaos.scenario import Step, parse_command
 from cluster.check.verdict import Finding, Verdict
 from cluster.exits import CommandError, Exit
 from cluster.fault import names_of
+from cluster.text import printable
 from cluster.view.conditions import parse_conditions
 from cluster.view.frames import ClusterFrame
 from node.faults import FOR_MS_MAX
@@ -157,6 +158,6 @@ class Player:
         return True
 
     def _say(self, text: str) -> None:
-        if text:
+        if text := printable(text, keep="\n\t"):
             self.evidence.story.append((round(self.now(), 3), text))
             self.tell(f"{self.now():6.1f} s  {text}")

@@ -25,6 +25,7 @@ from cluster.client.types import ClientError
 from cluster.exits import CommandError, Exit
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
+from cluster.text import printable
 from cluster.view.tables import headline
 
 PATIENCE_S: Final = 30.0
@@ -76,7 +77,8 @@ class Stage:
 
     def say(self, text: str) -> None:
         """Announce the next step, wait for the presenter, and mark the step in the dashboard's events."""
-        sys.stdout.write(f"\n{textwrap.fill(text, 80)}\n")
+        shown = textwrap.fill(printable(text, keep="\n\t"), 80)
+        sys.stdout.write(f"\n{shown}\n")
         if self._waits:
             input("  [Enter] ")
         self.cluster.mark(text)

@@ -14,6 +14,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Final, NamedTuple
 
+from cluster.text import printable
 from cluster.view.frames import ClusterFrame, Event
 from cluster.view.narrator import words
 from cluster.view.tables import headline, status_table
@@ -47,7 +48,8 @@ class Film(NamedTuple):
 def plain_picture(frame: ClusterFrame) -> str:
     """Return a frame as status tables. This is the default drawing."""
     lines = [f"{_clock(event.unix_ms)}  {words(event)}" for event in frame.events[-EVENTS_SHOWN:]]
-    return "\n".join([headline(frame), "", status_table(frame), "", *lines])
+    picture = "\n".join([printable(headline(frame)), "", status_table(frame), "", *lines])
+    return printable(picture, keep="\n")
 
 
 def _clock(unix_ms: int) -> str:
@@ -74,7 +76,7 @@ def cast(
         at = (frame.unix_ms - begin) / 1000
         while event is not None and event.unix_ms <= frame.unix_ms:
             moment = min(at, max(0.0, (event.unix_ms - begin) / 1000))
-            lines.append(_line(moment, "m", event.text))
+            lines.append(_line(moment, "m", printable(event.text)))
             event = next(waiting, None)
         picture = draw(frame).splitlines()[: film.height]
         picture += [""] * (film.height - len(picture))
@@ -95,7 +97,9 @@ def _head(film: Film, begin_ms: int) -> str:
     head |= {"timestamp": begin_ms // 1000, "env": {"TERM": "xterm-256color"}}
     if film.idle_s:
         head["idle_time_limit"] = film.idle_s
-    return json.dumps(head | ({"title": film.title} if film.title else {}), ensure_ascii=False)
+    return json.dumps(
+        head | ({"title": printable(film.title)} if film.title else {}), ensure_ascii=False
+    )
 
 
 def _line(at: float, code: str, text: str) -> str:
@@ -136,9 +140,9 @@ def _cells(line: str, width: int) -> list[_Cell]:
     """Return a line as this many cells, each with its colours and its sign."""
     found: list[_Cell] = []
     style = ""
-    for part in _STYLE.split(line):
-        if part.startswith("\x1b"):
+    for place, part in enumerate(_STYLE.split(line)):
+        if place % 2:
             style = "" if part == _PLAIN else style + part
         else:
-            found += [(style, sign) for sign in part]
+            found += [(style, sign) for sign in printable(part)]
     return found[:width] + [("", " ")] * (width - len(found))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import sys
 import time
 from pathlib import Path
 from typing import BinaryIO, Final
@@ -10,6 +11,7 @@ from typing import BinaryIO, Final
 import click
 
 from cluster.exits import CommandError, Exit
+from cluster.text import printable
 from dashboard.cli import completers
 from dashboard.cli.support import attach, cluster_option, verb
 
@@ -78,7 +80,8 @@ def _log_paths(cluster: str | None, selector: str) -> dict[str, Path]:
 
 def _print(name: str, width: int, lines: list[bytes]) -> None:
     prefix = f"{name:<{width}} | ".encode() if width else b""
-    click.echo(b"".join(prefix + line + b"\n" for line in lines), nl=False)
+    content = b"".join(prefix + line + b"\n" for line in lines)
+    click.echo(printable(content, keep="\n\t") if sys.stdout.isatty() else content, nl=False)
 
 
 def _last_lines(file: BinaryIO, count: int) -> list[bytes]:

@@ -14,7 +14,6 @@ from __future__ import annotations
 import difflib
 import re
 import shlex
-import tomllib
 from pathlib import Path
 from typing import Annotated, Any, Final
 
@@ -22,6 +21,7 @@ import msgspec
 from msgspec import Meta, Struct
 
 from cluster.exits import CommandError, Exit
+from cluster.text import printable, read_toml
 from dashboard.course.experiments import check_call
 from dashboard.course.lab import Shape
 from node.config import ENGINES
@@ -112,16 +112,23 @@ def load(path: Path) -> Lesson:
     """Read and check a lesson. Raises `CommandError` (usage)."""
     name = path.stem.partition("-")[2] if path.parent == LESSONS else path.stem
     try:
-        if path.stat().st_size > FILE_BYTES_MAX:
-            raise ValueError("this file is too large for a lesson")
-        document = tomllib.loads(path.read_text(encoding="utf-8-sig"))
+        document = _printable(read_toml(path, limit=FILE_BYTES_MAX))
         lesson = msgspec.convert(document | {"name": name}, Lesson)
         _check(lesson)
-    except (OSError, ValueError, RecursionError, msgspec.ValidationError) as error:
+    except (OSError, ValueError, msgspec.ValidationError) as error:
         why = re.sub(r"\$\.step\[(\d+)\]\.?", lambda at: f"step {int(at[1]) + 1} ", str(error))
         why = why.replace("$.", "").replace("`", "").strip()
         raise CommandError(Exit.USAGE, f"{path}: {why}") from None
     return lesson
+
+
+def _printable(value: Any) -> Any:
+    """Escape the control characters in all texts of a document, since a terminal shows them."""
+    if isinstance(value, dict):
+        return {key: _printable(item) for key, item in value.items()}
+    if isinstance(value, list):
+        return [_printable(item) for item in value]
+    return printable(value, keep="\n\t") if isinstance(value, str) else value
 
 
 def _check(lesson: Lesson) -> None:

@@ -15,7 +15,7 @@ from rich.color import ColorSystem
 from cluster.view.frames import ClusterFrame
 from dashboard.presenter.history import History
 from dashboard.presenter.screen import Beside, compose, screen_text
-from dashboard.presenter.text import Row, ascii_row
+from dashboard.presenter.text import Row, ascii_row, one_cell
 from dashboard.presenter.view import Mode, Picture, Size, View
 from dashboard.screen.themes import style_of
 
@@ -58,6 +58,7 @@ class Film:
             clock_ms=frame.unix_ms,
         )
         rows = compose(picture, self._view, self._size, Beside())
+        rows = tuple(tuple((one_cell(text), style) for text, style in row) for row in rows)
         return tuple(ascii_row(row) for row in rows) if self._ascii else rows
 
     def __call__(self, frame: ClusterFrame) -> str:

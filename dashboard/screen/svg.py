@@ -17,7 +17,7 @@ from rich.console import Console
 from rich.terminal_theme import SVG_EXPORT_THEME, TerminalTheme
 from rich.text import Text
 
-from dashboard.presenter.text import Row, width_of
+from dashboard.presenter.text import Row, one_cell, width_of
 from dashboard.screen.themes import BACKGROUNDS, style_of
 
 _FONTS: Final = "'DejaVu Sans Mono', Menlo, Consolas, 'Liberation Mono', monospace"
@@ -42,9 +42,9 @@ def svg_of(rows: Sequence[Row], theme: str, title: str) -> str:
     for row in rows:
         line = Text(no_wrap=True, end="\n")
         for text, name in row:
-            line.append(text, style_of(theme, name))
+            line.append(one_cell(text), style_of(theme, name))
         console.print(line, soft_wrap=True, highlight=False)
-    return console.export_svg(title=title, theme=_colours(theme), code_format=_FORMAT)
+    return console.export_svg(title=one_cell(title), theme=_colours(theme), code_format=_FORMAT)
 
 
 def _colours(theme: str) -> TerminalTheme:

@@ -1,6 +1,8 @@
 """A recording as a film for a terminal (`cluster.recording.cast`)."""
 
 import json
+import re
+import xml.etree.ElementTree as ET
 from dataclasses import replace
 
 import pytest
@@ -8,6 +10,9 @@ import pytest
 from cluster.recording.cast import Film, cast, plain_picture
 from cluster.view.frames import Event
 from cluster.view.narrator import marks
+from dashboard.presenter.view import Size
+from dashboard.screen.film import Film as Screen
+from dashboard.screen.svg import svg_of
 
 BEGIN = 1_795_000_000_000
 SMALL = Film(60, 9)
@@ -82,3 +87,27 @@ def test_a_film_ends_at_its_bound_and_says_so(story):
     assert marker[1:] == ["m", "cut: the film has reached 0 MiB"]
     assert end[2].endswith("\x1b[?25h")
     assert list(cast([], [], SMALL)) == []
+
+
+HOSTILE = "\x1b]0;title\x07\x1b[2J\x9b31m\x00 <b>&"
+
+
+@pytest.fixture
+def marked(story):
+    """The same story, with control characters in a mark."""
+    mark = Event(1, BEGIN, "user", "mark", 0, HOSTILE, HOSTILE)
+    return [replace(frame, events=(mark,)) for frame in story[0]], (mark,)
+
+
+@pytest.mark.parametrize("theme", [None, "", "dark"])
+def test_a_film_shows_control_characters_and_does_not_send_them(marked, theme):
+    draw = plain_picture if theme is None else Screen(Size(120, 36), theme=theme)
+    head, *lines = film(marked, Film(120, 36, HOSTILE), draw=draw)
+    shown = re.sub(r"\x1b\[(?:[\d;]*[mH]|\?25[lh])", "", "".join(text for _, _, text in lines))
+    assert shown.count("]0;title") >= 2, "in the chapter and in the picture"
+    assert (head["title"] + shown.replace("\x1b[2J", "", 1)).isprintable()
+
+
+def test_a_picture_with_control_characters_is_well_formed_xml():
+    picture = ET.fromstring(svg_of([((HOSTILE, "text"),)], "dark", HOSTILE))
+    assert "".join(picture.itertext()).count("?]0;title??[2J?31m?") == 2

@@ -21,6 +21,7 @@ from cluster.bench.scale.model import COSTS, TERMS, Shape, cost_of, fit
 from cluster.exits import CommandError, Exit
 from cluster.sim.priced import Price, PricedWorld, Prices
 from cluster.sim.world import LivenessError
+from cluster.text import TextError, read_json
 from node.limits import KIB, MIB
 
 NODES: Final = (3, 5, 11, 21, 51, 101)
@@ -89,12 +90,13 @@ class _Document(msgspec.Struct):
 def scale(path: Path, hosts: Hosts, nodes: Sequence[int], say: Say) -> BenchReport:
     """Read a report, and predict for `nodes`. Raises `CommandError` if the report is of no use."""
     try:
-        document = msgspec.json.decode(path.read_bytes(), type=_Document)
+        document = msgspec.convert(read_json(path), _Document)
         matrix = [row for row in document.rows if row.get("section") == "matrix"]
         costs = list(_fitted(msgspec.convert(matrix, list[_Measured])))
-    except (OSError, ValueError, msgspec.DecodeError) as error:
+    except (OSError, ValueError, msgspec.DecodeError, TextError) as error:
+        why = error if isinstance(error, TextError) else f"{path}: {error}"
         remedy = "make a report with: raftdeck bench replication --only matrix --json > FILE"
-        raise CommandError(Exit.USAGE, f"{path}: {error}; {remedy}") from None
+        raise CommandError(Exit.USAGE, f"{why}; {remedy}") from None
     model = {row["cost"]: list(row["weights"].values()) for row in costs}
     rows = [{"section": "assumed"} | asdict(hosts), *costs]
     for size, batch in BATCHES.items():
