@@ -355,7 +355,7 @@ _FURTHER_FAULTS: Final = (
     replace(_fault("node churn all --count 2", "Add nodes again and again, and remove as many: selected or new ones.", "nodes added or removed", count=1, every_ms=500), asks=True),
     _fault("node burst all --for 2s", "Flood the whole cluster with writes that change no key.", "writes"),
     _fault("net isolate leader --for 5s", "Cut each node off from all others.", key="i"),
-    _fault("net partition minority", "Split the cluster: these nodes on one side, the rest on the other."),
+    _fault("net partition minority", "Split the cluster: these nodes on one side, the rest on the other. A second selector splits the rest again.", peer=None),
     _link("net cut leader --peer follower", "Cut single links, or single types of messages, both ways."),
     _link("net mute leader", "Drop what nodes send. They still hear the others."),
     _link("net deaf leader", "Drop what is sent to nodes. The others still hear them."),

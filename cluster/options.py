@@ -5,18 +5,17 @@ The command line, scenario files and Python read them with `Option.read`, and th
 
 from __future__ import annotations
 
-import re
 import reprlib
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final, Literal
 
 from cluster.exits import CommandError, Exit
+from cluster.suggestions import did_you_mean
 from node.faults import NUMBERS, WORDS
 from node.raft.messages import MESSAGE_TYPES
+from wal.quantities import Unit, read_quantity, read_whole
 
-_UNITS: Final = {"ms": 1, "s": 1_000, "": 1_000, "m": 60_000, "h": 3_600_000}
-_DURATION: Final = re.compile(r"([0-9]{1,12}(?:\.[0-9]+)?)(ms|s|m|h|)")
 _MESSAGES: Final = tuple(kind.__name__ for kind in MESSAGE_TYPES.values())
 
 Options = Mapping[str, int | str]
@@ -32,6 +31,8 @@ class Option:
     help: str
     limits: tuple[int, int] = (0, 0)
     words: tuple[str, ...] = ()
+    unit: Unit = field(default="count", kw_only=True)
+    """What a bare number of the kind "N" means. A bare time is seconds."""
 
     def read(self, value: object) -> int | str:
         """Return the value for a person's text or a program's number. Raises `CommandError` (usage)."""
@@ -41,7 +42,10 @@ class Option:
             given = value.split(",") if self.kind == "WORDS" else [value]
             if self.kind == "SELECTOR" or set(given) <= set(self.words):
                 return value
-        raise self._refusal(value, f"not valid; valid are: {', '.join(self.words) or 'selectors'}")
+        valid = ", ".join(self.words) or "selectors"
+        raise self._refusal(
+            value, f"not valid{did_you_mean(str(value), self.words)}; valid are: {valid}"
+        )
 
     def show(self, value: int | str) -> str:
         """Return a value as a person writes it."""
@@ -51,13 +55,13 @@ class Option:
 
     def _number(self, value: object) -> int:
         number = value
-        if isinstance(value, str) and self.kind == "TIME":
-            match = _DURATION.fullmatch(value.strip())
-            if match is None:
-                raise self._refusal(value, "no time; write it as 500ms, 2s or 1m")
-            number = round(float(match[1]) * _UNITS[match[2]])
-        elif isinstance(value, str) and re.fullmatch(r"[0-9]{1,20}%?", value):
-            number = int(value.rstrip("%"))
+        try:
+            if isinstance(value, str) and self.kind == "TIME":
+                number = round(read_quantity(value, "s") * 1_000)
+            elif isinstance(value, str):
+                number = read_whole(value.removesuffix("%"), self.unit)
+        except ValueError as error:
+            raise CommandError(Exit.USAGE, f"{self.flag}: {error}") from None
         low, high = self.limits
         if type(number) is not int or not low <= number <= high:
             what = "time" if self.kind == "TIME" else "whole number"
@@ -72,18 +76,18 @@ OPTIONS: Final[Mapping[str, Option]] = {
     "for_ms": Option("--for", "TIME", "The fault ends by itself after this time.", NUMBERS["for_ms"]),
     "delay_ms": Option("--by", "TIME", "How long the delay or the jump is.", NUMBERS["delay_ms"]),
     "every_ms": Option("--every", "TIME", "Time between two changes.", (10, 60_000)),
-    "odds": Option("--odds", "N", "Percent of the operations or messages that it affects.", NUMBERS["odds"]),
-    "peer": Option("--peer", "SELECTOR", "Only the links with these nodes. [all]"),
+    "odds": Option("--odds", "N", "Percent of the operations or messages that it affects.", NUMBERS["odds"], unit="%"),
+    "peer": Option("--peer", "SELECTOR", "Only the links with these nodes; in a partition, the second side. [all]"),
     "messages": Option("--messages", "WORDS", "Only these types of messages, by commas.", words=_MESSAGES),
-    "rate": Option("--rate", "N", "Bytes per second of each link.", (1, 1 << 40)),
-    "speed": Option("--speed", "N", "Percent of the true speed; 0 stops the clock.", (0, 10_000)),
-    "share": Option("--share", "N", "Percent of the time in which the process may run.", (1, 95)),
+    "rate": Option("--rate", "N", "Bytes per second of each link.", (1, 1 << 40), unit="bytes/s"),
+    "speed": Option("--speed", "N", "Percent of the true speed; 0 stops the clock.", (0, 10_000), unit="%"),
+    "share": Option("--share", "N", "Percent of the time in which the process may run.", (1, 95), unit="%"),
     "count": Option("--count", "N", "Nodes that join and leave in each round.", (1, 7)),
     "on": Option("--on", "WORD", "The disk operation that it affects. [sync]", words=WORDS["on"]),
     "times": Option("--times", "N", "How many operations it affects at most; 0: no limit. [0; fail, short, at: 1 without --for]", NUMBERS["times"]),
-    "quota": Option("--bytes", "N", "Bytes that can still be written before the disk is full. [0]", NUMBERS["quota"]),
+    "quota": Option("--bytes", "N", "Bytes that can still be written before the disk is full. [0]", NUMBERS["quota"], unit="bytes"),
     "segment": Option("--segment", "N", "Number of the log segment. [the newest]", NUMBERS["segment"]),
-    "offset": Option("--offset", "N", "Byte in the segment. [random]", NUMBERS["offset"]),
+    "offset": Option("--offset", "N", "Byte in the segment. [random]", NUMBERS["offset"], unit="bytes"),
     "bit": Option("--bit", "N", "Bit in the byte, 0 to 7. [random]", NUMBERS["bit"]),
     "logs": Option("--logs", "WORD", "If the change would stop a distributed log: protect refuses it, and stop lets it happen. [protect]", words=("protect", "stop")),
     "point": Option("POINT", "WORD", "A point of the write path.", words=WORDS["point"]),

@@ -14,6 +14,8 @@ from typing import Final, Literal, get_args
 
 import msgspec
 
+from wal.quantities import read_whole, unit_in_name
+
 Prepare = Literal["recycle", "zero_fill", "fallocate", "append"]
 """How the blocks ahead of the head are prepared.
 
@@ -227,9 +229,10 @@ def _value_of(base: SyncPolicy, name: str, text: str) -> int | str:
         raise ValueError(f"a log policy has no field {name!r}; it has {', '.join(known)}")
     if isinstance(known[name], str):
         return text
-    if not text.isdecimal():
-        raise ValueError(f"{name}: {text!r} is not a whole number")
-    return int(text)
+    try:
+        return read_whole(text, unit_in_name(name))
+    except ValueError as error:
+        raise ValueError(f"{name}: {error}") from None
 
 
 # ---- what a file system can do ---------------------------------------------------------------

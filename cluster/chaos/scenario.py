@@ -14,9 +14,7 @@ runs. It is data: it cannot run code.
 
 from __future__ import annotations
 
-import difflib
 import re
-import tomllib
 from collections.abc import Collection
 from pathlib import Path
 from typing import Annotated, Any, Final, Literal, NamedTuple
@@ -26,13 +24,17 @@ from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 from cluster.actions import ACTIONS_BY_COMMAND, Action
+from cluster.chaos.tables import prepared
 from cluster.exits import CommandError, Exit
 from cluster.options import OPTIONS, Options
+from cluster.suggestions import choices, did_you_mean
+from cluster.text import TextError, read_toml
 from cluster.view.conditions import parse_conditions
-from cluster.view.selectors import is_selector
+from cluster.view.selectors import SELECTORS, is_selector
 from node.config import ENGINES, GROUPS_MAX, NODES_MAX
 from node.faults import FOR_MS_MAX, NEEDS_POWER_LOSS
 from wal.faults.draws import Stream
+from wal.quantities import is_unit
 
 SCENARIOS: Final = Path(__file__).parent / "scenarios"
 SECONDS_MAX: Final = 3_600
@@ -167,21 +169,55 @@ class Command(NamedTuple):
 
 def parse_command(line: str) -> Command:
     """Read a line such as "net delay leader --by 50ms". Raises `CommandError` (usage)."""
-    words = line.replace("=", " ").removeprefix("raftdeck ").split()
+    words = _words(line)
     command = " ".join(words[:2])
     verb = ACTIONS_BY_COMMAND.get(command)
     if verb is None:
-        raise _wrong(f"there is no command {command!r}{_hint(command, ACTIONS_BY_COMMAND)}")
+        raise _wrong(f"there is no command {command!r}{_command_choices(words)}")
     if len(words) < 3 or words[2].startswith("-"):
         raise _wrong(f"{command} needs a selector, as in: {verb.example.removeprefix('raftdeck ')}")
     given = dict(zip(verb.arguments, words[3:], strict=False))
     rest = words[3 + len(given) :]
+    if command == "net partition" and rest and not rest[0].startswith("-"):
+        rest.insert(0, "--peer")
     flags = {OPTIONS[name].flag: name for name in verb.options}
-    for flag, value in zip(rest[::2], [*rest[1::2], ""], strict=False):
+    for typed, value in zip(rest[::2], [*rest[1::2], ""], strict=False):
+        flag = "--for" if typed in ("--seconds", "--duration") else typed
         if flag not in flags:
-            raise _wrong(f"{command} has no option {flag}; it has: {', '.join(flags) or 'none'}")
+            has = f"{', '.join(flags) or 'none'}{did_you_mean(flag.lstrip('-'), flags)}"
+            raise _wrong(f"{command} has no option {typed}; it has: {has}")
         given[flags[flag]] = value
     return Command(verb, words[2], verb.checked(given))
+
+
+def _words(line: str) -> list[str]:
+    """Split a command. The value of an option stays one word with its unit, as in `--for "5 s"`."""
+    words: list[str] = []
+    for word in (
+        re.sub(r"[=\"']", " ", re.sub(r",\s+", ",", line)).removeprefix("raftdeck ").split()
+    ):
+        if (
+            len(words) > 3
+            and words[-2].startswith("--")
+            and words[-1][-1].isdigit()
+            and is_unit(word)
+        ):
+            words[-1] += word
+        else:
+            words.append(word)
+    return words
+
+
+def _command_choices(words: list[str]) -> str:
+    """Return the nearest command, and the verbs of its group or else the groups."""
+    first = words[0] if words else ""
+    actions = ACTIONS_BY_COMMAND.values()
+    verbs = [action.word for action in actions if action.group == first]
+    same = [action.command for action in actions if action.word == first]
+    near = did_you_mean(same[0] if same else " ".join(words[:2]), ACTIONS_BY_COMMAND)
+    if verbs:
+        return f"{near}; {first} has: {', '.join(verbs)}"
+    return f"{near}; a command begins with: {', '.join(dict.fromkeys(a.group for a in actions))}"
 
 
 def names() -> list[str]:
@@ -193,14 +229,14 @@ def load(where: str | Path) -> Scenario:
     """Read and check a scenario, by its name or its path. Raises `CommandError` (usage)."""
     path = SCENARIOS / f"{where}.toml" if where in names() else Path(where)
     if not path.is_file():
-        hint = _hint(str(where), names())
+        hint = did_you_mean(str(where), names())
         raise _wrong(f"{where}: no such scenario or file{hint}; see: raftdeck test --list")
     try:
-        if path.stat().st_size > FILE_BYTES_MAX:
-            raise _wrong("this file is too large for a scenario")
-        text = path.read_text(encoding="utf-8-sig")
-        scenario = msgspec.convert({"name": path.stem} | tomllib.loads(text), Scenario)
+        document = {"name": path.stem} | read_toml(path, limit=FILE_BYTES_MAX)
+        scenario = msgspec.convert(prepared(document, Scenario), Scenario)
         check(scenario)
+    except TextError:
+        raise  # it names the file itself
     except (OSError, ValueError, RecursionError, msgspec.ValidationError, CommandError) as error:
         why = re.sub(r"step\[(\d+)\]\.?", lambda found: f"step {int(found[1]) + 1} ", str(error))
         raise _wrong(
@@ -232,7 +268,9 @@ def check(scenario: Scenario) -> None:
     if shape.nodes < shape.nodes_min:
         raise _wrong(f"{scenario.name} needs at least {shape.nodes_min} nodes")
     if shape.engine not in ENGINES:
-        raise _wrong(f"engine: valid are {', '.join(ENGINES)}")
+        raise _wrong(
+            f"cluster.engine: there is no {shape.engine!r}{choices(shape.engine, ENGINES)}"
+        )
     if workload.kind in ("set", "bank", "list-append", "watch", "lock") and shape.groups > 1:
         raise _wrong(f"the workload {workload.kind} reads several keys at once; it needs one group")
     if (
@@ -252,7 +290,24 @@ def check(scenario: Scenario) -> None:
         latest = max(latest, step.at)
         known += [step.name] if step.name else []
     for line in scenario.mix:
-        _check_step(Step(do=line), ())
+        try:
+            _check_step(Step(do=line), ())
+        except CommandError as error:
+            raise _wrong(f"mix {line!r}: {error}") from None
+
+
+def warnings(scenario: Scenario) -> list[str]:
+    """Return what is allowed but probably not meant: faults that last longer than the scenario."""
+    found, at = [], 0.0
+    for number, step in enumerate(scenario.step, 1):
+        at = step.at or at
+        for_ms = parse_command(step.do).options.get("for_ms", 0) if step.do else 0
+        if (ends := at + int(for_ms) / 1000) > scenario.seconds + 0.001:  # --for is rounded to ms
+            found.append(
+                f"{scenario.name}: step {number}: the fault would last until {ends:g} s, but the"
+                f" scenario ends at {scenario.seconds:g} s; shorten --for, or raise seconds"
+            )
+    return found
 
 
 def _check_step(step: Step, known: Collection[str]) -> None:
@@ -260,26 +315,41 @@ def _check_step(step: Step, known: Collection[str]) -> None:
         _, selector, options = parse_command(step.do)
         for term in f"{selector},{options.get('peer', 'all')}".split(","):
             if term not in known and not is_selector(term):
-                raise _wrong(f"{term!r} is no selector, and no earlier step has this name")
-    if step.name and (not step.do or is_selector(step.name) or not step.name.isidentifier()):
-        raise _wrong(f"name = {step.name!r}: it must be a new word, in a step that has `do`")
+                valid = choices(term, [*known, "n3", *list(SELECTORS)[1:]])
+                raise _wrong(f"{term!r} is no selector, and no earlier step has this name{valid}")
+    if step.name:
+        _check_name(step)
     if "=" in step.expect:
         parse_conditions(step.expect)
     elif step.expect and step.expect not in EXPECTATIONS:
-        raise _wrong(f"expect: valid are {', '.join(EXPECTATIONS)}, or a condition as healthy=all")
+        near = did_you_mean(step.expect, [*EXPECTATIONS, "healthy=all", "leader=1", "caughtup=all"])
+        valid = f"{', '.join(EXPECTATIONS)}, or a condition as healthy=all"
+        raise _wrong(f"expect: there is no {step.expect!r}{near}; valid are {valid}")
+
+
+def _check_name(step: Step) -> None:
+    if not step.do:
+        problem = "only a step with `do` has nodes to name; for a heading, use title"
+    elif step.name.islower() and is_selector(step.name):
+        problem = (
+            f"this is a selector already; choose another word, such as 'the_{step.name}'."
+            f" The selectors are: {', '.join(SELECTORS)}"
+        )
+    elif not step.name.isidentifier():
+        problem = (
+            "later steps use it as a selector, so it must be one word; for a heading, use title"
+        )
+    else:
+        return
+    raise _wrong(f"name = {step.name!r}: {problem}")
 
 
 def _stretched(line: str, factor: float) -> str:
-    if "--for" not in line:
+    if not line or "for_ms" not in parse_command(line).options:
         return line
     verb, selector, options = parse_command(line)
     for_ms = min(FOR_MS_MAX, max(1, round(int(options["for_ms"]) * factor)))
     return verb.line(selector, {**options, "for_ms": for_ms})
-
-
-def _hint(word: str, valid: Collection[str]) -> str:
-    near = difflib.get_close_matches(word, list(valid), 1)
-    return f" (did you mean {near[0]!r}?)" if near else ""
 
 
 def _wrong(text: str) -> CommandError:

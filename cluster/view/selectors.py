@@ -88,6 +88,7 @@ def describe_selectors() -> str:
 
 def is_selector(term: str) -> bool:
     """Tell whether a word could select nodes in some cluster."""
+    term = term.lower()
     return bool(_NODE.fullmatch(term) or _LEADER.fullmatch(term)) or term in SELECTORS
 
 
@@ -108,7 +109,7 @@ def select(
     nodes: set[int] = set()
     notes: list[str] = []
     for term in text.split(","):
-        found, note = _term(term.strip(), frame, candidates, seed)
+        found, note = _term(term.strip().lower(), frame, candidates, seed)
         nodes.update(found)
         notes += [note] if note else []
     return Selection(tuple(sorted(nodes)), tuple(notes))

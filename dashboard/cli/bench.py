@@ -27,6 +27,7 @@ from dashboard.cli.support import (
 )
 from node.config import NODES_MAX
 from node.limits import MIB
+from wal.quantities import read_whole, unit_in_name
 
 if TYPE_CHECKING:
     from cluster.bench.page import Section
@@ -131,10 +132,14 @@ def _numbers_option(name: str, most: int, text: str) -> Callable[[Any], Any]:
 
     def parse(_ctx: click.Context, _param: click.Parameter, value: str | None) -> tuple[int, ...]:
         words = [] if value is None else value.split(",")
-        for word in words:
-            if not word.strip().isdecimal() or not 1 <= int(word) <= most:
-                raise click.BadParameter(f"{word!r} is not a number from 1 to {most}")
-        return tuple(sorted(set(map(int, words))))
+        try:
+            numbers = {read_whole(word, unit_in_name(name)) for word in words}
+        except ValueError as error:
+            raise click.BadParameter(str(error)) from None
+        for number in numbers:
+            if not 1 <= number <= most:
+                raise click.BadParameter(f"'{number}' is not a number from 1 to {most}")
+        return tuple(sorted(numbers))
 
     return click.option(name, callback=parse, metavar="N,…", help=text)
 

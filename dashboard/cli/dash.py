@@ -12,6 +12,7 @@ import click
 
 from cluster.exits import CommandError, Exit
 from dashboard.cli import completers
+from dashboard.cli.encoding import needs_ascii
 from dashboard.cli.support import cluster_option, note, verb
 
 if TYPE_CHECKING:
@@ -135,6 +136,7 @@ def look_of(
         del os.environ["NO_COLOR"]
     theme = "mono" if os.environ.get("NO_COLOR") else ("light" if light else "dark")
     far = "SSH_TTY" in os.environ
+    ascii_only = ascii_only or needs_ascii()
     ticks = hz or (TICKS_FAR if far else TICKS_DEFAULT)
     return Look(
         theme=theme, ascii_only=ascii_only, tick_s=1 / ticks, data_dir=data_dir, shots_dir=shots

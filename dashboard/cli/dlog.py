@@ -50,7 +50,7 @@ def _alterable(function: Any) -> Any:
         if text is None or text == "all":
             return None if text is None else ()
         try:
-            return tuple(int(each.strip().removeprefix("n")) for each in text.split(","))
+            return tuple(int(each.strip().lower().removeprefix("n")) for each in text.split(","))
         except ValueError:
             raise click.BadParameter("give `all`, or a list such as n1,n2,n4") from None
 

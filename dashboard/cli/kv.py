@@ -170,9 +170,12 @@ def cas(
 @verb(
     "get",
     example="raftdeck kv get colour\nraftdeck kv get colour --mode follower\n"
-    "raftdeck kv get colour --local --node n3",
+    "raftdeck kv get colour --local --node n3\nraftdeck kv get --prefix user/",
 )
 @click.argument("key")
+@click.option(
+    "--prefix", is_flag=True, help="Print all keys that start with KEY, as kv range does."
+)
 @_revision
 @mode_option
 @_local
@@ -182,12 +185,17 @@ def cas(
 @json_option
 def get(
     key: str, mode: ReadMode | None, local: bool, node: str | None, *, timeout: float,
-    revision: int | None, cluster: str | None, as_json: bool,
+    revision: int | None, cluster: str | None, as_json: bool, prefix: bool,
 ) -> None:  # fmt: skip
     """Print the value of KEY. Exits with 1 if KEY does not exist."""
     from cluster.client.types import GetResult
     from node.kv.model import Select
 
+    if prefix:
+        context = click.get_current_context()
+        shared = {name: value for name, value in context.params.items() if name != "key"}
+        context.invoke(range_, **shared | {"start": "", "end": "", "limit": 0, "prefix": key})
+        return
     name = key_of(key)
     found = attach(cluster)
     reader = _reader(found, node, mode, local=local)

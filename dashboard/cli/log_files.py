@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import os
+import re
 import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Final
+from typing import Any, Final
 
 import click
+from click.core import ParameterSource
 
 from cluster.exits import CommandError, Exit
-from dashboard.cli.support import is_of_output, print_json
+from dashboard.cli.support import is_of_output, note, only_cluster, print_json, setting_option
 from wal.errors import OtherFormatError, WalError
 from wal.filesystem import OsFilesystem, ReadFile
 from wal.segment import LOCK_NAME, SEALED_NAME, segment_number, spare_number
@@ -20,6 +23,35 @@ from wal.tools.show import Document
 _SILENT_S: Final = 1.0
 """Work that is done by then shows no progress."""
 _EVERY_S: Final = 0.2
+
+
+def directory_argument(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Add DIR, which may also be the name of a node of `--cluster`."""
+
+    def remember(context: click.Context, _: click.Parameter, cluster: str | None) -> None:
+        context.meta["cluster"] = cluster
+
+    def resolve(context: click.Context, _: click.Parameter, given: str) -> str:
+        if context.resilient_parsing or not re.fullmatch(r"[nN][0-9]+", given):
+            return given
+        is_asked = context.get_parameter_source("cluster") is ParameterSource.COMMANDLINE
+        if os.path.lexists(given) and not is_asked:
+            return given
+        return _node_directory(context.meta["cluster"] or only_cluster(), given.lower())
+
+    cluster = setting_option("cluster", "-c", is_eager=True, expose_value=False, callback=remember)
+    return click.argument("directory", metavar="DIR", callback=resolve)(cluster(function))
+
+
+def _node_directory(cluster: str, node: str) -> str:
+    from cluster.stored import find_stored
+
+    data_dir = find_stored(cluster).data_dir
+    if not (data_dir / node).is_dir():
+        there = ", ".join(sorted(path.name for path in data_dir.glob("n[0-9]*"))) or "none"
+        raise CommandError(Exit.USAGE, f"{data_dir} has no directory of {node}; it has: {there}")
+    note(f"{node}: {data_dir / node}")
+    return str(data_dir / node)
 
 
 def log_directory(given: str) -> str:

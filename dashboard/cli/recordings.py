@@ -16,9 +16,11 @@ from dashboard.cli import completers
 from dashboard.cli.support import (
     CONTEXT,
     LazyGroup,
+    State,
     cluster_option,
     json_option,
     note,
+    only_cluster,
     print_json,
     verb,
 )
@@ -31,7 +33,7 @@ PAUSE_S_MAX: Final = 2.0
 
 RUN_HELP: Final = (
     "RUN is the name of a cluster, its data directory, or the file of a recording. NAME is the newest run"
-    " of a cluster, NAME@1 the oldest that is kept, NAME@2 the next."
+    " of a cluster, NAME@1 the oldest that is kept, NAME@2 the next. Without RUN, it is the only cluster."
 )
 
 _LINE_HELP = """A line: time, what, a mark per node, term, commit, words, cause → effect.
@@ -66,6 +68,22 @@ def find_place(run: str) -> tuple[Path, int | None]:
     )
 
 
+def _or_only_cluster(context: click.Context, _: click.Parameter, run: str | None) -> str | None:
+    if run is not None or context.resilient_parsing:
+        return run
+    state = context.find_object(State)
+    return (
+        os.environ.get("RAFTDECK_CLUSTER")
+        or (state and state.file_settings().get("cluster"))
+        or only_cluster()
+    )
+
+
+run_argument = click.argument(
+    "run", required=False, callback=_or_only_cluster, shell_complete=completers.clusters
+)
+
+
 def open_recording(run: str) -> Recording:
     """Open what RUN names; what of it cannot be read is told on stderr."""
     from cluster.recording.reader import Recording
@@ -80,7 +98,7 @@ def open_recording(run: str) -> Recording:
     "replay",
     example="raftdeck replay deck\nraftdeck replay deck@1 --speed 10\nraftdeck replay DIR --json",
 )
-@click.argument("run", shell_complete=completers.clusters)
+@run_argument
 @click.option(
     "--speed", type=click.FloatRange(0), default=0.0, metavar="X",
     help="1: original speed; 2: twice as fast; 0: without waiting. [0]",
@@ -216,7 +234,7 @@ def _moment(unix_ms: int) -> str:
 
 
 @verb("show", example="raftdeck runs show deck\nraftdeck runs show deck@1 --json")
-@click.argument("run", shell_complete=completers.clusters)
+@run_argument
 @json_option
 def show(run: str, as_json: bool) -> None:
     """Show a recorded run: its duration, its size, and the events by kind."""

@@ -20,6 +20,7 @@ from cluster.chaos.scenario import (
     load,
     names,
     parse_command,
+    warnings,
 )
 from cluster.check.verdict import Verdict
 from cluster.exits import CommandError, Exit
@@ -186,6 +187,8 @@ def _chosen(name: str, given: dict[str, Any], cluster: LocalCluster | None) -> l
         )
         chosen.append(scenario.lasting(given["length"] or scenario.seconds))
         check(chosen[-1])
+        for text in warnings(chosen[-1]):
+            note(f"warning: {text}")
     return chosen
 
 

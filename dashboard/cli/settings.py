@@ -12,8 +12,11 @@ from pathlib import Path
 from typing import Any, Final, get_args
 
 from cluster.exits import CommandError, Exit
+from cluster.suggestions import did_you_mean
+from cluster.text import read_toml
 from node.config import NodeSettings
 from wal.policy import Prepare, SyncPolicy
+from wal.quantities import read_whole, unit_in_name
 
 SETTINGS_BYTES_MAX: Final = 64 << 10
 
@@ -91,32 +94,35 @@ def read_settings(path: Path, *, required: bool) -> dict[str, Any]:
     ones: a misspelt key must not silently do nothing.
     """
     try:
-        with path.open("rb") as file:
-            text = file.read(SETTINGS_BYTES_MAX + 1)
+        document = read_toml(path, limit=SETTINGS_BYTES_MAX)
     except FileNotFoundError:
         if not required:
             return {}
         raise CommandError(Exit.USAGE, f"settings file {path}: no such file") from None
     except OSError as error:
         raise CommandError(Exit.USAGE, f"settings file {path}: {error.strerror}") from None
-    import tomllib
-
-    try:
-        document = tomllib.loads(text.decode())
-    except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
-        raise CommandError(Exit.USAGE, f"settings file {path}: {error}") from None
     found = {}
     for key, value in document.items():
         setting = SETTINGS_BY_NAME.get(key.replace("-", "_"))
         if setting is None:
-            names = ", ".join(name.replace("_", "-") for name in SETTINGS_BY_NAME)
-            raise CommandError(
-                Exit.USAGE, f"settings file {path}: no setting {key!r}; valid are: {names}"
-            )
-        if type(value) is not setting.kind:
-            kind = "a whole number" if setting.kind is int else "a text"
-            raise CommandError(Exit.USAGE, f"settings file {path}: {key} must be {kind}")
+            names = [name.replace("_", "-") for name in SETTINGS_BY_NAME]
+            text = f"no setting {key!r}; valid are: {', '.join(names)}{did_you_mean(key, names)}"
+            raise CommandError(Exit.USAGE, f"settings file {path}: {text}")
         if setting.name in found:
             raise CommandError(Exit.USAGE, f"settings file {path}: {key} is given twice")
-        found[setting.name] = value
+        try:
+            found[setting.name] = _value(setting, value)
+        except ValueError as error:
+            raise CommandError(Exit.USAGE, f"settings file {path}: {key} {error}") from None
     return found
+
+
+def _value(setting: Setting, value: object) -> object:
+    if setting.kind is int and isinstance(value, str):
+        try:
+            return read_whole(value, unit_in_name(setting.name))
+        except ValueError as error:
+            raise ValueError(f"must be a whole number: {error}") from None
+    if type(value) is not setting.kind:
+        raise ValueError(f"must be {'a whole number' if setting.kind is int else 'a text'}")
+    return value

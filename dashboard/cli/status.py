@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from dashboard.cli.encoding import needs_ascii
 from dashboard.cli.support import attach, cluster_option, json_option, note, print_json, verb
 
 if TYPE_CHECKING:
@@ -63,6 +64,7 @@ def status(
     node reported. --wait exits with 6 if the condition is not met in time. While a distributed log
     is stopped, healthy=all and caughtup=all are not met.
     """
+    options["ascii_only"] = options["ascii_only"] or needs_ascii()
     if watch:
         _watch(cluster, group, **options)
         return
@@ -83,17 +85,23 @@ def status(
     if options["as_json"]:
         print_json(frame.encode() | _verdicts(frame, group))
     else:
-        from cluster.view.dlog import troubles
-        from cluster.view.tables import headline, status_table
-
-        width = shutil.get_terminal_size().columns if sys.stdout.isatty() else None
-        click.echo(status_table(frame, group, width))
-        note("\n".join([headline(frame, group), *troubles(frame)]))
-        for fault in frame.faults:
-            if fault.left_ms is not None:
-                note(f"fault: {fault.text} ({fault.left_ms / 1000:.1f} s left)")
+        _print(frame, group, ascii_only=options["ascii_only"])
     if problem is not None:
         raise problem
+
+
+def _print(frame: ClusterFrame, group: int, *, ascii_only: bool) -> None:
+    from cluster.view.dlog import troubles
+    from cluster.view.signs import in_ascii
+    from cluster.view.tables import headline, status_table
+
+    shown = in_ascii if ascii_only else str
+    width = shutil.get_terminal_size().columns if sys.stdout.isatty() else None
+    click.echo(shown(status_table(frame, group, width)))
+    note(shown("\n".join([headline(frame, group), *troubles(frame)])))
+    for fault in frame.faults:
+        if fault.left_ms is not None:
+            note(shown(f"fault: {fault.text} ({fault.left_ms / 1000:.1f} s left)"))
 
 
 def _verdicts(frame: ClusterFrame, group: int) -> dict[str, Any]:

@@ -21,7 +21,7 @@ import click
 from click.shell_completion import CompletionItem
 
 from cluster.exits import CommandError, Exit
-from dashboard.cli import completers
+from dashboard.cli import completers, encoding
 from node.assertions import NO_ASSERTIONS
 
 if TYPE_CHECKING:
@@ -57,10 +57,20 @@ class LazyVerb(NamedTuple):
     module: str
     attribute: str
     help: str
+    section: str = "Verbs"
+
+
+def path_of(ctx: click.Context) -> str:
+    """Return a command without the name of the program: "node kill"."""
+    names = []
+    while ctx.parent is not None:
+        names.append(ctx.info_name or "")
+        ctx = ctx.parent
+    return " ".join(reversed(names))
 
 
 class LazyGroup(click.Group):
-    """A group that names its verbs when given a wrong one, and imports those in its table late."""
+    """A group that suggests a verb when given a wrong one, and imports those in its table late."""
 
     def __init__(
         self, *args: Any, verbs: Mapping[str, LazyVerb], default: str | None = None, **extra: Any
@@ -100,12 +110,16 @@ class LazyGroup(click.Group):
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """List the verbs without importing one."""
-        rows = [(name, found.help) for name, found in self.verbs.items()]
+        sections: dict[str, list[tuple[str, str]]] = {}
+        width = max(map(len, self.list_commands(ctx)))
+        for name, found in self.verbs.items():
+            sections.setdefault(found.section, []).append((name.ljust(width), found.help))
         for name, command in sorted(self.commands.items()):
-            if name not in self.verbs:
-                rows.append((name, command.get_short_help_str(80)))
-        with formatter.section("Verbs"):
-            formatter.write_dl(rows)
+            if name not in self.verbs and not command.hidden:
+                sections.setdefault("Verbs", []).append((name, command.get_short_help_str(80)))
+        for title, rows in sections.items():
+            with formatter.section(title):
+                formatter.write_dl(rows)
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
         """Offer the verbs without importing one."""
@@ -120,22 +134,34 @@ class LazyGroup(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Find a verb; a wrong one names the valid ones."""
+        """Find a verb; a wrong one gets a suggestion."""
         name = args[0]
         is_wrong = not name.startswith("-") and name not in self.list_commands(ctx)
         if is_wrong and not ctx.resilient_parsing:  # Tab prints no errors
-            elsewhere = ", ".join(self._deeper(ctx, name))
-            valid = f"valid are: {', '.join(self.list_commands(ctx))}"
-            found = f"there is: {elsewhere}" if elsewhere else valid
-            raise click.UsageError(f"no verb {name!r}; {found}", ctx)
+            raise click.UsageError(f"no verb {name!r}; {self._advice(ctx, args)}", ctx)
         return super().resolve_command(ctx, args)
 
-    def _deeper(self, ctx: click.Context, name: str) -> Iterator[str]:
-        """Yield the commands of that name in the groups below: `node kill` for `kill`."""
-        for group in self.list_commands(ctx):
-            command = self.get_command(ctx, group)
-            if isinstance(command, click.Group) and name in command.list_commands(ctx):
-                yield f"{ctx.command_path} {group} {name}"
+    def _advice(self, ctx: click.Context, args: list[str]) -> str:
+        from dashboard.cli.guesses import suggestions
+
+        path, program = path_of(ctx), ctx.find_root().info_name
+        below = [f"{path} {name}".strip() for name in _commands_below(self, ctx)]
+        if found := suggestions(path, args, below):
+            return "did you mean: " + " or ".join(f"{program} {name}" for name in found)
+        if not path:
+            return f"see the verbs with: {program} --help"
+        return f"valid are: {', '.join(self.list_commands(ctx))}"
+
+
+def _commands_below(group: click.Group, ctx: click.Context) -> Iterator[str]:
+    for name in group.list_commands(ctx):
+        yield name
+        try:
+            command = group.get_command(ctx, name)
+        except CommandError:  # this installation lacks it
+            continue
+        if isinstance(command, click.Group):
+            yield from (f"{name} {below}" for below in _commands_below(command, ctx))
 
 
 ASK_S: Final = 2.0
@@ -172,6 +198,35 @@ class Verb(click.Command):
         for option in self.params:
             _check_number(context, option)
         return context
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Take units in every number, and the other spellings of options."""
+        from dashboard.cli.numbers import allow_units
+        from dashboard.cli.spellings import respelled
+
+        for parameter in self.params:
+            allow_units(parameter)
+        if not ctx.resilient_parsing:
+            args = respelled(path_of(ctx), self, args)
+        return super().parse_args(ctx, args)
+
+    def collect_usage_pieces(self, ctx: click.Context) -> list[str]:
+        """Also show the argument that stands for an option."""
+        from dashboard.cli.spellings import CLUSTER, extra_argument
+
+        flag = extra_argument(path_of(ctx), self)
+        extra = [] if flag is None else ["[CLUSTER]" if flag in CLUSTER else "[SELECTOR]"]
+        return [*super().collect_usage_pieces(ctx), *extra]
+
+    def invoke(self, ctx: click.Context) -> Any:
+        """Run the verb. If it prints data, no character of it is replaced by a similar one."""
+        is_json = ctx.params.get("as_json") or ctx.params.get("jsonl")
+        if is_json or path_of(ctx).startswith(_PRINT_DATA):
+            encoding.fall_back(sys.stdout, encoding.ESCAPES)
+        return super().invoke(ctx)
+
+
+_PRINT_DATA: Final = ("kv ", "sql", "dlog consume", "export")
 
 
 def _check_number(context: click.Context, option: click.Parameter) -> None:
@@ -220,7 +275,7 @@ class _SettingOption(click.Option):
         return super().get_error_hint(ctx)
 
 
-def setting_option(name: str, *short: str) -> Callable[[_Function], _Function]:
+def setting_option(name: str, *short: str, **extra: Any) -> Callable[[_Function], _Function]:
     """Declare an option that is a setting (`dashboard.cli.settings`)."""
     from dashboard.cli.settings import SETTINGS_BY_NAME
 
@@ -236,6 +291,7 @@ def setting_option(name: str, *short: str) -> Callable[[_Function], _Function]:
         envvar=setting.variable,
         shell_complete=completers.clusters if name in ("cluster", "name") else None,
         help=f"{setting.help} [{setting.default}]",
+        **extra,
     )
 
 
@@ -303,6 +359,20 @@ def attach(cluster: str | None) -> LocalCluster:
     return found
 
 
+def only_cluster() -> str:
+    """Return the name of the only running cluster, or else of the only stored one."""
+    from cluster.paths import list_runs
+    from cluster.stored import how_to_begin, known_clusters
+
+    running = [run.name for run in list_runs() if run.alive]
+    names = running or [name for name, _ in known_clusters()]
+    if len(names) == 1:
+        return names[0]
+    remedy = f"choose one of {', '.join(sorted(names))} with --cluster" if names else how_to_begin()
+    problem = "there are several clusters" if names else "there is no cluster"
+    raise CommandError(Exit.NO_CLUSTER, f"{problem}; {remedy}")
+
+
 def why_no_quorum(cluster: LocalCluster, error: str) -> str:
     """Return why no leader answered: too few nodes run, says the supervisor; else the client's word."""
     from cluster.view.tables import lost_quorum, obstacles
@@ -317,7 +387,9 @@ def why_no_quorum(cluster: LocalCluster, error: str) -> str:
 
 def print_json(document: Mapping[str, Any]) -> None:
     """Print one document on stdout; bytes that are no text appear as base64 strings."""
-    click.echo(json.dumps(document, default=_plain, ensure_ascii=False))
+    click.echo(
+        json.dumps(document, default=_plain, ensure_ascii=not encoding.is_unicode(sys.stdout))
+    )
 
 
 def _plain(value: object) -> str:
@@ -330,8 +402,10 @@ def _plain(value: object) -> str:
 
 def note(text: str) -> None:
     """Tell a person something: on stderr, as everything that is not data."""
+    from cluster.text import printable
+
     with contextlib.suppress(OSError):  # the exit code speaks where nothing else can
-        click.echo(text, err=True)
+        click.echo(printable(text, keep="\n\t"), err=True)
 
 
 def run(group: click.Command, arguments: list[str] | None = None) -> int:
@@ -340,6 +414,8 @@ def run(group: click.Command, arguments: list[str] | None = None) -> int:
         note(f"Error: {NO_ASSERTIONS}")
         return int(Exit.UNFIT)
     state = State()
+    for stream in (sys.stdout, sys.stderr):
+        encoding.fall_back(stream, encoding.SIGNS)
     before = signal.signal(signal.SIGTERM, _interrupt)
     hook, sys.unraisablehook = sys.unraisablehook, _interrupt_again
     try:

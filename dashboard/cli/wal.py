@@ -15,7 +15,13 @@ from typing import Final
 import click
 
 from cluster.exits import CommandError, Exit
-from dashboard.cli.log_files import WatchedFilesystem, log_directory, print_document, told
+from dashboard.cli.log_files import (
+    WatchedFilesystem,
+    directory_argument,
+    log_directory,
+    print_document,
+    told,
+)
 from dashboard.cli.support import CONTEXT, LazyGroup, LazyVerb, json_option, note, verb
 from wal import checksum
 from wal.errors import CorruptLogError, IdentityMismatchError, LockedError, WalError
@@ -43,7 +49,6 @@ POLL_S: Final = 0.2
 """How often a followed log is looked at."""
 _PLACE: Final = re.compile(r"(\d+)(?:\.wal)?(?::(\d+))?")
 
-directory_argument = click.argument("directory", metavar="DIR")
 group_option = click.option("--group", type=int, metavar="N", help="Only the records of one group.")
 hex_option = click.option(
     "--hex", "as_hex", is_flag=True, help="Also print the body in hex, up to 4 KiB."
@@ -60,8 +65,8 @@ hex_option = click.option(
 def wal() -> None:
     """Print, check, convert and repair the write-ahead log of a node.
 
-    DIR is a node's data directory, or the wal directory in it. All but repair only read, and may be
-    used while the node runs.
+    DIR is a node's data directory, the wal directory in it, or the name of a node (n2). All but repair
+    only read, and may be used while the node runs.
 
     Exit codes: 0 intact, 1 damaged, 2 usage or no log, 4 written in a format not readable here.
     """

@@ -1,0 +1,54 @@
+"""Prepares a table of a TOML file for `msgspec.convert`: reads its units, and explains wrong words.
+
+msgspec refuses an unknown key or choice without naming the valid ones.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from msgspec import inspect
+
+from cluster.suggestions import choices
+from wal.quantities import read_quantity, read_whole, unit_in_name
+
+
+def prepared(table: dict[str, Any], struct: type) -> Any:
+    """Return the table with numbers in place of texts such as "4s". ValueError names the place."""
+    return _value(table, inspect.type_info(struct), "", "")
+
+
+def _value(value: Any, kind: inspect.Type, key: str, place: str) -> Any:
+    if isinstance(kind, inspect.UnionType):
+        return _value(value, kind.types[0], key, place)
+    if isinstance(kind, inspect.StructType) and isinstance(value, dict):
+        return _table(value, kind, place)
+    if isinstance(kind, inspect.VarTupleType):
+        if isinstance(kind.item_type, inspect.StructType) and isinstance(value, dict):
+            raise ValueError(f"[{key}] must be [[{key}]], with two brackets")
+        items = value if isinstance(value, list) else [value]
+        return [
+            _value(item, kind.item_type, key, f"{place} {number}")
+            for number, item in enumerate(items, 1)
+        ]
+    if not isinstance(value, str):
+        return value
+    if isinstance(kind, inspect.LiteralType) and value not in kind.values:
+        raise ValueError(f"{place}: there is no {value!r}{choices(value, map(str, kind.values))}")
+    unit = "s" if key == "at" else unit_in_name(key)
+    try:
+        if isinstance(kind, inspect.FloatType):
+            return float(read_quantity(value, unit))
+        return read_whole(value, unit) if isinstance(kind, inspect.IntType) else value
+    except ValueError as error:
+        raise ValueError(f"{place}: {error}") from None
+
+
+def _table(table: dict[str, Any], kind: inspect.StructType, place: str) -> dict[str, Any]:
+    kinds = {field.encode_name: field.type for field in kind.fields}
+    for key in table:
+        if key not in kinds:
+            where = f" in {place}" if place else ""
+            raise ValueError(f"unknown field {key}{where}{choices(key, kinds)}")
+    joint = " " if place[-1:].isdigit() else "." if place else ""
+    return {key: _value(v, kinds[key], key, f"{place}{joint}{key}") for key, v in table.items()}

@@ -1,0 +1,24 @@
+"""The words with which an error offers the valid choices, and the nearest one."""
+
+from __future__ import annotations
+
+import difflib
+from collections.abc import Iterable
+
+
+def nearest(word: str, valid: Iterable[str]) -> str | None:
+    """Return the choice that is spelt most like a word; None if none is close."""
+    near = difflib.get_close_matches(word[:64].lower(), list(valid), 1)
+    return near[0] if near else None
+
+
+def did_you_mean(word: str, valid: Iterable[str]) -> str:
+    """Return " (did you mean 'x'?)", or "" if no choice is close."""
+    near = nearest(word, valid)
+    return f" (did you mean {near!r}?)" if near else ""
+
+
+def choices(word: str, valid: Iterable[str]) -> str:
+    """Return the end of a message about a wrong word: the nearest choice, and then all of them."""
+    listed = list(valid)
+    return f"{did_you_mean(word, listed)}; valid are: {', '.join(listed)}"

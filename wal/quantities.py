@@ -1,0 +1,112 @@
+"""Reads times, sizes and counts as people write them: `2s`, `1m 30s`, `10 MiB`, `10MB`, `10k`.
+
+Options, settings, scenarios and log policies all use this parser. The caller names the unit in which it
+wants the value, and a number without a unit already has that one.
+"""
+
+from __future__ import annotations
+
+import re
+import reprlib
+from collections.abc import Mapping
+from fractions import Fraction
+from typing import Final, Literal, NamedTuple
+
+Unit = Literal[
+    "s", "ms", "us", "bytes", "KiB", "MiB", "MB", "bytes/s", "MB/s", "count", "count/s", "%"
+]  # fmt: skip
+
+TEXT_LENGTH_MAX: Final = 64
+_PART: Final = re.compile(r"([0-9]+(?:_[0-9]+)*(?:\.[0-9]*)?|\.[0-9]+)\s*([^\s0-9.]*)\s*")
+_BITS: Final = re.compile(r"[KMGT]i?b")
+"""`Mb` is megabits to some people and megabytes to others, so it is refused."""
+
+
+class _Kind(NamedTuple):
+    name: str
+    examples: str
+    factors: Mapping[str, int]
+
+
+def _factors(*rows: tuple[str, int]) -> dict[str, int]:
+    return {word: factor for words, factor in rows for word in words.split()}
+
+
+_TIME: Final = _Kind(
+    "time",
+    "500ms, 2s or 1m",
+    _factors(
+        ("us µs μs", 1),
+        ("ms msec", 10**3),
+        ("s sec secs second seconds", 10**6),
+        ("m min mins minute minutes", 60 * 10**6),
+        ("h hr hour hours", 3_600 * 10**6),
+        ("d day days", 86_400 * 10**6),
+    ),
+)
+_SIZE: Final = _Kind(
+    "size",
+    "512B, 64KiB or 10MB",
+    _factors(
+        ("b byte bytes", 1),
+        *((f"{letter} {letter}b", 1_000**power) for power, letter in enumerate("kmgt", 1)),
+        *((f"{letter}i {letter}ib", 1_024**power) for power, letter in enumerate("kmgt", 1)),
+    ),
+)
+_COUNT: Final = _Kind("number", "500, 10k or 2M", _factors(("k K", 10**3), ("M", 10**6), ("G", 10**9)))  # fmt: skip
+_PERCENT: Final = _Kind("percentage", "50 or 50%", {"%": 1})
+_KINDS: Final[Mapping[str, _Kind]] = {
+    **dict.fromkeys(("s", "ms", "us"), _TIME),
+    **dict.fromkeys(("bytes", "KiB", "MiB", "MB"), _SIZE),
+    "count": _COUNT,
+    "%": _PERCENT,
+}
+_UNITS_BY_WORD: Final[Mapping[str, Unit]] = {
+    "s": "s", "seconds": "s", "ms": "ms", "us": "us",
+    "bytes": "bytes", "kib": "KiB", "mib": "MiB", "mb": "MB", "rate": "count/s",
+}  # fmt: skip
+
+
+def unit_in_name(name: str) -> Unit:
+    """Return the unit that a name states: "ms" for `election_ms_min`. Without one it is a count."""
+    words = re.split(r"[-_]", name.lower())
+    if words[-3:] == ["mb", "per", "s"]:
+        return "MB/s"
+    return next((_UNITS_BY_WORD[word] for word in words if word in _UNITS_BY_WORD), "count")
+
+
+def is_unit(word: str) -> bool:
+    """Tell whether a word is a unit, as the `s` in `5 s`."""
+    return any(_factor(kind, word.removesuffix("/s")) for kind in _KINDS.values())
+
+
+def read_quantity(text: str, unit: Unit) -> Fraction:
+    """Return the exact value of a text in `unit`. ValueError shows how to write it."""
+    base = unit.removesuffix("/s")
+    kind = _KINDS[base]
+    rest = text.strip() if base == unit else text.strip().removesuffix("/s")
+    parts = _PART.findall(rest) if len(rest) <= TEXT_LENGTH_MAX else []
+    if parts and not _PART.sub("", rest):
+        if len(parts) == 1 and not parts[0][1]:
+            return Fraction(parts[0][0])
+        factors = [_factor(kind, word) for _, word in parts]
+        if all(factors) and (len(parts) == 1 or kind is _TIME):
+            total = sum(Fraction(n) * f for (n, _), f in zip(parts, factors, strict=True))
+            return Fraction(total, _factor(kind, base) or 1)
+    raise ValueError(f"{reprlib.repr(text)} is no {kind.name}; write it as {kind.examples}")
+
+
+def read_whole(text: str, unit: Unit) -> int:
+    """Return the value of a text in `unit`. A fraction is a ValueError: nothing is rounded."""
+    value = read_quantity(text, unit)
+    if value.denominator != 1:
+        of = "" if unit.startswith("count") else f" of {unit.replace('%', 'percent')}"
+        raise ValueError(f"{text!r} is not a whole number{of.replace('of s', 'of seconds')}")
+    return int(value)
+
+
+def _factor(kind: _Kind, word: str) -> int:
+    """Return 0 for a word that is no unit. Case matters only in counts, where `m` is not a million."""
+    if kind is _COUNT or _BITS.fullmatch(word):
+        return kind.factors.get(word, 0)
+    return kind.factors.get(word.lower(), 0)
