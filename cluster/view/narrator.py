@@ -12,11 +12,13 @@ of the cluster, as on the dashboard. Pure.
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Iterable, Iterator
 from typing import Final
 
 from cluster.view.frames import ClusterFrame, Event
 from cluster.view.signs import UNKNOWN, in_ascii, standings
+from wal.quantities import read_quantity
 
 SHOWN_MS: Final = 1_000
 """After this time a frame will no longer show the election, because the leader was killed or deposed
@@ -30,7 +32,9 @@ def clock_text(unix_ms: int, start_ms: int) -> str:
 
 
 def clock_ms(text: str) -> int | None:
-    """Parse the result of `clock_text`, in m:ss[.mmm] or seconds; None for anything else."""
+    """Parse the result of `clock_text`, in m:ss[.mmm] or seconds, or a time such as 65s; else None."""
+    with contextlib.suppress(ValueError):
+        return round(read_quantity(text, "s") * 1000)
     minutes, _, seconds = text.rpartition(":")
     try:
         return int((int(minutes or 0) * 60 + float(seconds)) * 1000)

@@ -112,7 +112,10 @@ def _given(options: Options, *wanted: str) -> dict[str, Any]:
 @_alterable
 @common
 def create(name: str, partitions: int, **options: Any) -> None:
-    """Create a log, and say what it promises. docs/explanation/dlog.md explains the choices."""
+    """Create a log, and say what it promises.
+
+    docs/explanation/dlog.md explains the choices.
+    """
     how = _given(options, "n", "w", "r", "copysets", "block", "scatter")
     for option, rule in (("block", "sticky"), ("scatter", "cidon")):
         if option in how and how.get("copysets") != rule:

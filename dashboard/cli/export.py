@@ -14,8 +14,7 @@ from typing import IO, TYPE_CHECKING, Any, Final
 import click
 
 from cluster.exits import CommandError, Exit
-from dashboard.cli import completers
-from dashboard.cli.recordings import RUN_HELP, open_recording
+from dashboard.cli.recordings import RUN_HELP, open_recording, run_argument
 from dashboard.cli.support import note, verb
 
 if TYPE_CHECKING:
@@ -34,7 +33,7 @@ PAST_MS: Final = 120_000
     "raftdeck export deck@1 --cast - --size 100x30 --idle-time-limit 2 > film.cast\n"
     "raftdeck export deck --jsonl frames.jsonl",
 )
-@click.argument("run", shell_complete=completers.clusters)
+@run_argument
 @click.option(
     "--jsonl",
     type=click.Path(path_type=Path),
@@ -128,7 +127,7 @@ def _rows_at(run: str, at: str | None, film: Film) -> tuple[Row, ...]:
 
     after_ms = None if at is None else clock_ms(at)
     if at is not None and after_ms is None:
-        raise CommandError(Exit.USAGE, f"--at {at!r}: write minutes:seconds, as 1:05.5")
+        raise CommandError(Exit.USAGE, f"--at {at!r}: write minutes:seconds, as 1:05.5, or 65s")
     with open_recording(run) as recording:
         span = recording.span()
         if span is None:

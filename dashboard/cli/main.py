@@ -11,86 +11,74 @@ import click
 from dashboard.cli.support import CONTEXT, LazyGroup, LazyVerb, State, run
 from dashboard.compat import modernise
 
+_SECTIONS: Final = {
+    "Everyday": {
+        "demo": LazyVerb("dashboard.cli.demo", "demo", "Break a cluster on purpose; show that it loses nothing."),
+        "up": LazyVerb("dashboard.cli.up", "up", "Start a cluster."),
+        "status": LazyVerb("dashboard.cli.status", "status", "Show every node, or wait for a state."),
+        "dash": LazyVerb("dashboard.cli.dash", "dash", "Open the dashboard of a running cluster."),
+        "kv": LazyVerb("dashboard.cli.kv", "kv", "Read and write keys."),
+        "logs": LazyVerb("dashboard.cli.logs", "logs", "Show the log files of nodes."),
+        "down": LazyVerb("dashboard.cli.up", "down", "Stop a cluster; its data stays."),
+        "ls": LazyVerb("dashboard.cli.stored", "ls", "List clusters."),
+        "rm": LazyVerb("dashboard.cli.stored", "rm", "Remove the data of stopped clusters."),
+    },
+    "Cause faults and change members": {
+        "node": LazyVerb("dashboard.cli.nodes", "node", "Kill, stop, start, add or replace nodes, or let one lead."),
+        "net": LazyVerb("dashboard.cli.faults", "net", "Cut or disturb the links between nodes."),
+        "disk": LazyVerb("dashboard.cli.faults", "disk", "Cause disk faults on nodes."),
+        "clock": LazyVerb("dashboard.cli.faults", "clock", "Make the clocks of nodes wrong."),
+        "file": LazyVerb("dashboard.cli.faults", "file", "Damage the files of nodes for a while."),
+        "faults": LazyVerb("dashboard.cli.faults", "faults", "Show the faults, and what they did."),
+        "leader": LazyVerb("dashboard.cli.leader", "leader", "Show the leader, and why it was elected."),
+    },
+    "Distributed logs and SQL": {
+        "dlog": LazyVerb("dashboard.cli.dlog", "dlog", "Write and read distributed logs."),
+        "sql": LazyVerb("dashboard.cli.analytics", "sql", "Query logs with SQL."),
+        "archive": LazyVerb("dashboard.cli.analytics", "archive_group", "Move the records of logs into Parquet files."),
+        "view": LazyVerb("dashboard.cli.analytics", "view_group", "Keep windows and joins of logs up to date."),
+    },
+    "Test and measure": {
+        "test": LazyVerb("dashboard.cli.scenarios", "test", "Run scenarios of faults, and judge them."),
+        "check": LazyVerb("dashboard.cli.check", "check", "Check a history of requests for consistency."),
+        "sim": LazyVerb("dashboard.cli.sim", "sim", "Run simulated clusters, one per seed."),
+        "load": LazyVerb("dashboard.cli.load", "load", "Write and read under load; measure the speed."),
+        "bench": LazyVerb("dashboard.cli.bench", "bench", "Measure the speed of raftdeck on this machine."),
+        "claims": LazyVerb("dashboard.cli.claims", "claims_command", "Show which claims of the source documents hold."),
+    },
+    "Learn, and look back": {
+        "lesson": LazyVerb("dashboard.cli.lesson", "lesson_command", "Take a course: predict, and then measure."),
+        "replay": LazyVerb("dashboard.cli.recordings", "replay", "Print the events of a recorded cluster."),
+        "runs": LazyVerb("dashboard.cli.recordings", "runs", "List, show and prune recordings."),
+        "mark": LazyVerb("dashboard.cli.recordings", "mark", "Add a note to a cluster's recording."),
+        "export": LazyVerb("dashboard.cli.export", "export", "Write a recording as JSON, a film or a picture."),
+    },
+    "Connect other tools": {
+        "endpoints": LazyVerb("dashboard.cli.etcd", "endpoints", "Print the addresses for etcd's or Kafka's clients."),
+        "metrics": LazyVerb("dashboard.cli.metrics", "metrics", "Print metrics in Prometheus's format."),
+        "serve": LazyVerb("dashboard.cli.serve", "serve", "Show the dashboard in a browser."),
+    },
+    "Back up, inspect and repair": {
+        "snapshot": LazyVerb("dashboard.cli.snapshot", "snapshot", "Save a cluster to a file, and restore it."),
+        "recover": LazyVerb("dashboard.cli.snapshot", "recover", "Go on with the few nodes that are left (unsafe)."),
+        "wal": LazyVerb("dashboard.cli.wal", "wal", "Print, check, convert or repair a log on disk."),
+        "ledger": LazyVerb("dashboard.cli.ledger", "ledger", "Prove what the ledger holds, or check it."),
+    },
+    "Set up and get help": {
+        "doctor": LazyVerb("dashboard.cli.doctor", "doctor", "Check whether this machine can run clusters."),
+        "config": LazyVerb("dashboard.cli.config", "config", "Show settings and where they come from."),
+        "completion": LazyVerb("dashboard.cli.completion", "completion", "Print the Tab completion for bash, zsh or fish."),
+        "bundle": LazyVerb("dashboard.cli.bundle", "bundle", "Write one archive for a bug report."),
+    },
+}  # fmt: skip
 VERBS: Final[dict[str, LazyVerb]] = {
-    "demo": LazyVerb(
-        "dashboard.cli.demo", "demo", "Break a cluster on purpose; show that it loses nothing."
-    ),
-    "lesson": LazyVerb(
-        "dashboard.cli.lesson", "lesson_command", "Take a course: predict, and then measure."
-    ),
-    "dash": LazyVerb("dashboard.cli.dash", "dash", "Open the dashboard of a running cluster."),
-    "up": LazyVerb("dashboard.cli.up", "up", "Start a cluster."),
-    "down": LazyVerb("dashboard.cli.up", "down", "Stop a cluster; its data stays."),
-    "ls": LazyVerb("dashboard.cli.stored", "ls", "List clusters."),
-    "rm": LazyVerb("dashboard.cli.stored", "rm", "Remove the data of stopped clusters."),
-    "status": LazyVerb("dashboard.cli.status", "status", "Show every node, or wait for a state."),
-    "node": LazyVerb(
-        "dashboard.cli.nodes", "node", "Kill, stop, start, add or replace nodes, or let one lead."
-    ),
-    "disk": LazyVerb("dashboard.cli.faults", "disk", "Cause disk faults on nodes."),
-    "net": LazyVerb("dashboard.cli.faults", "net", "Cut or disturb the links between nodes."),
-    "clock": LazyVerb("dashboard.cli.faults", "clock", "Make the clocks of nodes wrong."),
-    "file": LazyVerb("dashboard.cli.faults", "file", "Damage the files of nodes for a while."),
-    "faults": LazyVerb("dashboard.cli.faults", "faults", "Show the faults, and what they did."),
-    "test": LazyVerb("dashboard.cli.scenarios", "test", "Run scenarios of faults, and judge them."),
-    "leader": LazyVerb(
-        "dashboard.cli.leader", "leader", "Show the leader, and why it was elected."
-    ),
-    "kv": LazyVerb("dashboard.cli.kv", "kv", "Read and write keys."),
-    "dlog": LazyVerb("dashboard.cli.dlog", "dlog", "Write and read distributed logs."),
-    "sql": LazyVerb("dashboard.cli.analytics", "sql", "Query logs with SQL."),
-    "archive": LazyVerb(
-        "dashboard.cli.analytics", "archive_group", "Move the records of logs into Parquet files."
-    ),
-    "view": LazyVerb(
-        "dashboard.cli.analytics", "view_group", "Keep windows and joins of logs up to date."
-    ),
-    "endpoints": LazyVerb(
-        "dashboard.cli.etcd", "endpoints", "Print the addresses for etcd's or Kafka's clients."
-    ),
-    "serve": LazyVerb("dashboard.cli.serve", "serve", "Show the dashboard in a browser."),
-    "metrics": LazyVerb(
-        "dashboard.cli.metrics", "metrics", "Print metrics in Prometheus's format."
-    ),
-    "ledger": LazyVerb(
-        "dashboard.cli.ledger", "ledger", "Prove what the ledger holds, or check it."
-    ),
-    "snapshot": LazyVerb(
-        "dashboard.cli.snapshot", "snapshot", "Save a cluster to a file, and restore it."
-    ),
-    "recover": LazyVerb(
-        "dashboard.cli.snapshot", "recover", "Go on with the few nodes that are left (unsafe)."
-    ),
-    "load": LazyVerb("dashboard.cli.load", "load", "Write and read under load; measure the speed."),
-    "sim": LazyVerb("dashboard.cli.sim", "sim", "Run simulated clusters, one per seed."),
-    "bench": LazyVerb(
-        "dashboard.cli.bench", "bench", "Measure the speed of raftdeck on this machine."
-    ),
-    "claims": LazyVerb(
-        "dashboard.cli.claims", "claims_command", "Show which claims of the source documents hold."
-    ),
-    "check": LazyVerb(
-        "dashboard.cli.check", "check", "Check a history of requests for consistency."
-    ),
-    "logs": LazyVerb("dashboard.cli.logs", "logs", "Show the log files of nodes."),
-    "replay": LazyVerb(
-        "dashboard.cli.recordings", "replay", "Print the events of a recorded cluster."
-    ),
-    "export": LazyVerb(
-        "dashboard.cli.export", "export", "Write a recording as JSON, a film or a picture."
-    ),
-    "mark": LazyVerb("dashboard.cli.recordings", "mark", "Add a note to a cluster's recording."),
-    "runs": LazyVerb("dashboard.cli.recordings", "runs", "List, show and prune recordings."),
-    "wal": LazyVerb("dashboard.cli.wal", "wal", "Print, check, convert or repair a log on disk."),
-    "doctor": LazyVerb(
-        "dashboard.cli.doctor", "doctor", "Check whether this machine can run clusters."
-    ),
-    "config": LazyVerb("dashboard.cli.config", "config", "Show settings and where they come from."),
-    "bundle": LazyVerb("dashboard.cli.bundle", "bundle", "Write one archive for a bug report."),
-    "completion": LazyVerb(
-        "dashboard.cli.completion", "completion", "Print the Tab completion for bash, zsh or fish."
-    ),
+    name: found._replace(section=title)
+    for title, section in _SECTIONS.items()
+    for name, found in section.items()
 }
+_EPILOG: Final = """\b
+Times, sizes and counts take units: 2s, 10MiB, 10k.
+Every verb has --help, with examples. To begin: raftdeck demo"""
 
 
 def _version(ctx: click.Context, _: click.Parameter, value: bool) -> None:
@@ -101,7 +89,7 @@ def _version(ctx: click.Context, _: click.Parameter, value: bool) -> None:
         ctx.exit()
 
 
-@click.group("raftdeck", cls=LazyGroup, verbs=VERBS, context_settings=CONTEXT)
+@click.group("raftdeck", cls=LazyGroup, verbs=VERBS, context_settings=CONTEXT, epilog=_EPILOG)
 @click.option("--debug", is_flag=True, help="Print the traceback of an error.")
 @click.option(
     "--config",

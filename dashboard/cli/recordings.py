@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import functools
 import os
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from inspect import cleandoc
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -68,20 +69,17 @@ def find_place(run: str) -> tuple[Path, int | None]:
     )
 
 
-def _or_only_cluster(context: click.Context, _: click.Parameter, run: str | None) -> str | None:
-    if run is not None or context.resilient_parsing:
-        return run
-    state = context.find_object(State)
-    return (
-        os.environ.get("RAFTDECK_CLUSTER")
-        or (state and state.file_settings().get("cluster"))
-        or only_cluster()
-    )
+def run_argument(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Add RUN. Without it, the setting `cluster` counts, and then the only cluster."""
 
+    @functools.wraps(function)
+    def with_run(run: str | None, **options: Any) -> Any:
+        if run is None:
+            state = click.get_current_context().ensure_object(State)
+            run = os.environ.get("RAFTDECK_CLUSTER") or state.file_settings().get("cluster")
+        return function(run=only_cluster() if run is None else run, **options)
 
-run_argument = click.argument(
-    "run", required=False, callback=_or_only_cluster, shell_complete=completers.clusters
-)
+    return click.argument("run", required=False, shell_complete=completers.clusters)(with_run)
 
 
 def open_recording(run: str) -> Recording:

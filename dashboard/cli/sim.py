@@ -15,7 +15,7 @@ import click
 
 from cluster.exits import CommandError, Exit
 from cluster.sim.plan import DEFAULT_PROFILE, PROFILES, Plan, Profile, draw_plan
-from dashboard.cli.support import CONTEXT, json_option, note, on_option, print_json, verb
+from dashboard.cli.support import CONTEXT, LazyGroup, json_option, note, on_option, print_json, verb
 
 if TYPE_CHECKING:
     from cluster.sim.campaign import Campaign, SeedFailure
@@ -44,7 +44,11 @@ _STORY: Final = click.argument("story", metavar="SEED|FILE")
 
 
 @click.group(
-    "sim", context_settings=CONTEXT, epilog="\b\nExample:\n  raftdeck sim run --seeds 1000"
+    "sim",
+    cls=LazyGroup,
+    verbs={},
+    context_settings=CONTEXT,
+    epilog="\b\nExample:\n  raftdeck sim run --seeds 1000",
 )
 def sim() -> None:
     """Run clusters on a simulated network and simulated disks, with faults.

@@ -6,6 +6,7 @@ import pytest
 
 from cluster.actions import ACTIONS
 from cluster.chaos.scenario import parse_command
+from cluster.exits import CommandError
 from cluster.fault import MS, Fault, nodes_in
 from node.fault_rules import COUNTED_MAX, FaultRules, Rule, read_rules, write_rules
 from node.lanes.faulty import HELD_BYTES_MAX, FaultyLinks
@@ -58,6 +59,13 @@ class Wire:
 
 def test_there_are_at_least_38_kinds_of_faults_that_can_end_by_themselves():
     assert sum("for_ms" in action.options for action in ACTIONS) >= 38
+
+
+def test_a_partition_may_name_both_sides_and_the_rest_is_a_third():
+    assert reached("net partition n1,n2 n3,n4,n5") == reached("net partition n1,n2")
+    assert list(reached("net partition n1 n2,n3").values()) == [{1}, {2, 3}, {2, 3}, {4, 5}, {4, 5}]
+    with pytest.raises(CommandError, match="n2 cannot be on both sides"):
+        reached("net partition n1,n2 n2,n3")
 
 
 def test_each_shape_cuts_its_links():

@@ -9,7 +9,7 @@ from xml.etree import ElementTree
 import pytest
 
 from cluster.actions import ACTIONS
-from cluster.chaos.scenario import as_toml, load, names, parse_command
+from cluster.chaos.scenario import as_toml, load, names, parse_command, warnings
 from cluster.exits import CommandError
 from cluster.sim.scenario import simulate_scenario
 from dashboard.cli.main import main
@@ -60,6 +60,22 @@ def test_the_example_of_each_fault_parses_and_that_of_the_guide_passes(tmp_path)
         ('[[step]]\ndo = "disk at n1"', "needs POINT and ACTION"),
         ('[[step]]\nexpect = "joy"', "valid are writes"),
         ("[[step]]\nat = 3", "not between 0 and 2"),
+        ("[[steps]]\nat = 1", "unknown field steps .did you mean 'step'.*valid are: title, name"),
+        ("[step]\nat = 1", r"must be \[\[step\]\]"),
+        (
+            'workload.kind = "registers"',
+            "workload.kind: .*did you mean 'register'.*valid are: bank, cas",
+        ),
+        ('[[step]]\nat = "1 MB"', "step 1 at: '1 MB' is no time"),
+        ('[[step]]\ndo = "kill n1"', "step 1: .*did you mean 'node kill'.*begins with: node"),
+        (
+            '[[step]]\ndo = "node kill leadr"',
+            "step 1: .*did you mean 'leader'.*valid are: n3, leader",
+        ),
+        (
+            '[[step]]\ndo = "node kill n1"\nname = "minority"',
+            "step 1: name = 'minority': this is a selector",
+        ),
         ("workload.rate = nan", "workload.rate"),
         ('cluster.groups = 2\nworkload.kind = "bank"', "needs one group"),
     ],
@@ -67,6 +83,28 @@ def test_the_example_of_each_fault_parses_and_that_of_the_guide_passes(tmp_path)
 def test_a_wrong_file_is_refused_with_the_place(tmp_path, text, words):
     with pytest.raises(CommandError, match=f"mine.toml: .*{words}"):
         load(written(tmp_path, text))
+
+
+def test_a_scenario_takes_units_and_the_spellings_of_the_command_line(tmp_path):
+    text = """workload = {rate = "1k", value_bytes = "1 KiB"}
+        cluster.election_ms = "0.2s"
+        cluster.segment_kib = "2MiB"
+        step = [{at = "500ms", do = "net partition N1,N2 n3 --seconds 1 s"}]"""
+    found = load(written(tmp_path, text))
+    assert (found.workload.rate, found.workload.value_bytes) == (1_000, (1_024,))
+    assert (found.cluster.election_ms, found.cluster.segment_kib) == (200, 2_048)
+    (step,) = found.lasting(4).step
+    assert (step.at, step.do) == (1, "net partition N1,N2 --peer n3 --for 2s")
+
+
+def test_a_fault_that_outlasts_its_scenario_gets_a_warning(tmp_path, capfd):
+    path = written(tmp_path, '[[step]]\nat = 1\ndo = "net isolate n1 --for 5s"')
+    main(["test", str(path), "--simulated", "--out", str(tmp_path)])
+    assert (
+        "step 1: the fault would last until 6 s, but the scenario ends at 2 s"
+        in capfd.readouterr().err
+    )
+    assert [text for name in names() for text in warnings(load(name))] == []
 
 
 def test_a_longer_run_stretches_the_steps_and_draws_more_of_a_mix(tmp_path):

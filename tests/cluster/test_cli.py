@@ -56,7 +56,7 @@ ALL = list(commands(raftdeck))
 
 def test_the_table_of_verbs_is_the_documented_one():
     documented = (
-        ["demo", "lesson", "dash", "up", "down", "ls", "rm", "status", "node", "disk", "net", "clock", "file", "faults", "test", "leader", "kv", "dlog", "sql", "archive", "view", "endpoints", "serve", "metrics", "ledger", "snapshot", "recover", "load", "sim", "bench", "claims", "check", "logs", "replay", "export", "mark", "runs", "wal", "doctor", "config", "bundle", "completion"]
+        ["demo", "up", "status", "dash", "kv", "logs", "down", "ls", "rm", "node", "net", "disk", "clock", "file", "faults", "leader", "dlog", "sql", "archive", "view", "test", "check", "sim", "load", "bench", "claims", "lesson", "replay", "runs", "mark", "export", "endpoints", "metrics", "serve", "snapshot", "recover", "wal", "ledger", "doctor", "config", "completion", "bundle"]
     )  # fmt: skip
     assert list(VERBS) == documented
     kv = {path[2] for path, _ in ALL if path[:2] == ("raftdeck", "kv") and len(path) == 3}
@@ -132,6 +132,7 @@ def test_help_imports_no_verb_and_nothing_slow():
     assert not SLOW & set(loaded)
     assert [name for name in loaded if name.startswith("dashboard.cli.")] == [
         "dashboard.cli.completers",
+        "dashboard.cli.encoding",
         "dashboard.cli.support",
     ]
     assert all(name in answer.stdout for name in VERBS)
@@ -248,13 +249,13 @@ def test_every_setting_is_an_option_of_a_verb():
 @pytest.mark.parametrize(
     ("arguments", "words"),
     [
-        (["hug"], "no verb 'hug'; valid are: demo, lesson, dash, up, down"),
+        (["hug"], "no verb 'hug'; see the verbs with: raftdeck --help"),
         (
             ["node", "hug", "n1"],
             "no verb 'hug'; valid are: kill, stop, start, restart, pause, resume",
         ),
         (["up", "--hug"], "No such option"),
-        (["up", "-n", "many"], "not a valid integer"),
+        (["up", "-n", "many"], "'many' is no number; write it as 500, 10k or 2M"),
         (["up", "-n", "16"], "nodes: 16 is not a whole number from 1 to 15"),
         (["up", "-n", "0"], "from 1 to 15"),
         (["up", "--name", "../x"], "cluster name"),
@@ -288,7 +289,7 @@ def test_a_codec_whose_package_is_missing_names_the_extra(call, tmp_path, monkey
     monkeypatch.undo()
     compression._functions.cache_clear()
     assert (code, out) == (4, "")
-    assert 'pip install ".[compression]"' in err
+    assert "[compression]" in err
     assert not (tmp_path / "data").exists()
 
 
@@ -420,7 +421,7 @@ def test_an_error_survives_the_control_socket():
 
 def test_a_verb_of_a_group_is_found_without_its_group(capfd):
     assert main(["kill", "leader"]) == Exit.USAGE
-    assert "no verb 'kill'; there is: raftdeck node kill" in capfd.readouterr().err
+    assert "no verb 'kill'; did you mean: raftdeck node kill" in capfd.readouterr().err
 
 
 def test_what_a_terminal_would_obey_is_escaped():

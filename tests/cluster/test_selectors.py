@@ -16,6 +16,7 @@ def picked(text, frame, **extra):
     [
         ("n3", (3,)),
         ("3", (3,)),
+        ("N3", (3,)),
         ("leader", (1,)),
         ("leader:0", (1,)),
         ("followers", (2, 3, 4, 5)),
@@ -54,7 +55,7 @@ def test_majority_and_minority_part_every_cluster(make_frame, make_node):
             assert set(large) | set(picked("minority", frame)) == set(range(1, count + 1))
 
 
-@pytest.mark.parametrize("text", ["n9", "0", "leeder", "", "n3,", "leader:1", "n3;n4", "N3", "-1"])
+@pytest.mark.parametrize("text", ["n9", "0", "leeder", "", "n3,", "leader:1", "n3;n4", "-1"])
 def test_an_unknown_selector_names_the_valid_ones(healthy_frame, text):
     with pytest.raises(CommandError, match="valid are: n1, n2, n3, n4, n5, leader") as caught:
         select(text, healthy_frame)
