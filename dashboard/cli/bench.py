@@ -377,7 +377,7 @@ def peers_command(
 ) -> int:
     """Run eight scenarios on raftdeck, etcd and PySyncObj, with the same workload and judges.
 
-    This takes ten minutes, and needs: needs the extra `peers`
+    This takes ten minutes, and needs the extra `peers`.
     """
     from cluster.bench.peers.chaos import SCENARIOS, compare, table
 
