@@ -13,7 +13,7 @@ import msgpack
 import zmq
 
 from cluster.closing import Closing
-from cluster.exits import CommandError, Exit
+from cluster.exits import CommandError, NoClusterError, UnfitEnvironmentError, UsageError
 from cluster.paths import FileLock, control_path, frames_path
 from cluster.view.frames import ClusterFrame, FrameError
 from node.config import lane_path
@@ -60,14 +60,14 @@ class Control(Closing):
         try:
             request = encode_request(self._number, verb, args)
         except (OverflowError, TypeError, ValueError) as error:
-            raise CommandError(Exit.USAGE, f"{verb}: an argument cannot be sent: {error}") from None
+            raise UsageError(f"{verb}: an argument cannot be sent: {error}") from None
         self._socket.send(request)
         while True:
             self._wait(zmq.POLLIN, deadline, verb)
             try:
                 reply = decode_reply(self._socket.recv())
             except Malformed as error:
-                raise CommandError(Exit.UNFIT, f"supervisor of {self._name}: {error}") from None
+                raise UnfitEnvironmentError(f"supervisor of {self._name}: {error}") from None
             if reply.number == self._number:
                 break  # others are late answers to requests that timed out here
         if not reply.ok:
@@ -91,18 +91,15 @@ class Control(Closing):
                 # The last answer may have arrived between the two checks.
                 if self._socket.poll(LAST_WORDS_MS, flag):
                     return
-                raise CommandError(
-                    Exit.NO_CLUSTER, f"{self._name}: its supervisor is gone; see: raftdeck ls"
-                )
+                raise NoClusterError(f"{self._name}: its supervisor is gone; see: raftdeck ls")
             if remaining <= 0 and shut_path(control_path(self._run_dir)).exists():
-                raise CommandError(
-                    Exit.UNFIT,
+                raise UnfitEnvironmentError(
                     f"{self._name}: too many connections to its supervisor are open; end some programs"
                     " that watch or steer it",
                 )
             if remaining <= 0:
-                raise CommandError(
-                    Exit.UNFIT, f"{self._name}: {self._to} did not answer {verb!r} in time"
+                raise UnfitEnvironmentError(
+                    f"{self._name}: {self._to} did not answer {verb!r} in time"
                 )
 
 
@@ -140,8 +137,7 @@ class FrameStream:
 def _refuse_fork(made_by: int) -> None:
     """Raise `CommandError` in a forked child, because ZeroMQ's threads exist only in the parent."""
     if os.getpid() != made_by:
-        raise CommandError(
-            Exit.UNFIT,
+        raise UnfitEnvironmentError(
             "this process was forked and has no connection to the cluster; make one of its own:"
             " LocalCluster.attach",
         )

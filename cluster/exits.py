@@ -1,4 +1,7 @@
-"""The exit codes of `raftdeck`, and the error that carries one."""
+"""The errors of operations on a cluster, and the exit code that `raftdeck` has for each.
+
+A library raises and catches the subclasses of `CommandError`. Only a command line reads `exit_code`.
+"""
 
 from __future__ import annotations
 
@@ -23,11 +26,17 @@ class Exit(IntEnum):
 
 
 class CommandError(Exception):
-    """An operation that failed. The text says what, where, and what to do next."""
+    """An operation that failed. The text says what, where, and what to do next.
+
+    As `OSError` does for an errno, `CommandError(code, text)` gives the subclass for that code. So an error
+    keeps its type when it comes from a supervisor or from a node's exit.
+    """
 
     def __init__(self, exit_code: Exit, text: str) -> None:
         super().__init__(text)
         self.exit_code = exit_code
+        if type(self) is CommandError:
+            self.__class__ = _BY_EXIT.get(exit_code, CommandError)
 
     def encode(self) -> dict[str, Any]:
         """Return the error as the payload of a refused control request."""
@@ -43,6 +52,68 @@ class CommandError(Exception):
         known = members.get(code, Exit.FAILED) if type(code) is int else Exit.FAILED
         return cls(known, str(payload.get("text")))
 
+
+class _TypedError(CommandError):
+    """An error whose class decides the exit code."""
+
+    def __init__(self, text: str) -> None:
+        super().__init__(self.exit_code, text)
+
+
+class OperationFailedError(_TypedError):
+    """The operation was tried and failed, or what it checked does not hold."""
+
+    exit_code = Exit.FAILED
+
+
+class UsageError(_TypedError):
+    """An argument, a setting or a file that the caller gave is wrong."""
+
+    exit_code = Exit.USAGE
+
+
+class InconclusiveError(_TypedError):
+    """There is not enough evidence for an answer; for example, nothing was recorded."""
+
+    exit_code = Exit.UNKNOWN
+
+
+class UnfitEnvironmentError(_TypedError):
+    """The machine or the installation cannot do this: a port is in use, or a process does not answer."""
+
+    exit_code = Exit.UNFIT
+
+
+class MissingExtraError(UnfitEnvironmentError):
+    """An optional dependency is not installed. The text has the command that installs it."""
+
+
+class NoClusterError(_TypedError):
+    """There is no such cluster, or it has ended."""
+
+    exit_code = Exit.NO_CLUSTER
+
+
+class UnavailableError(_TypedError):
+    """Too few nodes are available for the operation, or would be after it."""
+
+    exit_code = Exit.NO_QUORUM
+
+
+class WaitTimeoutError(_TypedError):
+    """A condition did not hold in time. This says nothing about the quorum."""
+
+    exit_code = Exit.NO_QUORUM
+
+
+_BY_EXIT: Final[Mapping[Exit, type[CommandError]]] = {
+    Exit.FAILED: OperationFailedError,
+    Exit.USAGE: UsageError,
+    Exit.UNKNOWN: InconclusiveError,
+    Exit.UNFIT: UnfitEnvironmentError,
+    Exit.NO_CLUSTER: NoClusterError,
+    Exit.NO_QUORUM: UnavailableError,
+}
 
 _OF_NODE: Final[Mapping[int, Exit]] = {
     NodeExit.CLEAN: Exit.HELD,

@@ -33,7 +33,15 @@ import msgspec
 from cluster.actions import ActionResult
 from cluster.compat import OldNodeVerbs
 from cluster.control import REQUEST_TIMEOUT_S, Control, FrameStream
-from cluster.exits import CommandError, Exit, exit_of_node
+from cluster.exits import (
+    CommandError,
+    NoClusterError,
+    OperationFailedError,
+    UnfitEnvironmentError,
+    UsageError,
+    WaitTimeoutError,
+    exit_of_node,
+)
 from cluster.gateway.endpoints import HOST, WHOLE_CLUSTER, Api, Published
 from cluster.paths import (
     FileLock,
@@ -51,7 +59,7 @@ from cluster.pidfd import pidfd_open, pidfd_send_signal
 from cluster.spec import KEEPERS_S, SPEC_FILE, ClusterSpec, load_spec, require_extra
 from cluster.stored import how_to_begin
 from cluster.supervisor.processes import NodeProgram, module_environment
-from cluster.verbs import DiskVerbs, Verbs
+from cluster.typed_verbs import ClockVerbs, DiskVerbs, FileVerbs, NetVerbs, NodeVerbs
 from cluster.view.conditions import parse_conditions
 from cluster.view.frames import ClusterFrame, Event, FaultTruth, NodeFrame, ProcessState
 from node.config import DISK_ENGINES, lane_endpoint
@@ -76,7 +84,7 @@ _DAMAGED: Final = (NodeExit.CORRUPT_LOG, NodeExit.DATA_DIR_UNUSABLE, None)
 def find_run_dir(where: str | None) -> Path:
     """Find the cluster for `--cluster`: a name, a data directory, or None for the only running one.
 
-    `CommandError` (no such cluster) names the running ones.
+    `NoClusterError` names the running ones.
     """
     running = [run for run in list_runs() if run.alive]
     listing = ", ".join(run.name for run in running) or "none"
@@ -85,21 +93,20 @@ def find_run_dir(where: str | None) -> Path:
             return running[0].path
         problem = "several clusters are running" if running else "no cluster is running"
         remedy = f"choose one of {listing} with --cluster" if running else how_to_begin()
-        raise CommandError(Exit.NO_CLUSTER, f"{problem}; {remedy}")
+        raise NoClusterError(f"{problem}; {remedy}")
     if names_directory(where):
         holder = holder_of_data(Path(where))
         if holder is not None:
             run_dir = Path(holder.run_dir)
             if FileLock.is_held(run_dir) and FileLock.read_holder(run_dir) in (None, holder):
                 return run_dir
-            raise CommandError(
-                Exit.UNFIT,
+            raise UnfitEnvironmentError(
                 f"{holder} runs, but its run directory {run_dir} was removed;"
                 f" end it with: {how_to_end(holder)}",
             )
     elif any(run.name == where for run in running):
         return run_dir_of(where)
-    raise CommandError(Exit.NO_CLUSTER, f"no running cluster {where!r}; running: {listing}")
+    raise NoClusterError(f"no running cluster {where!r}; running: {listing}")
 
 
 def names_directory(where: str) -> bool:
@@ -134,9 +141,9 @@ def _end(pidfd: int, name: str) -> None:
     try:
         pidfd_send_signal(pidfd, signal.SIGTERM)
     except ProcessLookupError:
-        raise CommandError(Exit.NO_CLUSTER, f"{name} is down already") from None
+        raise NoClusterError(f"{name} is down already") from None
     if not select.select([pidfd], [], [], DOWN_TIMEOUT_S)[0]:
-        raise CommandError(Exit.UNFIT, f"{name} does not end")
+        raise UnfitEnvironmentError(f"{name} does not end")
 
 
 class LocalCluster(OldNodeVerbs):
@@ -149,9 +156,11 @@ class LocalCluster(OldNodeVerbs):
         self._step = ""
         self.seeds: Random | None = None
         """If it is set, it gives a seed to every verb that has none."""
-        self.node, self.disk = Verbs("node", self.act), DiskVerbs("disk", self.act)
-        self.net, self.clock = Verbs("net", self.act), Verbs("clock", self.act)
-        self.file = Verbs("file", self.act)
+        self.node = NodeVerbs("node", self.act)
+        self.disk = DiskVerbs("disk", self.act)
+        self.net = NetVerbs("net", self.act)
+        self.clock = ClockVerbs("clock", self.act)
+        self.file = FileVerbs("file", self.act)
         with contextlib.ExitStack() as opening:
             self._control = opening.enter_context(Control(run_dir))
             self.supervisor_pid: int = self._control.request("hello")["pid"]
@@ -257,7 +266,7 @@ class LocalCluster(OldNodeVerbs):
         timeout_s: float = READY_TIMEOUT_S,
         what: str = "",
     ) -> ClusterFrame:
-        """Return the first frame that meets a condition. `CommandError` (no quorum) after the timeout.
+        """Return the first frame that meets a condition. Raises `WaitTimeoutError` after the timeout.
 
         The condition may be a text as for `status --wait`: "healthy=all".
         """
@@ -268,7 +277,7 @@ class LocalCluster(OldNodeVerbs):
             if time.monotonic() > deadline:
                 missing = getattr(condition, "missing", None)
                 why = missing(frame) if missing else what or "the condition does not hold"
-                raise CommandError(Exit.NO_QUORUM, f"not within {timeout_s:g} s: {why}")
+                raise WaitTimeoutError(f"not within {timeout_s:g} s: {why}")
             time.sleep(LOOK_S)
         return frame
 
@@ -277,7 +286,7 @@ class LocalCluster(OldNodeVerbs):
     ) -> ClusterFrame:  # fmt: skip
         """Wait until every node answers and knows the leader of every group.
 
-        If a node ends before that, its error and exit code are raised. With `most`, this happens only if
+        If a node ends before that, its error is raised. With `most`, this happens only if
         too few nodes remain to elect a leader.
         """
 
@@ -377,13 +386,13 @@ class LocalCluster(OldNodeVerbs):
         """Return "HOST:PORT" of an API for each node. Raises `CommandError`."""
         if api not in self.spec.apis:
             text = f"cluster {self.spec.name} does not serve {api}'s API; stop it, and start it with --{api}"
-            raise CommandError(Exit.USAGE, text)
+            raise UsageError(text)
 
         def has_ports(frame: ClusterFrame) -> bool:
             published = Published.read(self.run_dir, api)
             if published.problem:
-                raise CommandError(
-                    Exit.UNFIT, f"{published.problem}; choose another --{api}-port, or 0"
+                raise UnfitEnvironmentError(
+                    f"{published.problem}; choose another --{api}-port, or 0"
                 )
             return published.ports.keys() == {part.node for part in frame.nodes}
 
@@ -401,9 +410,7 @@ class LocalCluster(OldNodeVerbs):
         def has_port(_: ClusterFrame) -> bool:
             published = Published.read(self.run_dir, "metrics")
             if published.problem:
-                raise CommandError(
-                    Exit.UNFIT, f"{published.problem}; choose another --metrics, or 0"
-                )
+                raise UnfitEnvironmentError(f"{published.problem}; choose another --metrics, or 0")
             return bool(published.ports)
 
         self.wait_for(has_port, timeout_s, "the exporter has not started; see supervisor.log")
@@ -422,11 +429,11 @@ def node_error(part: NodeFrame) -> CommandError:
     """Say why a node does not run: how it ended, and its last output."""
     process = part.process
     if process.state is ProcessState.CRASHED and process.exit_code is process.signal is None:
-        return CommandError(Exit.UNFIT, process.last_log[-1])
+        return UnfitEnvironmentError(process.last_log[-1])
     how = f"signal {process.signal}" if process.signal else f"exit {process.exit_code}"
     words = process.last_log[-1] if process.last_log else "no output"
     if process.state is not ProcessState.CRASHED:
-        return CommandError(Exit.FAILED, f"n{part.node} was {process.state.value} meanwhile")
+        return OperationFailedError(f"n{part.node} was {process.state.value} meanwhile")
     return CommandError(exit_of_node(process.exit_code), f"n{part.node} ended with {how}: {words}")
 
 
@@ -507,7 +514,7 @@ def _await_report(process: subprocess.Popen[bytes], spec: ClusterSpec, report: i
     process.stderr.close()
     process.wait()
     last = words.splitlines()[-1] if words else "it said nothing"
-    raise CommandError(Exit.UNFIT, f"the supervisor did not start: {last}; see: raftdeck doctor")
+    raise UnfitEnvironmentError(f"the supervisor did not start: {last}; see: raftdeck doctor")
 
 
 def _forget_child(process: subprocess.Popen[bytes]) -> None:

@@ -32,7 +32,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Final
 
-from cluster.exits import CommandError, Exit
+from cluster.exits import UnfitEnvironmentError, UsageError
 from node.config import LANES, lane_path
 
 SOCKET_PATH_BYTES_MAX: Final = 107
@@ -51,8 +51,7 @@ _NAME = re.compile(r"[a-z0-9][a-z0-9_-]{0,31}")
 def check_name(name: str) -> str:
     """Return a cluster name that can be a part of a path. Otherwise refuse it (usage)."""
     if not _NAME.fullmatch(name):
-        raise CommandError(
-            Exit.USAGE,
+        raise UsageError(
             f"cluster name {name!r}: use 1 to 32 of a-z, 0-9, '-' and '_',"
             " beginning with a letter or digit",
         )
@@ -103,8 +102,7 @@ def check_socket_paths(run_dir: Path, nodes: int) -> None:
     longest = max(paths, key=lambda path: len(os.fsencode(path)))
     length = len(os.fsencode(longest))
     if length > SOCKET_PATH_BYTES_MAX:
-        raise CommandError(
-            Exit.UNFIT,
+        raise UnfitEnvironmentError(
             f"socket path {longest}: {length} bytes, {SOCKET_PATH_BYTES_MAX} are possible;"
             " use a shorter --name, or set XDG_RUNTIME_DIR or TMPDIR to a shorter directory",
         )
@@ -118,7 +116,7 @@ def make_private(directory: Path) -> None:
         except FileExistsError:
             raise
         except OSError as error:
-            raise CommandError(Exit.UNFIT, f"{directory}: {error.strerror}") from None
+            raise UnfitEnvironmentError(f"{directory}: {error.strerror}") from None
     found = directory.lstat()
     problem = None
     if not stat.S_ISDIR(found.st_mode):
@@ -128,8 +126,8 @@ def make_private(directory: Path) -> None:
     elif found.st_mode & 0o077:
         problem = f"is open to others (mode {stat.S_IMODE(found.st_mode):04o}, 0700 is needed)"
     if problem:
-        raise CommandError(
-            Exit.UNFIT, f"run directory {directory} {problem}; remove it, or set XDG_RUNTIME_DIR"
+        raise UnfitEnvironmentError(
+            f"run directory {directory} {problem}; remove it, or set XDG_RUNTIME_DIR"
         )
 
 

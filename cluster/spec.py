@@ -24,11 +24,12 @@ from pathlib import Path
 from typing import Any, Final
 
 from cluster.compat import takes_old_spec_order
-from cluster.exits import CommandError, Exit
+from cluster.exits import CommandError, MissingExtraError, UnfitEnvironmentError, UsageError
 from cluster.gateway.endpoints import APIS, HOST, Api
 from cluster.paths import check_name
 from node.config import NODES_MAX, ConfigError, EntryOption, NodeConfig, NodeSettings, policy_from
 from node.identity import write_atomically
+from wal.extras import install_hint
 
 KEEPERS_S: Final = 80.0
 """A node on Ray gets this much longer to start, because its keeper needs a new process of Ray. On a busy host that has
@@ -86,7 +87,7 @@ class ClusterSpec(NodeSettings):
     )
 
     def __post_init__(self) -> None:
-        """Check every field. The first wrong one raises `CommandError` (usage)."""
+        """Check every field. The first wrong one raises `UsageError`."""
         check_name(self.name)
         _require("nodes", self.nodes, 1, NODES_MAX)
         _require("stop_timeout_ms", self.stop_timeout_ms, 1, STOP_TIMEOUT_MS_MAX)
@@ -106,11 +107,11 @@ class ClusterSpec(NodeSettings):
             str(self.data_dir).encode()
         except UnicodeEncodeError:
             text = f"data directory {str(self.data_dir)!r}: a name holds bytes that are no text"
-            raise CommandError(Exit.USAGE, f"{text}; use another directory") from None
+            raise UsageError(f"{text}; use another directory") from None
         try:
             self.node_config(1, Path("/"))
         except ConfigError as error:
-            raise CommandError(Exit.USAGE, str(error)) from None
+            raise UsageError(str(error)) from None
 
     @property
     def node_ids(self) -> tuple[int, ...]:
@@ -132,14 +133,14 @@ class ClusterSpec(NodeSettings):
         """Host and port of `metrics`. Port 0 is any free port."""
         found = _ADDRESS.fullmatch(self.metrics)
         if found is None:
-            raise CommandError(Exit.USAGE, f"metrics: {self.metrics!r} is not PORT or HOST:PORT")
+            raise UsageError(f"metrics: {self.metrics!r} is not PORT or HOST:PORT")
         return found[1] or HOST, int(found[2])
 
     def require_local(self, what: str) -> None:
-        """Raise `CommandError` (usage) if the files of the nodes are on other hosts."""
+        """Raise `UsageError` if the files of the nodes are on other hosts."""
         if self.on:
             text = f"{what} needs the files of the nodes, and these are on the hosts of Ray; see docs/how-to/hosts.md"
-            raise CommandError(Exit.USAGE, text)
+            raise UsageError(text)
 
     def node_dir(self, node: int) -> Path:
         """Return a node's own data directory."""
@@ -173,33 +174,28 @@ class ClusterSpec(NodeSettings):
             document = json.loads(text)
             version = document.pop("format")
             if type(version) is int and version > SPEC_FORMAT:
-                raise CommandError(
-                    Exit.UNFIT,
+                raise UnfitEnvironmentError(
                     f"format {version} is newer than {SPEC_FORMAT}, the newest this version reads;"
                     " update raftdeck",
                 )
             return cls(data_dir=data_dir, **_typed(document))
         except ConfigError as error:
-            raise CommandError(Exit.USAGE, str(error)) from None
+            raise UsageError(str(error)) from None
         except (ValueError, TypeError, KeyError, AttributeError, RecursionError) as error:
-            raise CommandError(Exit.USAGE, f"not a cluster's description: {error!r}") from None
+            raise UsageError(f"not a cluster's description: {error!r}") from None
 
 
 def check_on(on: object) -> None:
-    """Raise `CommandError` (usage) unless this is a value for `--on`."""
+    """Raise `UsageError` unless this is a value for `--on`."""
     if not isinstance(on, str) or not re.fullmatch(r"ray(://[\w.-]+:[0-9]{1,5})?", on):
         text = f"--on {on!r}: valid are `ray`, and `ray://HOST:10001` for the port of Ray's client server"
-        raise CommandError(Exit.USAGE, text)
+        raise UsageError(text)
 
 
 def require_extra(extra: str, module: str) -> None:
-    """Raise `CommandError` (unfit) unless a module of one of raftdeck's extras is installed."""
+    """Raise `MissingExtraError` unless a module of one of raftdeck's extras is installed."""
     if find_spec(module) is None:
-        text = (
-            f"{module} is missing; in raftdeck's directory, run: pip install '.[{extra}]'"
-            f" (if you use pipx: pipx install --force '.[{extra}]')"
-        )
-        raise CommandError(Exit.UNFIT, text)
+        raise MissingExtraError(f"{module} is missing; {install_hint(extra)}")
 
 
 def load_spec(data_dir: Path) -> ClusterSpec | None:
@@ -211,7 +207,7 @@ def load_spec(data_dir: Path) -> ClusterSpec | None:
     except (FileNotFoundError, NotADirectoryError):
         return None
     except OSError as error:
-        raise CommandError(Exit.UNFIT, f"{path}: {error.strerror}") from None
+        raise UnfitEnvironmentError(f"{path}: {error.strerror}") from None
     try:
         return ClusterSpec.from_json(text, data_dir)
     except CommandError as error:
@@ -228,8 +224,7 @@ def prepare_data_dir(spec: ClusterSpec) -> ClusterSpec:
     if found is None:
         names = {path.name for path in spec.data_dir.iterdir()} - _OWN_FILES
         if others := sorted(name for name in names if not _LEFTOVER.fullmatch(name)):
-            raise CommandError(
-                Exit.USAGE,
+            raise UsageError(
                 f"data directory {spec.data_dir}: holds {others[0]!r} and no {SPEC_FILE};"
                 " give --data an empty directory, or one that raftdeck made",
             )
@@ -240,13 +235,10 @@ def prepare_data_dir(spec: ClusterSpec) -> ClusterSpec:
                 if found.on
                 else "this machine; leave out --on"
             )
-            raise CommandError(
-                Exit.USAGE, f"data directory {spec.data_dir}: its nodes are on {where}"
-            )
+            raise UsageError(f"data directory {spec.data_dir}: its nodes are on {where}")
         for name in _FIXED:
             if (there := getattr(found, name)) != getattr(spec, name):
-                raise CommandError(
-                    Exit.USAGE,
+                raise UsageError(
                     f"data directory {spec.data_dir}: holds a cluster with {name} = {there},"
                     f" not {getattr(spec, name)}; go on with {name} = {there}, or use another"
                     " directory, or remove this cluster with: raftdeck rm"
@@ -265,7 +257,7 @@ def prepare_data_dir(spec: ClusterSpec) -> ClusterSpec:
 def _typed(document: dict[str, Any]) -> dict[str, Any]:
     known = {spec.name for spec in fields(ClusterSpec)} - {"data_dir"} - _IGNORED
     if unknown := sorted(document.keys() - known - _IGNORED):
-        raise CommandError(Exit.USAGE, f"unknown key {unknown[0]!r}")
+        raise UsageError(f"unknown key {unknown[0]!r}")
     for name in ("power_loss", "is_scratch", "archive", "telemetry", *APIS):
         if type(document.get(name, False)) is not bool:
             raise ValueError(f"{name} is true or false")
@@ -282,12 +274,10 @@ def _typed(document: dict[str, Any]) -> dict[str, Any]:
 
 def _node_numbers(name: str, value: object) -> tuple[int, ...]:
     if not isinstance(value, list) or not all(type(node) is int and node > 0 for node in value):
-        raise CommandError(Exit.USAGE, f"{name}: a list of node numbers is needed")
+        raise UsageError(f"{name}: a list of node numbers is needed")
     return tuple(value)
 
 
 def _require(name: str, value: object, low: int, high: int) -> None:
     if type(value) is not int or not low <= value <= high:
-        raise CommandError(
-            Exit.USAGE, f"{name}: {value!r} is not a whole number from {low} to {high}"
-        )
+        raise UsageError(f"{name}: {value!r} is not a whole number from {low} to {high}")

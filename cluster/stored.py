@@ -17,7 +17,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.exits import CommandError, Exit
+from cluster.exits import CommandError, NoClusterError, UnfitEnvironmentError, UsageError
 from cluster.paths import (
     DATA_LOCK_FILE,
     DEFAULT_NAME,
@@ -95,24 +95,21 @@ def find_stored(where: str) -> StoredCluster:
         data_dir = Path(where).expanduser().absolute()
         found = look_at(data_dir)
         if found is None:
-            raise CommandError(
-                Exit.USAGE,
+            raise UsageError(
                 f"{data_dir}: no data directory of raftdeck's (it holds no {SPEC_FILE} of a cluster)",
             )
         return found
     known = known_clusters()
     places = [path for name, path in known if name == where]
     if len(places) > 1:
-        raise CommandError(
-            Exit.USAGE,
+        raise UsageError(
             f"{len(places)} clusters are called {where!r}; name one by its directory:"
             f" {' or '.join(map(str, places))}",
         )
     found = look_at(places[0]) if places else None
     if found is None:
         names = ", ".join(dict(known)) or "none"
-        raise CommandError(
-            Exit.NO_CLUSTER,
+        raise NoClusterError(
             f"no cluster {where!r}; known: {names}; or give a directory, as ./{where}",
         )
     return found
@@ -147,8 +144,7 @@ def _document(data_dir: Path) -> dict[str, Any] | None:
 
 def in_use(data_dir: Path, holder: Holder | None) -> CommandError:
     """Return the error for removing the data of a running cluster."""
-    return CommandError(
-        Exit.UNFIT,
+    return UnfitEnvironmentError(
         f"{data_dir} is in use by {holder or 'another process'}; end it first: {how_to_end(holder)};"
         f" then: raftdeck rm {shlex.quote(str(data_dir))}",
     )
@@ -157,7 +153,7 @@ def in_use(data_dir: Path, holder: Holder | None) -> CommandError:
 def remove_data(data_dir: Path, *, only_here: bool = False) -> Removed:
     """Remove what raftdeck created in a data directory, and the directory if it is then empty.
 
-    `CommandError` (unfit): the cluster runs, or the disk refuses.
+    `UnfitEnvironmentError`: the cluster runs, or the disk refuses.
     """
     lock = FileLock(data_dir / DATA_LOCK_FILE)
     try:
@@ -171,7 +167,7 @@ def remove_data(data_dir: Path, *, only_here: bool = False) -> Removed:
             lock.release()
             _remove_empty(data_dir)
     except OSError as error:
-        raise CommandError(Exit.UNFIT, f"{error.filename or data_dir}: {error.strerror}") from None
+        raise UnfitEnvironmentError(f"{error.filename or data_dir}: {error.strerror}") from None
 
 
 def _remove_everywhere(data_dir: Path) -> Removed:
@@ -183,8 +179,8 @@ def _remove_everywhere(data_dir: Path) -> Removed:
     try:
         freed, lost = remove_from_hosts(spec)
     except CommandError as error:
-        raise CommandError(
-            Exit.UNFIT, f"{error}. If the hosts are gone for good, add --only-here"
+        raise UnfitEnvironmentError(
+            f"{error}. If the hosts are gone for good, add --only-here"
         ) from None
     here = _remove(data_dir)
     away = tuple(

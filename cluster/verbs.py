@@ -1,11 +1,14 @@
-"""The verbs of `cluster.actions` as methods: `cluster.net.delay("leader", by="50ms", seconds=2)`."""
+"""The verbs of `cluster.actions` as methods: `cluster.net.delay("leader", by="50ms", seconds=2)`.
+
+`cluster.typed_verbs` has their signatures, for editors and type checkers.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
+from typing import TYPE_CHECKING
 
-from cluster.actions import ACTIONS, ACTIONS_BY_COMMAND, ActionResult, Group
-from cluster.compat import OldDiskCall
+from cluster.actions import ACTIONS, ACTIONS_BY_COMMAND, Action, ActionResult, Group
 from cluster.options import OPTIONS
 
 
@@ -23,16 +26,18 @@ class Verbs:
     def __dir__(self) -> list[str]:
         return [action.word for action in ACTIONS if action.group == self._group]
 
-    def __getattr__(self, word: str) -> Callable[..., ActionResult]:
+    if not TYPE_CHECKING:  # a type checker would accept every name
+
+        def __getattr__(self, word: str) -> Callable[..., ActionResult]:
+            return self._method(word)
+
+    def _method(self, word: str) -> Callable[..., ActionResult]:
         verb = ACTIONS_BY_COMMAND.get(f"{self._group} {word}")
         if verb is None:
             raise AttributeError(
                 f"{self._group} has no verb {word!r}; it has: {', '.join(dir(self))}"
             )
-        names = {
-            "seconds" if name == "for_ms" else OPTIONS[name].flag.lstrip("-").lower(): name
-            for name in verb.options
-        }
+        names = keywords(verb)
 
         def run(selector: object, *, seed: int | None = None, **given: object) -> ActionResult:
             if unknown := sorted(given.keys() - names.keys()):
@@ -46,9 +51,15 @@ class Verbs:
         return run
 
 
-class DiskVerbs(Verbs, OldDiskCall):
-    """The verbs for disks."""
+def keywords(verb: Action) -> dict[str, str]:
+    """Return the keywords of a verb's method, each with the name of its option."""
+    return {
+        "seconds" if name == "for_ms" else OPTIONS[name].flag.lstrip("-").lower(): name
+        for name in verb.options
+    }
 
 
 def _text(value: object) -> str:
-    return ",".join(map(str, value)) if isinstance(value, list | tuple | set) else str(value)
+    if isinstance(value, Collection) and not isinstance(value, str | bytes):
+        return ",".join(map(str, value))
+    return str(value)

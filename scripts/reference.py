@@ -1,6 +1,6 @@
 """Writes pages of docs/reference/ from the tables in the code: `.venv/bin/python -m scripts.reference`.
 
-tests/repo/test_docs.py fails if a page differs from what this would write.
+tests/repo/test_docs.py fails if a page differs from what this would write. It also writes cluster/typed_verbs.py.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from dashboard.cli.main import raftdeck
 from dashboard.cli.settings import SETTINGS
 from dashboard.screen.keys import EVERYWHERE, KEYS
 from node.exits import NodeExit
+from scripts import _typed_verbs
 
 DIRECTORY = Path(__file__).resolve().parents[1] / "docs" / "reference"
 COMMAND = ".venv/bin/python -m scripts.reference"
@@ -186,3 +187,5 @@ if __name__ == "__main__":
     for name, text in pages().items():
         (DIRECTORY / name).write_text(text, encoding="utf-8")
         print(f"wrote docs/reference/{name}")
+    _typed_verbs.PATH.write_text(_typed_verbs.source(), encoding="utf-8")
+    print("wrote cluster/typed_verbs.py")

@@ -24,7 +24,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import BinaryIO, Final
 
-from cluster.exits import CommandError, Exit
+from cluster.exits import CommandError, OperationFailedError, UnfitEnvironmentError, UsageError
 from cluster.spec import SPEC_BYTES_MAX, ClusterSpec
 from node.kv.chunks import SnapshotTotals
 from node.raft.types import LogStart
@@ -97,9 +97,7 @@ class Backup:
             except tarfile.TarError:
                 members = []
             if not members or members[0].name != _TITLE:
-                raise CommandError(
-                    Exit.USAGE, f"{path}: no backup of raftdeck's, or its beginning is damaged"
-                )
+                raise UsageError(f"{path}: no backup of raftdeck's, or its beginning is damaged")
             title, self._members = members[0], members[1:]
             with closing(self._open(title)) as file:
                 self.spec, self.unix_ms = self._decoded(file.pread(SPEC_BYTES_MAX, 0))
@@ -156,8 +154,7 @@ class Backup:
         except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
             raise self._damaged(f"{_TITLE} cannot be read") from None
         if type(version) is int and version > FORMAT:
-            raise CommandError(
-                Exit.UNFIT,
+            raise UnfitEnvironmentError(
                 f"{self.path}: format {version} is newer than {FORMAT}, the newest this version reads;"
                 " update raftdeck",
             )
@@ -167,7 +164,7 @@ class Backup:
         return spec, document["unix_ms"]
 
     def _damaged(self, reason: str) -> CommandError:
-        return CommandError(Exit.FAILED, f"{self.path}: damaged: {reason}; use another backup")
+        return OperationFailedError(f"{self.path}: damaged: {reason}; use another backup")
 
     @contextmanager
     def _errors(self) -> Iterator[None]:
@@ -175,13 +172,13 @@ class Backup:
         try:
             yield
         except OtherFormatError as error:
-            raise CommandError(Exit.UNFIT, f"{self.path}: {error}") from None
+            raise UnfitEnvironmentError(f"{self.path}: {error}") from None
         except CorruptLogError as error:
             raise self._damaged(f"{error.directory}: {error.reason}") from None
         except ValueError as error:
             raise self._damaged(str(error)) from None
         except OSError as error:
-            raise CommandError(Exit.USAGE, f"{self.path}: {error.strerror}") from None
+            raise UsageError(f"{self.path}: {error.strerror}") from None
 
 
 def write_backup(
@@ -194,7 +191,7 @@ def write_backup(
     temporary = path.with_name(f".{path.name}.{os.getpid()}.tmp")
     try:
         if path.exists():
-            raise CommandError(Exit.USAGE, f"{path} exists; remove it, or choose another name")
+            raise UsageError(f"{path} exists; remove it, or choose another name")
         with open(temporary, "xb", opener=_private) as file:
             with tarfile.open(fileobj=file, mode="w") as archive:
                 _add(archive, _TITLE, io.BytesIO(_title(spec)))
@@ -207,7 +204,7 @@ def write_backup(
         temporary.rename(path)
         OsFilesystem().sync_dir(str(path.parent))
     except OSError as error:
-        raise CommandError(Exit.UNFIT, f"{path}: {error.strerror}; nothing was saved") from None
+        raise UnfitEnvironmentError(f"{path}: {error.strerror}; nothing was saved") from None
     finally:
         temporary.unlink(missing_ok=True)
     return totals

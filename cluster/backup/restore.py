@@ -24,7 +24,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from cluster.backup.archive import GroupState
-from cluster.exits import CommandError, Exit
+from cluster.exits import UnfitEnvironmentError, UsageError
 from cluster.spec import SPEC_FILE, ClusterSpec
 from node.identity import IDENTITY_FILE, Identity, encode_identity, write_atomically
 from node.raft.types import GroupId, LogStart, Membership, NodeId, Term
@@ -78,9 +78,7 @@ def create_cluster(spec: ClusterSpec, states: Iterable[GroupState]) -> None:
     temporary = place.with_name(f".{place.name}.{os.getpid()}.tmp")
     try:
         if place.exists() and (not place.is_dir() or any(place.iterdir())):
-            raise CommandError(
-                Exit.USAGE, f"{place} exists and is not empty; choose another --name or --data"
-            )
+            raise UsageError(f"{place} exists and is not empty; choose another --name or --data")
         temporary.mkdir(parents=True, mode=0o700)
         for state in states:
             _write_group(spec, temporary, state)
@@ -91,7 +89,7 @@ def create_cluster(spec: ClusterSpec, states: Iterable[GroupState]) -> None:
         temporary.rename(place)
         OsFilesystem().sync_dir(str(place.parent))
     except OSError as error:
-        raise CommandError(Exit.UNFIT, f"{place}: {error.strerror}; nothing was restored") from None
+        raise UnfitEnvironmentError(f"{place}: {error.strerror}; nothing was restored") from None
     finally:
         shutil.rmtree(temporary, ignore_errors=True)
 

@@ -18,7 +18,7 @@ from cluster.backup.archive import GroupTotals, write_backup
 from cluster.client.types import ClientError, Range
 from cluster.closing import Closing
 from cluster.control import Control
-from cluster.exits import CommandError, Exit
+from cluster.exits import CommandError, UnavailableError
 from cluster.local import LocalCluster
 from node.kv.chunks import SnapshotTotals
 from node.storage.snapshots import SNAPSHOT_DIRECTORY, open_snapshot
@@ -32,14 +32,14 @@ LOOK_S: Final = 0.02
 def save(cluster: LocalCluster, path: Path, timeout_s: float) -> list[GroupTotals]:
     """Write a backup to `path`.
 
-    `CommandError` (no quorum) if no node answers, or writes a snapshot, for `timeout_s`.
+    `UnavailableError` if no node answers, or writes a snapshot, for `timeout_s`.
     """
     cluster.spec.require_local("snapshot save")
     try:
         with cluster.client() as client:
             revisions = client.range(Range(limit=1), timeout_s).revisions
     except ClientError as error:
-        raise CommandError(Exit.NO_QUORUM, f"{error}; nothing was saved") from None
+        raise UnavailableError(f"{error}; nothing was saved") from None
     with _Nodes(cluster, timeout_s) as nodes:
         found = (nodes.snapshot(group, revision) for group, revision in enumerate(revisions))
         return write_backup(path, cluster.spec, found)
@@ -95,7 +95,7 @@ class _Nodes(Closing):
 
     def _wait(self, complaint: str) -> None:
         if time.monotonic() > self._deadline:
-            raise CommandError(Exit.NO_QUORUM, f"{complaint}; nothing was saved")
+            raise UnavailableError(f"{complaint}; nothing was saved")
         time.sleep(LOOK_S)
 
 

@@ -30,7 +30,7 @@ from cluster.backup.archive import GroupState
 from cluster.backup.restore import create_cluster, new_cluster
 from cluster.backup.save import newest_file
 from cluster.closing import Closing
-from cluster.exits import CommandError, Exit
+from cluster.exits import OperationFailedError, UnfitEnvironmentError, UsageError
 from cluster.paths import DATA_LOCK_FILE, FileLock, Holder, holder_of_data, how_to_end
 from cluster.spec import load_spec, require_extra
 from node.config import DISK_ENGINES
@@ -83,7 +83,7 @@ class LostCluster(Closing):
         """Read everything that the nodes have. Changes nothing."""
         spec = load_spec(data_dir)
         if spec is None:
-            raise CommandError(Exit.USAGE, f"{data_dir}: no cluster here")
+            raise UsageError(f"{data_dir}: no cluster here")
         spec.require_local("recover")
         self.spec = spec
         self._fs = fs or OsFilesystem()
@@ -91,8 +91,7 @@ class LostCluster(Closing):
         holder = holder_of_data(data_dir)
         own = Holder(os.getpid(), spec.name, "", "", str(data_dir))
         if holder is not None or not self._lock.acquire(own):
-            raise CommandError(
-                Exit.UNFIT,
+            raise UnfitEnvironmentError(
                 f"{data_dir} is in use by {holder or 'another process'}; end it first:"
                 f" {how_to_end(holder)}",
             )
@@ -134,9 +133,7 @@ class LostCluster(Closing):
         """Return the node with the latest log of a group. `CommandError` (failed) if no node has any."""
         left = [each for each in self.nodes if each.log is not None]
         if not left:
-            raise CommandError(
-                Exit.FAILED, f"{self.spec.data_dir}: no node has a log that can be read"
-            )
+            raise OperationFailedError(f"{self.spec.data_dir}: no node has a log that can be read")
         return max(left, key=lambda each: each.rank(group))
 
     def recover(self, nodes: int) -> Path:
@@ -153,10 +150,10 @@ class LostCluster(Closing):
                 aside.rename(place)
             shutil.rmtree(made, ignore_errors=True)
             if isinstance(error, StartError):
-                raise CommandError(Exit.UNFIT, f"{error}; nothing was changed") from None
+                raise UnfitEnvironmentError(f"{error}; nothing was changed") from None
             if isinstance(error, OSError):
                 text = f"{place}: cannot be renamed ({error.strerror}); nothing was changed"
-                raise CommandError(Exit.UNFIT, text) from None
+                raise UnfitEnvironmentError(text) from None
             raise
         self._lock.path = aside / DATA_LOCK_FILE
         self._fs.sync_dir(str(place.parent))

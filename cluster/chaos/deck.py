@@ -21,6 +21,17 @@ from cluster.local import LocalCluster
 from wal import SyncPolicy
 
 
+class VerdictError(AssertionError):
+    """The verdict of a run is not `pass`. `result` has the verdict and the findings."""
+
+    def __init__(self, result: Result) -> None:
+        super().__init__(str(result))
+        self.result = result
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return type(self), (self.result,), vars(self)
+
+
 @dataclass(slots=True)
 class Deck:
     """Starts clusters, judges them, and writes their reports below `out`. Many can run at once."""
@@ -38,7 +49,7 @@ class Deck:
         """Yield a cluster that is ready. At the end of the block it is healed, judged and stopped.
 
         A `workload` runs beside the test's own clients. `settings` are fields of `ClusterSpec`.
-        Raises AssertionError if the verdict is not `pass`. An error of the block gets the report's path.
+        Raises `VerdictError` if the verdict is not `pass`. An error of the block gets the report's path.
         """
         __tracebackhide__ = True
         shape = {"nodes": nodes, "groups": settings.get("groups", 1)}
@@ -78,7 +89,7 @@ class Deck:
         return self.cluster(nodes, **defaults | settings)
 
     def play(self, scenario: str | Path) -> Result:
-        """Run a scenario, by its name or file. Raises AssertionError if the verdict is not `pass`."""
+        """Run a scenario, by its name or file. Raises `VerdictError` if the verdict is not `pass`."""
         __tracebackhide__ = True
         found = load(scenario)
         directory = new_directory(Path(self.out), found.name, self.seed)
@@ -88,7 +99,7 @@ class Deck:
         __tracebackhide__ = True
         self.results.append(result)
         if result.verdict is not Verdict.PASS:
-            raise AssertionError(str(result))
+            raise VerdictError(result)
         return result
 
 

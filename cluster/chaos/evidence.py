@@ -23,7 +23,7 @@ import msgspec
 
 from cluster.chaos.scenario import Scenario, as_toml
 from cluster.check.verdict import Finding
-from cluster.exits import CommandError, Exit
+from cluster.exits import UnfitEnvironmentError, UsageError
 from cluster.view.frames import ClusterFrame, Event, FaultTruth
 from cluster.view.signs import standings
 
@@ -113,17 +113,17 @@ class Evidence:
 
 
 def read_evidence(directory: Path) -> Evidence:
-    """Read what `Evidence.save` wrote. Raises `CommandError` (usage)."""
+    """Read what `Evidence.save` wrote. Raises `UsageError`."""
     try:
         evidence = msgspec.json.decode((directory / EVIDENCE).read_bytes(), type=Evidence)
         evidence.take(msgspec.json.decode((directory / FAULTS).read_bytes(), type=list[FaultTruth]))
     except (OSError, msgspec.DecodeError) as error:
-        raise CommandError(Exit.USAGE, f"{directory}: this is no complete run: {error}") from None
+        raise UsageError(f"{directory}: this is no complete run: {error}") from None
     return evidence
 
 
 def new_directory(parent: Path, name: str, seed: int) -> Path:
-    """Make the directory of a run. Raises `CommandError` (unfit)."""
+    """Make the directory of a run. Raises `UnfitEnvironmentError`."""
     stem = f"{time.strftime('%Y%m%d-%H%M%S')}-{re.sub(r'[^A-Za-z0-9_]+', '-', name)[:60]}-{seed}"
     try:
         parent.mkdir(parents=True, exist_ok=True)
@@ -132,7 +132,5 @@ def new_directory(parent: Path, name: str, seed: int) -> Path:
         except FileExistsError:
             return Path(tempfile.mkdtemp(prefix=f"{stem}-", dir=parent))
     except OSError as error:
-        raise CommandError(
-            Exit.UNFIT, f"{parent}: {error.strerror}; choose another --out"
-        ) from None
+        raise UnfitEnvironmentError(f"{parent}: {error.strerror}; choose another --out") from None
     return parent / stem

@@ -33,7 +33,7 @@ from cluster.client.api import Client
 from cluster.client.types import FOLLOWER, ClientError, Range, prefix_end
 from cluster.closing import Closing
 from cluster.etcd.store import Store
-from cluster.exits import CommandError, Exit
+from cluster.exits import CommandError, UsageError
 from cluster.load.workload import WorkloadError
 from cluster.local import LocalCluster, node_error
 from cluster.spec import ClusterSpec
@@ -135,7 +135,7 @@ class Run(Closing):
             try:
                 self._clients = Clients(self._evidence, self._directory, store, self._began_ns)
             except WorkloadError as error:
-                raise CommandError(Exit.USAGE, str(error)) from None
+                raise UsageError(str(error)) from None
             self._open.enter_context(opening.pop_all())
         self._open.enter_context(self._clients)
         samples = self._evidence.samples

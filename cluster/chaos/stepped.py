@@ -10,7 +10,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterator, Sequence
 
 from cluster.actions import ACTIONS_BY_NAME, ActionResult
-from cluster.exits import CommandError, Exit
+from cluster.exits import OperationFailedError
 from cluster.fault import MS, Fault, with_peers
 from cluster.view.frames import ClusterFrame, FaultTruth
 from cluster.view.selectors import select
@@ -34,7 +34,7 @@ class SteppedSystem(ABC):
 
     @abstractmethod
     def _course(self, fault: Fault) -> Iterator[None]:
-        """Return the course of a fault. Raises `CommandError` (usage) if the system has no such fault."""
+        """Return the course of a fault. Raises `UsageError` if the system has no such fault."""
 
     def act(
         self, verb: str, selector: str, *, seed: int | None = None, **options: int | str
@@ -45,7 +45,7 @@ class SteppedSystem(ABC):
         selected = select(selector, frame, candidates=able, seed=seed).nodes
         nodes = tuple(node for node in selected if node in able)
         if not nodes:
-            raise CommandError(Exit.FAILED, f"{verb} does not apply to {selector} now")
+            raise OperationFailedError(f"{verb} does not apply to {selector} now")
         if action.counts:
             given = with_peers(options, frame, seed)
             fault = Fault(len(self._faults) + 1, action, nodes, given, seed or 0, now, now // MS)

@@ -12,7 +12,7 @@ from concurrent.futures import Future, wait
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
-from cluster.exits import CommandError, Exit
+from cluster.exits import UnfitEnvironmentError
 from cluster.spec import check_on, require_extra
 
 CONNECT_S: Final = 25.0
@@ -50,7 +50,7 @@ def connect(on: str) -> Any:
             if on == "ray"
             else "on that host, run: ray start --head --ray-client-server-port 10001"
         )
-        raise CommandError(Exit.UNFIT, f"cannot reach Ray (--on {on}): {why}; {advice}") from None
+        raise UnfitEnvironmentError(f"cannot reach Ray (--on {on}): {why}; {advice}") from None
     return ray
 
 
@@ -108,8 +108,8 @@ class RayPool:
         """At most `jobs` tasks run at a time; None: all CPUs of Ray. Raises `CommandError`."""
         self.cpus = cpus = int(ray.cluster_resources().get("CPU", 0))
         if not cpus:
-            raise CommandError(
-                Exit.UNFIT, "Ray has no CPUs; add a host: ray start --address HEAD:6379"
+            raise UnfitEnvironmentError(
+                "Ray has no CPUs; add a host: ray start --address HEAD:6379"
             )
         self.size = jobs or 2 * cpus
         self._call = ray.remote(max_retries=RETRIES)(_call)
@@ -123,12 +123,12 @@ class RayPool:
                 result.set_result(task.result())
             else:
                 text = f"Ray could not run a task: {last_line(error)}; see docs/how-to/hosts.md"
-                result.set_exception(CommandError(Exit.UNFIT, text))
+                result.set_exception(UnfitEnvironmentError(text))
 
         try:
             self._call.remote(function, *arguments).future().add_done_callback(finish)
         except Exception as error:  # Ray raises many kinds
-            raise CommandError(Exit.UNFIT, f"Ray is lost: {last_line(error)}") from None
+            raise UnfitEnvironmentError(f"Ray is lost: {last_line(error)}") from None
         return result
 
 

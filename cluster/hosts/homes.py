@@ -24,7 +24,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.exits import CommandError, Exit
+from cluster.exits import UnfitEnvironmentError
 from cluster.hosts.connection import connect, hosts_of, last_line, on_host, within
 from cluster.hosts.keeper import Keeper, Order
 from cluster.hosts.placement import TASK_S, Placement, owner_of, remove_from_hosts
@@ -58,8 +58,7 @@ class Hosts:
         self._placement = Placement.read(spec.data_dir)
         for node in spec.node_ids:
             if node not in self._placement.hosts and spec.node_dir(node).exists():
-                raise CommandError(
-                    Exit.UNFIT,
+                raise UnfitEnvironmentError(
                     f"{spec.data_dir / HOSTS_FILE} does not say on which host n{node} has run; restore the newest"
                     " copy of this file, because on another host the node would begin without its past",
                 )
@@ -69,8 +68,8 @@ class Hosts:
         self._homes: dict[int, RemoteHome] = {}
         self._alive = hosts_of(self.ray)
         if not self._alive:
-            raise CommandError(
-                Exit.UNFIT, "Ray has no host with CPUs; add one: ray start --address HEAD:6379"
+            raise UnfitEnvironmentError(
+                "Ray has no host with CPUs; add one: ray start --address HEAD:6379"
             )
         self.addresses = Addresses(spec.tcp_port, make_key(spec.data_dir), {})
         self._closing = threading.Event()

@@ -14,7 +14,7 @@ from typing import Any, Final
 import msgspec
 
 from cluster.check.verdict import Finding, Verdict
-from cluster.exits import CommandError, Exit
+from cluster.exits import CommandError, UnfitEnvironmentError
 from cluster.hosts import keeper
 from cluster.hosts.connection import connected, hosts_of, last_line, on_host
 from cluster.spec import HOSTS_FILE, ClusterSpec
@@ -37,7 +37,7 @@ class Placement(msgspec.Struct):
             return msgspec.json.decode(path.read_bytes(), type=cls)
         except (OSError, msgspec.DecodeError) as error:
             text = f"{path}: {error}; restore this file, because it says where the nodes' data is"
-            raise CommandError(Exit.UNFIT, text) from None
+            raise UnfitEnvironmentError(text) from None
 
     def write(self, data_dir: Path) -> None:
         """Replace the file durably. Raises OSError."""
@@ -88,4 +88,4 @@ def _on_hosts(
         tasks = [ray.remote(function).options(**on_host(host)).remote(*its) for host, its in calls]
         return list(ray.get(tasks, timeout=TASK_S))
     except Exception as error:  # Ray raises many kinds
-        raise CommandError(Exit.UNFIT, f"a task on a host failed: {last_line(error)}") from None
+        raise UnfitEnvironmentError(f"a task on a host failed: {last_line(error)}") from None

@@ -1,11 +1,11 @@
-"""Checks the arguments of the supervisor's control verbs. A wrong one raises `CommandError` (usage)."""
+"""Checks the arguments of the supervisor's control verbs. A wrong one raises `UsageError`."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 from typing import Any, Final
 
-from cluster.exits import CommandError, Exit
+from cluster.exits import UsageError
 
 ARGUMENT_LENGTH_MAX: Final = 1_024
 """Longest action or selector: four times the longest valid selector."""
@@ -18,7 +18,7 @@ def integer(args: Mapping[str, Any], name: str, default: int | None) -> int | No
     value = args.get(name, default)
     if value is not None and type(value) is not int:
         # Its value is not quoted, because nested lists could be too deep for that.
-        raise CommandError(Exit.USAGE, f"{name}: a {type(value).__name__} is no whole number")
+        raise UsageError(f"{name}: a {type(value).__name__} is no whole number")
     return value
 
 
@@ -26,9 +26,7 @@ def text(args: Mapping[str, Any], name: str) -> str:
     """Return a text that is not too long."""
     value = args.get(name)
     if type(value) is not str or len(value) > ARGUMENT_LENGTH_MAX:
-        raise CommandError(
-            Exit.USAGE, f"{name}: a text of at most {ARGUMENT_LENGTH_MAX} characters is needed"
-        )
+        raise UsageError(f"{name}: a text of at most {ARGUMENT_LENGTH_MAX} characters is needed")
     return value
 
 
@@ -36,9 +34,7 @@ def step(args: Mapping[str, Any]) -> str:
     """Return the scenario's step that a request names as its cause; "" for a person's request."""
     step = args.get("step", "")
     if not isinstance(step, str) or len(step) > STEP_LENGTH_MAX:
-        raise CommandError(
-            Exit.USAGE, f"step: a text of at most {STEP_LENGTH_MAX} characters is needed"
-        )
+        raise UsageError(f"step: a text of at most {STEP_LENGTH_MAX} characters is needed")
     return step
 
 
@@ -46,5 +42,5 @@ def options(args: Mapping[str, Any]) -> dict[str, Any]:
     """Return the options of a verb. The verb itself checks their values."""
     options = args.get("options", {})
     if not isinstance(options, dict) or not all(isinstance(name, str) for name in options):
-        raise CommandError(Exit.USAGE, "options: a map of names is needed")
+        raise UsageError("options: a map of names is needed")
     return options

@@ -19,7 +19,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final
 
-from cluster.exits import CommandError, Exit
+from cluster.exits import CommandError, OperationFailedError, UsageError
 from cluster.supervisor.faults import Faults, Running
 from cluster.supervisor.operations import Operation, Operations, together
 from node.storage.guard import read_end
@@ -41,7 +41,7 @@ def damage_files(faults: Faults, fault: Running) -> Operation:
     """The course of a fault of files."""
     operations = faults.operations
     if fault.verb.word == "swap" and len(fault.nodes) != 2:
-        raise CommandError(Exit.USAGE, "file swap needs two nodes, as in: raftdeck file swap n1,n2")
+        raise UsageError("file swap needs two nodes, as in: raftdeck file swap n1,n2")
     operations.damaged.update(fault.nodes)
     failure: Exception | None = None
     try:
@@ -62,7 +62,7 @@ def _strike(operations: Operations, fault: Running) -> Operation:
     kind = fault.verb.word
     directories = [operations.spec.node_dir(node) for node in fault.nodes]
     if new := [directory.name for directory in directories if not read_end(directory)]:
-        raise CommandError(Exit.FAILED, f"{new[0]} has stored nothing yet; try again later")
+        raise OperationFailedError(f"{new[0]} has stored nothing yet; try again later")
     yield from operations.on_each("stop", fault.nodes)
     sources = directories[::-1] if kind == "swap" else directories
     for directory, source in zip(directories, sources, strict=True):
@@ -138,9 +138,7 @@ def _damage(kind: str, directory: Path, end: int, draws: Stream) -> str:
     if kind == "snapshot":
         snapshots = sorted((directory / SNAPSHOT_DIRECTORY).glob("*.snap"))
         if not snapshots:
-            raise CommandError(
-                Exit.FAILED, f"{directory.stem} has no snapshot yet; write more data"
-            )
+            raise OperationFailedError(f"{directory.stem} has no snapshot yet; write more data")
         path, size = snapshots[-1], snapshots[-1].stat().st_size
     offset, length = draws.between(size // 4, size // 2), min(_SECTOR, size // 4)
     if kind in ("flip", "snapshot"):

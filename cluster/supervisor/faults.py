@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Final
 
 from cluster.actions import Action
-from cluster.exits import CommandError, Exit
+from cluster.exits import CommandError, OperationFailedError, UnfitEnvironmentError
 from cluster.fault import Fault
 from cluster.supervisor.members import Members
 from cluster.supervisor.operations import Operation, Operations, Wanted, together
@@ -106,8 +106,7 @@ class Faults:
         if verb.word == "heal":
             return (yield from self._heal(verb.group, nodes)), 0
         if len(self._running) >= STANDING_MAX:
-            raise CommandError(
-                Exit.FAILED,
+            raise OperationFailedError(
                 f"{STANDING_MAX} faults stand already; end them: raftdeck node heal all",
             )
         self._number += 1
@@ -146,7 +145,7 @@ class Faults:
             self.count(fault)
         except Exception as error:  # one fault must not end the whole cluster
             traceback.print_exc()
-            fault.error = CommandError(Exit.UNFIT, f"{fault.verb.name}: {error}")
+            fault.error = UnfitEnvironmentError(f"{fault.verb.name}: {error}")
         del self._running[number]
         fault.ended_unix_ms = _unix_ms()
         fault.notes += [str(fault.error)] if fault.error else []

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Set
 
-from cluster.exits import CommandError, Exit
+from cluster.exits import UnavailableError
 from cluster.view.dlog import reports
 from cluster.view.frames import ClusterFrame
 from node.dlog.copysets import with_substitutes
@@ -23,8 +23,8 @@ def check_logs(frame: ClusterFrame, members: Set[int], leaving: Set[int], joinin
     current = [report for report in every if report.members] or every
     for node_set in (each for report in current for each in report.node_sets):
         if danger := danger_to(node_set, members, alive, leaving, joining):
-            raise CommandError(
-                Exit.NO_QUORUM, f"{names(leaving)} cannot leave, and nothing was changed: {danger}"
+            raise UnavailableError(
+                f"{names(leaving)} cannot leave, and nothing was changed: {danger}"
             )
 
 

@@ -38,7 +38,14 @@ from typing import Any, Final
 
 import zmq
 
-from cluster.exits import CommandError, Exit
+from cluster.exits import (
+    CommandError,
+    Exit,
+    NoClusterError,
+    OperationFailedError,
+    UnfitEnvironmentError,
+    UsageError,
+)
 from cluster.hosts.connection import connect
 from cluster.hosts.homes import Hosts
 from cluster.paths import (
@@ -367,7 +374,7 @@ class Supervisor:
                 operation = self._operations.act(wanted)
                 return self._begin(client, request.number, operation)
             case other:
-                raise CommandError(Exit.USAGE, f"no control verb {other!r}")
+                raise UsageError(f"no control verb {other!r}")
         return self._answer(client, Reply(request.number, True, payload))
 
     def _new_process(self, spec: ClusterSpec, node: int) -> NodeProcess:
@@ -413,9 +420,9 @@ class Supervisor:
 
     def _begin(self, client: bytes, number: int, operation: Operation) -> None:
         if self._leaving is not None:
-            raise CommandError(Exit.NO_CLUSTER, "the cluster is going down")
+            raise NoClusterError("the cluster is going down")
         if len(self._pending) >= OPERATIONS_MAX:
-            raise CommandError(Exit.FAILED, f"{OPERATIONS_MAX} operations are at work; try again")
+            raise OperationFailedError(f"{OPERATIONS_MAX} operations are at work; try again")
         self._pending.append(_Pending(client, number, operation))
 
     def _refuse(self, client: bytes, number: int, error: CommandError) -> None:
@@ -449,7 +456,7 @@ class Supervisor:
         self._events.add("down", f"cluster goes down: {why}", cause="user")
         for pending in self._pending:
             pending.operation.close()
-            error = CommandError(Exit.NO_CLUSTER, "the cluster is going down")
+            error = NoClusterError("the cluster is going down")
             self._refuse(pending.client, pending.number, error)
         self._pending.clear()
         self._faults.close()
@@ -507,7 +514,7 @@ def _make_data_dir(data_dir: Path) -> None:
     try:
         data_dir.mkdir(parents=True, exist_ok=True, mode=0o700)
     except OSError as error:
-        raise CommandError(Exit.UNFIT, f"data directory {data_dir}: {error.strerror}") from None
+        raise UnfitEnvironmentError(f"data directory {data_dir}: {error.strerror}") from None
 
 
 def _lock(stack: contextlib.ExitStack, path: Path, holder: Holder, complaint: str) -> None:
@@ -515,11 +522,10 @@ def _lock(stack: contextlib.ExitStack, path: Path, holder: Holder, complaint: st
     try:
         taken = lock.acquire(holder)
     except OSError as error:
-        raise CommandError(Exit.UNFIT, f"{path}: {error.strerror}") from None
+        raise UnfitEnvironmentError(f"{path}: {error.strerror}") from None
     if not taken:
         other = FileLock.read_holder(path)
-        raise CommandError(
-            Exit.UNFIT,
+        raise UnfitEnvironmentError(
             f"{complaint}: {path if path.is_dir() else path.parent} is held by"
             f" {other or 'another process'};"
             f" end that with: {how_to_end(other)}, or use another --name and --data",
@@ -576,7 +582,7 @@ def main(arguments: list[str] | None = None) -> int:
     options = parser.parse_args(arguments)
     try:
         if NO_ASSERTIONS:
-            raise CommandError(Exit.UNFIT, NO_ASSERTIONS)
+            raise UnfitEnvironmentError(NO_ASSERTIONS)
         supervise(_read_spec(options.spec, options.data_dir), options)
     except CommandError as error:
         with contextlib.suppress(OSError):  # it was reported already, and the descriptor is closed

@@ -20,7 +20,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Final
 
-from cluster.exits import CommandError, Exit
+from cluster.exits import CommandError, UnavailableError, UnfitEnvironmentError, UsageError
 from cluster.options import Options
 from cluster.spec import SPEC_FILE, ClusterSpec
 from cluster.supervisor.log_guard import check_logs
@@ -65,7 +65,7 @@ class Members:
     def add(self, count: int) -> Operation:
         """Add new nodes, and wait until they vote."""
         if count < 1:
-            raise CommandError(Exit.USAGE, f"count: {count}; at least one node can be added")
+            raise UsageError(f"count: {count}; at least one node can be added")
         new = self.change(count, ())
         yield from self.until_settled(f"{_names(new)} started")
         return {"added": list(new), "removed": []}
@@ -125,15 +125,12 @@ class Members:
         """Refuse a change that would leave no cluster, or too large a one."""
         left = set(self.wanted) - set(leaving)
         if not left and not count:
-            raise CommandError(Exit.USAGE, "the last node cannot be removed; see: raftdeck down")
+            raise UsageError("the last node cannot be removed; see: raftdeck down")
         if len(left) + count > NODES_MAX:
-            raise CommandError(
-                Exit.USAGE, f"{len(left) + count} nodes; a cluster has at most {NODES_MAX}"
-            )
+            raise UsageError(f"{len(left) + count} nodes; a cluster has at most {NODES_MAX}")
         frame = self._operations.observer.newest_frame(os.getpid())
         if count and (lost := lost_quorum(frame)):
-            raise CommandError(
-                Exit.NO_QUORUM,
+            raise UnavailableError(
                 f"no node can join, because {lost}; if their data is lost: raftdeck recover --help",
             )
         if leaving:
@@ -144,8 +141,7 @@ class Members:
         deadline = time.monotonic() + WAIT_S
         while not self._settled:
             if time.monotonic() > deadline:
-                raise CommandError(
-                    Exit.NO_QUORUM,
+                raise UnavailableError(
                     f"{what}, but the change is not complete after {WAIT_S:.0f} s; it goes on: see"
                     " raftdeck status. If logs wait for nodes that are down or frozen, start or resume these",
                 )
@@ -236,7 +232,7 @@ class Members:
         try:
             write_atomically(spec.data_dir / SPEC_FILE, spec.to_json())
         except OSError as error:
-            raise CommandError(Exit.UNFIT, f"{spec.data_dir}: {error.strerror}") from None
+            raise UnfitEnvironmentError(f"{spec.data_dir}: {error.strerror}") from None
         self.spec = spec
 
 
@@ -253,8 +249,7 @@ def _check_quorum(
             unable.append(f"n{node}: {obstacle.value}")
     voters = len(left) + new
     if voters - len(unable) < quorum_size(voters):
-        raise CommandError(
-            Exit.NO_QUORUM,
+        raise UnavailableError(
             f"without {_names(leaving)}, only {voters - len(unable)} of {voters} nodes could store entries,"
             f" and {quorum_size(voters)} are needed ({', '.join(unable)}); first repair, replace or"
             " remove these",

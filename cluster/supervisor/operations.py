@@ -18,7 +18,13 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
 from cluster.actions import ACTIONS_BY_NAME, Action
-from cluster.exits import CommandError, Exit, exit_of_node
+from cluster.exits import (
+    CommandError,
+    OperationFailedError,
+    UnfitEnvironmentError,
+    UsageError,
+    exit_of_node,
+)
 from cluster.fault import with_peers
 from cluster.options import Options
 from cluster.paths import DATA_LOCK_FILE, FileLock
@@ -102,9 +108,7 @@ class Operations:
         action = wanted.action
         verb = ACTIONS_BY_NAME.get(action)
         if verb is None:
-            raise CommandError(
-                Exit.USAGE, f"no action {action!r}; valid are: {', '.join(ACTIONS_BY_NAME)}"
-            )
+            raise UsageError(f"no action {action!r}; valid are: {', '.join(ACTIONS_BY_NAME)}")
         if verb.group == "file" and verb.word != "heal":
             self.spec.require_local(verb.command)
         options = verb.checked(wanted.options)
@@ -124,14 +128,14 @@ class Operations:
         ]
         skipped = [n for n in selection.nodes if n not in chosen]
         if action == "lead" and len(chosen) > 1:
-            raise CommandError(Exit.USAGE, f"lead: {wanted.selector!r} names several nodes")
+            raise UsageError(f"lead: {wanted.selector!r} names several nodes")
         if not chosen:
             states = ", ".join(f"n{n} is {self._state(n)}" for n in skipped)
-            raise CommandError(Exit.FAILED, f"{action}: {states}; nothing to do")
+            raise OperationFailedError(f"{action}: {states}; nothing to do")
         if busy is self._busy and (damaged := self.damaged.intersection(chosen)):
             name = f"n{min(damaged)}"
             text = f"{action}: {name} has damaged files; first: raftdeck file heal {name}"
-            raise CommandError(Exit.FAILED, text)
+            raise OperationFailedError(text)
         if action in self.checks:
             self.checks[action](tuple(chosen), options)
         busy.update(chosen)
@@ -139,7 +143,7 @@ class Operations:
             with self.events.credited(chosen, wanted.step):
                 told, fault = yield from self._run(verb, tuple(chosen), wanted)
         except CommandError as error:
-            if len(chosen) == 1 or error.exit_code is Exit.USAGE:
+            if len(chosen) == 1 or isinstance(error, UsageError):
                 raise
             states = ", ".join(f"n{n} is {self._state(n)}" for n in chosen)
             raise CommandError(error.exit_code, f"{action}: {states}; {error}") from None
@@ -213,15 +217,14 @@ class Operations:
         """Start a node and wait for its first answer. If it ends before, report its own error."""
         process = self.processes.get(node)
         if process is None:
-            raise CommandError(Exit.FAILED, f"n{node} has left the cluster")
+            raise OperationFailedError(f"n{node} has left the cluster")
         started_at = time.monotonic()
         timeout_s = START_TIMEOUT_S + (KEEPERS_S if self.spec.on else 0)
         if not process.alive:  # the end of a fault may have been faster
             self.spawn(node)
         while process.alive and not self.observer.answered_since(node, started_at):
             if time.monotonic() > started_at + timeout_s:
-                raise CommandError(
-                    Exit.UNFIT,
+                raise UnfitEnvironmentError(
                     f"n{node} runs but does not answer after {timeout_s:.0f} s; see"
                     f" {process.log.path}",
                 )
@@ -234,8 +237,7 @@ class Operations:
         """Start the process of a node. The caller has checked that the node is not running."""
         process, data_dir = self.processes[node], self.spec.data_dir
         if not FileLock.is_held(data_dir / DATA_LOCK_FILE):  # this supervisor holds it if it exists
-            raise CommandError(
-                Exit.UNFIT,
+            raise UnfitEnvironmentError(
                 f"n{node} cannot be started: {data_dir}: the cluster's data was removed or replaced"
                 " while it was running; stop the cluster (raftdeck down), and restore the data as the"
                 " nodes left it, if you can",
@@ -243,8 +245,7 @@ class Operations:
         try:
             process.spawn()
         except OSError as error:
-            raise CommandError(
-                Exit.UNFIT,
+            raise UnfitEnvironmentError(
                 f"n{node} cannot be started: {error.filename}: {error.strerror}; check the disk, its"
                 " free space, and the owner and mode of this path",
             ) from None
@@ -289,9 +290,7 @@ class Operations:
         deadline = time.monotonic() + LEAD_TIMEOUT_S + self.spec.election_ms_max / 1000
         while any(frame.leader(group) != node for group in groups):
             if time.monotonic() > deadline:
-                raise CommandError(
-                    Exit.FAILED, f"n{node} did not take over; see: raftdeck leader why"
-                )
+                raise OperationFailedError(f"n{node} did not take over; see: raftdeck leader why")
             yield
             frame = yield from self.fresh_frame()
         return f"n{node} leads now" if leaders else f"n{node} led already"
@@ -305,7 +304,7 @@ class Operations:
 
         yield from _until(reached, FREEZE_TIMEOUT_S, f"n{node} does not become {wanted.value}")
         if not process.alive:
-            raise CommandError(Exit.FAILED, f"n{node} ended before that: {process.exited}")
+            raise OperationFailedError(f"n{node} ended before that: {process.exited}")
 
     # --- requests to one node ---------------------------------------------------------
 
@@ -333,25 +332,25 @@ class Operations:
     def _asked(self, node: int, verb: str, args: Mapping[str, Any]) -> Operation:
         observer, process = self.observer, self.processes.get(node)
         if process is None:
-            raise CommandError(Exit.FAILED, f"n{node} has left the cluster")
+            raise OperationFailedError(f"n{node} has left the cluster")
         deadline, life = time.monotonic() + ANSWER_TIMEOUT_S, process.starts
         number: int | None = None
         try:
             while time.monotonic() < deadline:
                 if not process.lives(life):
                     text = f"n{node} ended before it answered: {process.exited}"
-                    raise CommandError(Exit.FAILED, text)
+                    raise OperationFailedError(text)
                 if number is None:
                     number = observer.ask(node, verb, args)
                 elif (reply := observer.answer(number)) is not None:
                     if not reply.ok:
-                        raise CommandError(Exit.FAILED, f"n{node}: {reply.payload}")
+                        raise OperationFailedError(f"n{node}: {reply.payload}")
                     return reply.payload
                 yield
         finally:
             if number is not None:
                 observer.give_up(number)
-        raise CommandError(Exit.UNFIT, f"n{node} does not answer ({ANSWER_TIMEOUT_S:.0f} s)")
+        raise UnfitEnvironmentError(f"n{node} does not answer ({ANSWER_TIMEOUT_S:.0f} s)")
 
     # --- the whole cluster ------------------------------------------------------------
 
@@ -372,11 +371,11 @@ def _start_error(process: NodeProcess) -> CommandError:
 
 
 def _until(condition: Callable[[], bool], timeout_s: float, complaint: str) -> Operation:
-    """Wait for a condition. `CommandError` (unfit) after the timeout."""
+    """Wait for a condition. `UnfitEnvironmentError` after the timeout."""
     deadline = time.monotonic() + timeout_s
     while not condition():
         if time.monotonic() > deadline:
-            raise CommandError(Exit.UNFIT, f"{complaint} ({timeout_s:.0f} s)")
+            raise UnfitEnvironmentError(f"{complaint} ({timeout_s:.0f} s)")
         yield
 
 

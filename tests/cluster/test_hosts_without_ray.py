@@ -34,7 +34,7 @@ def test_a_missing_extra_and_a_wrong_address_are_named(
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
     monkeypatch.setattr("cluster.spec.find_spec", lambda name: None)
     assert main([*words.split(), "--on", "ray"]) == Exit.UNFIT
-    assert "pip install '.[ray]'" in capsys.readouterr().err
+    assert "install raftdeck's extra [ray]: " in capsys.readouterr().err
     assert main([*words.split(), "--on", "ray://head"]) == Exit.USAGE
     assert "ray://HOST:10001" in capsys.readouterr().err
 

@@ -18,8 +18,9 @@ from cluster.bench.failover_peers import Command, etcd_command, find_etcd, post
 from cluster.bench.peers.members import Members
 from cluster.bench.peers.proxy import HOST
 from cluster.closing import Closing
-from cluster.exits import CommandError, Exit
+from cluster.exits import MissingExtraError
 from cluster.spec import require_extra
+from wal.extras import install_hint
 
 T = TypeVar("T")
 
@@ -33,10 +34,8 @@ def require_etcd() -> Path:
     """Return the path of etcd, with etcdctl beside it. Raises `CommandError`."""
     etcd = find_etcd()
     if etcd is None or not etcd.with_name("etcdctl").exists():
-        text = (
-            "etcd is missing; run: apt install etcd-server etcd-client, or: pip install '.[peers]'"
-        )
-        raise CommandError(Exit.UNFIT, text)
+        remedy = f"run `apt install etcd-server etcd-client`, or {install_hint('peers')}"
+        raise MissingExtraError(f"etcd is missing; {remedy}")
     return etcd
 
 

@@ -1,0 +1,61 @@
+"""Generates cluster/typed_verbs.py from `cluster.actions`. `python -m scripts.reference` writes it."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import get_args
+
+from cluster.actions import ACTIONS, Action, Group
+from cluster.options import OPTIONS, Option
+from cluster.verbs import keywords
+
+PATH = Path(__file__).resolve().parents[1] / "cluster" / "typed_verbs.py"
+
+_HEAD = '''\
+"""The signatures of the methods of `cluster.verbs.Verbs`, for editors and type checkers.
+
+Generated from `cluster.actions` by `python -m scripts.reference`. Do not edit.
+"""
+
+# fmt: off
+from collections.abc import Collection
+from typing import TYPE_CHECKING, Literal
+
+from cluster.actions import ActionResult
+from cluster.compat import OldDiskCall
+from cluster.verbs import Verbs
+
+Selector = str | int | Collection[str | int]
+"""Nodes: "leader", "n2", 2 or [1, 2]."""
+Time = float | str
+"""Seconds, or a text such as "50ms"."""
+'''
+
+
+def source() -> str:
+    """Return the text of the module."""
+    return _HEAD + "".join(map(_class, get_args(Group)))
+
+
+def _class(group: str) -> str:
+    bases = "Verbs, OldDiskCall" if group == "disk" else "Verbs"
+    head = f'\n\nclass {group.title()}Verbs({bases}):\n    """The verbs of `raftdeck {group}`."""\n'
+    methods = "".join(_method(action) for action in ACTIONS if action.group == group)
+    return f"{head}\n    if TYPE_CHECKING:\n{methods}"
+
+
+def _method(action: Action) -> str:
+    options = [
+        f"{keyword}: {_annotation(OPTIONS[name])}{'' if name in action.arguments else ' = ...'}"
+        for keyword, name in keywords(action).items()
+    ]
+    parameters = ", ".join(["self", "selector: Selector", "*", *options, "seed: int | None = None"])
+    signature = f"def {action.word}({parameters}) -> ActionResult:"
+    return f'\n        {signature}\n            """{action.help}"""\n'
+
+
+def _annotation(option: Option) -> str:
+    words = f"Literal{json.dumps(option.words)}"
+    by_kind = {"TIME": "Time", "SELECTOR": "Selector", "WORD": words, "WORDS": "Collection[str]"}
+    return by_kind.get(option.kind, "int | str")
