@@ -208,7 +208,8 @@ def _stamp() -> str:
     package = repr((project["build-system"], project["project"], project["tool"]["hatch"]))
     digest = hashlib.sha256()
     recipe = (LOCK.read_bytes(), Path(__file__).read_bytes(), package.encode())
-    copied = [path.read_bytes() for path in sorted(ROOT.glob("dashboard/entry/*.py"))]
+    places = project["tool"]["hatch"]["build"]["targets"]["wheel"]["force-include"]
+    copied = [path.read_bytes() for place in places for path in sorted(ROOT.glob(place + "/*.py"))]
     for part in (*recipe, *copied, answer.stdout, str(ROOT).encode()):
         digest.update(part + b"\0")
     return digest.hexdigest() + "\n"

@@ -16,7 +16,7 @@ from pathlib import Path
 
 from scripts import _setup
 
-PACKAGES = ("cluster", "node", "wal", "dashboard")
+PACKAGES = ("cluster", "node", "wal", "dashboard", "raftdeck", "raftdeck_entry")
 COMMAND_SECONDS_MAX = 600  # the slowest command, mypy, takes 20 s
 
 # Prints the names that raftdeck's declared dependencies come to on this machine, one a line.
@@ -57,7 +57,7 @@ def checks() -> Iterator[tuple[str, str]]:
             return
         wheel = next(home.glob("*.whl"))
         yield (
-            "the wheel holds only the four packages and the entry points",
+            "the wheel holds only raftdeck's packages",
             _foreign_contents(wheel),
         )
         environment = home / "venv"
@@ -72,7 +72,7 @@ def _foreign_contents(wheel: Path) -> str:
         names = archive.namelist()
     tops = {name.split("/")[0] for name in names}
     metadata = {top for top in tops if top.endswith(".dist-info")}
-    if tops - metadata != {*PACKAGES, "raftdeck_entry"}:
+    if tops - metadata != set(PACKAGES):
         return f"top-level names are {sorted(tops - metadata)}"
     missing = [name for name in PACKAGES if f"{name}/py.typed" not in names]
     return f"no py.typed in {missing}" if missing else ""
@@ -99,7 +99,9 @@ def _smoke(environment: Path) -> Iterator[tuple[str, str]]:
     raftdeck = str(environment / "bin" / "raftdeck")
     origin = [str(python), "-I", "-c", _ORIGIN, str(environment), *PACKAGES]
     for name, command in {
-        "the four packages come from it": origin,
+        "the packages come from it": origin,
+        "from raftdeck import *": [str(python), "-I", "-c", "from raftdeck import *"],
+        "python -m raftdeck --help": [str(python), "-I", "-m", "raftdeck", "--help"],
         "raftdeck --help": [raftdeck, "--help"],
         "raftdeck doctor": [raftdeck, "doctor"],
     }.items():

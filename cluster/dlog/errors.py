@@ -40,6 +40,10 @@ class RefusedError(DefiniteError):
         self.problem = problem
 
 
+LogRefusedError = RefusedError
+"""Its name in `raftdeck`, where `RefusedError` is that of the replicated map."""
+
+
 class AbortedError(DefiniteError):
     """The transaction has no effect, and never will have. The next one may succeed."""
 

@@ -99,6 +99,7 @@ def test_the_wheel_from_the_sdist_has_every_source_file(wheel: Path):
         if path.is_file() and "__pycache__" not in path.parts
     }
     copies = {name.replace("dashboard/entry/", "raftdeck_entry/") for name in sources}
+    copies |= {name.replace("dashboard/public/", "raftdeck/") for name in sources}
     assert packed == sources | copies
     with tarfile.open(next(wheel.parent.glob("*.tar.gz"))) as sdist:
         names = {name.partition("/")[2] for name in sdist.getnames()}
@@ -127,7 +128,9 @@ def test_a_cluster_runs_from_the_wheel(installed: Path, home: Path):
         raftdeck("down")
     assert "pass " in raftdeck("test one-way-leader --seed 1 --nodes 3")
     assert "0 failed" in raftdeck("sim run --seeds 3 --jobs 2")
-    assert "pip install '.[etcd]'" in raftdeck("up --detach --etcd", code=4)
+    hint = raftdeck("up --detach --etcd", code=4).partition("extra [etcd]: ")[2]
+    assert str(installed / "bin" / "python") in hint
+    assert "aetcd" in hint
 
 
 @pytest.mark.parametrize("extra", PROJECT["optional-dependencies"])

@@ -1,0 +1,101 @@
+"""The library's errors have types, and keep the exit codes of the commands."""
+
+from __future__ import annotations
+
+import importlib.metadata
+import importlib.util
+import pickle
+import shlex
+import shutil
+import sys
+import tomllib
+from pathlib import Path
+
+import pytest
+import raftdeck
+from packaging.requirements import Requirement
+
+from cluster.exits import CommandError, Exit
+from cluster.spec import require_extra
+from wal.extras import install_hint
+
+ROOT = Path(__file__).resolve().parents[2]
+EXTRAS = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"][
+    "optional-dependencies"
+]
+
+
+@pytest.mark.parametrize(
+    ("kind", "code"),
+    [
+        (raftdeck.OperationFailedError, 1),
+        (raftdeck.UsageError, 2),
+        (raftdeck.InconclusiveError, 3),
+        (raftdeck.UnfitEnvironmentError, 4),
+        (raftdeck.NoClusterError, 5),
+        (raftdeck.UnavailableError, 6),
+    ],
+)
+def test_an_error_keeps_its_type_and_exit_code_between_processes(kind, code):
+    sent = kind("why")
+    for error in (
+        sent,
+        CommandError(Exit(code), "why"),
+        CommandError.decode(sent.encode()),
+        pickle.loads(pickle.dumps(sent)),
+    ):
+        assert isinstance(error, CommandError)
+        assert (type(error), error.exit_code, str(error)) == (kind, code, "why")
+
+
+def test_a_wait_that_times_out_does_not_claim_a_lost_quorum():
+    class Unchanging(raftdeck.LocalCluster):
+        def __init__(self):
+            self.frame = object
+
+    with pytest.raises(raftdeck.WaitTimeoutError, match="not within 0 s: it rains") as caught:
+        Unchanging().wait_for(lambda frame: False, 0, "it rains")
+    assert not isinstance(caught.value, raftdeck.UnavailableError)
+    assert caught.value.exit_code is Exit.NO_QUORUM
+
+
+def test_the_public_interface_raises_typed_errors(tmp_path: Path):
+    with pytest.raises(raftdeck.NoClusterError):
+        raftdeck.LocalCluster.attach(str(tmp_path))
+    with pytest.raises(raftdeck.UsageError):
+        raftdeck.ClusterSpec(name="t", data_dir=tmp_path, nodes=0)
+    with pytest.raises(raftdeck.UsageError):
+        raftdeck.Deck(tmp_path).play("no-such-scenario")
+    with pytest.raises(raftdeck.MissingExtraError, match=r"absent is missing.*aetcd") as caught:
+        require_extra("etcd", "absent")
+    assert caught.value.exit_code is Exit.UNFIT
+
+
+def command_for(extra: str) -> list[str]:
+    return shlex.split(install_hint(extra).partition(": ")[2])
+
+
+@pytest.mark.parametrize("extra", EXTRAS)
+def test_the_hint_installs_the_dependencies_of_an_extra_into_this_python(extra: str):
+    command = command_for(extra)
+    assert command[:4] == [sys.executable, "-m", "pip", "install"]
+    assert set(map(Requirement, command[4:])) == set(map(Requirement, EXTRAS[extra]))
+
+
+def test_the_hint_fits_environments_without_pip(tmp_path: Path, monkeypatch):
+    monkeypatch.setattr(importlib.util, "find_spec", lambda name: None)
+    monkeypatch.setattr(shutil, "which", lambda name: None)
+    assert command_for("schemas")[:-1] == ["pip", "--python", sys.executable, "install"]
+    monkeypatch.setattr(shutil, "which", lambda name: name)
+    assert command_for("schemas")[:-1] == ["uv", "pip", "install", "--python", sys.executable]
+    (tmp_path / "pipx_metadata.json").touch()
+    monkeypatch.setattr(sys, "prefix", str(tmp_path))
+    assert command_for("schemas")[:-1] == ["pipx", "inject", tmp_path.name]
+
+
+def test_the_hint_names_a_checkout_that_is_not_installed(monkeypatch):
+    def not_installed(name):
+        raise importlib.metadata.PackageNotFoundError(name)
+
+    monkeypatch.setattr(importlib.metadata, "requires", not_installed)
+    assert command_for("etcd")[-1] == f"{ROOT}[etcd]"

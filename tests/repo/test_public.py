@@ -1,0 +1,124 @@
+"""The package `raftdeck`: what it exports, and what a type checker sees of it."""
+
+from __future__ import annotations
+
+import ast
+import builtins
+import os
+import re
+import subprocess
+import sys
+from collections.abc import Iterator
+from importlib import import_module
+from pathlib import Path
+
+import pytest
+import raftdeck
+
+from scripts import _typed_verbs, reference
+
+ROOT = Path(__file__).resolve().parents[2]
+PACKAGES = ("cluster", "node", "wal", "dashboard")
+EXPORTED = {*raftdeck.__all__, "Warehouse"}
+PAGES = [
+    page
+    for page in (ROOT / "README.md", *(ROOT / "docs").rglob("*.md"))
+    if "contributing" not in page.relative_to(ROOT).parts
+]
+
+
+def python(*arguments: str, cwd: Path) -> subprocess.CompletedProcess[str]:
+    variables = {name: value for name, value in os.environ.items() if name != "PYTHONSAFEPATH"}
+    command = [sys.executable, *arguments]
+    return subprocess.run(
+        command, cwd=cwd, env=variables, capture_output=True, text=True, check=False
+    )
+
+
+def imports(source: str) -> Iterator[tuple[str, str]]:
+    for statement in ast.walk(ast.parse(source)):
+        if isinstance(statement, ast.ImportFrom):
+            yield from ((statement.module, alias.name) for alias in statement.names)
+        elif isinstance(statement, ast.Import):
+            yield from ((alias.name, "") for alias in statement.names)
+
+
+def test_the_examples_import_only_what_raftdeck_exports():
+    sources = [path.read_text("utf-8") for path in (ROOT / "docs").rglob("*.py")]
+    for page in PAGES:
+        sources += re.findall(r"^```python\n(.*?)^```", page.read_text("utf-8"), flags=re.M | re.S)
+    found = {pair for source in sources for pair in imports(source)}
+    assert {module for module, _ in found if module.partition(".")[0] in PACKAGES} == set()
+    assert {"LocalCluster"} <= {name for module, name in found if module == "raftdeck"} <= EXPORTED
+
+
+def test_every_error_that_a_guide_names_is_exported():
+    texts = [page.read_text("utf-8") for page in PAGES]
+    named = {name for text in texts for name in re.findall(r"`([A-Z]\w+Error)\b", text)}
+    assert "DefiniteError" in named
+    assert named - EXPORTED - set(dir(builtins)) == set()
+
+
+def test_a_program_gets_the_names_that_a_type_checker_sees():
+    tree = ast.parse(Path(raftdeck.__file__).read_text("utf-8"))
+    for_checkers = next(statement for statement in tree.body if isinstance(statement, ast.If))
+    homes = {name: module for module, name in imports(ast.unparse(for_checkers))}
+    assert homes == raftdeck._HOMES
+    assert homes.keys() == EXPORTED
+    for name, module in homes.items():
+        assert getattr(raftdeck, name) is getattr(import_module(module), name)
+    assert set(import_module("cluster").__all__) <= EXPORTED
+    assert not hasattr(raftdeck, "LocalClutser")
+
+
+def test_without_its_extra_warehouse_gives_the_hint(monkeypatch):
+    monkeypatch.delitem(vars(raftdeck), "Warehouse", raising=False)
+    monkeypatch.setitem(sys.modules, "datafusion", None)
+    with pytest.raises(ImportError, match=r"extra \[analytics\]: .*datafusion"):
+        from raftdeck import Warehouse  # noqa: F401
+
+
+def test_beside_a_foreign_cluster_the_program_runs_and_an_import_names_the_file(tmp_path: Path):
+    (tmp_path / "cluster.py").write_text("raise SystemExit('it was imported')\n")
+    assert python("-m", "raftdeck", "--version", cwd=tmp_path).stdout.startswith("raftdeck ")
+    said = python("-c", "import raftdeck; print('lazy'); raftdeck.Client", cwd=tmp_path)
+    assert said.stdout == "lazy\n"
+    assert f"ImportError: {tmp_path}/cluster.py hides raftdeck's package" in said.stderr
+
+
+def test_the_signatures_of_the_faults_are_current():
+    assert _typed_verbs.PATH.read_text("utf-8") == _typed_verbs.source(), (
+        f"run: {reference.COMMAND}"
+    )
+
+
+PROGRAM = """\
+from raftdeck import LEASE, LocalCluster, Warehouse
+from raftdeck import LocalClutser  # attr-defined
+
+cluster = LocalCluster.attach()
+nodes: tuple[int, ...] = cluster.net.delay("leader", by="50ms", seconds=2).nodes
+cluster.node.kill([1, 2], seed=7)
+cluster.disk.slow(2, on="sync")
+cluster.disk("full", "n2")
+cluster.kill("leader")
+cluster.client().get(b"key", mode=LEASE)
+Warehouse(cluster).sql("SELECT 1")
+cluster.client().get(b"key", mode="lease")  # arg-type
+cluster.net.dealy("leader")  # attr-defined
+cluster.net.delay("leader", bye="50ms")  # call-arg
+cluster.net.delay("leader", seconds=[2])  # arg-type
+cluster.disk.slow("leader", on="snyc")  # arg-type
+cluster.disk.at("leader", action="kill")  # call-arg
+"""
+
+
+@pytest.mark.long("packaging")
+def test_mypy_finds_the_mistakes_in_a_users_program(tmp_path: Path):
+    (tmp_path / "mine.py").write_text(PROGRAM)
+    said = python("-m", "mypy", "--strict", "mine.py", cwd=tmp_path).stdout
+    found = re.findall(r"^(\S+): error: .*\[([a-z-]+)\]$", said, flags=re.M)
+    lines = enumerate(PROGRAM.splitlines(), 1)
+    assert found == [(f"mine.py:{n}", line.split("# ")[1]) for n, line in lines if "#" in line], (
+        said
+    )
