@@ -1,8 +1,7 @@
 """A small application, and a test that breaks it. Run it with: pytest docs/examples/test_tickets.py."""
 
 import pytest
-
-from cluster.client.types import LINEARIZABLE, LOCAL, ClientError
+from raftdeck import LINEARIZABLE, LOCAL, ClientError
 
 
 class Door:

@@ -28,6 +28,7 @@ from cluster.bench.children import ChildError
 from cluster.bench.contestants import Say
 from cluster.bench.report import median
 from node.dlog.records import Batch, Head, Origin, Record, Totals, pack
+from wal.extras import install_hint
 
 Row = dict[str, Any]
 SEGMENT_ROWS: Final = 250_000
@@ -151,7 +152,7 @@ def _engines(files: Files, say: Say) -> dict[str, Callable[[str], Any]]:
         found["DuckDB"] = lambda name: duckdb.sql(text(name, "'{0}/*.parquet'")).fetchall()[0][0]
         found["chDB"] = lambda name: chdb.query(text(name, "file('{0}/*.parquet')"), "CSV").data()
     else:
-        say("without DuckDB and chDB: install raftdeck's extra [peers]")
+        say(f"without DuckDB and chDB: {install_hint('peers')}")
     return found
 
 
