@@ -17,8 +17,14 @@ import pyarrow as pa
 from msgspec.structs import replace
 
 from cluster.analytics.catalog import Catalog, Segment, Table, id_of
-from cluster.analytics.rows import columns_in, with_columns
-from cluster.analytics.segments import FileName, read_segment, remove_segments, write_segment
+from cluster.analytics.rows import columns_in, schema_of, with_columns
+from cluster.analytics.segments import (
+    FileName,
+    is_outdated,
+    read_segment,
+    remove_segments,
+    write_segment,
+)
 from cluster.analytics.source import first_columns, read_log
 from cluster.dlog.admin import Admin
 from cluster.dlog.errors import LogError
@@ -49,6 +55,8 @@ class Archiver:
         """Whether no write of an archiver is on its way. Only then does the list tell what may be deleted."""
         self._swept: set[int] = set()
         """The logs that have no useless files."""
+        self._current: dict[int, tuple[Table, int]] = {}
+        """By the id of a partition: the offset up to which its segments have the columns of this table."""
 
     def _take_over(self) -> None:
         if not self._is_owner:
@@ -87,9 +95,12 @@ class Archiver:
                 )
                 if has_worked and table.columns is None:
                     break  # the next step has the columns
-            if chosen := _to_rewrite(own, table):
+            if chosen := _to_rewrite(own, table) or self._outdated(
+                log.partitions[number].id, own, table
+            ):
                 rows = pa.concat_tables(
-                    read_segment(self._directory / each.file) for each in chosen
+                    with_columns(read_segment(self._directory / each.file), table.columns or {})
+                    for each in chosen
                 )
                 self._publish(
                     rows,
@@ -99,6 +110,16 @@ class Archiver:
                 )
                 has_worked = True
         return has_worked
+
+    def _outdated(self, partition: int, segments: Sequence[Segment], table: Table) -> list[Segment]:
+        """Choose a segment whose fields must be read again. Until then, each query does that itself."""
+        checked, end = self._current.get(partition, (table, 0))
+        for segment in segments:
+            if table.columns is not None and (checked != table or segment.end > end):
+                if is_outdated(self._directory / segment.file, schema_of(table.columns)):
+                    return [segment]
+                self._current[partition] = table, segment.end
+        return []
 
     def _sweep(
         self, log: LogSpec, segments: Mapping[int, list[Segment]], places: Mapping[int, Place]

@@ -1,11 +1,13 @@
 """Turns batches of records into an Arrow table. The fields of JSON values become columns.
 
-A field that is missing, or has another type than its column, is NULL. `value` always has the whole record.
+A field that is missing, or does not fit its column, is NULL. `value` always has the whole record. The hidden
+column `_unread` says what was lost of each row, so the account follows the rows into segments and merges.
 """
 
 from __future__ import annotations
 
 import io
+import json
 from collections.abc import Iterable, Sequence
 from itertools import repeat
 from operator import attrgetter
@@ -16,7 +18,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.json
 
-from cluster.analytics.catalog import COLUMNS_MAX, FIXED, Columns, Kind
+from cluster.analytics.catalog import COLUMNS_MAX, FIXED, HIDDEN, Columns
+from cluster.analytics.fields import EXACT_MAX, is_unicode, kinds_in, object_of, text_of, typed
 from node.dlog.records import Batch, unpack_records
 
 SAMPLE: Final = 10_000
@@ -25,8 +28,10 @@ _TIME: Final = pa.timestamp("ms", "UTC")
 _TIME_MS_MAX: Final = 9_000_000_000_000
 """The year 2255. Later times do not fit into the nanoseconds of the engines, and count as this one."""
 _TYPES: Final = {"int": pa.int64(), "float": pa.float64(), "text": pa.string(), "bool": pa.bool_()}
-_KINDS: Final[dict[type, Kind]] = {int: "int", float: "float", str: "text", bool: "bool"}
-_FIELDS: Final = msgspec.json.Decoder(dict[str, Any])
+UNREAD: Final = "_unread"
+"""NULL, or a JSON list of what could not be read in the row. Segments of earlier versions lack it."""
+_TAKEN: Final = frozenset((*FIXED, *HIDDEN, UNREAD, ""))
+_PREFIX: Final = "value."
 _BASE: Final = pa.schema(
     {
         "partition": pa.int32(), "offset": pa.int64(), "time": _TIME, "appended": _TIME,
@@ -38,7 +43,8 @@ _BASE: Final = pa.schema(
 
 def schema_of(columns: Columns) -> pa.Schema:
     """Return the schema of segments and of the tail."""
-    return pa.schema([*_BASE, *(pa.field(name, _TYPES[kind]) for name, kind in columns.items())])
+    fields = [pa.field(name, _TYPES[kind]) for name, kind in columns.items()]
+    return pa.schema([*_BASE, pa.field(UNREAD, pa.string()), *fields])
 
 
 def base_rows(batches: Iterable[Batch], partition: int, start: int = 0) -> pa.Table:
@@ -81,35 +87,39 @@ def _text(column: pa.Array) -> tuple[pa.Array, pa.Array]:
         )
 
 
-def fields_of(value: str | None) -> dict[str, Any]:
+def values_in(table: pa.Table) -> list[str | bytes | None]:
+    """Return the value of each row, as bytes if it is not UTF-8."""
+    values: list[str | bytes | None] = table["value"].to_pylist()
+    if "_value" in table.column_names and table["_value"].null_count < len(table):
+        return [odd or x for x, odd in zip(values, table["_value"].to_pylist(), strict=True)]
+    return values
+
+
+def fields_of(value: str | bytes | None) -> dict[str, Any]:
     """Return the fields of a JSON object; none for any other value."""
-    try:
-        return _FIELDS.decode(value or "")
-    except (msgspec.DecodeError, RecursionError):
-        return {}
+    return (object_of(value) if value else None) or {}
 
 
 def columns_in(tables: Iterable[pa.Table]) -> Columns:
-    """Choose columns by the first records of each table.
+    """Choose columns by the first records of each table."""
+    kinds = kinds_in(fields_of(x) for table in tables for x in values_in(table[:SAMPLE]))
+    named = [(column_of(name), kind) for name, kind in kinds.items() if is_free(column_of(name))]
+    return dict(named[:COLUMNS_MAX])
 
-    A number becomes a float, because a later one may have a fraction. Only an id that is too long for a float
-    becomes an int. Apart from that, the first type of a field wins.
-    """
-    columns: Columns = {}
-    for table in tables:
-        for fields in map(fields_of, table["value"][:SAMPLE].to_pylist()):
-            for name, value in fields.items():
-                kind = _KINDS.get(type(value))
-                kind = "float" if kind == "int" and not 1 << 53 < abs(value) < 1 << 63 else kind
-                is_new = name not in columns and len(columns) < COLUMNS_MAX and is_free(name)
-                if kind and (is_new or (columns.get(name), kind) == ("float", "int")):
-                    columns[name] = kind
-    return columns
+
+def column_of(field: str) -> str:
+    """Return the name of a field's column. The field `key` becomes `value.key`."""
+    return _PREFIX + field if field in _TAKEN or field.startswith(_PREFIX) else field
+
+
+def field_of(column: str) -> str:
+    """Return the field that a column shows."""
+    return column.removeprefix(_PREFIX)
 
 
 def is_free(name: str) -> bool:
-    """Tell whether a field can have a column."""
-    return name not in FIXED and name.isidentifier() and not name.startswith("_")
+    """Tell whether the column of a field can have this name."""
+    return column_of(field_of(name)) == name and "\0" not in name and is_unicode(name)
 
 
 def with_columns(table: pa.Table, columns: Columns) -> pa.Table:
@@ -117,16 +127,80 @@ def with_columns(table: pa.Table, columns: Columns) -> pa.Table:
     if table.schema == schema_of(columns):
         return table
     table = table.select(_BASE.names)
-    if not columns:
-        return table
-    schema = pa.schema({name: _TYPES[kind] for name, kind in columns.items()})
-    fields = _parsed_at_once(table["value"], schema)
-    if fields is None:
-        objects = [fields_of(value) for value in table["value"].to_pylist()]
-        fields = pa.table(
-            {x: [_as(kind, each.get(x)) for each in objects] for x, kind in columns.items()}, schema
-        )
-    return pa.table([*table.columns, *fields.columns], schema=schema_of(columns))
+    schema = pa.schema({field_of(name): _TYPES[kind] for name, kind in columns.items()})
+    if not columns and not _may_hide_fields(table):
+        added = [pa.nulls(len(table), pa.string())]
+    elif columns and (fields := _parsed_at_once(table["value"], schema)) is not None:
+        added = [pa.nulls(len(table), pa.string()), *fields.columns]
+    else:
+        added = _parsed_one_by_one(table, columns)
+    return pa.table([*table.columns, *added], schema=schema_of(columns))
+
+
+def _may_hide_fields(table: pa.Table) -> bool:
+    braces = pc.match_substring_regex(table["value"], "^[\\s\ufeff]*\\{")
+    return bool(pc.any(braces).as_py())
+
+
+def _parsed_one_by_one(table: pa.Table, columns: Columns) -> list[list[Any]]:
+    """Return `UNREAD` and the columns."""
+    unread: list[str | None] = []
+    cells = {name: list[Any]() for name in columns}
+    wanted = [(name, field_of(name), kind, cells[name]) for name, kind in columns.items()]
+    for value in values_in(table):
+        fields, problems = {} if value is None else object_of(value), []
+        if fields is None:
+            fields = {}
+            if columns or text_of(value or "").lstrip().startswith("{"):
+                problems.append("the value is not a JSON object, so its fields are NULL")
+        for name, field, kind, own in wanted:
+            cell, problem = typed(kind, fields.get(field))
+            own.append(cell)
+            if problem:
+                problems.append(f'the field "{name}" {problem}')
+        unread.append(json.dumps(problems) if problems else None)
+    return [unread, *cells.values()]
+
+
+class Unread:
+    """Counts what could not be read in the rows of one log."""
+
+    COLUMNS: Final = ("partition", "offset", "_key", "_value", UNREAD)
+
+    def __init__(self) -> None:
+        self._found: dict[str, tuple[int, tuple[int, int]]] = {}
+        """For each problem: the number of records, and partition and offset of the first one."""
+
+    def add(self, rows: pa.Table) -> None:
+        """Count rows that have at least `COLUMNS`."""
+        for column in ("_key", "_value", UNREAD):
+            if rows[column].null_count == len(rows):
+                continue
+            keys = ["partition", UNREAD] if column == UNREAD else ["partition"]
+            odd = rows.select([*keys, "offset"]).filter(rows[column].is_valid())
+            groups = odd.group_by(keys).aggregate([("offset", "count"), ("offset", "min")])
+            binary = f'the column "{column[1:]}" is NULL, because the {column[1:]} is not UTF-8'
+            for group in groups.to_pylist():
+                for problem in json.loads(group[UNREAD]) if column == UNREAD else [binary]:
+                    self._count(
+                        problem, group["offset_count"], (group["partition"], group["offset_min"])
+                    )
+
+    def merge(self, other: Unread) -> None:
+        """Add the counts of other rows."""
+        for problem, (count, place) in other._found.items():
+            self._count(problem, count, place)
+
+    def _count(self, problem: str, count: int, place: tuple[int, int]) -> None:
+        before, first = self._found.get(problem, (0, place))
+        self._found[problem] = before + count, min(first, place)
+
+    def warnings(self, log: str) -> list[str]:
+        """Return one line for each problem."""
+        return [
+            f"{log}: {problem} (records: {count:,}, first: partition {number}, offset {offset})"
+            for problem, (count, (number, offset)) in sorted(self._found.items())
+        ]
 
 
 def _parsed_at_once(values: pa.ChunkedArray, schema: pa.Schema) -> pa.Table | None:
@@ -150,12 +224,6 @@ def _parsed_at_once(values: pa.ChunkedArray, schema: pa.Schema) -> pa.Table | No
         parsed.validate(full=True)
     except pa.ArrowException:
         return None
-    return parsed if len(parsed) == len(values) else None
-
-
-def _as(kind: Kind, value: object) -> object:
-    if kind == "float" and type(value) is int and abs(value) < 1e308:
-        return float(value)
-    if type(value) is int and not -(1 << 63) <= value < 1 << 63:
-        return None
-    return value if _KINDS.get(type(value)) == kind else None
+    floats = (pc.max(pc.abs(x)).as_py() for x in parsed.columns if x.type == pa.float64())
+    is_exact = all(most is None or most < EXACT_MAX for most in floats)
+    return parsed if is_exact and len(parsed) == len(values) else None

@@ -20,6 +20,8 @@ import pyarrow.parquet as pq
 import tantivy
 
 from cluster.analytics.catalog import Segment, Table
+from cluster.analytics.fields import text_of
+from cluster.analytics.rows import values_in
 from cluster.dlog.errors import LogError
 from node.limits import MIB
 from wal.checksum import crc32c
@@ -115,6 +117,14 @@ def read_segment(path: Path, span: range | None = None) -> pa.Table:
     return rows if span is None else rows.sort_by("offset")
 
 
+def is_outdated(path: Path, schema: pa.Schema) -> bool:
+    """Tell whether a segment has other columns than its table. Raises OSError, `LogError`."""
+    try:
+        return bool(pq.read_schema(path) != schema)
+    except pa.ArrowInvalid as error:
+        raise LogError(f"{path} is damaged: {error}") from None
+
+
 def sync_directory(directory: Path) -> None:
     """Make the names in a directory durable."""
     descriptor = os.open(directory, os.O_RDONLY)
@@ -145,10 +155,10 @@ def build_index(rows: pa.Table, directory: Path | None = None) -> tantivy.Index:
     index = tantivy.Index(builder.build(), None if directory is None else str(directory))
     _add_tokenizer(index)
     writer = index.writer(_INDEX_BYTES, 1)
-    for offset, value in zip(rows["offset"].to_pylist(), rows["value"].to_pylist(), strict=True):
+    for offset, value in zip(rows["offset"].to_pylist(), values_in(rows), strict=True):
         document = tantivy.Document()
         document.add_unsigned("offset", offset)
-        document.add_text("value", _unescaped(value or ""))
+        document.add_text("value", _unescaped(_readable(value or "")))
         writer.add_document(document)
     writer.commit()
     writer.wait_merging_threads()
@@ -167,6 +177,12 @@ def _add_tokenizer(index: tantivy.Index) -> None:
     """Tantivy's own one drops long words, such as hashes."""
     builder = tantivy.TextAnalyzerBuilder(tantivy.Tokenizer.simple())
     index.register_tokenizer(_WORDS, builder.filter(tantivy.Filter.lowercase()).build())
+
+
+def _readable(value: str | bytes) -> str:
+    if isinstance(value, str) and "\0" not in value:
+        return value.lstrip("\ufeff")
+    return text_of(value).encode(errors="replace").decode()
 
 
 def _unescaped(value: str) -> str:

@@ -64,6 +64,8 @@ class Source:
         self.segments = defaultdict[int, list[Segment]](list)
         self.places: dict[int, Place] = {}
         """What the nodes have of each partition."""
+        self.columns: Columns = {}
+        """Those of the last `tail`."""
         self._admin, self._catalog, self._directory = admin, Catalog(admin), directory
         self._tails = defaultdict[int, list[pa.Table]](list)
         self._read_to: dict[int, int] = {}
@@ -99,9 +101,10 @@ class Source:
             if self._guessed is None:
                 own = (parts for parts in self._tails.values() if parts)
                 self._guessed = columns_in(
-                    pa.concat_tables(x.select(["value"]) for x in parts) for parts in own
+                    pa.concat_tables(x.select(["value", "_value"]) for x in parts) for parts in own
                 )
             columns = self._guessed
+        self.columns = columns
         everything = [schema_of(columns).empty_table()]
         for parts in self._tails.values():
             parts[:] = [with_columns(part, columns) for part in parts]

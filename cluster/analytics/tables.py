@@ -7,7 +7,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from cluster.analytics.catalog import COLUMNS_MAX, FIXED, Catalog, Columns, Table, id_of
-from cluster.analytics.rows import is_free
+from cluster.analytics.rows import column_of, is_free
 from cluster.analytics.source import first_columns
 from cluster.dlog.admin import Admin
 from cluster.dlog.errors import LogError
@@ -16,7 +16,7 @@ from cluster.dlog.errors import LogError
 def archive(admin: Admin, name: str, columns: Columns | None = None, **settings: Any) -> Table:
     """Begin to archive a log, or change its settings: the fields of `Table`. Raises `ClientError`.
 
-    `columns` are added to those of the first records. They cannot change later.
+    `columns` are added to those of the first records. Later, they add columns or change their types.
     """
     log, catalog = admin.log(name), Catalog(admin)
     if log.compact:
@@ -25,7 +25,7 @@ def archive(admin: Admin, name: str, columns: Columns | None = None, **settings:
         raise LogError(f"{name} is the state of a view, which needs it on the nodes")
     if wrong := [column for column in columns or () if not is_free(column)]:
         raise LogError(
-            f"{wrong[0]!r} cannot be a column: the name is taken, begins with _, or has odd signs"
+            f"{wrong[0]!r} cannot be a column; for a field of this name, write {column_of(wrong[0])!r}"
         )
     while True:
         old = catalog.tables().get(id_of(log))
@@ -35,10 +35,10 @@ def archive(admin: Admin, name: str, columns: Columns | None = None, **settings:
             if columns or found is not None:
                 chosen = list(((found or {}) | (columns or {})).items())
                 table = replace(table, columns=dict(chosen[-COLUMNS_MAX:]))
-        elif columns and not columns.items() <= table.columns.items():
-            raise LogError(
-                f"the columns of {name} cannot change any more; `value` still has all fields"
-            )
+        elif columns:
+            if len(table.columns | columns) > COLUMNS_MAX:
+                raise LogError(f"{name} can have at most {COLUMNS_MAX} columns for fields")
+            table = replace(table, columns=table.columns | columns)
         known = [*FIXED, *(table.columns or ())]
         if unknown := [column for column in (*table.bloom, *table.sort_by) if column not in known]:
             raise LogError(f"{name} has no column {unknown[0]}; it has: {', '.join(known)}")

@@ -15,9 +15,10 @@ import pyarrow as pa
 from msgspec.structs import replace
 
 from cluster.analytics.catalog import Catalog, View, id_of
-from cluster.analytics.rows import fields_of
+from cluster.analytics.fields import is_storable, is_unicode, object_of
+from cluster.analytics.rows import field_of, values_in
 from cluster.analytics.source import Source
-from cluster.analytics.windows import FUNCTIONS, Operator, Result, State
+from cluster.analytics.windows import FUNCTIONS, Fields, Operator, Result, State
 from cluster.client.types import ClientError
 from cluster.closing import Closing
 from cluster.dlog.admin import Admin
@@ -170,12 +171,12 @@ class Runner(Closing):
     def _take(self, side: int, number: int, rows: pa.Table, results: list[Result]) -> None:
         state, times = self._state, rows["time"].cast(pa.int64()).to_pylist()
         for time_ms, key, value in zip(
-            times, rows["key"].to_pylist(), rows["value"].to_pylist(), strict=True
+            times, rows["key"].to_pylist(), values_in(rows), strict=True
         ):
             if time_ms < state.watermark:
                 state.late += 1
             else:
-                results += self._operator.add(side, time_ms, fields_of(value) | {"key": key})
+                results += self._operator.add(side, time_ms, _fields(self._view, state, key, value))
             if len(results) > RESULTS_MAX:
                 raise LogError(
                     "the join has too many results; choose more columns or a shorter time"
@@ -202,6 +203,25 @@ class Runner(Closing):
             self._producer.send_many(view.name, records)
             first = self._producer.send_many(view.state_log, parts).result()
         self._admin.trim(self._state_log, 0, first.offset)
+
+
+def _fields(view: View, state: State, key: str | None, value: str | bytes | None) -> Fields:
+    """Return the fields that a view needs of a record, and count those that it cannot read."""
+    used = {*view.keys, *(column for _, column in view.aggregates)} - {"key"}
+    found = {} if value is None else object_of(value)
+    if found is None:
+        found = {}
+        if used:
+            state.count_unread("the value is not a JSON object, so its fields are NULL")
+    fields = {x: y for x, y in found.items() if is_unicode(x)} if view.kind == "join" else {}
+    fields |= {x: found[field_of(x)] for x in used if field_of(x) in found}
+    for name, own in fields.items():
+        if type(own) is not int and not is_storable(own):
+            fields[name] = None
+            # A join has any field, and the state must not grow with their names.
+            which = f'the field "{name}"' if name in used else "a field"
+            state.count_unread(f"{which} is NaN, infinite or not UTF-8, and is read as NULL")
+    return fields | {"key": key}
 
 
 def _record_of(result: Result) -> Record:

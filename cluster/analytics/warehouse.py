@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import os
-import shutil
+import re
 import tempfile
 from collections.abc import Iterator, Sequence
 from datetime import datetime
@@ -19,15 +19,26 @@ import datafusion
 import psutil
 import pyarrow as pa
 import pyarrow.compute as pc
+import pyarrow.parquet as pq
 import tantivy
 
-from cluster.analytics.catalog import DIRECTORY, HIDDEN, Segment, id_of
+from cluster.analytics.catalog import DIRECTORY, HIDDEN, Catalog, Columns, Segment, id_of
 from cluster.analytics.clauses import Use, uses_in
-from cluster.analytics.segments import build_index, crc_of, open_index, read_segment, search
+from cluster.analytics.files import Files, remove_stale, text_files
+from cluster.analytics.rows import UNREAD, Unread, schema_of, with_columns
+from cluster.analytics.segments import (
+    build_index,
+    crc_of,
+    is_outdated,
+    open_index,
+    read_segment,
+    search,
+)
 from cluster.analytics.source import Source
+from cluster.analytics.views import state_of
 from cluster.closing import Closing
 from cluster.dlog.admin import TIMEOUT_S, Admin
-from cluster.dlog.errors import QueryError
+from cluster.dlog.errors import LogError, QueryError
 from cluster.local import LocalCluster
 from node.dlog.catalog import LogSpec
 
@@ -35,6 +46,7 @@ if TYPE_CHECKING:
     import polars
 
 _PINS: Final = ".query-"
+_NOT_FOUND: Final = re.compile(r"table '(?:datafusion\.)?(?:public\.)?(.*)' not found", re.S)
 
 
 class _Pinned(NamedTuple):
@@ -43,14 +55,13 @@ class _Pinned(NamedTuple):
     directory: Path
     segments: list[Segment]
     tail: pa.Table
+    reread: frozenset[str] = frozenset()
+    """The segments that had other columns. `directory` has copies of them, with the present ones."""
 
 
 def remove_stale_pins(directory: Path) -> None:
     """Delete the links of queries whose process has died."""
-    for path in directory.glob(f"{_PINS}*"):
-        pid = path.name.removeprefix(_PINS).partition("-")[0]
-        if pid.isdigit() and not psutil.pid_exists(int(pid)):
-            shutil.rmtree(path, ignore_errors=True)
+    remove_stale(directory, _PINS)
 
 
 def step_back() -> None:
@@ -66,13 +77,48 @@ def step_back() -> None:
 
 def engine(threads: int | None = None) -> datafusion.SessionContext:
     """Return DataFusion. With a quarter of the machine's memory in use, it spills to disk."""
+    return _plain_engine(threads).enable_url_table()
+
+
+def _plain_engine(threads: int | None) -> datafusion.SessionContext:
+    """Return an engine that opens no files by itself."""
     config = datafusion.SessionConfig().with_target_partitions(
         threads or len(os.sched_getaffinity(0))
     )
     config = config.set("datafusion.execution.parquet.schema_force_view_types", "false")
     runtime = datafusion.RuntimeEnvBuilder().with_disk_manager_os()
     runtime = runtime.with_fair_spill_pool(psutil.virtual_memory().total // 4)
-    return datafusion.SessionContext(config, runtime).enable_url_table()
+    return datafusion.SessionContext(config, runtime)
+
+
+def plan(
+    query: str, context: datafusion.SessionContext, files: Files, warnings: list[str]
+) -> datafusion.DataFrame:
+    """Plan a query that only reads. A table that the engine does not know may be a file."""
+    reading = (
+        datafusion.SQLOptions()
+        .with_allow_ddl(False)
+        .with_allow_dml(False)
+        .with_allow_statements(False)
+    )
+    tried: set[str] = set()
+    while True:
+        try:
+            return context.sql_with_options(query, reading)
+        except Exception as error:  # DataFusion raises plain exceptions
+            missing = _NOT_FOUND.search(str(error))
+            if missing is None or missing[1] in tried:
+                raise
+        tried.add(name := missing[1])
+        if paths := text_files(name):
+            frame = files.table(context, paths, warnings)
+        else:
+            frame = engine(1).sql(f"SELECT * FROM {_quoted(name)}")  # noqa: S608 - the name is quoted
+        context.register_view(_quoted(name), frame)
+
+
+def _quoted(name: str) -> str:
+    return '"' + name.replace('"', '""') + '"'
 
 
 class Warehouse(Closing):
@@ -91,10 +137,16 @@ class Warehouse(Closing):
         self._intact: set[str] = set()
         """The segments whose checksums were right."""
         self._frames = contextlib.ExitStack()
+        self._files = Files()
+        self._unread: dict[tuple[str, pa.Schema], Unread] = {}
+        """By segment and columns."""
+        self.warnings: list[str] = []
+        """What the last query or frame skipped or could not read, one line for each problem."""
 
     def close(self) -> None:
         """Close the connections. Frames of Polars cannot be collected after this."""
         self._frames.close()
+        self._files.close()
         self._admin.close()
 
     def logs(self) -> list[str]:
@@ -111,21 +163,15 @@ class Warehouse(Closing):
         """Yield the result of a query in parts. A query can read files, but it cannot write any."""
         logs = {log.name: log for log in self._admin.logs()}
         query, uses = uses_in(query, logs)
-        context = engine(self._threads)
+        context, self.warnings = _plain_engine(self._threads), []
         with contextlib.ExitStack() as stack:
             pinned = {
                 name: self._pin(logs[name], stack) for name in {use.log for use in uses.values()}
             }
             for name, use in uses.items():
                 context.register_view(f'"{name}"', self._table(context, pinned[use.log], use))
-            reading = (
-                datafusion.SQLOptions()
-                .with_allow_ddl(False)
-                .with_allow_dml(False)
-                .with_allow_statements(False)
-            )
             with _as_query_error(logs):
-                frame = context.sql_with_options(query, reading)
+                frame = plan(query, context, self._files, self.warnings)
                 schema, parts = frame.schema(), frame.execute_stream()
             if not schema.names:
                 raise QueryError("the query has no columns; begin it with SELECT")
@@ -141,12 +187,30 @@ class Warehouse(Closing):
         """Return a log as it is now, for Polars. It also has the hidden columns."""
         import polars
 
+        self.warnings = []
         pinned = self._pin(self._admin.log(log), self._frames)
         files = [pinned.directory / segment.file for segment in pinned.segments]
         parts = [polars.scan_parquet(files, glob=False)] if files else []
         return polars.concat([*parts, polars.DataFrame(pinned.tail).lazy()])
 
     def _pin(self, log: LogSpec, stack: contextlib.ExitStack) -> _Pinned:
+        pinned, unread = self._link(log, stack), Unread()
+        unread.add(pinned.tail)
+        for segment in pinned.segments:
+            if (key := (segment.file, pinned.tail.schema)) not in self._unread:
+                self._unread[key] = _unread_in(pinned.directory / segment.file)
+            unread.merge(self._unread[key])
+        self.warnings += unread.warnings(log.name)
+        if any(x.name == f"{log.name}.state" for x in self._admin.logs()):
+            for view in Catalog(self._admin).views():
+                if view.name == log.name:
+                    try:
+                        self.warnings += state_of(self._admin, view).warnings(view.name)
+                    except LogError as error:  # its results are still readable
+                        self.warnings.append(f"{view.name}: {error}")
+        return pinned
+
+    def _link(self, log: LogSpec, stack: contextlib.ExitStack) -> _Pinned:
         source = self._sources.get(log.name)
         if source is None or id_of(source.log) != id_of(log):
             source = self._sources[log.name] = Source(self._admin, self._directory, log)
@@ -172,7 +236,7 @@ class Warehouse(Closing):
                 missing = error.filename
             else:
                 self._check(pins, segments)
-                return _Pinned(pins, segments, tail)
+                return _Pinned(pins, segments, tail, _reread(pins, segments, source.columns))
 
     def _check(self, pins: Path, segments: list[Segment]) -> None:
         for segment in segments:
@@ -204,15 +268,16 @@ class Warehouse(Closing):
                 found, left_on=["partition", "offset"], right_on=hits.column_names, how="semi"
             )
         return frame.select(
-            *(datafusion.col(f'"{x}"') for x in pinned.tail.column_names if x not in HIDDEN)
+            *(
+                datafusion.col(_quoted(x))
+                for x in pinned.tail.column_names
+                if x not in (*HIDDEN, UNREAD)
+            )
         )
 
     def _hits(self, pinned: _Pinned, words: str) -> pa.Table:
         """Search each segment. Where there is no index, make one in memory."""
-        found = [
-            (x.partition, search(self._index_of(x, pinned.directory), words))
-            for x in pinned.segments
-        ]
+        found = [(x.partition, search(self._index_of(x, pinned), words)) for x in pinned.segments]
         for number in pc.unique(pinned.tail["partition"]).to_pylist():
             rows = pinned.tail.filter(pc.field("partition") == number)
             found.append((number, search(build_index(rows), words)))
@@ -222,11 +287,28 @@ class Warehouse(Closing):
             {"_p": pa.array(partitions, pa.int32()), "_o": pa.array(offsets, pa.int64())}
         )
 
-    def _index_of(self, segment: Segment, pins: Path) -> tantivy.Index:
-        if segment.is_indexed:
+    def _index_of(self, segment: Segment, pinned: _Pinned) -> tantivy.Index:
+        if segment.is_indexed and segment.file not in pinned.reread:
             with contextlib.suppress(ValueError):  # a merge has just deleted it
                 return open_index(self._directory / segment.file)
-        return build_index(read_segment(pins / segment.file))
+        return build_index(read_segment(pinned.directory / segment.file))
+
+
+def _reread(pins: Path, segments: list[Segment], columns: Columns) -> frozenset[str]:
+    """Replace the links to outdated segments with copies that have the present columns."""
+    outdated = frozenset(x.file for x in segments if is_outdated(pins / x.file, schema_of(columns)))
+    for name in outdated:
+        rows = with_columns(read_segment(pins / name), columns)
+        (pins / name).unlink()  # first, or the write would change the segment itself
+        pq.write_table(rows, pins / name)
+    return outdated
+
+
+def _unread_in(segment: Path) -> Unread:
+    unread = Unread()
+    with pq.ParquetFile(segment) as file:
+        unread.add(file.read(Unread.COLUMNS))
+    return unread
 
 
 def _literal(moment: datetime, table: pa.Table) -> datafusion.Expr:
@@ -241,6 +323,8 @@ def _empty(context: datafusion.SessionContext, schema: pa.Schema) -> datafusion.
 def _as_query_error(logs: Sequence[str] | dict[str, LogSpec]) -> Iterator[None]:
     try:
         yield
+    except QueryError:
+        raise
     except Exception as error:  # DataFusion raises plain exceptions
         text = str(error).removeprefix("DataFusion error: ").replace("datafusion.public.", "")
         if "table" in text and "not found" in text:

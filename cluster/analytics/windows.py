@@ -46,6 +46,18 @@ class State(msgspec.Struct):
     windows: dict[str, list[Window]] = {}
     waiting: dict[str, list[tuple[int, int, Fields]]] = {}
     """For a join: side, time and fields of the records that may still find a partner."""
+    unread: dict[str, int] = {}
+    """For each problem: the number of records that had it."""
+
+    def count_unread(self, problem: str) -> None:
+        """Count a record of which the view could not read something."""
+        self.unread[problem] = self.unread.get(problem, 0) + 1
+
+    def warnings(self, view: str) -> list[str]:
+        """Return one line for each problem."""
+        return [
+            f"{view}: {x} (records of its source: {n:,})" for x, n in sorted(self.unread.items())
+        ]
 
 
 class Operator:
@@ -66,6 +78,16 @@ class Operator:
         totals = [
             (1, x) if type(x) in (int, float) and abs(x) < _NUMBER_MAX else (0, 0) for x in numbers
         ]
+        for column in {
+            column
+            for (_, column), number, (count, _) in zip(
+                view.aggregates, numbers, totals, strict=True
+            )
+            if number is not None and not count
+        }:
+            self._state.count_unread(
+                f'the field "{column}" is not a usable number, and is left out'
+            )
         windows = self._state.windows.setdefault(key, [])
         if view.kind == "session":
             new = Window(time_ms, time_ms + view.size_ms, 1, totals)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import os
 import re
-import shutil
 import signal
 import sys
 import threading
@@ -15,15 +14,16 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 import click
-import msgspec
 
 from cluster.analytics.catalog import DIRECTORY, KINDS, Catalog, Table, View, id_of
 from cluster.client.types import ClientError
 from cluster.dlog.admin import Admin
 from cluster.exits import CommandError, Exit
 from cluster.spec import require_extra
+from cluster.text import Decoder, printable
 from cluster.view.tables import aligned
 from dashboard.cli.dlog_support import Options, common, log_argument, open_admin, show
+from dashboard.cli.sql_output import RAW_CSV, write_result
 from dashboard.cli.support import (
     CONTEXT,
     LazyGroup,
@@ -34,14 +34,11 @@ from dashboard.cli.support import (
     verb,
     yes_option,
 )
-from dashboard.presenter.sql import CELL_MAX, chart_lines, table_lines
-from dashboard.sources.queries import first_rows, values_of
 from node.lifeline import die_with_parent
 
 if TYPE_CHECKING:
     from cluster.analytics.warehouse import Warehouse
 
-TABLE_ROWS_MAX: Final = 1_000
 _SHORT_S: Final = 1.0
 """CPU time. A short query keeps its priority, because a busy machine would starve it."""
 _FORMATS: Final = ("table", "csv", "json", "parquet", "chart")
@@ -75,6 +72,9 @@ def _admin(options: Options) -> Iterator[Admin]:
     help="Write the result to a file.",
 )
 @click.option(
+    "--raw", is_flag=True, help="With csv: put no ' before text that looks like a formula."
+)
+@click.option(
     "--threads", type=click.IntRange(1, 256), metavar="N", help="Threads of a query. [all cores]"
 )
 @common
@@ -91,6 +91,7 @@ def sql(query: str | None, form: str | None, output: Path | None, **options: Any
     form = "json" if options["as_json"] else form or (suffix if suffix in _FORMATS else "table")
     if (form == "parquet" and output is None) or (output and query is None):
         raise click.UsageError("parquet needs --output, and --output needs a QUERY")
+    form = RAW_CSV if form == "csv" and options["raw"] else form
     for number in (signal.SIGTERM, signal.SIGHUP):  # Python's handlers would wait for the engine
         if signal.getsignal(number) is not signal.SIG_IGN:
             signal.signal(number, signal.SIG_DFL)
@@ -154,54 +155,15 @@ def _answer(warehouse: Warehouse, query: str, form: str, file: Any) -> None:
 
     threading.Thread(target=watch, daemon=True).start()
     try:
-        _write(warehouse, query, form, file)
+        write_result(warehouse, query, form, file)
     finally:
         ended.set()
-
-
-def _write(warehouse: Warehouse, query: str, form: str, file: Any) -> None:
-    import pyarrow as pa
-    import pyarrow.csv
-    import pyarrow.parquet
-
-    if form in ("table", "chart"):
-        columns, rows = first_rows(warehouse, query, TABLE_ROWS_MAX)
-        shown, width = rows[:TABLE_ROWS_MAX], shutil.get_terminal_size().columns
-        cell_max = CELL_MAX if file.isatty() and len(columns) > 2 else None
-        lines = (
-            table_lines(columns, shown, cell_max)
-            if form == "table"
-            else chart_lines(columns, shown, width)
-        )
-        file.write("".join(f"{line}\n" for line in lines).encode())
-        file.flush()
-        if len(rows) > TABLE_ROWS_MAX:
-            note(f"these are the first {TABLE_ROWS_MAX:,} rows; for all, use --format csv or json")
-        return
-    with warehouse.stream(query) as batches:
-        if form == "json":
-            encoder = msgspec.json.Encoder(enc_hook=str)
-            for batch in batches:
-                rows = list(zip(*map(values_of, batch.columns), strict=True))
-                file.write(
-                    encoder.encode_lines(
-                        [dict(zip(batch.schema.names, x, strict=True)) for x in rows]
-                    )
-                )
-        else:
-            kind = pyarrow.csv.CSVWriter if form == "csv" else pyarrow.parquet.ParquetWriter
-            try:
-                with kind(file, batches.schema) as writer:
-                    for batch in batches:
-                        writer.write_batch(batch)
-            except (pa.ArrowInvalid, pa.ArrowNotImplementedError) as error:
-                raise CommandError(Exit.USAGE, f"this result cannot be {form}: {error}") from None
-    file.flush()
 
 
 def _prompt(warehouse: Warehouse, form: str) -> None:
     """At a terminal, an error or Ctrl-C ends only the query. In a script, the first error ends all."""
     is_person, lines = sys.stdin.isatty(), list[str]()
+    script = _script()
     if is_person:
         import readline  # noqa: F401 - it gives `input` its editing and history
 
@@ -209,7 +171,7 @@ def _prompt(warehouse: Warehouse, form: str) -> None:
         note("\\d lists the tables, and \\d NAME the columns")
     while True:
         try:
-            lines.append(input(("   > " if lines else "sql> ") if is_person else ""))
+            lines.append(input("   > " if lines else "sql> ") if is_person else next(script))
             text = re.sub(r";\s*--[^'\n]*\Z", ";", "\n".join(lines).strip())
             text = "\\d" if text.lower().rstrip(";") in ("help", "show tables") else text
             if text in ("\\q", "exit", "quit"):
@@ -219,14 +181,26 @@ def _prompt(warehouse: Warehouse, form: str) -> None:
                 _command(warehouse, text, form)
                 if is_person and text.endswith(";"):
                     note(f"({time.monotonic() - began:.2f} s)")
-        except EOFError:
+        except (EOFError, StopIteration):
             _command(warehouse, "\n".join(lines).strip(), form)
             return
         except (ClientError, KeyboardInterrupt) as error:
             if not is_person:
                 raise
             lines = []
-            note(f"Error: {error}" if isinstance(error, ClientError) else "")
+            note(printable(f"Error: {error}", keep="\n") if isinstance(error, ClientError) else "")
+
+
+def _script() -> Iterator[str]:
+    """Yield the lines of stdin as they come, so that a program can wait for each answer."""
+    decoder, rest = Decoder("stdin"), ""
+    while True:
+        block = sys.stdin.buffer.readline()
+        *lines, rest = (rest + decoder.decode(block, final=not block)).split("\n")
+        yield from lines
+        if not block:
+            yield rest
+            return
 
 
 def _command(warehouse: Warehouse, text: str, form: str) -> None:
@@ -304,7 +278,7 @@ def _words(table: Table) -> str:
 @common
 def add(name: str, columns: Sequence[str], **options: Any) -> None:
     """Archive a log, or change how."""
-    typed: dict[str, Any] = dict(column.partition(":")[::2] for column in columns)
+    typed: dict[str, Any] = dict(column.rpartition(":")[::2] for column in columns)
     if not set(typed.values()) <= set(KINDS):
         raise click.UsageError(f"--column takes NAME:TYPE, and TYPE is one of {', '.join(KINDS)}")
     settings = {x: options[x] for x in ("search", "trim", "segment_s")}
@@ -315,7 +289,7 @@ def add(name: str, columns: Sequence[str], **options: Any) -> None:
         table = archive(admin, name, typed, **{x: y for x, y in settings.items() if y is not None})
     fields = ", ".join(f"{x}:{kind}" for x, kind in (table.columns or {}).items())
     fields = "those of the first records" if table.columns is None else fields or "none"
-    show(options, f"{name}: {_words(table)}\ncolumns from JSON: {fields}", table=table)
+    show(options, f"{name}: {_words(table)}\ncolumns from JSON: {printable(fields)}", table=table)
     _warn(options)
 
 
@@ -455,7 +429,9 @@ def create(
         )
     if source is None:
         raise click.UsageError("give the log to read with --from")
-    parsed = [re.fullmatch(r"(\w+)\((\w+)\)", text.replace(" ", "")) for text in aggregates]
+    parsed = [
+        re.fullmatch(r'\s*(\w+)\s*\(\s*"?([^"*\s].*?)"?\s*\)\s*', text) for text in aggregates
+    ]
     if not all(parsed):
         raise click.UsageError(
             "--aggregate takes a function and a field, such as 'sum(price)'. A count is always there"
@@ -476,7 +452,9 @@ def create(
         view = create_view(admin, view)
         known = first_columns(admin, admin.log(source))
     used = {*view.keys, *(column for _, column in view.aggregates)} - {"key"}
-    if known is not None and (unknown := sorted(used - known.keys())):
+    if known is not None and (
+        unknown := sorted(x for x in used if not {x, f"value.{x}"} & known.keys())
+    ):
         note(f"warning: the first records of {source} have no field {', '.join(unknown)}")
     show(options, f"created the view {name}", view=view)
     _warn(options)
@@ -505,6 +483,8 @@ def list_views(**options: Any) -> int:
                 rows.append(row | dict.fromkeys(("behind", "late", "missed", "watermark"), "–"))
                 continue
             state = state_of(admin, view)
+            for text in state.warnings(view.name):
+                note(f"warning: {printable(text)}")
             spans = zip(state.offsets, map(admin.offsets, view.logs), strict=True)
             behind = sum(
                 max(0, x.stop - offsets.get(n, 0)) for offsets, own in spans for n, x in own.items()

@@ -14,6 +14,7 @@ from dashboard.presenter.text import Row, box, clip, one_cell
 from dashboard.presenter.view import Size, View
 
 CELL_MAX: Final = 60
+_WARNINGS_MAX: Final = 3
 _EIGHTHS: Final = " ▏▎▍▌▋▊▉"
 Rows = Sequence[Sequence[object]]
 
@@ -26,6 +27,7 @@ class Answer(NamedTuple):
     rows: Rows = ()
     seconds: float = 0.0
     problem: str = ""
+    warnings: Sequence[str] = ()
 
 
 def _is_number(value: object) -> bool:
@@ -45,6 +47,7 @@ def cell(value: object) -> str:
 
 def table_lines(columns: Sequence[str], rows: Rows, cell_max: int | None = CELL_MAX) -> list[str]:
     """Return a table with a header. Longer cells than `cell_max` are cut."""
+    columns = [cell(name) for name in columns]
     numeric = (x for at, x in enumerate(columns) if any(_is_number(row[at]) for row in rows))
     cells = [[clip(cell(x), cell_max) if cell_max else cell(x) for x in row] for row in rows]
     return aligned(columns, cells, frozenset(numeric)).split("\n")
@@ -82,6 +85,8 @@ def sql_page(view: View, size: Size, answer: Answer | None) -> tuple[Row, ...]:
     elif answer.problem:
         rows += wrapped(cell(answer.problem), "bad")
     else:
+        for text in answer.warnings[:_WARNINGS_MAX]:
+            rows += wrapped(cell(f"warning: {text}"), "bad")
         room = max(1, size.height - len(rows) - 3)
         first = max(0, min(view.scroll, len(answer.rows) - room))
         head, *lines = chart_lines(answer.columns, answer.rows, inner)

@@ -54,7 +54,13 @@ class Queries:
         try:
             warehouse, began = self._connected(), time.monotonic()
             columns, rows = first_rows(warehouse, query, ROWS_MAX)
-            self._newest = Answer(query, columns, rows[:ROWS_MAX], time.monotonic() - began)
+            self._newest = Answer(
+                query,
+                columns,
+                rows[:ROWS_MAX],
+                time.monotonic() - began,
+                warnings=warehouse.warnings,
+            )
         except (ClientError, CommandError, OSError) as error:
             self._newest = Answer(query, problem=str(error))
         self._due = time.monotonic() + EVERY_S

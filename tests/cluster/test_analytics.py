@@ -42,15 +42,43 @@ def test_an_odd_value_has_no_fields_and_disturbs_no_other_row(odd):
         [None] * 4,
         [None, None, "a", True],
     ]
+    assert table[rows.UNREAD].is_valid().to_pylist() == [False, odd is not None, False]
     stored = table["value"].cast(pa.binary())[1].as_py()
     assert (table["_value"][1].as_py() if stored is None else stored) == odd
 
 
 def test_columns_come_from_the_first_records():
     table = table_of(
-        b'{"a": 1, "b": 1, "key": 1, "c": [1], "_d": 1}', b'{"a": 1.5, "b": 9007199254740993}'
+        b'{"a": 1, "b": 1, "key": 1, "c": [1], "_d": 1, "e": "n/a"}',
+        b'{"a": 1.5, "b": 9007199254740993, "e": 5}',
     )
-    assert rows.columns_in([table]) == {"a": "float", "b": "int"}
+    assert rows.columns_in([table]) == {
+        "a": "float",
+        "b": "int",
+        "value.key": "float",
+        "_d": "float",
+        "e": "float",
+    }
+
+
+@pytest.mark.parametrize(
+    ("value", "warning"),
+    [
+        ('{"x": 100}\r'.encode("utf-8-sig"), ""),
+        ('{"x": 100}'.encode("utf-16-le"), ""),
+        ('{"x": 100}'.encode("utf-16"), 'the column "value" is NULL'),
+        ('{"x": 100, "s": "Crème"}'.encode("cp1252"), '"s" is not UTF-8'),
+        (b'{"x": 100, "ratio": NaN}', ""),
+        (b'{"x": 100, "n": -Infinity}', '"n" is NaN or infinite'),
+        (b'{"x": 100, "s": 7}', '"s" is not a string, and is read as text'),
+        (b'{"x": 100, "n": "7"}', "NULL (records: 1, first: partition 0, offset 1)"),
+    ],
+)
+def test_a_flaw_hides_no_other_field_and_is_counted(value, warning):
+    table, unread = table_of(b'{"x": 1}', value), rows.Unread()
+    unread.add(table)
+    assert table["x"].to_pylist() == [1, 100]
+    assert warning in str(unread.warnings("log")) if warning else not unread.warnings("log")
 
 
 @pytest.mark.parametrize(

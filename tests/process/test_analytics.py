@@ -15,10 +15,12 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 
 import polars
+import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
 from cluster import Producer, Record, Store, TransactionalProducer, Warehouse
+from cluster.analytics import archiver
 from cluster.analytics.archiver import Archiver
 from cluster.analytics.catalog import DIRECTORY, Catalog, View, id_of
 from cluster.analytics.main import Work
@@ -359,6 +361,71 @@ def test_a_query_learns_of_new_fields_and_fractions(admin, warehouse):
     assert warehouse.sql("SELECT sum(p) AS p, max(q) AS q FROM log").to_pylist() == [
         {"p": 16.5, "q": "new"}
     ]
+
+
+ODD = [
+    Record(x, b"", 1)
+    for x in (
+        b'{"price": "n/a"}',
+        '{"price": 100, "dish": "one\\ntwo"}'.encode("utf-8-sig"),
+        '{"price": 20, "dish": "two"}'.encode("utf-16"),
+        b'{"price": 3, "ratio": NaN}',
+    )
+]
+
+
+def test_odd_records_count_in_the_tail_in_segments_and_in_views(admin, work, warehouse):
+    write(admin, ODD)
+    for _ in ("tail", "segments"):
+        assert warehouse.sql("SELECT sum(price) FROM log")[0].to_pylist() == [123]
+        assert (
+            'log: the field "price" is not of type float, and is read as NULL (records: 1,'
+            in str(warehouse.warnings)
+        )
+        assert warehouse.sql("SELECT sum(price) FROM log MATCHING 'two'")[0].to_pylist() == [120]
+        archive(admin, "log", segment_s=0, search=True)
+        drain(work)
+    create_view(admin, View("sums", "tumble", ("log",), 1_000, aggregates=(("sum", "price"),)))
+    write(admin, [Record(b"{}", time_ms=5_000)])
+    drain(work)
+    assert warehouse.sql("SELECT sum_price FROM sums")[0].to_pylist() == [123]
+    assert warehouse.warnings == [
+        'sums: the field "price" is not a usable number, and is left out (records of its source: 1)'
+    ]
+
+
+def test_a_segment_of_an_earlier_version_is_read_again(
+    cluster, admin, work, warehouse, monkeypatch
+):
+    def as_before(rows, table, place):
+        nulls = pa.nulls(len(rows), pa.float64())
+        rows = rows.set_column(rows.column_names.index("price"), "price", nulls)
+        return rows.drop_columns("_unread"), table, place
+
+    write(admin, ODD)
+    log, table = admin.log("log"), archive(admin, "log", segment_s=0)
+    directory, real = cluster.spec.data_dir / DIRECTORY, archiver.write_segment
+    with monkeypatch.context() as patch:
+        patch.setattr(archiver, "write_segment", lambda to, *rest: real(to, *as_before(*rest)))
+        Archiver(admin, directory).step(log, table)
+    old = {x: x.read_bytes() for x in directory.glob(f"log-{id_of(log)}-*.parquet")}
+    assert warehouse.sql("SELECT sum(price) FROM log")[0].to_pylist() == [123]
+    assert old == {x: x.read_bytes() for x in old} != {}
+    drain(work)
+    assert not any(x.exists() for x in old)
+    assert warehouse.frame("log").collect()["price"].sum() == 123
+    archive(admin, "log", {"price": "text"})
+    assert {*warehouse.sql("SELECT price FROM log")[0].to_pylist()} == {"n/a", "100", "20", "3"}
+
+
+def test_any_name_of_a_field_has_a_column(admin, work, warehouse):
+    names = ["first-name", "unit price", "A.b", '"', "_id", "key", "value.key", "_value", "", ".x"]
+    write(admin, [Record(json.dumps({x: n for n, x in enumerate(names)}).encode())])
+    for _ in ("tail", "segments"):
+        assert [*warehouse.sql("SELECT * FROM log").to_pylist()[0].values()][6:] == [*range(10)]
+        assert warehouse.sql('SELECT "value.key" + "unit price" FROM log')[0].to_pylist() == [6]
+        archive(admin, "log", segment_s=0)
+        drain(work)
 
 
 def test_a_damaged_segment_gives_an_error_and_no_wrong_number(cluster, admin, work, warehouse):

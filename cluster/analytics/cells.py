@@ -1,0 +1,161 @@
+"""Chooses the type of a CSV column by all of its cells, and converts them.
+
+A column gets a type only if every cell has exactly one meaning in it. Otherwise it stays text, and a warning
+says why if it looks like numbers or dates.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+
+class Format(NamedTuple):
+    """One way to write values. Arrow parses a cell once `grouping` is removed."""
+
+    pattern: str
+    type: pa.DataType
+    grouping: str = ""
+
+
+def _decimal(mark: str, other: str) -> Format:
+    group = f"[{other}{_SPACES}]"
+    whole = rf"0|[1-9]\d*|[1-9]\d{{0,2}}(?:{group}\d{{2,3}})*{group}\d{{3}}"
+    number = rf"(?:(?:{whole})(?:[{mark}]\d*)?|[{mark}]\d+)(?:[eE][+-]?\d{{1,3}})?"
+    return Format(rf"[+{_MINUS}-]?(?:{number}|(?i:nan|inf|infinity))", pa.float64(), group)
+
+
+_MINUS: Final = "\N{MINUS SIGN}"
+_SPACES: Final = " \u00a0\u202f'’"
+_TIME: Final = r"\d{4}-\d\d-\d\d(?:[T ]\d\d:\d\d(?::\d\d(?:\.\d+)?)?)?"
+_ZONE: Final = r"(?:Z|[+-]\d\d(?::?\d\d)?)"
+POINT: Final = _decimal(".", ",")
+COMMA: Final = _decimal(",", ".")
+_WHOLE: Final = Format(
+    rf"[+{_MINUS}-]?(?:0|[1-9]\d*|[1-9]\d{{0,2}}(?:[{_SPACES}]\d{{3}})+)",
+    pa.int64(),
+    f"[{_SPACES}]",
+)
+_TEXT: Final = Format("", pa.string())
+_FORMATS: Final = (
+    _WHOLE, POINT, COMMA, Format("(?i:true|false)", pa.bool_()), Format(r"\d{4}-\d\d-\d\d", pa.date32()),
+    *(Format(_TIME, pa.timestamp(unit)) for unit in ("us", "ns")),
+    *(Format(_TIME + _ZONE, pa.timestamp(unit, "UTC")) for unit in ("us", "ns")),
+)  # fmt: skip
+_MISSING: Final = r"(?i:n/?a|null|none|[-–—]|\\N|#(?:N/A|NV|DIV/0!|VALUE!|REF!|NUM!|NAME\?))"
+_ID: Final = r"0\d+|\+\d{7,}|-?\d{20,}"
+"""Postal codes, phone numbers and long ids: as numbers, they would lose digits or signs."""
+_NUMBER_LIKE: Final = (
+    r"[^\pL\d]{0,3}(?:[A-Z]{3} )?\d[\d.,:/'’\pZeE+\x{2212}-]*(?: \pL{1,3})?[^\pL\d]{0,3}"
+)
+
+
+def _matching(cells: pa.Array, pattern: str) -> pa.Array:
+    return pc.match_substring_regex(cells, f"^(?:{pattern})$")
+
+
+def converted(cells: pa.Array, form: Format) -> pa.Array:
+    """Return cells as values of a format. Times with a zone become UTC. Raises `ArrowInvalid`."""
+    if form is _TEXT:
+        return cells
+    cells = pc.if_else(_matching(cells, _MISSING), None, cells)
+    if form.grouping:
+        cells = pc.replace_substring_regex(cells, rf"^\+|{form.grouping}", "")
+        cells = pc.replace_substring(pc.replace_substring(cells, ",", "."), _MINUS, "-")
+    values = cells.cast(form.type)
+    return values.cast(pa.timestamp(form.type.unit)) if pa.types.is_timestamp(form.type) else values
+
+
+class Column:
+    """What the cells of one column have shown so far. Empty cells are null."""
+
+    def __init__(self) -> None:
+        self.filled = 0
+        self._formats = list(_FORMATS)
+        """Those that fit every cell."""
+        self._missing = self._number_like = 0
+        self._first_missing = self._first_marked = self._obstacle = ""
+        """Cells with their lines: an `n/a`, one with a point or comma, and the one that left no format."""
+
+    def add(self, cells: pa.Array, lines: Sequence[int]) -> None:
+        """Take more cells, with the line of each."""
+
+        def example(at: int) -> str:
+            return f"{cells[at].as_py()[:40]!r} in line {lines[at]}" if at >= 0 else ""
+
+        def first(mask: pa.Array) -> int:
+            return int(pc.index(mask, True).as_py())
+
+        self.filled += len(cells) - cells.null_count
+        self._number_like += _matching(cells, _NUMBER_LIKE).true_count
+        if not self._formats:
+            return
+        missing, is_id = _matching(cells, _MISSING), _matching(cells, _ID)
+        self._missing += missing.true_count
+        self._first_missing = self._first_missing or example(first(missing))
+        self._first_marked = self._first_marked or example(first(_matching(cells, ".*[.,].*")))
+        misfits = {}
+        for form in self._formats:
+            fits = pc.or_(missing, pc.and_not(_matching(cells, form.pattern), is_id))
+            at = first(pc.invert(fits))
+            misfits[form] = at if at >= 0 else _first_invalid(cells, form)
+        self._formats = [form for form, at in misfits.items() if at < 0]
+        if not self._formats:
+            self._obstacle = example(max(misfits.values()))
+
+    @property
+    def proven(self) -> Format | None:
+        """`POINT` or `COMMA`, if only that one fits."""
+        fitting = [form for form in (POINT, COMMA) if form in self._formats]
+        return fitting[0] if len(fitting) == 1 else None
+
+    def choose(self, separator: str, usual: Format | None) -> tuple[Format, str]:
+        """Return the format, and a warning or "". `usual` is what the file's other columns have proven."""
+        if self.filled == self._missing:
+            return _TEXT, ""
+        if not self._formats:
+            return _TEXT, self._why_text()
+        form, notes = self._formats[0], []
+        if form is POINT and not self._first_marked and self._number_like == self.filled:
+            notes.append("is read as floats, which keep only 15 digits")
+        # Between commas, 1.250 has its standard meaning.
+        is_standard = separator == "," and "," not in self._first_marked and usual is not COMMA
+        if form is POINT and COMMA in self._formats and self._first_marked and not is_standard:
+            if usual is None:
+                return _TEXT, (
+                    f"is read as text, because {self._first_marked} may have a decimal mark or a thousands"
+                    " separator; convert it with replace() and CAST"
+                )
+            form, mark = usual, "point" if usual is POINT else "comma"
+            notes.append(
+                f"is read with a decimal {mark}, like other columns ({self._first_marked})"
+            )
+        if self._missing:
+            notes.append(
+                f"has NULL for {self._missing:,} of its cells, first {self._first_missing}"
+            )
+        return form, ", and ".join(notes)
+
+    def _why_text(self) -> str:
+        if not self._number_like or 3 * self._number_like < self.filled - self._missing:
+            return ""
+        return (
+            f"is read as text because of {self._obstacle}, so it also sorts as text;"
+            " for numbers or dates, use TRY_CAST, replace() or to_date()"
+        )
+
+
+def _first_invalid(cells: pa.Array, form: Format) -> int:
+    """Find a cell such as 2026-02-30, which has the right pattern. -1: there is none."""
+    try:
+        converted(cells, form)
+    except pa.ArrowInvalid:
+        if len(cells) == 1:
+            return 0
+        half = len(cells) // 2
+        at = _first_invalid(cells[:half], form)
+        return at if at >= 0 else half + _first_invalid(cells[half:], form)
+    return -1

@@ -1,0 +1,173 @@
+"""CSV and JSON lines as tables, in the forms in which people save them; and CSV as a result."""
+
+from __future__ import annotations
+
+import contextlib
+import io
+from datetime import date, datetime
+
+import datafusion
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+
+from cluster.analytics import csv_files
+from cluster.analytics.files import Files
+from cluster.analytics.warehouse import plan
+from cluster.dlog.errors import QueryError
+from dashboard.cli.sql_output import RAW_CSV, write_result
+
+MENU = {"dish": ["Crème", "Soup"], "price": [1250.75, -8.5]}
+CLEAN = "dish,price\nCrème,1250.75\nSoup,-8.5\n"
+
+
+def query(text):
+    with Files() as files:
+        warnings = []
+        table = plan(text, datafusion.SessionContext(), files, warnings).to_arrow_table()
+        return table.to_pydict(), "\n".join(warnings)
+
+
+@pytest.fixture
+def read(tmp_path):
+    def read(content, name="My menu.csv"):
+        (tmp_path / name).write_bytes(content if isinstance(content, bytes) else content.encode())
+        return query(f"SELECT * FROM '{tmp_path / name}'")
+
+    return read
+
+
+@pytest.mark.parametrize(
+    "content",
+    [
+        CLEAN.encode("utf-8-sig"),
+        CLEAN.replace(",", "\t").replace("\n", "\r\n").encode("utf-16"),
+        CLEAN.replace(",", "|"),
+        CLEAN.replace("\n", ",\n"),
+        "dish;price\nCrème;1.250,75\nSoup;-8,50",
+        "sep=;\ndish;price\nCrème;1\u00a0250,75\nSoup;\N{MINUS SIGN}8,50",
+        ' dish , price\n\n Crème , "1,250.75"\n   \nSoup, -8.5 \n  ',
+    ],
+)
+def test_each_form_of_a_csv_file_gives_the_same_table(read, content):
+    assert read(content) == (MENU, "")
+
+
+@pytest.mark.parametrize(
+    ("content", "warning"),
+    [
+        (f"Our menu\n\n{CLEAN}", "header is in line 3; lines skipped above it: 2"),
+        (f"Our menu,\n,\n{CLEAN}", "header is in line 3"),
+        ("Menu, May\n" + CLEAN.replace(",", ";"), "header is in line 2"),
+        (f"{CLEAN},\n,\n", "empty cells are skipped: 2, first in line 4"),
+        (f"{CLEAN}dish,price\n", "repeat the header are skipped: 1"),
+    ],
+)
+def test_skipped_rows_are_counted(read, content, warning):
+    table, warnings = read(content)
+    assert table == MENU
+    assert warning in warnings
+
+
+@pytest.mark.parametrize(
+    ("cells", "values", "warning"),
+    [
+        (["10115", "01067"], ["10115", "01067"], "text because of '01067' in line 3"),
+        (["1,250", "3"], ["1,250", "3"], "'1,250' in line 2 may have a decimal mark"),
+        (["1.250", "3"], ["1.250", "3"], "'1.250' in line 2 may have a decimal mark"),
+        (["1,250", "3,5"], [1.25, 3.5], ""),
+        (["1.5", "3,5"], ["1.5", "3,5"], "text because of '3,5'"),
+        (["n/a", "3", ""], [None, 3, None], "NULL for 1 of its cells, first 'n/a' in line 2"),
+        (["$5", "$10"], ["$5", "$10"], "sorts as text"),
+        (["+49301234567"], ["+49301234567"], "read as text"),
+        ([25 * "1"], [25 * "1"], "read as text"),
+        (["9007199254740993"], [9007199254740993], ""),
+        (["NA", "DE"], ["NA", "DE"], ""),
+        (["TRUE", "false"], [True, False], ""),
+        (["2026-02-28"], [date(2026, 2, 28)], ""),
+        (["2026-02-28", "2026-02-30"], ["2026-02-28", "2026-02-30"], "'2026-02-30' in line 3"),
+        (["2026-02-28T13:00:00+01:00"], [datetime.fromisoformat("2026-02-28 12:00")], ""),
+        (["01/02/2026"], ["01/02/2026"], "to_date"),
+        (['"a;\n\n""b"""'], ['a;\n\n"b"'], ""),
+    ],
+)
+@pytest.mark.parametrize("batch", [1, 1_000])
+def test_a_column_has_a_type_only_if_every_cell_fits(
+    read, monkeypatch, batch, cells, values, warning
+):
+    monkeypatch.setattr(csv_files, "_BATCH_CHARACTERS", batch)
+    table, warnings = read("id;x\n" + "".join(f"a;{cell}\n" for cell in cells))
+    assert table["x"] == values
+    assert warning in warnings if warning else not warnings
+
+
+def test_the_rest_of_a_file_decides_an_ambiguous_number(read):
+    assert read("a,b\n1.250,x\n") == ({"a": [1.25], "b": ["x"]}, "")
+    table, warnings = read("a;b\n1.250;0,5\n")
+    assert table == {"a": [1250], "b": [0.5]}
+    assert '"a" is read with a decimal comma' in warnings
+
+
+@pytest.mark.parametrize(
+    ("content", "name", "message"),
+    [
+        (CLEAN.encode("cp1252"), "a.csv", "line 2: .*save it as UTF-8"),
+        (
+            f"{CLEAN}Tea,1,50\n",
+            "a.csv",
+            "line 4: the header in line 1 has 2 cells, but this row has 3",
+        ),
+        ("price\n8,50\n9,50\n", "a.csv", "line 2: .*quotes"),
+        (f'{CLEAN}Tea,"1\nPie,2\n', "a.csv", "line 4: a quoted cell"),
+        (" \n", "a.csv", "it is empty"),
+        ('{"a": 1}\n{"a": \n', "a.json", "line 2: it is not a JSON object"),
+    ],
+)
+def test_a_file_that_cannot_be_read_is_refused_with_its_line(read, content, name, message):
+    with pytest.raises(QueryError, match=message):
+        read(content, name)
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_json_lines_keep_their_numbers_and_name_the_rest(read, encoding):
+    lines = '{"a b": "n/a", "c": [1]}\r\n \r\n{"a b": 5}\r\n{"a b": NaN}\r\n'
+    table, warnings = read(lines.encode(encoding), "a.jsonl")
+    assert table == {"a b": [None, 5, None], "c": [[1], None, None]}
+    assert '"a b" is not of type float, and is read as NULL (lines: 1, first: 1)' in warnings
+    assert '"a b" is NaN or infinite, and is read as NULL (lines: 1, first: 4)' in warnings
+
+
+def test_patterns_directories_and_parquet_are_tables(tmp_path):
+    (folder := tmp_path / "all").mkdir()
+    (folder / "a.csv").write_text("x,y\n1,2\n")
+    (folder / "b.csv").write_text("y;x\n4;0,5\n")
+    pq.write_table(pa.table({"x": [7]}), tmp_path / "c.parquet")
+    for name, total in (("all/*.csv", 1.5), ("all/", 1.5), ("c.parquet", 7)):
+        assert query(f"SELECT sum(x) AS s FROM '{tmp_path}/{name}'")[0] == {"s": [total]}
+
+
+def written(form, table, *, is_terminal=False):
+    class Result:
+        stream = staticmethod(lambda _: contextlib.nullcontext(table.to_reader()))
+
+    class File(io.BytesIO):
+        isatty = staticmethod(lambda: is_terminal)
+
+    write_result(Result(), "", form, file := File())
+    return file.getvalue().decode().splitlines()
+
+
+def test_csv_has_no_formulas_unless_it_is_raw(capsys):
+    table = pa.table({"=a": ["=1+1", "-1+1", "@x", "-1.5", None], "n": [-1] * 5})
+    assert written("csv", table) == [
+        '"\'=a","n"', '"\'=1+1",-1', '"\'-1+1",-1', '"\'@x",-1', '"-1.5",-1', ",-1",
+    ]  # fmt: skip
+    assert "4; --raw" in capsys.readouterr().err
+    assert written(RAW_CSV, table)[:2] == ['"=a","n"', '"=1+1",-1']
+
+
+@pytest.mark.parametrize("form", ["table", "chart", "csv", "json"])
+def test_no_escape_sequence_reaches_a_terminal(form):
+    text = "".join(written(form, pa.table({"\x1b[2Ja": ["\x1b]0;é\x07\x9b"]}), is_terminal=True))
+    assert "é" in text
+    assert text.isprintable()
