@@ -25,7 +25,7 @@ def _decimal(mark: str, other: str) -> Format:
     group = f"[{other}{_SPACES}]"
     whole = rf"0|[1-9]\d*|[1-9]\d{{0,2}}(?:{group}\d{{2,3}})*{group}\d{{3}}"
     number = rf"(?:(?:{whole})(?:[{mark}]\d*)?|[{mark}]\d+)(?:[eE][+-]?\d{{1,3}})?"
-    return Format(rf"[+{_MINUS}-]?(?:{number}|(?i:nan|inf|infinity))", pa.float64(), group)
+    return Format(rf"[+{_MINUS}-]?(?:{number}|(?i:inf|infinity))", pa.float64(), group)
 
 
 _MINUS: Final = "\N{MINUS SIGN}"
@@ -40,17 +40,20 @@ _WHOLE: Final = Format(
     f"[{_SPACES}]",
 )
 _TEXT: Final = Format("", pa.string())
+_EMPTY: Final = Format("", pa.null())
 _FORMATS: Final = (
     _WHOLE, POINT, COMMA, Format("(?i:true|false)", pa.bool_()), Format(r"\d{4}-\d\d-\d\d", pa.date32()),
     *(Format(_TIME, pa.timestamp(unit)) for unit in ("us", "ns")),
     *(Format(_TIME + _ZONE, pa.timestamp(unit, "UTC")) for unit in ("us", "ns")),
 )  # fmt: skip
-_MISSING: Final = r"(?i:n/?a|null|none|[-–—]|\\N|#(?:N/A|NV|DIV/0!|VALUE!|REF!|NUM!|NAME\?))"
+_MISSING: Final = r"(?i:n/?a|nan|null|none|[-–—]|\\N|#(?:N/A|NV|DIV/0!|VALUE!|REF!|NUM!|NAME\?))"
 _ID: Final = r"0\d+|\+\d{7,}|-?\d{20,}"
 """Postal codes, phone numbers and long ids: as numbers, they would lose digits or signs."""
 _NUMBER_LIKE: Final = (
     r"[^\pL\d]{0,3}(?:[A-Z]{3} )?\d[\d.,:/'’\pZeE+\x{2212}-]*(?: \pL{1,3})?[^\pL\d]{0,3}"
+    r"|\d\d?\.?[ -]\pL{3,9}\.?[ -]\d{2,4}|\pL{3,9}\.? \d\d?, \d{4}"
 )
+"""Also with a unit or a currency, and dates in local forms."""
 
 
 def _matching(cells: pa.Array, pattern: str) -> pa.Array:
@@ -61,6 +64,8 @@ def converted(cells: pa.Array, form: Format) -> pa.Array:
     """Return cells as values of a format. Times with a zone become UTC. Raises `ArrowInvalid`."""
     if form is _TEXT:
         return cells
+    if form is _EMPTY:
+        return pa.nulls(len(cells))
     cells = pc.if_else(_matching(cells, _MISSING), None, cells)
     if form.grouping:
         cells = pc.replace_substring_regex(cells, rf"^\+|{form.grouping}", "")
@@ -115,7 +120,7 @@ class Column:
     def choose(self, separator: str, usual: Format | None) -> tuple[Format, str]:
         """Return the format, and a warning or "". `usual` is what the file's other columns have proven."""
         if self.filled == self._missing:
-            return _TEXT, ""
+            return _TEXT if self.filled else _EMPTY, ""
         if not self._formats:
             return _TEXT, self._why_text()
         form, notes = self._formats[0], []

@@ -135,6 +135,8 @@ def _header_in(rows: list[list[str]]) -> int:
     widths = Counter(map(len, rows))
     width = max(widths, key=lambda x: (widths[x], x))
     at = next((at for at, x in enumerate(rows) if len(x) >= width and used(x) > 1), 0)
+    if width == 1 and any(len(x) == 1 for x in rows[at:]):
+        return 0  # one column, and a few cells contain the separator
     has_numbers = any(_NUMBER.fullmatch(cell.strip()) for cell in rows[at])
     is_header = not has_numbers or (
         at + 1 < len(rows) and not _NUMBER.fullmatch(rows[at][0]) and used(rows[0]) == 1

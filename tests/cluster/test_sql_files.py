@@ -87,6 +87,8 @@ def test_skipped_rows_are_counted(read, content, warning):
         (["2026-02-28"], [date(2026, 2, 28)], ""),
         (["2026-02-28", "2026-02-30"], ["2026-02-28", "2026-02-30"], "'2026-02-30' in line 3"),
         (["2026-02-28T13:00:00+01:00"], [datetime.fromisoformat("2026-02-28 12:00")], ""),
+        (["2 Jan 2026"], ["2 Jan 2026"], "to_date"),
+        (["", ""], [None, None], ""),
         (["01/02/2026"], ["01/02/2026"], "to_date"),
         (['"a;\n\n""b"""'], ['a;\n\n"b"'], ""),
     ],
@@ -99,6 +101,10 @@ def test_a_column_has_a_type_only_if_every_cell_fits(
     table, warnings = read("id;x\n" + "".join(f"a;{cell}\n" for cell in cells))
     assert table["x"] == values
     assert warning in warnings if warning else not warnings
+
+
+def test_a_file_may_have_one_column(read):
+    assert read("note\na\nb;c\nd;e\nf\n") == ({"note": ["a", "b;c", "d;e", "f"]}, "")
 
 
 def test_the_rest_of_a_file_decides_an_ambiguous_number(read):
