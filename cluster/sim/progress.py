@@ -20,7 +20,7 @@ class Progress:
         say: Callable[[str], object],
         clock: Callable[[], float] = monotonic,
     ) -> None:
-        """Count towards `seeds`. The rate is measured from the first call of `tell`."""
+        """Count towards `seeds`; 0 if their number is unknown. The rate is measured from the first call of `tell`."""
         self._seeds, self._say, self._clock = seeds, say, clock
         self._told_s = clock()
         self._base: tuple[float, int] | None = None
@@ -35,11 +35,12 @@ class Progress:
         self._told_s = now
         pace = ""
         since_s, seeds = now - self._base[0], total.seeds - self._base[1]
-        if seeds and since_s > 0:
+        if self._seeds and seeds and since_s > 0:
             left_s = (self._seeds - total.seeds) * since_s / seeds
             pace = f" · {60 * seeds / since_s:,.0f} a minute · about {_duration(left_s)} left"
+        goal = f" of {self._seeds:,}" if self._seeds else ""
         self._say(
-            f"{total.seeds:,} of {self._seeds:,} seeds{pace} · {total.coverage.tuples} combinations covered ·"
+            f"{total.seeds:,}{goal} seeds{pace} · {total.coverage.tuples} combinations covered ·"
             f" {len(total.corpus)} seeds added one · {len(total.failures)} failed"
         )
 

@@ -52,9 +52,9 @@ CLUES = {
     "renewal is ignored": Clue(7, "OracleError"),
     "read before the term commits": Clue(16, "OracleError"),
     "read before it is applied": Clue(14, "OracleError"),
-    "torn tail is kept": Clue(291, "refuses a disk that nobody damaged"),
+    "torn tail is kept": Clue(118, "refuses a disk that nobody damaged"),
     "late completion accepted": Clue(94, "AssertionError: .*persisted"),
-    "votes compared by index": Clue(244, "leader completeness"),
+    "votes compared by index": Clue(333, "leader completeness"),
 }
 """Bugs of the core, of damaged disks, of earlier lives and of leases, found by seeds."""
 

@@ -10,7 +10,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from cluster.exits import Exit
-from cluster.sim.campaign import SeedFailure
+from cluster.sim.campaign import Campaign, SeedFailure
 from cluster.sim.corpus import (
     CORPUS_SCHEMA,
     Corpus,
@@ -25,6 +25,7 @@ from cluster.sim.corpus import (
 from cluster.sim.coverage import Coverage, Mark
 from cluster.sim.parallel import Task, run_chunk
 from cluster.sim.plan import Profile
+from cluster.sim.progress import Progress
 from cluster.sim.world import LivenessError, World
 from dashboard.cli.main import main, raftdeck
 from dashboard.cli.support import State
@@ -78,6 +79,14 @@ def test_every_mark_is_in_what_the_corpus_says_of_itself() -> None:
     for kept in read_corpus(CORPUS).seeds:
         whole.merge(kept.brought)
     assert not whole.missing(), "python tests/sim/draw_corpus.py"
+
+
+def test_progress_without_a_goal_estimates_no_time() -> None:
+    lines: list[str] = []
+    progress = Progress(0, lines.append, iter((0.0, 1.0, 9.0)).__next__)
+    progress.tell(Campaign(seeds=1))
+    progress.tell(Campaign(seeds=39))
+    assert lines == ["39 seeds · 0 combinations covered · 0 seeds added one · 0 failed"]
 
 
 def coverage(*items: str, marks: tuple[Mark, ...] = ()) -> Coverage:
