@@ -15,7 +15,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import IO, Any, Final
 
-from cluster.exits import CommandError, Exit
+from cluster.exits import UsageError
 
 FILE_BYTES_MAX: Final = 16 << 20
 """Default limit of a file that is read whole."""
@@ -62,13 +62,13 @@ _BINARY: Final = re.compile(rb"[\x00-\x08\x0e-\x1a\x1c-\x1f]")
 _NAMED_MAX: Final = 5
 
 
-class TextError(CommandError):
+class TextError(UsageError):
     """A text that cannot be read. The message names the file, the line and the remedy."""
 
     def __init__(self, name: object, reason: str, *, line: int = 0) -> None:
         """Name the line, counted from 1; 0 means the whole file."""
         where = f"{name}: line {line}" if line else name
-        super().__init__(Exit.USAGE, f"{where}: {reason}")
+        super().__init__(f"{where}: {reason}")
         self.reason = reason
         self.line = line
 
