@@ -7,12 +7,11 @@ skips frames that are damaged, or that the recorder has just deleted.
 from __future__ import annotations
 
 import sqlite3
-import zlib
 from bisect import bisect_left, bisect_right
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, field, fields
 from functools import lru_cache
 from pathlib import Path
 from typing import Any, Final, Self
@@ -22,6 +21,7 @@ import msgspec
 
 from cluster.closing import Closing
 from cluster.exits import CommandError, Exit
+from cluster.recording.chunks import MALFORMED, chunk_runs, convert, frame_document, is_chunk
 from cluster.recording.schema import (
     CHAIN_MAX,
     READ_ERRORS,
@@ -51,22 +51,31 @@ class RunSummary:
     header: RunHeader
     path: Path
     key: int
-    """`runs.id` in the file."""
+    """`runs.id` in the file; 0 in a recording of version 1."""
     bytes: int
+    paths: tuple[Path, ...] = field(default=(), kw_only=True)
+    """All its files. Only version 1 has more than `path`."""
 
 
 def list_recordings(place: Path) -> list[RunSummary]:
     """Return the runs in a data directory, a recording directory or one file, oldest first."""
+    earlier = [
+        RunSummary(
+            number, run.header, run.paths[0], 0, sum(path.stat().st_size for path in run.paths),
+            paths=tuple(run.paths),
+        )
+        for number, run in enumerate(chunk_runs(place)[0], 1)
+    ]  # fmt: skip
     found = _open_at(place)
     if found is None:
-        return []
+        return earlier
     path, database = found
     sizes = "SELECT runs.*, (SELECT sum(length(data)) FROM frames WHERE run = runs.id) FROM runs"
     with closing(database):
         runs = _rows(database, path, f"{sizes} ORDER BY id")
-    return [
-        RunSummary(number, RunHeader(*header), path, key, size or 0)
-        for number, (key, *header, size) in enumerate(runs, 1)
+    return earlier + [
+        RunSummary(number, RunHeader(*header), path, key, size or 0, paths=(path,))
+        for number, (key, *header, size) in enumerate(runs, len(earlier) + 1)
     ]
 
 
@@ -78,7 +87,7 @@ def _open_at(place: Path) -> tuple[Path, sqlite3.Connection] | None:
 
 def _path_at(place: Path) -> Path | None:
     if place.is_file():
-        return place
+        return None if is_chunk(place) else place
     found = (place / RECORDING_DIRECTORY / RECORDING_FILE, place / RECORDING_FILE)
     return next((path for path in found if path.is_file()), None)
 
@@ -93,17 +102,30 @@ def _rows(
         raise unreadable(path, error) from None
 
 
+def _no_run(place: Path, number: int | None, count: int) -> CommandError:
+    which = f"no run {number}; there are {count}" if count else "nothing is recorded"
+    return CommandError(Exit.UNKNOWN, f"{place}: {which}; see: raftdeck runs ls")
+
+
 class Recording(Closing):
     """Frames and events of one run, even while it is being written. One thread at a time."""
 
-    def __init__(self, path: Path, database: sqlite3.Connection, number: int | None) -> None:
-        """Read a run from an open file. `close` also closes the file. See `open`."""
+    def __init__(
+        self, path: Path, database: sqlite3.Connection, number: int | None, *, earlier: int = 0
+    ) -> None:
+        """Read a run from an open file. `close` also closes the file. See `open`.
+
+        `earlier` runs are in other files, and come first in the numbering.
+        """
         runs = _rows(database, path, "SELECT * FROM runs ORDER BY id")
-        self.number = len(runs) if number is None else number
-        if not 1 <= self.number <= len(runs):
-            which = f"no run {number}; there are {len(runs)}" if runs else "nothing is recorded"
-            raise CommandError(Exit.UNKNOWN, f"{path}: {which}; see: raftdeck runs ls")
-        self._run, *header = runs[self.number - 1]
+        count = earlier + len(runs)
+        self.number = count if number is None else number
+        if not earlier < self.number <= count:
+            raise _no_run(path, number, count)
+        self._run, *header = runs[self.number - earlier - 1]
+        self._is_converted = False
+        """Whether `frames.data` has the records of version 1."""
+        self._chunk_damage: tuple[str, ...] = ()
         self.header = RunHeader(*header)
         self._path = path
         self._database = database
@@ -118,14 +140,26 @@ class Recording(Closing):
         `CommandError`: there is no recording (unknown), the file is not a recording (usage), or it is
         damaged or has a newer version (unfit).
         """
+        old, damage = chunk_runs(place)
+        if old and number is None:
+            number = len(list_recordings(place))
+        if number is not None and 1 <= number <= len(old):
+            database, cut = convert(old[number - 1])
+            recording = cls(old[number - 1].paths[0], database, number, earlier=number - 1)
+            recording._is_converted, recording._chunk_damage = True, (*damage, *cut)
+            return recording
         found = _open_at(place)
         if found is None:
-            raise CommandError(Exit.UNKNOWN, f"{place}: nothing is recorded; see: raftdeck runs ls")
+            if damage and not old:
+                raise CommandError(Exit.UNFIT, damage[0])
+            raise _no_run(place, number, len(old))
         try:
-            return cls(*found, number)
+            recording = cls(*found, number, earlier=len(old))
         except CommandError:
             found[1].close()
             raise
+        recording._chunk_damage = tuple(damage)
+        return recording
 
     def close(self) -> None:
         """Close the file."""
@@ -138,7 +172,8 @@ class Recording(Closing):
             found = _rows(self._database, self._path, "PRAGMA quick_check(3)")
         except CommandError as error:
             return (str(error),)
-        return tuple(f"{self._path}: {words}" for (words,) in found if words != "ok")
+        own = (f"{self._path}: {words}" for (words,) in found if words != "ok")
+        return (*self._chunk_damage, *own)
 
     # --- frames -----------------------------------------------------------------------
 
@@ -208,11 +243,19 @@ class Recording(Closing):
     def _read_frame(self, key: int) -> ClusterFrame | None:
         """Return one frame; None if it was deleted meanwhile, or is damaged."""
         try:
-            events_to, packed = self._packed(key)
-            frame = ClusterFrame.decode(msgpack.unpackb(packed))
-        except (CommandError, LookupError, RecursionError, ValueError, zlib.error):
+            events_to, document = self._document(key)
+            frame = ClusterFrame.decode(document)
+        except (CommandError, RecursionError, *MALFORMED):
             return None
         return frame.with_events(self._events_to(events_to))
+
+    def _document(self, key: int) -> tuple[int, object]:
+        """Return `events_to` and the encoded frame."""
+        if self._is_converted:
+            full = "(SELECT data FROM frames AS other WHERE other.id = frames.base)"
+            return frame_document(*self._find(f"data, {full}", "AND id = ?", key)[0])
+        events_to, packed = self._packed(key)
+        return events_to, msgpack.unpackb(packed)
 
     def _read_packed(self, key: int) -> tuple[int, bytes]:
         """Return `events_to` and the bytes of one frame. LookupError if it was deleted meanwhile."""

@@ -26,7 +26,7 @@ RECORDING_DIRECTORY: Final = "recording"
 RECORDING_FILE: Final = "recording.db"
 
 VERSION: Final = 2
-"""Version of the tables. Version 1 was a file format of raftdeck's own."""
+"""Version of the tables. Version 1 has no tables: see `cluster.recording.chunks`."""
 PAGE_BYTES: Final = 1024
 """Each frame writes about four pages. SQLite's usual 4 KiB would write 2.5 times as many bytes."""
 CHAIN_MAX: Final = 50
@@ -133,6 +133,13 @@ def open_to_write(path: Path) -> sqlite3.Connection:
     except BaseException:
         database.close()
         raise
+    return database
+
+
+def open_temporary() -> sqlite3.Connection:
+    """Return an empty recording that disappears when it is closed."""
+    database = sqlite3.connect("", check_same_thread=False)
+    database.executescript(_CREATE)
     return database
 
 

@@ -25,11 +25,11 @@ from collections import deque
 from collections.abc import Sequence
 from dataclasses import astuple
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import msgpack
 
-from cluster.exits import CommandError
+from cluster.exits import CommandError, Exit
 from cluster.recording.schema import (
     CHAIN_MAX,
     PAGE_BYTES,
@@ -41,6 +41,9 @@ from cluster.recording.schema import (
     unreadable,
 )
 from cluster.view.frames import EVENTS_MAX, Event
+
+if TYPE_CHECKING:
+    from cluster.recording.reader import RunSummary
 
 QUEUE_MAX: Final = 64
 """Frames that may wait for a slow disk, 6 s with an open dashboard. Later ones are dropped and counted."""
@@ -271,6 +274,17 @@ class _Writer:
         if self._news_left:
             self._news_left -= 1
             self.news.append(words)
+
+
+def delete_recordings(runs: Sequence[RunSummary]) -> None:
+    """Delete the oldest runs that `list_recordings` gave. `CommandError`: the disk or SQLite refuses."""
+    for path in (path for run in runs if not run.key for path in run.paths):
+        try:
+            path.unlink(missing_ok=True)
+        except OSError as error:
+            raise CommandError(Exit.UNFIT, f"{path}: {error.strerror}") from None
+    if runs and runs[-1].key:
+        delete_runs(runs[-1].path, runs[-1].key)
 
 
 def delete_runs(path: Path, last: int) -> None:
