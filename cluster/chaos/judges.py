@@ -89,6 +89,7 @@ class Result:
         evidence, count = self.evidence, self.history.count
         return {
             "schema": TEST_SCHEMA,
+            "kind": "scenario",  # the demo's document has the same schema, and other fields
             "scenario": evidence.scenario.name,
             "seed": evidence.seed,
             "system": evidence.system,

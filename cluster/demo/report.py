@@ -82,6 +82,7 @@ class Report:
         acked = self.acknowledged
         return {
             "schema": TEST_SCHEMA,
+            "kind": "demo",  # a scenario's document has the same schema, and other fields
             "scenario": "demo",
             "verdict": self.verdict,
             "checks": [asdict(check) for check in self.checks],

@@ -142,7 +142,7 @@ def test_a_clean_run_passes_and_its_document_has_the_fields_of_the_schema() -> N
     document = clean.document()
     assert clean.verdict == document["verdict"] == "pass"
     assert document["schema"] == "raftdeck.test/1"
-    assert document["scenario"] == "demo"
+    assert document["kind"] == document["scenario"] == "demo"
     assert document["ops"]["acked"] == 3
     assert document["ops"]["lost"] == document["ops"]["duplicated"] == 0
     assert document["faults"][0]["next_write_ms"] == 43.0

@@ -31,6 +31,8 @@ def test_a_scenario_passes_and_leaves_its_report(name, tmp_path):
         "results.json", "scenario.toml",
     }  # fmt: skip
     assert all(fault["strikes"] for fault in json.loads((run / "faults.json").read_text()))
+    results = json.loads((run / "results.json").read_text())
+    assert (results["schema"], results["kind"]) == ("raftdeck.test/1", "scenario")
 
 
 def test_the_canary_fails_a_leader_that_answers_reads_without_a_quorum(tmp_path):
