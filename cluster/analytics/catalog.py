@@ -23,6 +23,7 @@ from cluster.dlog.admin import Admin
 from cluster.dlog.errors import LogError
 from cluster.dlog.map import decoded
 from node.dlog.catalog import LogSpec
+from node.formats import encode_versioned
 from node.kv.model import Compare, Delete, Put, Step
 
 T = TypeVar("T")
@@ -31,6 +32,8 @@ KINDS: Final[tuple[Kind, ...]] = get_args(Kind)
 Columns = dict[str, Kind]
 DIRECTORY: Final = "archive"
 """In the data directory of the cluster."""
+FORMAT: Final = 1
+"""In every JSON value. That of a segment also covers its Parquet file and its index."""
 FIXED: Final = ("partition", "offset", "time", "appended", "key", "value")
 HIDDEN: Final = ("_key", "_value", "_headers", "_schema", "_epoch")
 """With these, a segment has all that its records had. The first two have the bytes that are not UTF-8."""
@@ -115,7 +118,8 @@ class Catalog:
 
     def _below(self, prefix: bytes, kind: type[T]) -> dict[bytes, T]:
         return {
-            key: decoded(item, kind) for key, item in self._run(self._map.below, prefix).items()
+            key: decoded(item, kind, newest=FORMAT)
+            for key, item in self._run(self._map.below, prefix).items()
         }
 
     def _change(self, steps: Sequence[Step], compares: Sequence[Compare] = ()) -> bool:
@@ -134,10 +138,10 @@ class Catalog:
         """Change the settings of a log, if they still are the `old` ones."""
         key = self._tables + b"%d" % log
         item = self._run(self._map.get, key)
-        if (item and decoded(item, Table)) != old:
+        if (item and decoded(item, Table, newest=FORMAT)) != old:
             return False
         same = Compare(key, "mod_revision", "=", item.mod_revision if item else 0)
-        return self._change([Put(key, msgspec.json.encode(new))], [same])
+        return self._change([Put(key, encode_versioned(new, FORMAT))], [same])
 
     def drop_table(self, log: int) -> None:
         """Forget a table with its segments."""
@@ -163,7 +167,7 @@ class Catalog:
             for x in (new, *replaced)
         )
         steps: list[Step] = [
-            Put(new_key, msgspec.json.encode(new)),
+            Put(new_key, encode_versioned(new, FORMAT)),
             *(Delete(x) for x in old_keys if x != new_key),
         ]
         if not self._change(steps):
@@ -177,7 +181,7 @@ class Catalog:
         """Add a view."""
         key = self._views + view.name.encode()
         if not self._change(
-            [Put(key, msgspec.json.encode(view))], [Compare(key, "version", "=", 0)]
+            [Put(key, encode_versioned(view, FORMAT))], [Compare(key, "version", "=", 0)]
         ):
             raise LogError(f"the view {view.name} exists already")
 

@@ -38,6 +38,7 @@ from node.dlog.messages import (
 )
 from node.dlog.quorums import Replication
 from node.dlog.refusals import Problem
+from node.formats import NewerFormatError
 from node.kv.commands import OutcomeCode
 
 R = TypeVar("R", bound=Reply)
@@ -173,6 +174,8 @@ class Admin(Closing):
         value = item.value if item else None
         try:
             return value, Catalog() if value is None else Catalog.decode(value)
+        except NewerFormatError as error:
+            raise LogError(str(error)) from None
         except ValueError as error:
             key = CATALOG_KEY.decode()
             raise LogError(

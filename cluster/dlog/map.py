@@ -19,6 +19,7 @@ from cluster.client.types import (
 from cluster.dlog.errors import LogError
 from cluster.etcd.paging import dialogue
 from node.dlog.loop import Later, Loop
+from node.formats import NewerFormatError, check_json_format
 from node.kv import commands
 from node.kv.commands import Operation, OutcomeCode
 from node.kv.model import (
@@ -39,12 +40,18 @@ Subject = Operation | Get | Range | ModelQuery
 T = TypeVar("T")
 
 
-def decoded(item: KeyValue, kind: type[T]) -> T:
-    """Decode a JSON value. Raises `LogError`, because any client can write any key."""
+def decoded(item: KeyValue, kind: type[T], *, newest: int = 1) -> T:
+    """Decode a JSON value. Raises `LogError`, because any client can write any key.
+
+    It also refuses a value whose `format` is above `newest`.
+    """
+    key = item.key.decode(errors="replace")
     try:
+        check_json_format(f"the key {key}", item.value, newest)
         return msgspec.json.decode(item.value, type=kind)
+    except NewerFormatError as error:
+        raise LogError(str(error)) from None
     except (msgspec.DecodeError, RecursionError) as error:
-        key = item.key.decode(errors="replace")
         raise LogError(f"somebody has overwritten the key {key} ({error}); put it back") from None
 
 

@@ -29,6 +29,7 @@ from node.engines.ledger import CheckedLedger, read_head
 from node.engines.merkle import MerkleTree
 from node.engines.proofs import Proof, SignedHead
 from node.engines.protocol import EngineError
+from node.formats import NewerFormatError
 from node.kv.model import Item, ReadProof
 from node.kv.records import unpack_record
 
@@ -119,6 +120,8 @@ def verify(since: Path | None, cluster: str | None, as_json: bool) -> int:
             _require_same(directory, checked.tree, trees)
             trees[directory] = checked.tree
             intact, text = True, f"{size:,} entries, root {_text(checked.tree.root(size))}"
+        except NewerFormatError as error:
+            raise CommandError(Exit.UNFIT, str(error)) from None
         except (EngineError, OSError) as error:
             intact, text = False, str(error)
         found.append({"node": directory.parts[-3], "intact": intact, "text": text})

@@ -11,8 +11,10 @@ import msgspec
 from node.dlog.copysets import rendezvous, with_substitutes
 from node.dlog.quorums import Placement, Promises, Replication
 from node.dlog.records import Natural, Nodes
+from node.formats import check_json_format, encode_versioned
 
 CATALOG_KEY: Final = b"/dlog/catalog"
+FORMAT: Final = 1
 NAME_PATTERN: Final = r"^[A-Za-z0-9._-]{1,249}\Z"
 HASHES: Final = 1 << 32
 """The hash of a key is its CRC-32C."""
@@ -104,11 +106,12 @@ class Catalog(msgspec.Struct, frozen=True):
 
     def encode(self) -> bytes:
         """Return the value for `CATALOG_KEY`."""
-        return msgspec.json.encode(self)
+        return encode_versioned(self, FORMAT)
 
     @classmethod
     def decode(cls, value: bytes) -> Catalog:
-        """Decode and check a value. Raises ValueError."""
+        """Decode and check a value. Raises ValueError, `NewerFormatError`."""
+        check_json_format(f"the key {CATALOG_KEY.decode()}", value, FORMAT)
         try:
             return msgspec.json.decode(value, type=cls)
         except (msgspec.DecodeError, RecursionError) as error:

@@ -9,12 +9,15 @@ from typing import Final
 from node.config import NodeConfig
 from node.dlog.storage import Storage
 from node.exits import NodeExit, StartError
+from node.formats import mark_format, require_known_format
 from node.ports import LogStore
 from node.storage.guard import LogGuard, end_path
 from wal import Filesystem, Log, LogIdentity, LostLogError, OpenOptions
 from wal.errors import is_no_space
 
 DLOG_DIRECTORY: Final = "dlog"
+FORMAT: Final = 1
+"""Of the records in the directory (`node.dlog.records`, `node.dlog.storage`)."""
 
 
 class DlogDirectory:
@@ -45,12 +48,14 @@ class DlogDirectory:
 
     def _open(self) -> Storage:
         config = self._config
+        require_known_format(self._path, FORMAT)
         guard = self._guard = self._guard or LogGuard(self._guarded)
         options = OpenOptions(
             config.wal, clock=time.monotonic_ns, recovery=config.recovery, known_end=guard.known_end
         )
         identity = LogIdentity(config.cluster_id_bytes, config.node)
         log, recovered = Log.open(self._filesystem, str(self._path), identity, options)
+        mark_format(self._path, FORMAT)
         return Storage((log, recovered), self._disk, self._wake, guard.reached)
 
     def look(self, now: int) -> None:

@@ -3,12 +3,20 @@
 from __future__ import annotations
 
 from itertools import pairwise
+from typing import Final
 
+import msgspec
 from msgspec.structs import replace
 
 from node.dlog.producers import Open, ProducerState
 from node.dlog.quorums import Placement
 from node.dlog.records import Totals, Value
+from node.formats import check_format
+
+FORMAT: Final = 2
+"""The first byte of a stored state. Version 1 lacks this byte, and `Epoch.opened_ms`."""
+_ARRAY_FROM: Final = 0x80
+"""A msgpack array begins with a higher byte than any version."""
 
 
 class Epoch(Value, frozen=True):
@@ -82,3 +90,19 @@ class PartitionState(Value, frozen=True):
             )
         kept = (e for e in self.epochs[:-1] if e.limit(0) > max(e.start, self.start))
         return replace(self, version=self.version + 1, epochs=(*kept, *self.epochs[-1:]))
+
+
+_STATE: Final = msgspec.msgpack.Decoder(PartitionState)
+
+
+def pack_state(state: PartitionState) -> bytes:
+    """Return the value that the partition's group stores."""
+    return bytes([FORMAT]) + msgspec.msgpack.encode(state)
+
+
+def unpack_state(partition: int, stored: bytes | memoryview) -> PartitionState:
+    """Decode a value of any known version. Raises `NewerFormatError`."""
+    if stored[0] >= _ARRAY_FROM:
+        return _STATE.decode(stored)
+    check_format(f"the state of partition {partition} of the distributed log", stored[0], FORMAT)
+    return _STATE.decode(stored[1:])

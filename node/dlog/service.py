@@ -17,7 +17,7 @@ import msgspec
 from node.dlog import messages as m
 from node.dlog.catalog import CATALOG_KEY, Catalog
 from node.dlog.cleaner import clean
-from node.dlog.epochs import PartitionState
+from node.dlog.epochs import PartitionState, pack_state, unpack_state
 from node.dlog.host import Known
 from node.dlog.loop import MS, SECOND, Loop, Signal
 from node.dlog.records import Nodes
@@ -26,6 +26,7 @@ from node.dlog.repair import Repair
 from node.dlog.sequencer import Sequencer
 from node.dlog.status import EPOCHS_MAX, ROWS_MAX, DlogSnapshot, NodeSet, PartitionSnapshot
 from node.dlog.storage import Storage
+from node.formats import NewerFormatError
 from node.kv import commands
 from node.kv.machine import KeyValueMachine
 from node.kv.model import TO_THE_END
@@ -43,7 +44,6 @@ _PARCEL_BYTES: Final = MIB
 _READS_PER_TURN: Final = 4
 _LOOK_NS: Final = 20 * MS
 """While group 0 applies entries, the node looks at the catalog so often."""
-_STATE: Final = msgspec.msgpack.Decoder(PartitionState)
 _FIRST_GROUP: Final = GroupId(0)
 
 
@@ -150,7 +150,7 @@ class Dlog:
         self._catalog_revision = item.mod_revision
         try:
             catalog = Catalog.decode(bytes(item.value))
-        except ValueError:
+        except (ValueError, NewerFormatError):
             return  # any client can write this key; `Admin` reports it
         self._take_catalog(catalog)
 
@@ -179,7 +179,7 @@ class Dlog:
             partition = int(item.key)
             if partition in self.partitions and self._revisions.get(partition) != item.mod_revision:
                 self._revisions[partition] = item.mod_revision
-                self._take_state(self.partitions[partition], _STATE.decode(item.value))
+                self._take_state(self.partitions[partition], unpack_state(partition, item.value))
         for partition in [each for each in self.partitions if self._group_of(each) == number]:
             if partition in self.sequencers and self.sequencers[partition].term != term:
                 self._depose(partition)
@@ -260,7 +260,7 @@ class Dlog:
     def propose(self, partition: int, term: int, state: PartitionState) -> bool:
         """See `Host`."""
         group = self._raft.groups[self._group_of(partition)]
-        put = commands.put(b"%d" % partition, msgspec.msgpack.encode(state))
+        put = commands.put(b"%d" % partition, pack_state(state))
         self.loop.sleep(0)  # asks for a turn, in which Raft sends it
         return _term_led(group) == term and group.write_own([put], self.loop.now)
 

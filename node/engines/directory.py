@@ -29,7 +29,8 @@ from typing import Final
 from node.config import DISK_ENGINES, NodeConfig
 from node.engines.ledger import LedgerEngine
 from node.engines.overflow import OverflowEngine, has_space, is_disk_full
-from node.engines.protocol import Engine, EngineError
+from node.engines.protocol import FORMAT, Engine, EngineError
+from node.formats import FORMAT_FILE, has_known_format, mark_format
 from node.identity import write_atomically
 
 ENGINE_DIRECTORY: Final = "engine"
@@ -53,7 +54,10 @@ class EngineDirectory:
     """The open `engine` of one group. The methods raise `EngineError` and OSError."""
 
     def __init__(self, config: NodeConfig, group: int, tell: Callable[[str], None]) -> None:
-        """Open the engine. It is empty if its files could not be trusted. `tell` gets the reason."""
+        """Open the engine. It is empty if its files could not be trusted. `tell` gets the reason.
+
+        Files of a newer format raise `NewerFormatError`, and stay as they are.
+        """
         self._name = config.engine
         self._path = config.data_dir / ENGINE_DIRECTORY / str(group)
         self._state = self._path.with_suffix(".state")
@@ -61,6 +65,7 @@ class EngineDirectory:
         self._tell = tell
         self._owner = f"{config.cluster_id} {group}\n"
         self._path.parent.mkdir(exist_ok=True)
+        is_known = has_known_format(self._path, FORMAT)
         state = _text_of(self._state)
         self.distrust()  # damaged files may end this process; then the next one removes them
         if not self._path.exists() or state not in (_CLOSED, BOOT_ID.read_text()):
@@ -72,6 +77,8 @@ class EngineDirectory:
         try:
             if _text_of(self._path / _OWNER_FILE) != self._owner:
                 raise EngineError(f"{self._path}: it does not belong to this cluster and group")
+            if not is_known:
+                raise EngineError(f"{self._path / FORMAT_FILE}: it does not name a format")
             self.engine = self._with_overflow(open_engine(self._name, self._path))
         except EngineError as error:
             if self._name == "ledger":
@@ -126,6 +133,7 @@ class EngineDirectory:
     def _write_state(self, text: str) -> None:
         if not (self._path / _OWNER_FILE).exists():
             write_atomically(self._path / _OWNER_FILE, self._owner)
+        mark_format(self._path, FORMAT)
         write_atomically(self._state, text)
 
     @contextlib.contextmanager

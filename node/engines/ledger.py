@@ -32,7 +32,8 @@ from node.engines.memory import MemoryEngine
 from node.engines.merkle import BLOCK_LEAVES, MerkleTree, leaf_hash
 from node.engines.overflow import Backlog
 from node.engines.proofs import Proof, SignedHead
-from node.engines.protocol import Change, Engine, EngineError, EngineStats, Row
+from node.engines.protocol import FORMAT, Change, Engine, EngineError, EngineStats, Row
+from node.formats import FORMAT_FILE, has_known_format
 from node.identity import write_atomically
 
 ENTRIES_FILE: Final = "entries"
@@ -46,7 +47,9 @@ class CheckedLedger:
     """A ledger that was read and checked. This class writes nothing, so the node may run meanwhile."""
 
     def __init__(self, directory: Path) -> None:
-        """Raise `EngineError`, which names the damage, or OSError."""
+        """Raise `EngineError`, which names the damage, `NewerFormatError`, or OSError."""
+        if not has_known_format(directory, FORMAT):
+            raise EngineError(f"{directory / FORMAT_FILE}: it does not name a format")
         self.tree = MerkleTree(self._read_block)
         self.end = 0
         """The size of all complete batches in the file."""
@@ -107,6 +110,7 @@ class LedgerEngine(CheckedLedger, Engine[bytes]):
     """See `Engine`."""
 
     def __init__(self, directory: Path) -> None:
+        has_known_format(directory, FORMAT)  # a newer ledger is refused before anything is written
         (directory / ENTRIES_FILE).touch(0o600)
         self._secret = _secret_in(directory.with_suffix(".key"))
         self._unwritten: dict[int, Entry] = {}

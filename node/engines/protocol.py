@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Generator, Iterable, Iterator
-from typing import Generic, TypeVar
+from typing import Final, Generic, TypeVar
 
 import msgspec
 
 from node.exits import NodeExit, StartError
 
+FORMAT: Final = 1
+"""Of an engine's directory: the records in it, and the files of the ledger."""
 V = TypeVar("V")
 
 Change = tuple[bytes, V | None]

@@ -27,12 +27,14 @@ from pathlib import Path
 from typing import Final
 
 from node.exits import NodeExit, StartError
+from node.formats import mark_format, require_known_format
 from node.identity import write_atomically
 from wal import Log, LostLogError, OsFilesystem
 from wal.segment import number_of_position, offset_of_position, position_at, segment_name
 
 LOG_ENDS: Final = "log-ends"
 """Name of the directory beside those of the nodes."""
+FORMAT: Final = 1
 INTERVAL_NS: Final = 100_000_000
 """Time between two checks, and between two notes. For at most this time, writes are acknowledged into a
 deleted file. Each takes 40 µs where system calls are slow: less than a thousandth of a core."""
@@ -52,9 +54,10 @@ def end_path(data_dir: Path) -> Path:
 def read_end(data_dir: Path) -> int:
     """Return the position up to which the log in `data_dir` was durable; 0 without a note.
 
-    Raises StartError (73) for a file with another content, OSError.
+    Raises StartError (73) for a file with another content or (76) a newer format, OSError.
     """
     path = end_path(data_dir)
+    require_known_format(path.parent, FORMAT)
     try:
         with path.open("rb") as file:
             found = _LINE.fullmatch(file.read(64))
@@ -82,6 +85,7 @@ class LogGuard:
         self.known_end = read_end(data_dir)
         if not path.exists():
             write_atomically(path, _line(0))
+        mark_format(path.parent, FORMAT)
         self._path = path
         self._descriptor = os.open(path, os.O_WRONLY | os.O_CLOEXEC)
         self._writing = threading.Lock()

@@ -118,7 +118,7 @@ def test_a_removed_note_is_written_again(tmp_path, clock, removed):
         else:
             note.unlink()
         if removed == "directory":
-            note.parent.rmdir()
+            shutil.rmtree(note.parent)
         node.look(log, 0)
         node.look(log, GONE_NS)
         assert read_end(tmp_path / "n1") == log.durable
