@@ -36,6 +36,7 @@ EXPECTED_SKIPS = (
     r"^(there is no|needs|no) /dev/(full|shm)",
     r"^less than 5 GiB are free",
     r"^this test is process 1 itself",
+    r"^no git history with the release ",  # a shallow clone, or an unpacked archive
 )
 """Patterns of what a machine may lack. Whatever else is skipped fails."""
 GUARD_SKIPS = tuple(pattern for pattern in EXPECTED_SKIPS if pattern != "^not installed: ")

@@ -1,0 +1,115 @@
+"""Stores data with an earlier release. It runs on that release's code, so it uses only what that has.
+
+    cd EMPTY && PYTHONPATH=CHECKOUT python -P store.py [keys]
+
+`keys` stores only the keys, for the commits that introduced snapshot formats 2 and 3.
+"""
+
+import subprocess
+import sys
+from contextlib import contextmanager, suppress
+from importlib.util import find_spec
+from pathlib import Path
+
+from cluster.local import LocalCluster
+from cluster.spec import ClusterSpec
+from wal import SyncPolicy
+
+IS_FIRST = find_spec("cluster.dlog") is None
+MAIN = "dashboard.cli" if find_spec("dashboard.entry") is None else "dashboard.cli.main"
+SMALL = SyncPolicy(segment_bytes=64 << 10, fill_step_bytes=16 << 10)
+
+
+def raftdeck(*words):
+    command = [sys.executable, "-P", "-c", f"import sys, {MAIN} as m; sys.exit(m.main())", *words]
+    return subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout
+
+
+@contextmanager
+def cluster_with_keys(name, **settings):
+    """Some keys are in a snapshot, and some only in the log."""
+    spec = ClusterSpec(name=name, data_dir=Path(name).absolute(), wal=SMALL, **settings)
+    with LocalCluster.launch(spec) as cluster:
+        cluster.wait_ready()
+        with cluster.client() as client:
+            for number in range(20):
+                client.put(b"key/%02d" % number, b"value %d" % number)
+            client.put(b"key/00", b"changed")
+            client.delete(b"key/01")
+            while len(list(Path(name).glob("n*/snap/0*.snap"))) < spec.nodes:
+                client.put(b"filler", bytes(16 << 10))
+            client.delete(b"filler")
+            client.put(b"key/last", b"\xff after the snapshot")
+        cluster.mark("the keys are stored")
+        yield cluster
+
+
+def store_logs(name):
+    from cluster.dlog.transactional import TransactionalProducer
+
+    def run(*words):
+        return raftdeck(*words, "--cluster", name)
+
+    run("kv", "put", "leased", "yes", "--lease", run("kv", "lease", "grant", "9000000").strip())
+    run(
+        "dlog", "produce", "orders", '{"dish": "pizza", "price": 8}', '{"dish": "soup", "price": 5}'
+    )
+    run("dlog", "consume", "orders", "--group", "kitchen", "-n", "1")
+    run("dlog", "produce", "bills", "plain")
+    with (
+        LocalCluster.attach(name) as cluster,
+        TransactionalProducer(cluster.endpoints(), "shop") as producer,
+    ):
+        for value in (b"committed", b"aborted", b"committed too"):
+            with suppress(LookupError), producer.transaction():
+                sent = producer.send("bills", value)
+                if value == b"aborted":
+                    sent.result()
+                    raise LookupError
+    run("archive", "add", "orders", "--search")
+
+
+def await_segment(cluster):
+    from cluster.client.types import Range
+
+    def is_listed(_):
+        with cluster.client() as client:
+            return any(
+                b"/segments/" in item.key for item in client.scan(Range(b"/archive/", b"/b"))
+            )
+
+    cluster.wait_for(is_listed, 60)
+
+
+def store_simulator_files():
+    from cluster.sim.plan import draw_plan
+    from cluster.sim.plan_file import encode_plan
+
+    run = ["sim"] if IS_FIRST else ["sim", "run"]
+    raftdeck(*run, "--seeds", "1", "--jobs", "1", "--corpus", "corpus.json")
+    raftdeck(*run, "--seeds", "1", "--jobs", "1", "--resume", "progress.json")
+    Path("schedule.json").write_text(encode_plan(draw_plan(4)))
+
+
+def main():
+    if sys.argv[1:] == ["keys"]:
+        with cluster_with_keys("memory", nodes=1):
+            return
+    with cluster_with_keys("memory", nodes=1):
+        raftdeck("load", "--cluster", "memory", "--ops", "40", "--keys", "3", "--value-bytes", "16",
+                 "--history", "history.jsonl")  # fmt: skip
+    store_simulator_files()
+    if IS_FIRST:
+        raftdeck("up", "--detach", "--data", "memory")  # a second run in the recording
+        raftdeck("down", "--cluster", "memory")
+        return
+    for engine in ("lmdb", "rocksdb", "rocksdb-blob"):
+        with cluster_with_keys(engine, nodes=1, engine=engine):
+            continue
+    with cluster_with_keys("ledger", nodes=3, engine="ledger", archive=True) as cluster:
+        store_logs("ledger")
+        await_segment(cluster)
+        raftdeck("snapshot", "save", "ledger.backup", "--cluster", "ledger")
+
+
+main()
