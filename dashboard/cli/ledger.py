@@ -14,6 +14,7 @@ from cluster.exits import CommandError, Exit
 from cluster.local import names_directory
 from cluster.paths import default_data_dir
 from cluster.spec import load_spec, require_extra
+from cluster.text import read_text
 from dashboard.cli.kv import key_of, legible, store_of, timeout_option
 from dashboard.cli.support import (
     CONTEXT,
@@ -172,7 +173,7 @@ def _directories(cluster: str | None) -> Iterator[Path]:
 def _earlier(path: Path | None) -> SignedHead | None:
     require_extra("engines", "nacl")
     try:
-        return None if path is None else read_head(path)
+        return None if path is None else read_head(path, content=read_text(path).encode())
     except EngineError as error:
         raise CommandError(Exit.USAGE, str(error)) from None
 

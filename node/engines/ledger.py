@@ -238,10 +238,12 @@ def _placed(pieces: list[bytes], offset: int) -> Iterator[tuple[int, Entry]]:
         offset += PREFIX.size + size
 
 
-def read_head(path: Path) -> SignedHead:
-    """Read a head, and check its signature. Raises `EngineError`, OSError."""
+def read_head(path: Path, *, content: bytes | None = None) -> SignedHead:
+    """Read a head (or decode its `content`), and check its signature. Raises `EngineError`, OSError."""
     try:
-        head = msgspec.json.decode(path.read_bytes(), type=SignedHead)
+        head = msgspec.json.decode(
+            path.read_bytes() if content is None else content, type=SignedHead
+        )
     except (msgspec.DecodeError, UnicodeError) as error:
         raise EngineError(f"{path}: this is no signed head: {error}") from None
     if not head.is_signed():
