@@ -3,40 +3,31 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from functools import wraps
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
+
+from wal.compat import also_takes
 
 if TYPE_CHECKING:
     from cluster.actions import ActionResult
 
-_Class = TypeVar("_Class", bound=type)
-
-OLD_SPEC_ORDER: Final = (
+_SPEC_ORDER: Final = (
     "name", "data_dir", "nodes", "groups", "cluster_id", "heartbeat_ms", "election_ms_min",
     "election_ms_max", "wal", "compression", "retain_bytes", "retain_s", "power_loss", "recovery", "seed",
     "stop_timeout_ms", "recording_bytes", "entry_module", "entry_paths", "entry_options",
 )  # fmt: skip
+_GROUPS: Final = _SPEC_ORDER.index("groups")
+takes_old_spec_order: Final = also_takes(
+    _SPEC_ORDER, lambda given: len(given) > _GROUPS and not isinstance(given[_GROUPS], tuple | list)
+)
+"""The fourth argument of `ClusterSpec` tells the orders apart: `groups` is a number, `members` a tuple."""
 
 
-def takes_old_spec_order(spec_class: _Class) -> _Class:
-    """Let `ClusterSpec` take positional arguments in the order of either release.
-
-    The fourth tells them apart: `groups` is a number, and `members` is a tuple.
-    """
-    init = vars(spec_class)["__init__"]
-
-    @wraps(init)
-    def either_order(self: object, *given: Any, **named: Any) -> None:
-        fourth = OLD_SPEC_ORDER.index("groups")
-        if len(given) <= fourth or isinstance(given[fourth], tuple | list):
-            init(self, *given, **named)
-        elif len(given) > len(OLD_SPEC_ORDER):
-            raise TypeError(f"ClusterSpec takes at most {len(OLD_SPEC_ORDER)} positional arguments")
-        else:
-            init(self, **dict(zip(OLD_SPEC_ORDER, given, strict=False)), **named)
-
-    spec_class.__init__ = either_order  # type: ignore[misc]  # wraps the generated method
-    return spec_class
+def with_old_fields(frame: dict[str, Any]) -> dict[str, Any]:
+    """Add the earlier names of fields to an encoded `ClusterFrame` that a user gets as JSON."""
+    for node in frame["nodes"]:
+        for group in (node.get("snapshot") or {}).get("groups", ()):
+            group["resting"] = group["quiescent"]
+    return frame
 
 
 class OldNodeVerbs:

@@ -75,7 +75,7 @@ class CorruptLogError(WalError):
 class LostLogError(CorruptLogError):
     """The log ends before the position that its owner knows to be durable. Nothing was changed."""
 
-    def __init__(self, directory: str, reason: str):
+    def __init__(self, directory: str, reason: str = "the log is gone"):
         """Take what is missing. The owner adds what to do about it."""
         super().__init__(directory, 0, reason)
         self.args = (f"{directory}: {reason}",)

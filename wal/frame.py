@@ -28,6 +28,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from wal.checksum import Checksum, crc32c
+from wal.compat import was_dataclass
 from wal.errors import FrameError, OtherFormatError
 
 Buffer = bytes | bytearray | memoryview
@@ -68,6 +69,7 @@ class Kind(IntEnum):
 _KINDS: Final = {int(kind): kind for kind in Kind}
 
 
+@was_dataclass
 class RecordHeader(msgspec.Struct, frozen=True):
     """The decoded 64-byte header. Unsigned: group, count u32; term, index, time u64."""
 
@@ -141,6 +143,7 @@ def _foreign(magic: int, version: int, kind: int) -> FrameError | OtherFormatErr
     return FrameError(f"magic {magic:08x}, version {version}, kind {kind}: not of this format")
 
 
+@was_dataclass
 class Record(msgspec.Struct, frozen=True):
     """An encoded record: header bytes and body. It is written as it is."""
 

@@ -15,12 +15,13 @@ Recovery may find copies of batches whose first place was in a segment that was 
 
 from __future__ import annotations
 
-from collections.abc import Callable, ValuesView
+from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import takewhile
 from typing import Final, NamedTuple
 
+from wal.compat import IndexedValues, old_group_arguments
 from wal.errors import FrameError
 from wal.frame import Buffer, Fields, Kind, body_of_hard_state
 from wal.segment import GroupCheckpoint, number_of_position
@@ -52,6 +53,7 @@ _ref_of: Final[Callable[[tuple[int, int, int, int, int]], BatchRef]] = partial(
 """Creates a `BatchRef` from its fields in half the time. This runs once per batch, written or read."""
 
 
+@old_group_arguments
 @dataclass(slots=True)
 class GroupLog:
     """The log of one group, as far as it is needed."""
@@ -76,9 +78,9 @@ class GroupLog:
     batches. Empty outside of recovery."""
 
     @property
-    def batches(self) -> ValuesView[BatchRef]:
+    def batches(self) -> IndexedValues[BatchRef]:
         """The live batches, by index."""
-        return self.by_base.values()
+        return IndexedValues(self.by_base)
 
     def copy(self) -> GroupLog:
         """Return an independent copy."""
@@ -89,7 +91,7 @@ class GroupLog:
 
     def checkpoint(self, group: int) -> GroupCheckpoint:
         """Return the group's part of a segment checkpoint."""
-        oldest = next(iter(self.batches), None)
+        oldest = next(iter(self.by_base.values()), None)
         first, last = (0, 0) if oldest is None else (oldest.position, self.last_index)
         return GroupCheckpoint(
             group,

@@ -23,6 +23,7 @@ import msgspec
 
 from wal.checksum import crc32c
 from wal.committer import Committer, CommitterState
+from wal.compat import old_open_arguments, was_dataclass
 from wal.driver import Driver, InlineDriver, JobRunner, OnComplete, ThreadDriver
 from wal.errors import (
     ClosedLogError,
@@ -82,6 +83,7 @@ def _nobody(handles: Sequence[AppendHandle]) -> None:
     del handles  # the caller did not ask for progress
 
 
+@old_open_arguments
 @dataclass(frozen=True, slots=True)
 class OpenOptions:
     """How to open a log."""
@@ -99,6 +101,7 @@ class OpenOptions:
     """The owner knows the log to be durable up to this position. A log that ends before it is refused."""
 
 
+@was_dataclass
 class LogStats(msgspec.Struct, frozen=True):
     """What a log did since it was opened. Latencies in ns over the last jobs (`wal.driver.SyncTimes`)."""
 

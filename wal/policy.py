@@ -14,6 +14,7 @@ from typing import Final, Literal, get_args
 
 import msgspec
 
+from wal.compat import old_policy_arguments
 from wal.quantities import read_whole, unit_in_name
 
 Prepare = Literal["recycle", "zero_fill", "fallocate", "append"]
@@ -60,6 +61,7 @@ _GATHER_US_MAX: Final = 10_000_000
 """Ten seconds, longer than any caller should wait for an acknowledgement."""
 
 
+@old_policy_arguments
 @dataclass(frozen=True, slots=True)
 class SyncPolicy:
     """The settings of a log. `wal.policy` documents each."""

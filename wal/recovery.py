@@ -36,6 +36,7 @@ from typing import Final, Literal, get_args
 
 import msgspec
 
+from wal.compat import was_dataclass
 from wal.errors import (
     CorruptLogError,
     FrameError,
@@ -72,6 +73,7 @@ _CHECKPOINT_BYTES: Final = 64 << 10
 """Holds the checkpoint of some hundred groups. A larger checkpoint is read again, completely."""
 
 
+@was_dataclass
 class TornTail(msgspec.Struct, frozen=True):
     """Data at the end that was written and never acknowledged.
 

@@ -11,6 +11,7 @@ import sys
 from importlib import import_module
 from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from importlib.util import find_spec
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final
 
 from wal.moved import MOVED
@@ -81,6 +82,10 @@ class Redirects:
         own = vars(module).get("__getattr__")
         if not names:
             return
+        for old, new in names.items():
+            if "." in old:
+                owner, _, member = old.partition(".")
+                _rename(getattr(module, owner), member, new.rpartition(".")[2])
 
         def find(name: str) -> Any:
             if not name.startswith("__"):
@@ -98,6 +103,11 @@ class Redirects:
             raise AttributeError(f"module {module.__name__!r} has no attribute {name!r}")
 
         vars(module)["__getattr__"] = find
+
+
+def _rename(cls: type, old: str, new: str) -> None:
+    method = getattr(cls, new, None)
+    setattr(cls, old, method if callable(method) else property(attrgetter(new)))
 
 
 def _is_in(path: str, package: str) -> bool:

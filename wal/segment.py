@@ -19,6 +19,7 @@ from typing import Final
 
 import msgspec
 
+from wal.compat import was_dataclass
 from wal.errors import FrameError, OtherFormatError
 from wal.frame import Buffer, Kind, Record, RecordHeader, record_of
 
@@ -71,6 +72,7 @@ def offset_of_position(position: int) -> int:
     return position & 0xFFFF_FFFF
 
 
+@was_dataclass
 class LogIdentity(msgspec.Struct, frozen=True):
     """The owner of a log: a 16-byte cluster id and a node number."""
 

@@ -150,6 +150,7 @@ def leaders(frame: ClusterFrame) -> list[dict[str, Any]]:
                 "term": None if state is None else state.term,
                 "commit": None if state is None else state.commit,
                 "quiescent": None if state is None else state.quiescent,
+                "resting": None if state is None else state.quiescent,  # its earlier name
             }
         )
     return rows

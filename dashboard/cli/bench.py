@@ -195,7 +195,7 @@ rounds_option: Final = click.option(
 @_numbers_option("--outstanding", 10_000, "Outstanding operations in `matrix`. [1,64,1000]")
 @rounds_option
 @_amount_option(
-    "--seconds", 0.1, 30, "Length of a turn; in `matrix` an eighth of it. [2; --quick: 1]"
+    "--seconds", 0.1, 60, "Length of a turn; in `matrix` an eighth of it. [2; --quick: 1]"
 )
 @on_option("our nodes")
 @html_option

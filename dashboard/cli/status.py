@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from cluster.compat import with_old_fields
 from dashboard.cli.encoding import needs_ascii
 from dashboard.cli.support import attach, cluster_option, json_option, note, print_json, verb
 
@@ -83,7 +84,7 @@ def status(
     if not 0 <= group < frame.groups:
         raise CommandError(Exit.USAGE, f"no group {group}; there are 0 to {frame.groups - 1}")
     if options["as_json"]:
-        print_json(frame.encode() | _verdicts(frame, group))
+        print_json(with_old_fields(frame.encode()) | _verdicts(frame, group))
     else:
         _print(frame, group, ascii_only=options["ascii_only"])
     if problem is not None:

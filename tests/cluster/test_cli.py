@@ -24,7 +24,7 @@ from dashboard.cli.support import run
 from node.exits import NodeExit
 from node.limits import KEY_BYTES_MAX, VALUE_BYTES_MAX
 
-SLOW = {"zmq", "psutil", "msgpack", "textual", "wal", "asyncio", "subprocess"}
+SLOW = {"zmq", "psutil", "msgpack", "textual", "msgspec", "asyncio", "subprocess"}
 ELSEWHERE = {"demo"}
 """Verbs that other modules declare, and test."""
 
@@ -118,7 +118,7 @@ def test_help_imports_no_verb_and_nothing_slow():
     program = (
         "import sys; from dashboard.cli.main import main; code = main(['--help']);"
         "print(code, *sorted({name.partition('.')[0] for name in sys.modules}),"
-        " *[name for name in sys.modules if name.startswith('dashboard.cli.') and name != 'dashboard.cli.main'], file=sys.stderr)"
+        " *[name for name in sys.modules if name.startswith(('dashboard.cli.', 'wal.')) and name != 'dashboard.cli.main'], file=sys.stderr)"
     )
     answer = subprocess.run(
         [sys.executable, "-P", "-c", program],
@@ -130,6 +130,7 @@ def test_help_imports_no_verb_and_nothing_slow():
     loaded = answer.stderr.split()
     assert loaded[0] == "0"
     assert not SLOW & set(loaded)
+    assert {name for name in loaded if name.startswith("wal.")} == {"wal.moved", "wal.redirect"}
     assert [name for name in loaded if name.startswith("dashboard.cli.")] == [
         "dashboard.cli.completers",
         "dashboard.cli.encoding",
