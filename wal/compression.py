@@ -26,6 +26,7 @@ from struct import Struct
 from typing import Any, Final, NamedTuple
 
 from wal.errors import FrameError, OtherFormatError
+from wal.extras import install_hint
 from wal.frame import Buffer
 
 CODEC_MASK: Final = 0x0F
@@ -140,7 +141,7 @@ def _functions(codec: Codec) -> _Functions:
         raise MissingCodecError(
             f"compression with {codec.name.lower()} needs the package"
             f" {name.partition('.')[0]!r}, which is not installed here;"
-            ' install the extra: pip install ".[compression]"'
+            f" {install_hint('compression')}"
         ) from None
 
 
