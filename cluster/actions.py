@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field, replace
 from typing import Any, Final, Literal
 
-from cluster.exits import CommandError, Exit
+from cluster.exits import UsageError
 from cluster.options import OPTIONS, Options
 from cluster.view.frames import ProcessState
 from node.faults import DELAY_MS, FIELDS, FOR_MS
@@ -65,16 +65,16 @@ class Action:
         return [name for name in self.options if not OPTIONS[name].flag.startswith("--")]
 
     def checked(self, given: Mapping[str, object]) -> Options:
-        """Return the values of the given options. Raises `CommandError` (usage)."""
+        """Return the values of the given options. Raises `UsageError`."""
         if unknown := sorted(given.keys() - self.options.keys()):
             known = ", ".join(self.options) or "none"
             text = f"{self.command} has no option {unknown[0][:40]!r}; it has: {known}"
-            raise CommandError(Exit.USAGE, text)
+            raise UsageError(text)
         if missing := [OPTIONS[name].flag for name in self.arguments if name not in given]:
-            raise CommandError(Exit.USAGE, f"{self.command} needs {' and '.join(missing)}")
+            raise UsageError(f"{self.command} needs {' and '.join(missing)}")
         if self.name == "net-cut" and not given.keys() & {"peer", "messages"}:
             text = "net cut needs --peer or --messages, as in: net cut n1 --peer n2"
-            raise CommandError(Exit.USAGE, text)
+            raise UsageError(text)
         return {name: OPTIONS[name].read(value) for name, value in given.items()}
 
     def line(self, selector: str, given: Options) -> str:

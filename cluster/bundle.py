@@ -22,7 +22,7 @@ from importlib import metadata
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.exits import CommandError, Exit
+from cluster.exits import CommandError, NoClusterError, UnfitEnvironmentError, UsageError
 from cluster.local import LocalCluster
 from cluster.recording.reader import Recording
 from cluster.redaction import GONE, Redactor
@@ -88,11 +88,11 @@ def write(parts: Iterable[Part], path: Path) -> None:
         with path.open("xb") as file:
             file.write(packed.getvalue())
     except FileExistsError:
-        raise CommandError(Exit.USAGE, f"{path} exists; remove it, or name another file") from None
+        raise UsageError(f"{path} exists; remove it, or name another file") from None
     except OSError as error:
         with contextlib.suppress(OSError):  # it may not have been created
             path.unlink()
-        raise CommandError(Exit.UNFIT, f"{path}: {error.strerror}; name another file") from None
+        raise UnfitEnvironmentError(f"{path}: {error.strerror}; name another file") from None
 
 
 def _versions() -> dict[str, str | None]:
@@ -110,7 +110,7 @@ def _versions() -> dict[str, str | None]:
 def _settings(data_dir: Path, clean: Redactor) -> bytes:
     spec = load_spec(data_dir)
     if spec is None:
-        raise CommandError(Exit.NO_CLUSTER, "the directory has no CLUSTER.json")
+        raise NoClusterError("the directory has no CLUSTER.json")
     return _json(clean.document(json.loads(spec.to_json())))
 
 

@@ -11,7 +11,7 @@ from itertools import permutations, product
 from typing import Any, Final, get_args
 
 from cluster.actions import Action
-from cluster.exits import CommandError, Exit
+from cluster.exits import UsageError
 from cluster.options import Options
 from cluster.view.frames import ClusterFrame, FaultTruth
 from cluster.view.selectors import select
@@ -114,7 +114,7 @@ class Fault:
             case "partition":
                 second = peers if "peer" in self.given else others
                 if both := names_of([node for node in second if node in self.nodes]):
-                    raise CommandError(Exit.USAGE, f"net partition: {both} cannot be on both sides")
+                    raise UsageError(f"net partition: {both} cannot be on both sides")
                 rest = [node for node in others if node not in second]
                 return tuple(sorted({*_between(self.nodes, others), *_between(second, rest)}))
             case "mute":

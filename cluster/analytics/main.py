@@ -29,7 +29,7 @@ from cluster.analytics.warehouse import remove_stale_pins
 from cluster.client.types import ClientError
 from cluster.dlog.admin import Admin
 from cluster.dlog.errors import TrimmedError
-from cluster.exits import CommandError, Exit
+from cluster.exits import OperationFailedError
 from cluster.local import LocalCluster
 from node.console import say
 from node.lifeline import die_with_parent
@@ -135,7 +135,7 @@ def run(cluster: LocalCluster, tell: Callable[[str], object] = say) -> None:
                 break
             time.sleep(0.01 * attempt)
         else:
-            raise CommandError(Exit.FAILED, "this cluster has an archiver already")
+            raise OperationFailedError("this cluster has an archiver already")
         work = Work(admin, directory, tell)
         while True:
             if not work.turn():

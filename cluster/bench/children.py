@@ -21,7 +21,7 @@ from cluster.bench import bare_pipe
 from cluster.bench.bare_pipe import ANNOUNCE_MS, Plan, encode_plan
 from cluster.bench.report import machine
 from cluster.closing import Closing
-from cluster.exits import CommandError, Exit
+from cluster.exits import UnfitEnvironmentError
 from cluster.supervisor.processes import module_environment
 
 if TYPE_CHECKING:
@@ -43,8 +43,7 @@ def running(
     """Check the disk of a bench, and give the facts of the machine. A failed child is a `CommandError`."""
     free = shutil.disk_usage(directory).free
     if free < bytes_wanted:
-        raise CommandError(
-            Exit.UNFIT,
+        raise UnfitEnvironmentError(
             f"{directory.parent}: {free / 1e9:.1f} GB are free, raftdeck may need"
             f" {bytes_wanted / 1e9:.1f} GB for a while; give --data a directory on another disk",
         )
@@ -54,7 +53,7 @@ def running(
     try:
         yield facts
     except (ChildError, OSError, psutil.Error) as error:
-        raise CommandError(Exit.UNFIT, f"the bench failed: {error}; see: raftdeck doctor") from None
+        raise UnfitEnvironmentError(f"the bench failed: {error}; see: raftdeck doctor") from None
 
 
 class Child:

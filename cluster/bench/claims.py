@@ -18,7 +18,7 @@ import msgspec
 
 from cluster.bench.engines.tables import CLAIMED
 from cluster.bench.page import figure
-from cluster.exits import CommandError, Exit
+from cluster.exits import UsageError
 from cluster.text import TextError, read_json
 
 SHIPPED: Final = Path(__file__).with_suffix(".json")
@@ -106,11 +106,11 @@ def read_results(path: Path) -> dict[str, Measurement]:
     try:
         return msgspec.convert(read_json(path), Results).runs
     except OSError as error:
-        raise CommandError(Exit.USAGE, f"{path}: {error.strerror}") from None
+        raise UsageError(f"{path}: {error.strerror}") from None
     except (msgspec.DecodeError, TextError) as error:
         why = str(error).removeprefix(f"{path}: ")
         text = f"{path}: this is no file of `raftdeck claims --run` ({why}); name another file"
-        raise CommandError(Exit.USAGE, text) from None
+        raise UsageError(text) from None
 
 
 def encode_results(runs: Mapping[str, Measurement]) -> bytes:

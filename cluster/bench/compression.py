@@ -19,7 +19,7 @@ from struct import pack
 from typing import Any, Final
 
 from cluster.bench.report import BenchReport, Ratio, commit, judge, limit, machine, median
-from cluster.exits import CommandError, Exit
+from cluster.exits import UsageError
 from cluster.view.tables import aligned
 from node.kv.commands import encode, put
 from node.lanes.codec import build_batch
@@ -115,9 +115,9 @@ def _read(source: Path | None) -> bytes:
             if len(content) >= INPUT_BYTES_MAX:
                 break
     except OSError as error:
-        raise CommandError(Exit.USAGE, f"{error.filename}: {error.strerror}") from None
+        raise UsageError(f"{error.filename}: {error.strerror}") from None
     if len(content) < VALUE_BYTES:
-        raise CommandError(Exit.USAGE, f"{place}: no files of at least {VALUE_BYTES} bytes in all")
+        raise UsageError(f"{place}: no files of at least {VALUE_BYTES} bytes in all")
     return content[:INPUT_BYTES_MAX]
 
 

@@ -24,7 +24,7 @@ from cluster.bench.driver import PacedPlan
 from cluster.bench.report import BenchReport, Ratio, commit, limit, machine, median
 from cluster.bench.screens import Screen, pump, shut
 from cluster.bench.stage import Reading, Stage
-from cluster.exits import CommandError, Exit
+from cluster.exits import UnfitEnvironmentError
 from cluster.view.tables import aligned
 
 NODES: Final = 11
@@ -89,8 +89,7 @@ def dashboard(settings: Settings, say: Say) -> BenchReport:
     """Run the bench. CommandError if it cannot be run; every process and file is gone at the end."""
     free = shutil.disk_usage(settings.directory).free
     if free < BYTES_NEEDED:
-        raise CommandError(
-            Exit.UNFIT,
+        raise UnfitEnvironmentError(
             f"{settings.directory}: {free / 1e9:.1f} GB are free, this bench may need"
             f" {BYTES_NEEDED / 1e9:.0f} GB for a while; give --data a directory on another disk",
         )
@@ -100,7 +99,7 @@ def dashboard(settings: Settings, say: Say) -> BenchReport:
         with Stage(settings.nodes, settings.directory / "ours") as stage:
             rows = _measure(stage, settings, say)
     except ChildError as error:
-        raise CommandError(Exit.UNFIT, f"{error}; see: raftdeck doctor") from None
+        raise UnfitEnvironmentError(f"{error}; see: raftdeck doctor") from None
     return BenchReport("dashboard", rows, ratios(rows), facts, commit())
 
 

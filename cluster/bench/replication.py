@@ -32,7 +32,7 @@ from cluster.bench.contestants import (
 )
 from cluster.bench.peers.speed import EtcdSide, SyncObjSide, require_peers
 from cluster.bench.report import BenchReport, Ratio, commit, judge, limit, median, quotient
-from cluster.exits import CommandError, Exit
+from cluster.exits import UsageError
 from cluster.local import LocalCluster
 from node.limits import KIB, MIB
 from node.storage.compaction import LOG_STATES, LOG_STATES_SMALL
@@ -103,7 +103,7 @@ def replication(settings: Settings, say: Say) -> BenchReport:
     if "peers" in settings.parts:
         require_peers()
     if settings.on and not set(settings.parts) <= {"goals", "matrix"}:
-        raise CommandError(Exit.USAGE, "with --on, there are only the parts goals and matrix")
+        raise UsageError("with --on, there are only the parts goals and matrix")
     rows: list[Row] = []
     with running(settings.directory, settings.bytes_wanted(), say) as facts:
         for nodes in filter(settings.cases, settings.nodes):

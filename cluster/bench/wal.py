@@ -34,7 +34,7 @@ from cluster.bench.wal_variants import (
     Variant,
     run,
 )
-from cluster.exits import CommandError, Exit
+from cluster.exits import UnfitEnvironmentError
 
 Say = Callable[[str], None]
 
@@ -101,8 +101,7 @@ def wal(settings: Settings, say: Say) -> BenchReport:
     directory = settings.directory
     free, wanted = shutil.disk_usage(directory).free, settings.bytes_wanted()
     if free < wanted:
-        raise CommandError(
-            Exit.UNFIT,
+        raise UnfitEnvironmentError(
             f"{directory}: {free / 1e9:.1f} GB are free, this bench needs {wanted / 1e9:.1f} GB for"
             " a while; give --data a directory on another disk",
         )

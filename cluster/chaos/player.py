@@ -14,7 +14,7 @@ from cluster.actions import ActionResult
 from cluster.chaos.evidence import Evidence
 from cluster.chaos.scenario import Step, parse_command
 from cluster.check.verdict import Finding, Verdict
-from cluster.exits import CommandError, Exit
+from cluster.exits import CommandError, NoClusterError, UsageError
 from cluster.fault import names_of
 from cluster.text import printable
 from cluster.view.conditions import parse_conditions
@@ -89,9 +89,9 @@ class Player:
                 self._do(step, number)
                 break
             except CommandError as error:
-                if error.exit_code is Exit.NO_CLUSTER:
+                if isinstance(error, NoClusterError):
                     raise
-                is_hopeless = error.exit_code is Exit.USAGE or self.now() > deadline
+                is_hopeless = isinstance(error, UsageError) or self.now() > deadline
                 if is_hopeless and step.optional:
                     self.evidence.left_out.append(step.do)
                     self._say(f"  left out: {step.do}: {error}")

@@ -22,7 +22,7 @@ from typing import Final, Self
 
 from cluster.client.api import Client
 from cluster.client.types import ClientError
-from cluster.exits import CommandError, Exit
+from cluster.exits import CommandError, Exit, OperationFailedError, UsageError
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from cluster.text import printable
@@ -107,14 +107,14 @@ class Stage:
         except (ClientError, CommandError) as error:
             self.show(f"refused: {error}")
         else:
-            raise CommandError(Exit.FAILED, "this had to be refused, but it succeeded")
+            raise OperationFailedError("this had to be refused, but it succeeded")
 
     def read_back(self) -> None:
         """Check every acknowledged write."""
         self.cluster.wait_for("healthy=all", PATIENCE_S)
         for key in self._acked:
             if self.client.get(key, PATIENCE_S).item is None:
-                raise CommandError(Exit.FAILED, f"the acknowledged write {key.decode()} is lost")
+                raise OperationFailedError(f"the acknowledged write {key.decode()} is lost")
         sys.stdout.write(f"\nThe end. All {len(self._acked)} acknowledged writes are there.\n")
 
 
@@ -128,5 +128,5 @@ def _cluster(name: str | None, *, power_loss: bool) -> Iterator[LocalCluster]:
         else:
             cluster = stack.enter_context(LocalCluster.attach(name))
         if len(cluster.wait_ready(PATIENCE_S).nodes) < 3:
-            raise CommandError(Exit.USAGE, "this story needs a cluster of at least three nodes")
+            raise UsageError("this story needs a cluster of at least three nodes")
         yield cluster

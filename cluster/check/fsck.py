@@ -32,7 +32,7 @@ from pathlib import Path
 from typing import Final
 
 from cluster.check.verdict import Finding, Verdict
-from cluster.exits import CommandError, Exit
+from cluster.exits import UnfitEnvironmentError
 from cluster.spec import load_spec
 from node.exits import StartError
 from node.storage.guard import LOG_ENDS, read_end
@@ -100,7 +100,7 @@ def check_directory(directory: Path) -> list[Finding]:
             for path in node_directories(directory)
         ]
     except StartError as error:
-        raise CommandError(Exit.UNFIT, str(error)) from None
+        raise UnfitEnvironmentError(str(error)) from None
     return check_logs(places)
 
 

@@ -15,7 +15,7 @@ from cluster.demo.report import Report
 from cluster.demo.tour import Tour
 from cluster.demo.verify import verify
 from cluster.demo.writer import Plan, Writer
-from cluster.exits import CommandError, Exit
+from cluster.exits import OperationFailedError, UnavailableError
 from cluster.local import LocalCluster
 
 CLIENT_TIMEOUT_S: Final = 30.0
@@ -49,11 +49,11 @@ class Run:
         """
         self._say("writing ends; waiting for the last answers")
         if not self.writer.finish(DRAIN_TIMEOUT_S):
-            raise CommandError(
-                Exit.NO_QUORUM, f"puts are unanswered after {DRAIN_TIMEOUT_S:.0f} s; see the logs"
+            raise UnavailableError(
+                f"puts are unanswered after {DRAIN_TIMEOUT_S:.0f} s; see the logs"
             )
         if self.writer.error is not None:
-            raise CommandError(Exit.FAILED, str(self.writer.error))
+            raise OperationFailedError(str(self.writer.error))
         elapsed = time.monotonic() - self.started
         self.tour.heal()
         self._collector.take(self.cluster.frame())

@@ -20,7 +20,7 @@ import msgpack
 import msgspec
 
 from cluster.closing import Closing
-from cluster.exits import CommandError, Exit
+from cluster.exits import CommandError, InconclusiveError, UnfitEnvironmentError
 from cluster.recording.chunks import MALFORMED, chunk_runs, convert, frame_document, is_chunk
 from cluster.recording.schema import (
     CHAIN_MAX,
@@ -104,7 +104,7 @@ def _rows(
 
 def _no_run(place: Path, number: int | None, count: int) -> CommandError:
     which = f"no run {number}; there are {count}" if count else "nothing is recorded"
-    return CommandError(Exit.UNKNOWN, f"{place}: {which}; see: raftdeck runs ls")
+    return InconclusiveError(f"{place}: {which}; see: raftdeck runs ls")
 
 
 class Recording(Closing):
@@ -151,7 +151,7 @@ class Recording(Closing):
         found = _open_at(place)
         if found is None:
             if damage and not old:
-                raise CommandError(Exit.UNFIT, damage[0])
+                raise UnfitEnvironmentError(damage[0])
             raise _no_run(place, number, len(old))
         try:
             recording = cls(*found, number, earlier=len(old))

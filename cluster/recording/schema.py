@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from cluster.exits import CommandError, Exit
+from cluster.exits import CommandError, UnfitEnvironmentError, UsageError
 
 RECORDING_DIRECTORY: Final = "recording"
 """In the data directory of a cluster."""
@@ -168,10 +168,9 @@ def _check(database: sqlite3.Connection, path: Path) -> None:
     [(application,)] = database.execute("PRAGMA application_id").fetchall()
     [(version,)] = database.execute("PRAGMA user_version").fetchall()
     if application != _APPLICATION:
-        raise CommandError(Exit.USAGE, f"{path}: not a recording of raftdeck")
+        raise UsageError(f"{path}: not a recording of raftdeck")
     if version != VERSION:
-        raise CommandError(
-            Exit.UNFIT,
+        raise UnfitEnvironmentError(
             f"{path}: version {version} is newer than {VERSION}, the newest that this raftdeck reads;"
             " update raftdeck",
         )
@@ -180,9 +179,9 @@ def _check(database: sqlite3.Connection, path: Path) -> None:
 def unreadable(path: Path, error: Exception) -> CommandError:
     """Return an explanation for a file that SQLite cannot read."""
     if getattr(error, "sqlite_errorcode", None) == sqlite3.SQLITE_NOTADB:
-        return CommandError(Exit.USAGE, f"{path}: not a recording of raftdeck")
+        return UsageError(f"{path}: not a recording of raftdeck")
     why = "the file is damaged" if isinstance(error, UnicodeDecodeError) else error
-    return CommandError(Exit.UNFIT, f"{path}: {why}")
+    return UnfitEnvironmentError(f"{path}: {why}")
 
 
 def compress(packed: bytes, base: bytes) -> bytes:

@@ -29,7 +29,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgpack
 
-from cluster.exits import CommandError, Exit
+from cluster.exits import CommandError, UnfitEnvironmentError
 from cluster.recording.schema import (
     CHAIN_MAX,
     PAGE_BYTES,
@@ -282,7 +282,7 @@ def delete_recordings(runs: Sequence[RunSummary]) -> None:
         try:
             path.unlink(missing_ok=True)
         except OSError as error:
-            raise CommandError(Exit.UNFIT, f"{path}: {error.strerror}") from None
+            raise UnfitEnvironmentError(f"{path}: {error.strerror}") from None
     if runs and runs[-1].key:
         delete_runs(runs[-1].path, runs[-1].key)
 

@@ -15,7 +15,7 @@ import time
 from collections.abc import Mapping
 from typing import Any, Final
 
-from cluster.exits import CommandError, Exit
+from cluster.exits import CommandError, OperationFailedError, UnfitEnvironmentError, UsageError
 from cluster.supervisor.damage import damage_files
 from cluster.supervisor.faults import Course, Faults, Running
 from cluster.supervisor.members import WAIT_S
@@ -218,8 +218,7 @@ def _burst(faults: Faults, fault: Running) -> Operation:
 def _rules(faults: Faults, fault: Running) -> Operation:
     members = list(faults.operations.processes)
     if not any(rule.links or rule.clocks for rule in fault.rules(members)):
-        raise CommandError(
-            Exit.USAGE,
+        raise UsageError(
             f"{fault.verb.command}: with these nodes it affects no link; see: raftdeck"
             f" {fault.verb.command} --help",
         )
@@ -244,8 +243,7 @@ def _disk_request(faults: Faults, fault: Running) -> dict[str, Any]:
     """Return the arguments of the admin verb `fault`."""
     kind, spec = fault.verb.word, faults.operations.spec
     if kind in NEEDS_POWER_LOSS and not spec.power_loss:
-        raise CommandError(
-            Exit.FAILED,
+        raise OperationFailedError(
             f"disk {kind}: cluster {spec.name!r} is not in power-loss mode, so that"
             " a killed node loses nothing; end it, then: raftdeck up --power-loss"
             f" --data {spec.data_dir}",
@@ -306,7 +304,7 @@ def _cut(operations: Operations, node: int, args: Mapping[str, Any]) -> Operatio
     while process.lives(life):
         late = time.monotonic() - began
         if late > END_TIMEOUT_S:
-            raise CommandError(Exit.UNFIT, f"n{node} does not die ({END_TIMEOUT_S:.0f} s)")
+            raise UnfitEnvironmentError(f"n{node} does not die ({END_TIMEOUT_S:.0f} s)")
         if late > CUT_TIMEOUT_S or process.state is ProcessState.FROZEN:
             process.kill()
         yield

@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from cluster.exits import CommandError, Exit
+from cluster.exits import UsageError
 from cluster.view.dlog import stopped
 from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.tables import obstacles
@@ -99,8 +99,7 @@ def parse_conditions(text: str) -> Conditions:
         match = _TERM.fullmatch(part.strip())
         if not match or match[1] not in QUANTITIES:
             names = ", ".join(QUANTITIES)
-            raise CommandError(
-                Exit.USAGE,
+            raise UsageError(
                 f"--wait {part!r}: write NAME=N or NAME>=N, where NAME is one of {names}"
                 " and N a number or 'all'",
             )

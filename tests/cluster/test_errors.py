@@ -10,6 +10,7 @@ import shutil
 import sys
 import tomllib
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import raftdeck
@@ -69,6 +70,19 @@ def test_the_public_interface_raises_typed_errors(tmp_path: Path):
     with pytest.raises(raftdeck.MissingExtraError, match=r"absent is missing.*aetcd") as caught:
         require_extra("etcd", "absent")
     assert caught.value.exit_code is Exit.UNFIT
+
+
+def test_a_verdict_other_than_pass_raises_an_error_with_the_result(tmp_path: Path, monkeypatch):
+    result = SimpleNamespace(verdict=raftdeck.Verdict.UNKNOWN)
+    monkeypatch.setattr("cluster.chaos.deck.run_scenario", lambda *_: result)
+    with pytest.raises(AssertionError) as caught:
+        raftdeck.Deck(tmp_path).play("one-way-leader")
+    for error in (caught.value, pickle.loads(pickle.dumps(caught.value))):
+        assert (type(error), error.result, str(error)) == (
+            raftdeck.VerdictError,
+            result,
+            str(result),
+        )
 
 
 def command_for(extra: str) -> list[str]:

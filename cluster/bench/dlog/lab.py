@@ -23,7 +23,7 @@ from cluster.dlog.consumer import Consumer
 from cluster.dlog.errors import DataLossError
 from cluster.dlog.producer import Producer
 from cluster.dlog.reader import Reader
-from cluster.exits import CommandError, Exit
+from cluster.exits import UsageError
 from cluster.view import dlog
 from node.dlog.copysets import RULES, Rule, p_loss, p_loss_exact
 from node.dlog.host import names
@@ -54,7 +54,7 @@ def lab(settings: Settings, say: Say) -> BenchReport:
     """Run the lab. Raises `CommandError`."""
     if 2 * settings.kill >= settings.nodes:
         text = f"--kill: at most {(settings.nodes - 1) // 2} of {settings.nodes} nodes"
-        raise CommandError(Exit.USAGE, f"{text}, because Raft needs a majority to keep the epochs")
+        raise UsageError(f"{text}, because Raft needs a majority to keep the epochs")
     rows, chance = [], random.Random(settings.seed)
     with running(settings.directory, settings.nodes * 32 * MIB, say) as facts:
         for number in range(1, settings.rounds + 1):

@@ -25,7 +25,7 @@ from cluster.dlog.admin import Admin
 from cluster.dlog.consumer import Consumer
 from cluster.dlog.errors import TrimmedError
 from cluster.dlog.producer import Producer, Receipt
-from cluster.exits import CommandError, Exit
+from cluster.exits import UsageError
 from cluster.local import LocalCluster
 from cluster.view import dlog as view
 from cluster.view.frames import ClusterFrame
@@ -58,7 +58,7 @@ def dlog(settings: Settings, say: Say) -> BenchReport:
     """Run the bench. Raises `CommandError`."""
     if settings.on and "failover" in settings.parts:
         text = "the part failover needs one clock for all nodes; leave out --on, or choose another part"
-        raise CommandError(Exit.USAGE, text)
+        raise UsageError(text)
     parts = {"speed": _speed, "failover": _failover, "leader": _leader, "quorums": _quorums}
     with running(settings.directory, 4_000 * MIB, say) as facts:
         rows = [{"section": x, **row} for x in settings.parts for row in parts[x](settings, say)]

@@ -23,7 +23,7 @@ import psutil
 from cluster.bench.children import Child, running
 from cluster.bench.engines.worker import KEY_BYTES, SELF_TEST, VALUE_BYTES
 from cluster.bench.report import BenchReport, Ratio, commit, judge, limit, median, quotient
-from cluster.exits import CommandError, Exit
+from cluster.exits import UnfitEnvironmentError
 from cluster.spec import require_extra
 from cluster.supervisor.processes import module_environment
 from node.config import DISK_ENGINES, ENGINES
@@ -55,8 +55,7 @@ def engines(settings: Settings, say: Callable[[str], None]) -> BenchReport:
         require_extra("engines", library)
     largest = SIZES_GB[-1] * 10**9 // settings.scale
     if 2 * largest > psutil.virtual_memory().available:
-        raise CommandError(
-            Exit.UNFIT,
+        raise UnfitEnvironmentError(
             f"a store of {largest / 1e9:.1f} GB is too large for the engine memory; raise --scale",
         )
     with running(settings.directory, 5 * largest, say) as facts:
@@ -159,7 +158,7 @@ def _build_peers(directory: Path) -> None:
         if done.returncode == 0:
             return
         words = done.stderr.partition("\n")[0]
-    raise CommandError(Exit.UNFIT, f"--peers: {words}; on Debian, run: apt install {_PACKAGES}")
+    raise UnfitEnvironmentError(f"--peers: {words}; on Debian, run: apt install {_PACKAGES}")
 
 
 def _ratios(rows: Sequence[dict[str, Any]]) -> list[Ratio]:

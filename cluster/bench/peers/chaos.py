@@ -28,7 +28,7 @@ from cluster.chaos.report import conclude
 from cluster.chaos.run import RECOVERY_S, TICK_S, run_scenario
 from cluster.chaos.scenario import Scenario, Shape, Traffic, load
 from cluster.check.verdict import Finding, Verdict
-from cluster.exits import CommandError, Exit
+from cluster.exits import UnfitEnvironmentError
 from cluster.view.tables import aligned, headline
 
 SCENARIOS: Final = (
@@ -80,7 +80,7 @@ def run_on(
     """Do what `run_scenario` does, on another product."""
     with Members(command, scenario.cluster.nodes, directory) as members:
         if _recovery(members).verdict is not Verdict.PASS:
-            raise CommandError(Exit.UNFIT, f"{product} did not start; see {directory / 'logs'}")
+            raise UnfitEnvironmentError(f"{product} did not start; see {directory / 'logs'}")
         evidence = Evidence(scenario, seed, f"{product} {members.version}")
         members.began_ns = time.monotonic_ns()
         with Clients(evidence, directory, Gateway(members.ports), members.began_ns) as clients:

@@ -18,7 +18,7 @@ from cluster.bench.page import Chart, Section
 from cluster.bench.replication import Row
 from cluster.bench.report import BenchReport, judge, median
 from cluster.bench.scale.model import COSTS, TERMS, Shape, cost_of, fit
-from cluster.exits import CommandError, Exit
+from cluster.exits import UsageError
 from cluster.sim.priced import Price, PricedWorld, Prices
 from cluster.sim.world import LivenessError
 from cluster.text import TextError, read_json
@@ -96,7 +96,7 @@ def scale(path: Path, hosts: Hosts, nodes: Sequence[int], say: Say) -> BenchRepo
     except (OSError, ValueError, msgspec.DecodeError, TextError) as error:
         why = error if isinstance(error, TextError) else f"{path}: {error}"
         remedy = "make a report with: raftdeck bench replication --only matrix --json > FILE"
-        raise CommandError(Exit.USAGE, f"{why}; {remedy}") from None
+        raise UsageError(f"{why}; {remedy}") from None
     model = {row["cost"]: list(row["weights"].values()) for row in costs}
     rows = [{"section": "assumed"} | asdict(hosts), *costs]
     for size, batch in BATCHES.items():
