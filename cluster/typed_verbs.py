@@ -124,8 +124,8 @@ class NetVerbs(Verbs):
         def isolate(self, selector: Selector, *, seconds: Time = ..., seed: int | None = None) -> ActionResult:
             """Cut each node off from all others."""
 
-        def partition(self, selector: Selector, *, seconds: Time = ..., seed: int | None = None) -> ActionResult:
-            """Split the cluster: these nodes on one side, the rest on the other."""
+        def partition(self, selector: Selector, *, seconds: Time = ..., peer: Selector = ..., seed: int | None = None) -> ActionResult:
+            """Split the cluster: these nodes on one side, the rest on the other. A second selector splits the rest again."""
 
         def cut(self, selector: Selector, *, seconds: Time = ..., peer: Selector = ..., messages: Collection[str] = ..., seed: int | None = None) -> ActionResult:
             """Cut single links, or single types of messages, both ways."""
