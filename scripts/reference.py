@@ -18,6 +18,7 @@ from cluster.options import OPTIONS
 from cluster.view.selectors import SELECTORS
 from dashboard.cli.main import raftdeck
 from dashboard.cli.settings import SETTINGS
+from dashboard.cli.spellings import SYNONYMS
 from dashboard.screen.keys import EVERYWHERE, KEYS
 from node.exits import NodeExit
 from scripts import _typed_verbs
@@ -59,6 +60,15 @@ def commands() -> Iterator[str]:
     """Yield the paragraphs of commands.md."""
     yield "# Commands"
     yield "Each verb has `--help`, with examples, and `--debug`, which prints the traceback of an error."
+    yield (
+        "Times, sizes and counts take units, also in settings and scenarios: `500ms`, `1m30s`, `10MB` (powers of"
+        " 1,000), `10MiB` (of 1,024), `10k`, `2M`. A bare number has the unit that its option names; that of a fault's time is seconds."
+    )
+    yield (
+        "These spellings mean the same wherever a verb has one of them: "
+        + "; ".join(", ".join(f"`{flag}`" for flag in row) for row in SYNONYMS)
+        + ". `--out a.html` is `--html a.html`, and likewise for the formats of `export`."
+    )
     root = click.Context(raftdeck, info_name="raftdeck")
     verbs = raftdeck.list_commands(root)
     yield " · ".join(f"[{name}](#raftdeck-{name})" for name in verbs)

@@ -25,6 +25,7 @@ from node.limits import (
     REQUEST_BYTES_MAX,
 )
 from node.raft.types import Buffer, NodeId
+from wal.quantities import read_quantity
 
 Ticket = NewType("Ticket", int)
 """Number of a submitted operation."""
@@ -142,13 +143,22 @@ def stale(seconds: float) -> ReadMode:
     return ReadMode(Consistency.FOLLOWER, int(seconds * 1000))
 
 
+def _seconds(text: str) -> float:
+    try:
+        return float(text)
+    except ValueError:
+        return float(read_quantity(text, "s"))
+
+
 def read_mode(text: str) -> ReadMode:
     """Return the mode with this name: linearizable, lease, follower, local, or stale:SECONDS."""
     if text.startswith("stale:"):
         try:
-            seconds = float(text.removeprefix("stale:"))
+            seconds = _seconds(text.removeprefix("stale:"))
         except ValueError:
-            raise ValueError(f"{text!r}: a number of seconds is needed, as in stale:0.5") from None
+            raise ValueError(
+                f"{text!r}: a number of seconds is needed, as in stale:0.5 or stale:500ms"
+            ) from None
         return stale(seconds)
     modes = {"linearizable": LINEARIZABLE, "lease": LEASE, "follower": FOLLOWER, "local": LOCAL}
     if text not in modes:

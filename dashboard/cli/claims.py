@@ -9,6 +9,7 @@ from typing import Any
 import click
 
 from cluster.exits import CommandError, Exit
+from dashboard.cli import encoding
 from dashboard.cli.bench import data_option, new_file, scratch
 from dashboard.cli.support import json_option, note, print_json, verb
 
@@ -79,7 +80,7 @@ def claims_command(
         print_json(claims_page.as_document(shown))
     else:
         width = min(110, max(60, shutil.get_terminal_size().columns))
-        click.echo(claims_page.as_text(shown, width))
+        click.echo(encoding.shown(claims_page.as_text(shown, width)))
     if markdown:
         write_whole(markdown, claims_page.as_markdown(claims.findings(every, stored, {})).encode())
     is_complete = all(finding.verdict is not claims.Verdict.NOT_MEASURED for finding in found)

@@ -12,7 +12,7 @@ import click
 
 from cluster.exits import CommandError, Exit
 from dashboard.cli import completers
-from dashboard.cli.encoding import needs_ascii
+from dashboard.cli.encoding import decode_keys_by_locale, needs_ascii
 from dashboard.cli.support import cluster_option, note, verb
 
 if TYPE_CHECKING:
@@ -137,6 +137,7 @@ def look_of(
     theme = "mono" if os.environ.get("NO_COLOR") else ("light" if light else "dark")
     far = "SSH_TTY" in os.environ
     ascii_only = ascii_only or needs_ascii()
+    decode_keys_by_locale()
     ticks = hz or (TICKS_FAR if far else TICKS_DEFAULT)
     return Look(
         theme=theme, ascii_only=ascii_only, tick_s=1 / ticks, data_dir=data_dir, shots_dir=shots

@@ -12,6 +12,7 @@ import msgspec
 
 from cluster.dlog import coordinators, schemas
 from cluster.dlog.errors import LogError
+from cluster.text import read_stream
 from cluster.view.tables import aligned
 from dashboard.cli.dlog_groups import groups, transactions
 from dashboard.cli.dlog_records import consume, produce
@@ -315,9 +316,8 @@ def schema(
         if file is None:
             found = schemas.versions(admin.map, subject)
         else:
-            found = [
-                schemas.register(admin.map, subject, file.read(MIB).decode(errors="replace"), rule)
-            ]
+            text = read_stream(file, getattr(file, "name", "-"), limit=MIB)
+            found = [schemas.register(admin.map, subject, text, rule)]
     table = aligned(("ID", "VERSION", "SCHEMA"), [[*map(str, each)] for each in found])
     show(options, table, versions=[each._asdict() for each in found])
 

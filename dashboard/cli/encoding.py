@@ -6,6 +6,7 @@ import codecs
 import io
 import json
 import sys
+from functools import cache, partial
 from typing import Final, Literal
 
 Fallback = Literal["raftdeck-signs", "raftdeck-escapes"]
@@ -13,6 +14,7 @@ SIGNS: Final = "raftdeck-signs"
 """A sign of raftdeck becomes its ASCII character; other characters are escaped."""
 ESCAPES: Final = "raftdeck-escapes"
 """Every character is escaped as in JSON, so that data loses nothing."""
+_IN_PROSE: Final = {"“": '"', "”": '"', "§": "S", "λ": "lambda"}
 
 
 def is_unicode(stream: object) -> bool:
@@ -31,17 +33,36 @@ def needs_ascii() -> bool:
     return not is_unicode(sys.__stdout__)
 
 
+def shown(text: str) -> str:
+    """Return a text for stdout: without UTF-8, its signs are ASCII, also those that Latin-1 has."""
+    return text.translate(_ascii_signs()) if needs_ascii() else text
+
+
+def decode_keys_by_locale() -> None:
+    """Let Textual read keys in the terminal's encoding. It assumes UTF-8, and ends at a Latin-1 "é"."""
+    from textual.drivers import linux_driver
+
+    if sys.__stdin__ is not None and not is_unicode(sys.__stdin__):
+        decoder = partial(codecs.getincrementaldecoder(sys.__stdin__.encoding), "replace")
+        vars(linux_driver)["getincrementaldecoder"] = lambda _: decoder
+
+
+@cache
+def _ascii_signs() -> dict[int, str]:
+    from cluster.view.signs import ASCII
+
+    return ASCII | {ord(sign): plain for sign, plain in _IN_PROSE.items()}
+
+
 def _escapes(error: UnicodeError) -> tuple[str, int]:
     assert isinstance(error, UnicodeEncodeError)
     return json.dumps(error.object[error.start : error.end])[1:-1], error.end
 
 
 def _signs(error: UnicodeError) -> tuple[str, int]:
-    from cluster.view.signs import ASCII
-
     assert isinstance(error, UnicodeEncodeError)
     sign = error.object[error.start]
-    return ASCII.get(ord(sign)) or json.dumps(sign)[1:-1], error.start + 1
+    return _ascii_signs().get(ord(sign)) or json.dumps(sign)[1:-1], error.start + 1
 
 
 codecs.register_error(SIGNS, _signs)

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from cluster.exits import CommandError, Exit
+from cluster.text import printable
 from dashboard.cli.support import (
     CONTEXT,
     LazyGroup,
@@ -285,9 +286,7 @@ for _command in (put, get, delete, range_, cas):
 
 def legible(content: bytes, bytes_max: int = sys.maxsize) -> str:
     """Return bytes as text that cannot disturb a terminal: what is not printable is escaped."""
-    text = content[:bytes_max].decode(errors="backslashreplace")
-    signs = (sign if sign.isprintable() or sign in "\n\t" else ascii(sign)[1:-1] for sign in text)
-    return "".join(signs) + ("…" if len(content) > bytes_max else "")
+    return printable(content[:bytes_max], keep="\n\t") + ("…" if len(content) > bytes_max else "")
 
 
 def key_of(text: str) -> bytes:

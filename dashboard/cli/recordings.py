@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from cluster.exits import CommandError, Exit
-from dashboard.cli import completers
+from dashboard.cli import completers, encoding
 from dashboard.cli.support import (
     CONTEXT,
     LazyGroup,
@@ -116,7 +116,7 @@ def replay(run: str, speed: float, group: int, as_json: bool) -> None:
             _print_summary(recording, [line for _, line in lines])
             return
         for line in _paced(lines, speed):
-            click.echo(line)
+            click.echo(encoding.shown(line))
 
 
 def _print_summary(recording: Recording, lines: list[str]) -> None:

@@ -363,6 +363,7 @@ def _seed(story: str) -> int:
 def _plan(story: str, profile: Profile) -> Plan:
     """Draw the plan of a seed, or read a schedule. CommandError if it is neither."""
     from cluster.sim.plan_file import ScheduleError, decode_plan
+    from cluster.text import parse_json, read_text
 
     if story.lstrip("-").isdecimal():
         return draw_plan(int(story), profile)
@@ -370,10 +371,9 @@ def _plan(story: str, profile: Profile) -> Plan:
     if not schedule.is_file():
         raise CommandError(Exit.USAGE, f"{story}: neither a seed (a number) nor a schedule's file")
     try:
-        return decode_plan(schedule.read_text(encoding="utf-8"))
-    except UnicodeDecodeError as error:
-        text = f"{schedule}: byte {error.start} is not UTF-8; a schedule is JSON"
-        raise CommandError(Exit.USAGE, text) from None
+        text = read_text(schedule)
+        parse_json(text, schedule)  # names the line of an error, and limits the nesting
+        return decode_plan(text)
     except ScheduleError as error:
         raise CommandError(Exit.USAGE, f"{schedule}: {error}") from None
     except OSError as error:

@@ -70,13 +70,11 @@ def respelled(path: str, command: click.Command, words: list[str]) -> list[str]:
     if pieces is None:
         return words
     for piece in pieces:
-        if piece.flag and piece.flag not in arities:
-            flag = _declared(piece, path, arities)
-            if flag is None:
-                return words
-            piece.flag = flag
+        if piece.flag and piece.values and piece.flag not in arities:
+            piece.flag = _declared(piece, path, arities)
+    is_known = all(piece.flag in arities for piece in pieces if piece.flag)
     counts = [each.nargs for each in command.params if isinstance(each, click.Argument)]
-    if -1 not in counts and len(_arguments(pieces)) > sum(counts):
+    if is_known and -1 not in counts and len(_arguments(pieces)) > sum(counts):
         pieces = _with_units_joined(pieces)
         _name_extra(pieces, sum(counts), extra_argument(path, command))
     options = [word for piece in pieces if piece.flag for word in (piece.flag, *piece.values)]
@@ -84,7 +82,7 @@ def respelled(path: str, command: click.Command, words: list[str]) -> list[str]:
 
 
 def _pieces(words: list[str], arities: Mapping[str, int]) -> list[_Piece] | None:
-    """Split a command line as click will. None if it is wrong, which click then explains."""
+    """Split a command line as click will. None if a value is missing, which click then explains."""
     known = {flag: 1 for row in SYNONYMS for flag in row} | dict(arities)
     pieces, rest = [], words[::-1]
     while rest:
@@ -97,7 +95,8 @@ def _pieces(words: list[str], arities: Mapping[str, int]) -> list[_Piece] | None
         is_long = word.startswith("--")
         flag, has_more, more = word.partition("=") if is_long else (word[:2], word[2:], word[2:])
         if flag not in known or (has_more and is_long and not known[flag]):
-            return None
+            pieces.append(_Piece(word, []))  # --help, or an error for click to report
+            continue
         if has_more:
             rest.append(more if known[flag] else f"-{more}")
         if len(rest) < known[flag]:
@@ -106,8 +105,8 @@ def _pieces(words: list[str], arities: Mapping[str, int]) -> list[_Piece] | None
     return pieces
 
 
-def _declared(piece: _Piece, path: str, arities: Mapping[str, int]) -> str | None:
-    """Return the verb's own flag for a synonym: "" for its argument, None if it has neither."""
+def _declared(piece: _Piece, path: str, arities: Mapping[str, int]) -> str:
+    """Return the verb's own flag for a synonym: "" for its argument; the same flag if it has neither."""
     row = next(row for row in SYNONYMS if piece.flag in row)
     if ARGUMENT_FLAGS.get(path) is row:
         return ""
@@ -120,7 +119,7 @@ def _declared(piece: _Piece, path: str, arities: Mapping[str, int]) -> str | Non
         endings = " or ".join(f".{flag[2:]}" for flag in _FORMATS if arities.get(flag))
         if endings and not any(arities.get(flag) for flag in wanted):
             raise click.UsageError(f"{piece.flag}: the name must end with {endings}")
-    return next((flag for flag in wanted if arities.get(flag)), None)
+    return next((flag for flag in wanted if arities.get(flag)), piece.flag)
 
 
 def _arguments(pieces: list[_Piece]) -> list[_Piece]:

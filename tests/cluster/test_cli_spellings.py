@@ -5,12 +5,15 @@ import json
 import re
 import shlex
 import sys
+from types import SimpleNamespace
 
 import click
 import pytest
+from textual.drivers import linux_driver
 
 from cluster.options import OPTIONS
-from dashboard.cli import guesses, spellings
+from dashboard.cli import guesses, log_files, spellings, status
+from dashboard.cli.dash import look_of
 from dashboard.cli.main import main, raftdeck
 from dashboard.cli.numbers import unit_of
 from dashboard.cli.support import State, Verb, run, verb
@@ -106,6 +109,7 @@ def test_every_verb_with_a_cluster_as_its_argument_takes_it_as_an_option():
         ("sql --out a.csv q", "sql --output a.csv q"),
         ("export t --out a.svg", "export t --svg a.svg"),
         ("snapshot save -o a", "snapshot save a"),
+        ("kv get k --mode stale:500ms", "kv get k --mode stale:0.5"),
         ("kv lease grant 2m", "kv lease grant 120"),
         ("bench replication --value-bytes 1KiB,2k", "bench replication --value-bytes 1024,2000"),
     ],
@@ -124,6 +128,8 @@ def test_values_that_look_like_spellings_stay_values(home):
     ("line", "words"),
     [
         ("down a --cluster b", "unexpected extra argument"),
+        ("down --name a --hug", "--hug"),
+        ("ls --for 2s", "--for"),
         ("up 5", "--nodes 5"),
         ("export t --out a.png", ".svg or .cast or .jsonl"),
         ("load --seconds 5MB", "'5MB' is no time"),
@@ -181,3 +187,33 @@ def test_latin_1_gets_ascii_signs_and_its_data_loses_nothing(monkeypatch, words,
     monkeypatch.setattr(sys, "stdout", io.TextIOWrapper(io.BytesIO(), encoding="latin-1"))
     assert run(show, words) == 0
     assert sys.stdout.buffer.getvalue() == printed
+
+
+def test_under_latin_1_the_dashboard_draws_ascii_and_reads_keys(monkeypatch):
+    for name in ("__stdin__", "__stdout__"):
+        monkeypatch.setattr(sys, name, io.TextIOWrapper(io.BytesIO(), encoding="latin-1"))
+    monkeypatch.setattr(linux_driver, "getincrementaldecoder", linux_driver.getincrementaldecoder)
+    assert look_of(ascii_only=False, light=False, hz=None, data_dir=None).ascii_only
+    assert linux_driver.getincrementaldecoder("utf-8")().decode(b"\xe9a") == "éa"
+
+
+def test_status_with_ascii_prints_only_ascii(home, healthy_frame, monkeypatch, capfd):
+    monkeypatch.setattr(status, "attach", lambda _: SimpleNamespace(frame=lambda: healthy_frame))
+    for words, is_ascii in (([], False), (["--ascii"], True)):
+        assert main(["status", *words]) == 0
+        assert "".join(capfd.readouterr()).isascii() == is_ascii
+
+
+def test_the_wal_verbs_take_the_name_of_a_node_unless_a_directory_has_it(
+    home, tmp_path, monkeypatch
+):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "t" / "n2").mkdir(parents=True)
+    monkeypatch.setattr(
+        "cluster.stored.find_stored", lambda name: SimpleNamespace(data_dir=tmp_path / name)
+    )
+    monkeypatch.setattr(log_files, "only_cluster", lambda: "t")
+    assert parsed("wal dump N2")["directory"] == str(tmp_path / "t" / "n2")
+    (tmp_path / "n2").mkdir()
+    assert parsed("wal dump n2")["directory"] == "n2"
+    assert parsed("wal dump n2 --name t")["directory"] == str(tmp_path / "t" / "n2")
