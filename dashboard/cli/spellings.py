@@ -84,7 +84,8 @@ def respelled(path: str, command: click.Command, words: list[str]) -> list[str]:
 def _pieces(words: list[str], arities: Mapping[str, int]) -> list[_Piece] | None:
     """Split a command line as click will. None if a value is missing, which click then explains."""
     known = {flag: 1 for row in SYNONYMS for flag in row} | dict(arities)
-    pieces, rest = [], words[::-1]
+    pieces: list[_Piece] = []
+    rest = words[::-1]
     while rest:
         word = rest.pop()
         if word == "--":
