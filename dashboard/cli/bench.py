@@ -131,15 +131,13 @@ def _numbers_option(name: str, most: int, text: str) -> Callable[[Any], Any]:
     """Return an option for numbers with commas between them. Its value is sorted, and has each once."""
 
     def parse(_ctx: click.Context, _param: click.Parameter, value: str | None) -> tuple[int, ...]:
-        words = [] if value is None else value.split(",")
-        try:
-            numbers = {read_whole(word, unit_in_name(name)) for word in words}
-        except ValueError as error:
-            raise click.BadParameter(str(error)) from None
-        for number in numbers:
-            if not 1 <= number <= most:
-                raise click.BadParameter(f"'{number}' is not a number from 1 to {most}")
-        return tuple(sorted(numbers))
+        return () if value is None else tuple(sorted(set(map(number_of, value.split(",")))))
+
+    def number_of(word: str) -> int:
+        with contextlib.suppress(ValueError):
+            if 1 <= (number := read_whole(word, unit_in_name(name))) <= most:
+                return number
+        raise click.BadParameter(f"{word!r} is not a number from 1 to {most}")
 
     return click.option(name, callback=parse, metavar="N,…", help=text)
 

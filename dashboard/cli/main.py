@@ -9,7 +9,7 @@ from typing import Final
 import click
 
 from dashboard.cli.support import CONTEXT, LazyGroup, LazyVerb, State, run
-from dashboard.compat import modernise
+from dashboard.compat import run_any_release
 
 _SECTIONS: Final = {
     "Everyday": {
@@ -111,7 +111,8 @@ def raftdeck(state: State, debug: bool, config: Path | None) -> None:
 
 def main(arguments: list[str] | None = None) -> int:
     """Run `raftdeck`; return its exit code (`cluster.exits`)."""
-    return run(raftdeck, modernise(sys.argv[1:] if arguments is None else arguments))
+    words = sys.argv[1:] if arguments is None else arguments
+    return run_any_release(lambda line: run(raftdeck, line), words)
 
 
 if __name__ == "__main__":
