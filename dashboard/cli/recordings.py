@@ -54,7 +54,7 @@ def find_place(run: str) -> tuple[Path, int | None]:
     path = Path(name).expanduser()
     clusters = known_clusters()
     named = any(known == name for known, _ in clusters)
-    if os.sep in name or name.endswith(".db") or (path.is_dir() and not named):
+    if os.sep in name or name.endswith((".db", ".rec")) or (path.is_dir() and not named):
         if not path.exists():
             raise CommandError(Exit.UNKNOWN, f"{path}: no such file or directory")
         return path.absolute(), chosen
@@ -223,7 +223,7 @@ def _described(name: str, place: Path, run: RunSummary) -> dict[str, Any]:
         "cluster_id": run.header.cluster_id,
         "started_unix_ms": run.header.started_unix_ms,
         "bytes": run.bytes,
-        "files": [str(run.path)],
+        "files": [str(path) for path in run.paths],
     }
 
 
@@ -274,7 +274,7 @@ def prune(cluster: str, keep: int, as_json: bool) -> None:
     from cluster.paths import DATA_LOCK_FILE, FileLock
     from cluster.recording.reader import list_recordings
     from cluster.recording.schema import RECORDING_DIRECTORY
-    from cluster.recording.writer import delete_runs
+    from cluster.recording.writer import delete_recordings
 
     place, _ = find_place(cluster)
     if place.name == RECORDING_DIRECTORY:
@@ -285,8 +285,7 @@ def prune(cluster: str, keep: int, as_json: bool) -> None:
     if FileLock.is_held(place / DATA_LOCK_FILE):
         keep = max(1, keep)
     doomed = found[: len(found) - keep] if keep < len(found) else []
-    if doomed:
-        delete_runs(doomed[-1].path, doomed[-1].key)
+    delete_recordings(doomed)
     freed = sum(run.bytes for run in doomed)
     if as_json:
         kept = len(found) - len(doomed)
