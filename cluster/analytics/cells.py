@@ -28,6 +28,7 @@ def _decimal(mark: str, other: str) -> Format:
     return Format(rf"[+{_MINUS}-]?(?:{number}|(?i:inf|infinity))", pa.float64(), group)
 
 
+_ONES: Final = bytes.maketrans(b"23456789", b"11111111")
 _MINUS: Final = "\N{MINUS SIGN}"
 _SPACES: Final = " \u00a0\u202f'’"
 _TIME: Final = r"\d{4}-\d\d-\d\d(?:[T ]\d\d:\d\d(?::\d\d(?:\.\d+)?)?)?"
@@ -56,8 +57,19 @@ _NUMBER_LIKE: Final = (
 """Also with a unit or a currency, and dates in local forms."""
 
 
-def _matching(cells: pa.Array, pattern: str) -> pa.Array:
-    return pc.match_substring_regex(cells, f"^(?:{pattern})$")
+class _Shapes:
+    """Matches cells against patterns. Those tell only 0 from other digits, so few distinct shapes remain."""
+
+    def __init__(self, cells: pa.Array) -> None:
+        valid, offsets, content = cells.buffers()
+        shapes = pa.py_buffer(content.to_pybytes().translate(_ONES))
+        self._encoded = pa.Array.from_buffers(
+            cells.type, len(cells), [valid, offsets, shapes], offset=cells.offset
+        ).dictionary_encode()
+
+    def matching(self, pattern: str) -> pa.Array:
+        found = pc.match_substring_regex(self._encoded.dictionary, f"^(?:{pattern})$")
+        return found.take(self._encoded.indices)
 
 
 def converted(cells: pa.Array, form: Format) -> pa.Array:
@@ -66,8 +78,9 @@ def converted(cells: pa.Array, form: Format) -> pa.Array:
         return cells
     if form is _EMPTY:
         return pa.nulls(len(cells))
-    cells = pc.if_else(_matching(cells, _MISSING), None, cells)
-    if form.grouping:
+    shapes = _Shapes(cells)
+    cells = pc.if_else(shapes.matching(_MISSING), None, cells)
+    if form.grouping and shapes.matching(rf".*(?:[+,{_MINUS}]|{form.grouping}).*").true_count:
         cells = pc.replace_substring_regex(cells, rf"^\+|{form.grouping}", "")
         cells = pc.replace_substring(pc.replace_substring(cells, ",", "."), _MINUS, "-")
     values = cells.cast(form.type)
@@ -94,17 +107,18 @@ class Column:
         def first(mask: pa.Array) -> int:
             return int(pc.index(mask, True).as_py())
 
+        shapes = _Shapes(cells)
         self.filled += len(cells) - cells.null_count
-        self._number_like += _matching(cells, _NUMBER_LIKE).true_count
+        self._number_like += shapes.matching(_NUMBER_LIKE).true_count
         if not self._formats:
             return
-        missing, is_id = _matching(cells, _MISSING), _matching(cells, _ID)
+        missing, is_id = shapes.matching(_MISSING), shapes.matching(_ID)
         self._missing += missing.true_count
         self._first_missing = self._first_missing or example(first(missing))
-        self._first_marked = self._first_marked or example(first(_matching(cells, ".*[.,].*")))
+        self._first_marked = self._first_marked or example(first(shapes.matching(".*[.,].*")))
         misfits = {}
         for form in self._formats:
-            fits = pc.or_(missing, pc.and_not(_matching(cells, form.pattern), is_id))
+            fits = pc.or_(missing, pc.and_not(shapes.matching(form.pattern), is_id))
             at = first(pc.invert(fits))
             misfits[form] = at if at >= 0 else _first_invalid(cells, form)
         self._formats = [form for form, at in misfits.items() if at < 0]
