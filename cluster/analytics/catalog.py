@@ -32,7 +32,7 @@ KINDS: Final[tuple[Kind, ...]] = get_args(Kind)
 Columns = dict[str, Kind]
 DIRECTORY: Final = "archive"
 """In the data directory of the cluster."""
-FORMAT: Final = 1
+FORMAT: Final = 2
 """In every JSON value. That of a segment also covers its Parquet file and its index."""
 FIXED: Final = ("partition", "offset", "time", "appended", "key", "value")
 HIDDEN: Final = ("_key", "_value", "_headers", "_schema", "_epoch")

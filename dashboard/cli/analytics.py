@@ -35,6 +35,7 @@ from dashboard.cli.support import (
     yes_option,
 )
 from node.lifeline import die_with_parent
+from wal.quantities import read_quantity
 
 if TYPE_CHECKING:
     from cluster.analytics.warehouse import Warehouse
@@ -42,7 +43,7 @@ if TYPE_CHECKING:
 _SHORT_S: Final = 1.0
 """CPU time. A short query keeps its priority, because a busy machine would starve it."""
 _FORMATS: Final = ("table", "csv", "json", "parquet", "chart")
-_UNITS: Final = {"ms": 1, "s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
+_DURATION_MS_MAX: Final = 999_999 * 86_400_000
 _SQL_EXAMPLES: Final = """raftdeck sql "SELECT key, count(*) FROM orders GROUP BY key" --format chart
 raftdeck sql "SELECT value FROM orders AS OF OFFSET 100 MATCHING 'pizza'"
 raftdeck sql "SELECT * FROM orders JOIN 'prices.csv' USING (dish)" -o bills.parquet"""
@@ -357,9 +358,13 @@ def run(cluster: str | None) -> None:
 def _duration(_: click.Context, __: click.Parameter, text: str | None) -> int | None:
     if text is None:
         return None
-    if not (match := re.fullmatch(r"([0-9]{1,6})(ms|s|m|h|d)", text)):
+    try:
+        milliseconds = read_quantity(text, "s") * 1_000
+    except ValueError as error:
+        raise click.BadParameter(str(error)) from None
+    if not 0 <= milliseconds <= _DURATION_MS_MAX:
         raise click.BadParameter("give a time such as 500ms, 10s, 5m, 1h or 7d")
-    return int(match[1]) * _UNITS[match[2]]
+    return round(milliseconds)
 
 
 _VIEW_EXAMPLES: Final = """raftdeck view create sales --from orders --window 1m --by dish --aggregate 'sum(price)'

@@ -28,8 +28,10 @@ def query(text):
         return table.to_pydict(), "\n".join(warnings)
 
 
-@pytest.fixture
-def read(tmp_path):
+@pytest.fixture(params=[1, 1_000], ids=["many batches", "one batch"])
+def read(tmp_path, monkeypatch, request):
+    monkeypatch.setattr(csv_files, "_BATCH_CHARACTERS", request.param)
+
     def read(content, name="My menu.csv"):
         (tmp_path / name).write_bytes(content if isinstance(content, bytes) else content.encode())
         return query(f"SELECT * FROM '{tmp_path / name}'")
@@ -93,11 +95,7 @@ def test_skipped_rows_are_counted(read, content, warning):
         (['"a;\n\n""b"""'], ['a;\n\n"b"'], ""),
     ],
 )
-@pytest.mark.parametrize("batch", [1, 1_000])
-def test_a_column_has_a_type_only_if_every_cell_fits(
-    read, monkeypatch, batch, cells, values, warning
-):
-    monkeypatch.setattr(csv_files, "_BATCH_CHARACTERS", batch)
+def test_a_column_has_a_type_only_if_every_cell_fits(read, cells, values, warning):
     table, warnings = read("id;x\n" + "".join(f"a;{cell}\n" for cell in cells))
     assert table["x"] == values
     assert warning in warnings if warning else not warnings
