@@ -343,6 +343,7 @@ def test_ranges_are_ordered_and_bounded(call, held, three):
     held("kv", "put", "b", "last")
     assert call("kv", "range", "a03", "a05")[1] == b"a03\tv3\na04\tv4\n"
     assert len(call("kv", "range", "--prefix", "a")[1].splitlines()) == 12
+    assert call("kv", "get", "--prefix", "a")[:2] == call("kv", "range", "--prefix", "a")[:2]
     assert call("kv", "range", "--limit", "2")[1] == b"a00\tv0\na01\tv1\n"
     found = held("kv", "range")
     assert found["count"] == 13
