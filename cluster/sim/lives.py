@@ -10,26 +10,53 @@ from collections import defaultdict
 from collections.abc import Callable
 from copy import deepcopy
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import Final, Protocol
 
 from cluster.client.types import FOLLOWER, LEASE, ReadMode
+from cluster.sim.caller import Caller
 from cluster.sim.coverage import Mark
+from cluster.sim.dlog import LogUsers
+from cluster.sim.faults import FaultPlay, FaultyWorld
+from cluster.sim.members import Operator
+from cluster.sim.node import SimNode
 from cluster.sim.oracle import Op
 from cluster.sim.plan import MS
+from cluster.sim.probe import Probe
 from cluster.sim.schedule import Fault, FaultKind
 from cluster.sim.timeline import Timeline
 from node.raft.messages import Bulk, Message
 from node.raft.types import NodeId
 from wal.faults.draws import Stream
 
-if TYPE_CHECKING:
-    from cluster.sim.world import World
-
 _WARM_UP_NS: Final = 60 * MS
 """A probe begins so long before a reset, so that a leader has a fresh lease."""
 _OVERTAKES_PERMILLE: Final = 500
 _SET_BACK_PERMILLE: Final = 250
 """Holds whose victim also forgets the date, so that its old frames have the higher numbers."""
+
+
+class RestorableWorld(FaultyWorld, Protocol):
+    """What these faults need from the world, beyond what all faults need."""
+
+    play: FaultPlay
+    operator: Operator
+    log: LogUsers | None
+    probes: list[Probe]
+    callers: list[Caller]
+    timeline: Timeline
+    undone: list[Timeline]
+
+    def is_up(self, node: NodeId) -> bool:
+        """Tell whether a node's process exists."""
+
+    def present(self) -> list[SimNode]:
+        """Return the nodes that belong to the cluster."""
+
+    def operations(self) -> list[Op]:
+        """Return the operations of all clients on the present timeline."""
+
+    def floor(self, group: int, at_ns: int) -> int:
+        """See `World.floor`."""
 
 
 class _Hold:
@@ -39,7 +66,7 @@ class _Hold:
     an old answer arrives while a new question is open.
     """
 
-    def __init__(self, world: World, fault: Fault, victim: NodeId) -> None:
+    def __init__(self, world: RestorableWorld, fault: Fault, victim: NodeId) -> None:
         self._world = world
         self._victim = victim
         self._permille = fault.amount
@@ -79,7 +106,7 @@ class _Hold:
 class LifePlay:
     """Plays the faults of `cluster.sim.schedule.LIVES`."""
 
-    def __init__(self, world: World) -> None:
+    def __init__(self, world: RestorableWorld) -> None:
         """Play them in `world`."""
         self._world = world
         self._holds: list[_Hold] = []

@@ -227,7 +227,7 @@ def test_what_cannot_be_read_back_does_not_take_the_place_of_what_can(tmp_path: 
 def test_a_chunk_that_a_start_would_refuse_fails_when_it_is_written(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A session table of more than 256 MiB was one chunk once, and no node could start again."""
+    """A node cannot start from a snapshot that has an oversized chunk."""
     monkeypatch.setattr("node.storage.snapshots.SNAPSHOT_CHUNK_BYTES_MAX", 1000)
     store, _ = store_in(tmp_path)
     assert error_of(write(store, 5, b"x" * 1000)) is None

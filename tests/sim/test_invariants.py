@@ -1,4 +1,4 @@
-"""Every invariant, seen red once by hand, and what it must not complain about."""
+"""A violation of every invariant, and the cases that each one must accept."""
 
 import re
 from pathlib import Path

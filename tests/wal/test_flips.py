@@ -174,7 +174,7 @@ def test_after_a_clean_stop_nothing_may_be_missing() -> None:
         reason = refused_with({"00000002.wal": newest[: end - cut_off]})
         assert reason == "end of file; the log was stopped cleanly"
     assert "behind the end" in refused_with({"00000003.wal": b""})
-    assert "damaged" in refused_with({"SEALED": b""})
+    assert "the disk lies about fsync" in refused_with({"SEALED": b""})
     assert "damaged" in refused_with({"SEALED": pristine["SEALED"] + b"\0"})
 
 

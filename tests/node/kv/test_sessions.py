@@ -217,7 +217,7 @@ def test_conflicts_of_many_clients_stay_within_the_bytes_of_all_replies():
 
 
 def test_a_session_keeps_at_most_16_mib_of_answers_and_a_group_200():
-    """The bounds of a real node. Four such clients once left a snapshot that no node could read."""
+    """The bounds of a real node. They keep the session table small enough for a snapshot."""
     table = SessionTable()
     answer = Outcome(CONFLICT, 1, bytes(DETAIL_BYTES_MAX))  # shared: the table counts it each time
     for index in range(1, 13):
