@@ -54,11 +54,6 @@ def _options(values: Sequence[str], flags: Sequence[str]) -> list[click.Paramete
     return [click.Option([flag], is_flag=flag in flags) for flag in (*values, *flags)]
 
 
-def modernise(arguments: list[str]) -> list[str]:
-    """Return the command line as it is."""
-    return arguments
-
-
 def run_any_release(run: Run, arguments: list[str]) -> int:
     """Run a command line of any release with `run`, which knows today's. Return the exit code."""
     at = 0

@@ -75,7 +75,9 @@ def public_names(root: Path, modules: Iterable[str]) -> set[str]:
     names = set()
     for path in modules:
         module = import_module(path)
-        own = [n for n, x in vars(module).items() if getattr(x, "__module__", "") == path]
+        own = [
+            n for n, x in vars(module).items() if getattr(x, "__module__", "") == module.__name__
+        ]
         exported = getattr(module, "__all__", None) or [n for n in own if n[0] != "_"]
         names |= {f"{path}:{name}" for name in exported}
     for page in (root / "README.md", *(root / "docs").rglob("*.md")):

@@ -12,10 +12,12 @@ import pytest
 
 import wal
 from cluster.compat import OldNodeVerbs
+from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from dashboard.cli.main import main
 from dashboard.compat import run_any_release
 from dashboard.course.lesson import course
+from tests.process.conftest import fresh_home
 
 
 def test_a_positional_spec_means_what_its_release_meant(tmp_path):
@@ -72,6 +74,26 @@ def test_the_old_verbs_of_a_cluster_act(verb):
     assert getattr(cluster, verb)("random", 7) == ((verb, "random"), {"seed": 7})
 
 
+@pytest.mark.process
+def test_a_program_for_the_first_cluster_runs(tmp_path):
+    from cluster.client import Client
+
+    (tmp_path / "own_node.py").write_text(
+        f"import runpy; open({str(tmp_path / 'ran')!r}, 'w').close()\n"
+        "runpy.run_module('node', run_name='__main__')"
+    )
+    spec = ClusterSpec(
+        "old", tmp_path / "d", 1, 2, entry_module="own_node", entry_paths=(tmp_path,)
+    )
+    with fresh_home(), LocalCluster.launch(spec) as cluster:
+        assert cluster.wait_ready().groups == 2
+        assert (tmp_path / "ran").exists()
+        with Client(cluster.endpoints()) as client:
+            client.put(b"key", b"value")
+        assert "7 ms" in cluster.disk("slow", "n1", None, {"delay_ms": 7}).notes[0]
+        assert cluster.kill("n1").nodes == (1,)
+
+
 @pytest.mark.parametrize(
     ("old", "today"),
     [
@@ -116,9 +138,9 @@ def test_a_schedule_runs_as_in_an_old_repro_script(tmp_path, capsys):
 
     file = tmp_path / "schedule.json"
     file.write_text(encode_plan(draw_plan(1, "lite")))
-    assert run_any_release(main, ["sim", "--schedule", str(file)]) == 0
+    assert main(["sim", "--schedule", str(file)]) == 0
     assert capsys.readouterr().out == f"{file}: holds\n"
-    assert run_any_release(main, ["sim", "--schedule", str(file), "--json"]) == 0
+    assert main(["sim", "--schedule", str(file), "--json"]) == 0
     assert json.loads(capsys.readouterr().out)["schedule"] == str(file)
 
 

@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import sys
-from functools import partial
 from types import ModuleType
 
 import click
 import pytest
 
 from dashboard.cli.main import main, raftdeck
-from dashboard.compat import run_any_release
 from scripts import surface, surface_json
 
 
@@ -22,7 +20,7 @@ def test_every_verb_option_and_name_of_the_list_is_still_there():
 
 @pytest.mark.process
 def test_every_json_field_of_the_list_is_still_there():
-    found = surface_json.documents(partial(run_any_release, main))
+    found = surface_json.documents(main)
     assert list(found) == list(surface_json.LINES)
     assert surface_json.missing(surface.listed(), found) == []
 
