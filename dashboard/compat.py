@@ -40,7 +40,7 @@ def old_command(path: Sequence[str]) -> click.Command | None:
     elif list(path) == ["sim"]:
         params = _options(_SIM_VALUES, _SIM_FLAGS)
         params += [click.Option(["--seed"], type=int, default=1)]
-        params += [click.Option(["--seeds"], type=click.IntRange(min=1))]
+        params += [click.Option(["--seeds"], type=_count)]
     elif list(path) == ["lesson"]:
         params = _options(["--data"], ["--auto", "--only", "--list"])
         params += [click.Option(["--step"], type=click.IntRange(1, len(_STEPS)), default=1)]
@@ -48,6 +48,14 @@ def old_command(path: Sequence[str]) -> click.Command | None:
     else:
         return None
     return click.Command(path[0], params=params, add_help_option=False)
+
+
+def _count(text: str) -> int:
+    from wal.quantities import read_whole
+
+    if (count := read_whole(text, "count")) < 1:
+        raise ValueError(f"{text!r} is less than 1.")
+    return count
 
 
 def _options(values: Sequence[str], flags: Sequence[str]) -> list[click.Parameter]:

@@ -113,6 +113,8 @@ def test_a_program_for_the_first_cluster_runs(tmp_path):
         ("sim --help", ["sim --help"]),
         ("sim --without 2", []),
         ("sim --seeds many", []),
+        ("sim --seeds 0", []),
+        ("sim --seeds 2k", ["sim run --seeds=2000 --seed=1 --"]),
         ("replay --plain deck", ["replay deck"]),
         ("kv put replay --plain", ["kv put replay --plain"]),
         ("lesson --step 6 --only --auto", ["lesson group-commit --auto"]),
