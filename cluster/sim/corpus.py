@@ -2,7 +2,7 @@
 
 A corpus file is JSON:
 
-    {"schema": "raftdeck.sim-corpus/1", "seeds": [
+    {"schema": "raftdeck.sim-corpus/2", "seeds": [
        {"profile": "swarm", "seed": 17, "turns": [[role, what came, role]],
         "faults": [[kind, phase]], "marks": {"TORN_TAIL": 1}}]}
 
@@ -22,12 +22,12 @@ from pathlib import Path
 from typing import Any, Final, get_args
 
 from cluster.sim.campaign import Campaign, SeedFailure
+from cluster.sim.conversion import read_document, write_document
 from cluster.sim.coverage import Coverage
 from cluster.sim.parallel import Jobs, Task, run_task, spread
 from cluster.sim.plan import Profile
-from node.identity import write_atomically
 
-CORPUS_SCHEMA: Final = "raftdeck.sim-corpus/1"
+CORPUS_SCHEMA: Final = "raftdeck.sim-corpus/2"
 _SHOWN_MAX: Final = 100
 _PROFILES: Final = get_args(Profile)
 
@@ -72,9 +72,7 @@ def read_corpus(path: Path) -> Corpus:
     if path.exists() and not path.is_file():
         raise CorpusError(f"{path}: not a regular file")
     try:
-        document: Any = json.loads(path.read_text(encoding="utf-8"))
-        if document["schema"] != CORPUS_SCHEMA:
-            raise CorpusError(f"{path}: schema {document['schema']!r}; this reads {CORPUS_SCHEMA}")
+        document = read_document(path, CORPUS_SCHEMA, CorpusError)
         return Corpus([_kept(entry) for entry in document["seeds"]])
     except FileNotFoundError:
         return Corpus()
@@ -99,7 +97,7 @@ def write_corpus(path: Path, corpus: Corpus) -> None:
         for kept in corpus.seeds
     ]
     body = ",\n".join(lines)
-    write_atomically(path, f'{{"schema": "{CORPUS_SCHEMA}", "seeds": [\n{body}\n]}}\n')
+    write_document(path, f'{{"schema": "{CORPUS_SCHEMA}", "seeds": [\n{body}\n]}}\n')
 
 
 def replay(

@@ -21,13 +21,13 @@ from time import monotonic, process_time
 from typing import Any, Final, Protocol, TypeVar
 
 from cluster.sim.campaign import Campaign, SeedFailure, outcome_of, plan_of
+from cluster.sim.conversion import read_document, write_document
 from cluster.sim.coverage import Coverage
 from cluster.sim.plan import Profile
 from cluster.sim.world import World
-from node.identity import write_atomically
 
 CHUNK: Final = 25
-PROGRESS_SCHEMA: Final = "raftdeck.sim-progress/1"
+PROGRESS_SCHEMA: Final = "raftdeck.sim-progress/2"
 _AHEAD: Final = 2
 """Chunks that wait per process. So no process idles, and Ctrl-C needs only a short wait."""
 _BEHIND: Final = 16
@@ -206,16 +206,14 @@ def _write(path: Path, task: Task, total: Campaign, done: set[int]) -> None:
         "failures": [asdict(failure) for failure in total.failures],
         **total.coverage.encode(),
     }
-    write_atomically(path, json.dumps(document) + "\n")
+    write_document(path, json.dumps(document) + "\n")
 
 
 def _read(path: Path, task: Task) -> tuple[Campaign, set[int]]:
     if path.exists() and not path.is_file():
         raise ProgressError(f"{path}: not a regular file")
     try:
-        document: Any = json.loads(path.read_text(encoding="utf-8"))
-        if document["schema"] != PROGRESS_SCHEMA:
-            raise ProgressError(f"{path}: schema {document['schema']!r}")
+        document = read_document(path, PROGRESS_SCHEMA, ProgressError)
         if document["task"] != asdict(task):
             kept = Task(**document["task"])
             raise ProgressError(f"{path}: is of another campaign ({kept}); give another file")

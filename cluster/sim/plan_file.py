@@ -8,6 +8,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Mapping
 from dataclasses import asdict, fields
 from enum import Enum
@@ -17,6 +18,7 @@ from cluster.sim.driver import DiskTimes
 from cluster.sim.network import LinkProfile
 from cluster.sim.plan import Plan
 from cluster.sim.schedule import Fault, FaultKind
+from node.formats import NewerFormatError, check_format
 from node.storage.compaction import CompactionPolicy
 from wal import SyncPolicy
 from wal.compression import Codec
@@ -46,8 +48,7 @@ def decode_plan(text: str) -> Plan:
         document = json.loads(text)
     except json.JSONDecodeError as error:
         raise ScheduleError(f"line {error.lineno}: {error.msg}") from None
-    if not isinstance(document, dict) or document.get("schema") != SCHEMA:
-        raise ScheduleError(f"no schedule: its schema must be {SCHEMA}")
+    _check_schema(document.get("schema") if isinstance(document, dict) else None)
     values = _known(Plan, document.get("plan"), "plan")
     for name, kind in _PARTS.items():
         values[name] = _built(kind, _known(kind, values.get(name), f"plan.{name}"), name)
@@ -66,6 +67,16 @@ def decode_plan(text: str) -> Plan:
     if plan.nodes < 1 or plan.clients < 1 or plan.groups < 1 or not plan.value_bytes:
         raise ScheduleError("plan: at least one node, one client, one group and one size of values")
     return plan
+
+
+def _check_schema(schema: object) -> None:
+    if found := re.fullmatch(r"raftdeck\.schedule/([0-9]{1,9})", str(schema)):
+        try:
+            check_format("schema", int(found[1]), 1)
+        except NewerFormatError as error:
+            raise ScheduleError(str(error)) from None
+    if schema != SCHEMA:
+        raise ScheduleError(f"no schedule: its schema must be {SCHEMA}")
 
 
 def _fault(document: object, number: int) -> Fault:
