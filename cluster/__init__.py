@@ -15,15 +15,15 @@ from wal.redirect import keep_old_names
 if TYPE_CHECKING:
     from cluster.analytics.warehouse import Warehouse
     from cluster.client.api import AsyncClient, Client
+    from cluster.client.store import Store
     from cluster.dlog.admin import Admin
     from cluster.dlog.aio import AsyncAdmin, AsyncConsumer, AsyncProducer
     from cluster.dlog.consumer import Consumer
     from cluster.dlog.group_consumer import GroupConsumer
+    from cluster.dlog.percolator.client import Percolator
     from cluster.dlog.producer import Producer
     from cluster.dlog.transactional import TransactionalProducer
-    from cluster.etcd.store import Store
     from cluster.local import LocalCluster
-    from cluster.percolator.client import Percolator
     from cluster.spec import ClusterSpec
     from node.dlog.quorums import Replication
     from node.dlog.records import Record
@@ -53,7 +53,7 @@ _HOMES: Final = {
     "Client": "cluster.client.api",
     "ClusterSpec": "cluster.spec",
     "LocalCluster": "cluster.local",
-    "Store": "cluster.etcd.store",
+    "Store": "cluster.client.store",
     "Admin": "cluster.dlog.admin",
     "Producer": "cluster.dlog.producer",
     "Consumer": "cluster.dlog.consumer",
@@ -62,7 +62,7 @@ _HOMES: Final = {
     "AsyncConsumer": "cluster.dlog.aio",
     "GroupConsumer": "cluster.dlog.group_consumer",
     "TransactionalProducer": "cluster.dlog.transactional",
-    "Percolator": "cluster.percolator.client",
+    "Percolator": "cluster.dlog.percolator.client",
     "Warehouse": "cluster.analytics.warehouse",
     "Record": "node.dlog.records",
     "Replication": "node.dlog.quorums",

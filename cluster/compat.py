@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 from wal.compat import also_takes
 
 if TYPE_CHECKING:
-    from cluster.actions import ActionResult
+    from cluster.faults.actions import ActionResult
 
 _SPEC_ORDER: Final = (
     "name", "data_dir", "nodes", "groups", "cluster_id", "heartbeat_ms", "election_ms_min",

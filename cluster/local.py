@@ -30,10 +30,15 @@ from typing import TYPE_CHECKING, Any, Final, Self
 
 import msgspec
 
-from cluster.actions import ActionResult
 from cluster.compat import OldNodeVerbs
-from cluster.control import REQUEST_TIMEOUT_S, Control, FrameStream
-from cluster.exits import (
+from cluster.faults.actions import ActionResult
+from cluster.faults.typed_verbs import ClockVerbs, DiskVerbs, FileVerbs, NetVerbs, NodeVerbs
+from cluster.operate.stored import how_to_begin
+from cluster.spec import KEEPERS_S, SPEC_FILE, ClusterSpec, load_spec, require_extra
+from cluster.supervisor.control import REQUEST_TIMEOUT_S, Control, FrameStream
+from cluster.supervisor.processes import NodeProgram, module_environment
+from cluster.system.endpoints import HOST, WHOLE_CLUSTER, Api, Published
+from cluster.system.exits import (
     CommandError,
     NoClusterError,
     OperationFailedError,
@@ -42,8 +47,7 @@ from cluster.exits import (
     WaitTimeoutError,
     exit_of_node,
 )
-from cluster.gateway.endpoints import HOST, WHOLE_CLUSTER, Api, Published
-from cluster.paths import (
+from cluster.system.paths import (
     FileLock,
     Holder,
     check_socket_paths,
@@ -55,11 +59,7 @@ from cluster.paths import (
     remove_leftover,
     run_dir_of,
 )
-from cluster.pidfd import pidfd_open, pidfd_send_signal
-from cluster.spec import KEEPERS_S, SPEC_FILE, ClusterSpec, load_spec, require_extra
-from cluster.stored import how_to_begin
-from cluster.supervisor.processes import NodeProgram, module_environment
-from cluster.typed_verbs import ClockVerbs, DiskVerbs, FileVerbs, NetVerbs, NodeVerbs
+from cluster.system.pidfd import pidfd_open, pidfd_send_signal
 from cluster.view.conditions import parse_conditions
 from cluster.view.frames import ClusterFrame, Event, FaultTruth, NodeFrame, ProcessState
 from node.config import DISK_ENGINES, lane_endpoint
@@ -321,8 +321,8 @@ class LocalCluster(OldNodeVerbs):
     ) -> ActionResult:
         """Apply a verb to nodes or their disks: `act("kill", "leader")`, `act("disk-full", "n2")`.
 
-        `cluster.actions` has the verbs, `cluster.view.selectors` the selectors. `seed` decides random
-        choices. `options` are named as in `cluster.options`. Returns when the verb has
+        `cluster.faults.actions` has the verbs, `cluster.view.selectors` the selectors. `seed` decides random
+        choices. `options` are named as in `cluster.faults.options`. Returns when the verb has
         taken effect. Raises `CommandError`.
         """
         args: dict[str, Any] = {"action": verb, "selector": selector}

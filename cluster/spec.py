@@ -24,9 +24,9 @@ from pathlib import Path
 from typing import Any, Final
 
 from cluster.compat import takes_old_spec_order
-from cluster.exits import CommandError, MissingExtraError, UnfitEnvironmentError, UsageError
-from cluster.gateway.endpoints import APIS, HOST, Api
-from cluster.paths import check_name
+from cluster.system.endpoints import APIS, HOST, Api
+from cluster.system.exits import CommandError, MissingExtraError, UnfitEnvironmentError, UsageError
+from cluster.system.paths import check_name
 from node.config import NODES_MAX, ConfigError, EntryOption, NodeConfig, NodeSettings, policy_from
 from node.identity import write_atomically
 from wal.extras import install_hint
@@ -35,7 +35,7 @@ KEEPERS_S: Final = 80.0
 """A node on Ray gets this much longer to start, because its keeper needs a new process of Ray. On a busy host that has
 taken more than 30 s."""
 HOSTS_FILE: Final = "hosts.json"
-"""See `cluster.hosts.placement`."""
+"""See `cluster.supervisor.hosts.placement`."""
 SPEC_FILE: Final = "CLUSTER.json"
 SPEC_FORMAT: Final = 1
 SPEC_BYTES_MAX: Final = 64 << 10

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 import click
 
-from cluster.exits import Exit
+from cluster.system.exits import Exit
 
 Run = Callable[[list[str]], int]
 

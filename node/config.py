@@ -125,12 +125,12 @@ class NodeSettings:
         0, "Keep so much history for watches and past revisions. 0: 4 MiB, or 64 MiB with --etcd (at the default segment size).", "BYTES",
     )  # fmt: skip
     etcd: bool = False
-    """Whether the cluster serves etcd's API (`cluster.etcd`)."""
+    """Whether the cluster serves etcd's API (`cluster.gateways.etcd`)."""
     etcd_port: int = _setting(
         2379, "With --etcd: the port of n1; the others follow. 0: any free ports.", "PORT"
     )
     kafka: bool = False
-    """Whether the cluster serves Kafka's API (`cluster.kafka`)."""
+    """Whether the cluster serves Kafka's API (`cluster.gateways.kafka`)."""
     kafka_port: int = _setting(
         9092, "With --kafka: the port of n1; the others follow. 0: any free ports.", "PORT"
     )

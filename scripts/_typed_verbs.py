@@ -1,4 +1,4 @@
-"""Generates cluster/typed_verbs.py from `cluster.actions`. `python -m scripts.reference` writes it."""
+"""Generates cluster/faults/typed_verbs.py from `cluster.faults.actions`. `python -m scripts.reference` writes it."""
 
 from __future__ import annotations
 
@@ -6,25 +6,25 @@ import json
 from pathlib import Path
 from typing import get_args
 
-from cluster.actions import ACTIONS, Action, Group
-from cluster.options import OPTIONS, Option
-from cluster.verbs import keywords
+from cluster.faults.actions import ACTIONS, Action, Group
+from cluster.faults.options import OPTIONS, Option
+from cluster.faults.verbs import keywords
 
-PATH = Path(__file__).resolve().parents[1] / "cluster" / "typed_verbs.py"
+PATH = Path(__file__).resolve().parents[1] / "cluster" / "faults" / "typed_verbs.py"
 
 _HEAD = '''\
-"""The signatures of the methods of `cluster.verbs.Verbs`, for editors and type checkers.
+"""The signatures of the methods of `cluster.faults.verbs.Verbs`, for editors and type checkers.
 
-Generated from `cluster.actions` by `python -m scripts.reference`. Do not edit.
+Generated from `cluster.faults.actions` by `python -m scripts.reference`. Do not edit.
 """
 
 # fmt: off
 from collections.abc import Collection
 from typing import TYPE_CHECKING, Literal
 
-from cluster.actions import ActionResult
 from cluster.compat import OldDiskCall
-from cluster.verbs import Verbs
+from cluster.faults.actions import ActionResult
+from cluster.faults.verbs import Verbs
 
 Selector = str | int | Collection[str | int]
 """Nodes: "leader", "n2", 2 or [1, 2]."""

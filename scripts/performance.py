@@ -16,11 +16,12 @@ from typing import Any
 import click
 import msgspec
 
-from cluster.bench import claims, claims_page
-from cluster.bench.claims import Measurement, Run
+from cluster.bench.claims import claims
+from cluster.bench.claims import page as claims_page
+from cluster.bench.claims.claims import Measurement, Run
 from cluster.bench.page import figure
 from cluster.bench.report import commit
-from cluster.exits import CommandError, Exit
+from cluster.system.exits import CommandError, Exit
 from dashboard.cli.bench import data_option, scratch
 from dashboard.cli.claims_run import Runner, measure_all, write_whole
 from dashboard.cli.support import note

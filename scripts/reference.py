@@ -1,6 +1,6 @@
 """Writes pages of docs/reference/ from the tables in the code: `.venv/bin/python -m scripts.reference`.
 
-tests/repo/test_docs.py fails if a page differs from what this would write. It also writes cluster/typed_verbs.py.
+tests/repo/test_docs.py fails if a page differs from what this would write. It also writes cluster/faults/typed_verbs.py.
 """
 
 from __future__ import annotations
@@ -11,15 +11,15 @@ from pathlib import Path
 
 import click
 
-from cluster.actions import ACTIONS, ACTIONS_BY_COMMAND, Action
 from cluster.chaos.scenario import load, names
-from cluster.exits import Exit
-from cluster.options import OPTIONS
+from cluster.faults.actions import ACTIONS, ACTIONS_BY_COMMAND, Action
+from cluster.faults.options import OPTIONS
+from cluster.system.exits import Exit
 from cluster.view.selectors import SELECTORS
 from dashboard.cli.main import raftdeck
 from dashboard.cli.settings import SETTINGS
 from dashboard.cli.spellings import SYNONYMS
-from dashboard.screen.keys import EVERYWHERE, KEYS
+from dashboard.presenter.keys import EVERYWHERE, KEYS
 from node.exits import NodeExit
 from scripts import _typed_verbs
 
@@ -198,4 +198,4 @@ if __name__ == "__main__":
         (DIRECTORY / name).write_text(text, encoding="utf-8")
         print(f"wrote docs/reference/{name}")
     _typed_verbs.PATH.write_text(_typed_verbs.source(), encoding="utf-8")
-    print("wrote cluster/typed_verbs.py")
+    print("wrote cluster/faults/typed_verbs.py")

@@ -20,7 +20,7 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from cluster.analytics.cells import Column, converted
-from cluster.text import LINE_CHARACTERS_MAX, TextError, pieces_of
+from cluster.system.text import LINE_CHARACTERS_MAX, TextError, pieces_of
 
 _SEPARATORS: Final = ("\t", ";", ",", "|")
 """If two fit equally well, the earlier one wins."""

@@ -13,7 +13,7 @@ from typing import Any, Final
 import msgspec
 
 from cluster.analytics.catalog import Columns, Kind
-from cluster.text import TextError, decode_text
+from cluster.system.text import TextError, decode_text
 
 EXACT_MAX: Final = 1 << 53
 """A float holds every integer up to this one."""

@@ -20,9 +20,9 @@ import pyarrow as pa
 
 from cluster.analytics.csv_files import convert_csv
 from cluster.analytics.fields import EXACT_MAX, is_storable, is_unicode, kinds_in, object_of, typed
-from cluster.closing import Closing
 from cluster.dlog.errors import QueryError
-from cluster.text import TextError, lines_of, pieces_of
+from cluster.system.closing import Closing
+from cluster.system.text import TextError, lines_of, pieces_of
 
 _CSV: Final = (".csv", ".tsv")
 _JSON: Final = (".json", ".jsonl", ".ndjson")

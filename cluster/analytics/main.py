@@ -29,8 +29,8 @@ from cluster.analytics.warehouse import remove_stale_pins
 from cluster.client.types import ClientError
 from cluster.dlog.admin import Admin
 from cluster.dlog.errors import TrimmedError
-from cluster.exits import OperationFailedError
 from cluster.local import LocalCluster
+from cluster.system.exits import OperationFailedError
 from node.console import say
 from node.lifeline import die_with_parent
 

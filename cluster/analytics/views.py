@@ -20,12 +20,12 @@ from cluster.analytics.rows import field_of, values_in
 from cluster.analytics.source import Source
 from cluster.analytics.windows import FUNCTIONS, Fields, Operator, Result, State
 from cluster.client.types import ClientError
-from cluster.closing import Closing
 from cluster.dlog.admin import Admin
 from cluster.dlog.changes import LogExistsError, NoSuchLogError
 from cluster.dlog.consumer import Consumer
 from cluster.dlog.errors import LogError, TrimmedError
 from cluster.dlog.transactional import TransactionalProducer
+from cluster.system.closing import Closing
 from node.dlog.records import RECORD_BYTES_MAX, Record
 from node.limits import MIB
 from node.raft.types import FOREVER

@@ -36,10 +36,10 @@ from cluster.analytics.segments import (
 )
 from cluster.analytics.source import Source
 from cluster.analytics.views import state_of
-from cluster.closing import Closing
 from cluster.dlog.admin import TIMEOUT_S, Admin
 from cluster.dlog.errors import LogError, QueryError
 from cluster.local import LocalCluster
+from cluster.system.closing import Closing
 from node.dlog.catalog import LogSpec
 
 if TYPE_CHECKING:

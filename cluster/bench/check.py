@@ -24,7 +24,7 @@ from cluster.check.judge import Rules, judge
 from cluster.check.linearizable.methods import Method
 from cluster.check.sample import SampleSpec, sample_history
 from cluster.check.verdict import Verdict
-from cluster.text import read_text
+from cluster.system.text import read_text
 from cluster.view.tables import aligned
 
 _LIMITS_S: Final = {"witness": 10.0, "wgl": 60.0}

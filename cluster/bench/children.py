@@ -17,12 +17,12 @@ from typing import TYPE_CHECKING, Any, Final
 
 import psutil
 
-from cluster.bench import bare_pipe
-from cluster.bench.bare_pipe import ANNOUNCE_MS, Plan, encode_plan
+from cluster.bench.replication import bare_pipe
+from cluster.bench.replication.bare_pipe import ANNOUNCE_MS, Plan, encode_plan
 from cluster.bench.report import machine
-from cluster.closing import Closing
-from cluster.exits import UnfitEnvironmentError
 from cluster.supervisor.processes import module_environment
+from cluster.system.closing import Closing
+from cluster.system.exits import UnfitEnvironmentError
 
 if TYPE_CHECKING:
     from cluster.local import LocalCluster
@@ -135,14 +135,14 @@ class Child:
 
 
 def start_driver(cluster: LocalCluster, errors: Path) -> Child:
-    """Start the process that loads a cluster (`cluster.bench.driver`). Read its first line with `hear`."""
+    """Start the process that loads a cluster (`cluster.bench.replication.driver`). Read its first line with `hear`."""
     endpoints = cluster.endpoints()
     config = {
         "parent": os.getpid(),
         "cluster_id": endpoints.cluster_id.hex(),
         "nodes": {str(node): address for node, address in endpoints.nodes.items()},
     }
-    command = ["-m", "cluster.bench.driver", json.dumps(config)]
+    command = ["-m", "cluster.bench.replication.driver", json.dumps(config)]
     return Child("the bench's client", command, errors, environment=module_environment())
 
 

@@ -20,7 +20,7 @@ from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.exits import Exit
+from cluster.system.exits import Exit
 
 BENCH_SCHEMA: Final = "raftdeck.bench/1"
 _GIT_TIMEOUT_S: Final = 10.0

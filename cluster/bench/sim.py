@@ -13,10 +13,10 @@ from pathlib import Path
 from typing import Any, Final
 
 from cluster.bench.report import BenchReport, Ratio, commit, judge, machine, median
-from cluster.hosts.connection import RayPool, pool_on
-from cluster.sim.campaign import Campaign, run_campaign, run_seed
-from cluster.sim.parallel import Task, run_task
-from cluster.sim.plan import Profile
+from cluster.sim.campaigns.campaign import Campaign, run_campaign, run_seed
+from cluster.sim.campaigns.parallel import Task, run_task
+from cluster.sim.world.plan import Profile
+from cluster.supervisor.hosts.connection import RayPool, pool_on
 from cluster.view.tables import aligned
 
 LITE_GOAL: Final = 300.0

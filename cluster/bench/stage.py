@@ -13,10 +13,10 @@ from pathlib import Path
 from typing import Any, Final
 
 from cluster.bench.children import ANSWER_TIMEOUT_S, start_driver
-from cluster.bench.driver import PacedPlan
-from cluster.closing import Closing
+from cluster.bench.replication.driver import PacedPlan
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
+from cluster.system.closing import Closing
 from wal import SyncPolicy
 
 READY_TIMEOUT_S: Final = 60.0

@@ -9,9 +9,9 @@ from html import escape
 from itertools import groupby
 from typing import Final
 
-from cluster.actions import ACTIONS_BY_NAME
 from cluster.chaos.judges import Result, is_change
 from cluster.check.history import Status
+from cluster.faults.actions import ACTIONS_BY_NAME
 from cluster.view.frames import FaultTruth
 
 WIDTH: Final = 1_140

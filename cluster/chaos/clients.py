@@ -23,7 +23,7 @@ from cluster.chaos.workloads import WORKLOADS, Reader, Store
 from cluster.check.recorder import HistoryRecorder
 from cluster.check.verdict import Finding, Verdict
 from cluster.client.types import ClientError
-from cluster.closing import Closing
+from cluster.system.closing import Closing
 
 CHANGE_SHARE: Final = 0.7
 PROBE_S: Final = 0.1

@@ -23,7 +23,7 @@ import msgspec
 
 from cluster.chaos.scenario import Scenario, as_toml
 from cluster.check.verdict import Finding
-from cluster.exits import UnfitEnvironmentError, UsageError
+from cluster.system.exits import UnfitEnvironmentError, UsageError
 from cluster.view.frames import ClusterFrame, Event, FaultTruth
 from cluster.view.signs import standings
 

@@ -10,13 +10,13 @@ from collections.abc import Callable, Generator, Iterator
 from dataclasses import dataclass, field
 from typing import Final, Protocol
 
-from cluster.actions import ActionResult
 from cluster.chaos.evidence import Evidence
 from cluster.chaos.scenario import Step, parse_command
 from cluster.check.verdict import Finding, Verdict
-from cluster.exits import CommandError, NoClusterError, UsageError
-from cluster.fault import names_of
-from cluster.text import printable
+from cluster.faults.actions import ActionResult
+from cluster.faults.fault import names_of
+from cluster.system.exits import CommandError, NoClusterError, UsageError
+from cluster.system.text import printable
 from cluster.view.conditions import parse_conditions
 from cluster.view.frames import ClusterFrame
 from node.faults import FOR_MS_MAX

@@ -30,14 +30,14 @@ from cluster.check.fsck import check_directory
 from cluster.check.replicas import Replica, check_replicas
 from cluster.check.verdict import Finding, Verdict, worst
 from cluster.client.api import Client
+from cluster.client.store import Store
 from cluster.client.types import FOLLOWER, ClientError, Range, prefix_end
-from cluster.closing import Closing
-from cluster.etcd.store import Store
-from cluster.exits import CommandError, UsageError
 from cluster.load.workload import WorkloadError
 from cluster.local import LocalCluster, node_error
 from cluster.spec import ClusterSpec
 from cluster.supervisor.processes import NodeProgram
+from cluster.system.closing import Closing
+from cluster.system.exits import CommandError, UsageError
 from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.tables import headline, obstacles
 from node.engines.proofs import SignedHead
@@ -215,7 +215,7 @@ class Run(Closing):
     def _check_logs(self) -> list[Finding]:
         if not self._cluster.spec.on:
             return check_directory(self._cluster.spec.data_dir)
-        from cluster.hosts.placement import check_logs
+        from cluster.supervisor.hosts.placement import check_logs
 
         return check_logs(self._cluster.spec, [part.node for part in self._cluster.frame().nodes])
 

@@ -23,12 +23,12 @@ import msgspec
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from cluster.actions import ACTIONS_BY_COMMAND, Action
 from cluster.chaos.tables import prepared
-from cluster.exits import CommandError, Exit
-from cluster.options import OPTIONS, Options
-from cluster.suggestions import choices, did_you_mean
-from cluster.text import TextError, read_toml
+from cluster.faults.actions import ACTIONS_BY_COMMAND, Action
+from cluster.faults.options import OPTIONS, Options
+from cluster.system.exits import CommandError, Exit
+from cluster.system.suggestions import choices, did_you_mean
+from cluster.system.text import TextError, read_toml
 from cluster.view.conditions import parse_conditions
 from cluster.view.selectors import SELECTORS, is_selector
 from node.config import ENGINES, GROUPS_MAX, NODES_MAX

@@ -22,10 +22,10 @@ from typing import Final, Self
 
 from cluster.client.api import Client
 from cluster.client.types import ClientError
-from cluster.exits import CommandError, Exit, OperationFailedError, UsageError
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
-from cluster.text import printable
+from cluster.system.exits import CommandError, Exit, OperationFailedError, UsageError
+from cluster.system.text import printable
 from cluster.view.tables import headline
 
 PATIENCE_S: Final = 30.0

@@ -9,9 +9,9 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Iterator, Sequence
 
-from cluster.actions import ACTIONS_BY_NAME, ActionResult
-from cluster.exits import OperationFailedError
-from cluster.fault import MS, Fault, with_peers
+from cluster.faults.actions import ACTIONS_BY_NAME, ActionResult
+from cluster.faults.fault import MS, Fault, with_peers
+from cluster.system.exits import OperationFailedError
 from cluster.view.frames import ClusterFrame, FaultTruth
 from cluster.view.selectors import select
 from node.fault_rules import Rule

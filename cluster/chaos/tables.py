@@ -9,7 +9,7 @@ from typing import Any
 
 from msgspec import inspect
 
-from cluster.suggestions import choices
+from cluster.system.suggestions import choices
 from wal.quantities import read_quantity, read_whole, unit_in_name
 
 

@@ -22,6 +22,8 @@ from typing import Final, Protocol
 from cluster.chaos.scenario import Traffic, WorkloadKind
 from cluster.check.recorder import HistoryRecorder
 from cluster.client.api import Client
+from cluster.client.store import Store as EtcdStore
+from cluster.client.store import with_prefix
 from cluster.client.types import (
     FOLLOWER,
     LOCAL,
@@ -33,12 +35,10 @@ from cluster.client.types import (
 )
 from cluster.dlog.admin import Admin
 from cluster.dlog.consumer import Consumer
+from cluster.dlog.percolator.client import Percolator, Snapshot
 from cluster.dlog.producer import Producer
 from cluster.dlog.reader import Entry
-from cluster.etcd.store import Store as EtcdStore
-from cluster.etcd.store import with_prefix
 from cluster.load.workload import read_input, standard_library
-from cluster.percolator.client import Percolator, Snapshot
 from node.kv import model
 from node.kv.commands import Operation, OutcomeCode, cas
 from node.kv.model import Event

@@ -32,8 +32,8 @@ from pathlib import Path
 from typing import Final
 
 from cluster.check.verdict import Finding, Verdict
-from cluster.exits import UnfitEnvironmentError
 from cluster.spec import load_spec
+from cluster.system.exits import UnfitEnvironmentError
 from node.exits import StartError
 from node.storage.guard import LOG_ENDS, read_end
 from wal import BatchRef, FrameError, GroupLog, OsFilesystem, RecordHeader, Recovered, WalError

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Any, Protocol
 
-from cluster.exits import Exit
+from cluster.system.exits import Exit
 
 
 class Verdict(StrEnum):

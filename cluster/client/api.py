@@ -45,7 +45,7 @@ from cluster.client.types import (
     WaitInCallbackError,
     key_after,
 )
-from cluster.closing import Closing
+from cluster.system.closing import Closing
 from node.kv import commands
 from node.kv.commands import EncodeError, Operation
 from node.kv.outcomes import Outcome

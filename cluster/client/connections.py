@@ -16,7 +16,7 @@ import zmq
 from cluster.client.types import (
     DefiniteError,
 )
-from cluster.paths import nodes_of
+from cluster.system.paths import nodes_of
 from node.config import lane_endpoint
 from node.lanes.tcp import connect
 from node.limits import WRITE_DETAILS_BYTES_MAX

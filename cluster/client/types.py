@@ -192,7 +192,7 @@ class Range:
 
 
 class ModelQuery(msgspec.Struct, frozen=True):
-    """An encoded query of `node.kv.model`. Its result is encoded too. See `cluster.etcd.store`."""
+    """An encoded query of `node.kv.model`. Its result is encoded too. See `cluster.client.store`."""
 
     packed: bytes
 

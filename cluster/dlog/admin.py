@@ -14,13 +14,13 @@ from msgspec.structs import replace
 from cluster.client.api import TIMEOUT_S_MAX, Client
 from cluster.client.connections import Endpoints
 from cluster.client.types import IndefiniteError
-from cluster.closing import Closing
 from cluster.dlog import changes
 from cluster.dlog.errors import LogError, error_of
 from cluster.dlog.groups import Groups
 from cluster.dlog.session import Session
 from cluster.dlog.transactions import Transactions
-from cluster.paths import nodes_of
+from cluster.system.closing import Closing
+from cluster.system.paths import nodes_of
 from node.dlog.catalog import CATALOG_KEY, Catalog, LogSpec
 from node.dlog.loop import MS, SECOND
 from node.dlog.messages import (

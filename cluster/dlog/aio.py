@@ -10,12 +10,12 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar
 
-from cluster.closing import Closing
 from cluster.dlog.admin import Admin
 from cluster.dlog.consumer import Consumer
 from cluster.dlog.producer import Producer, Receipt
 from cluster.dlog.reader import Entry
 from cluster.dlog.writer import Position
+from cluster.system.closing import Closing
 from node.dlog.records import Record
 
 C = TypeVar("C", bound=Closing)

@@ -16,11 +16,11 @@ from functools import partial
 from typing import Literal
 
 from cluster.client.connections import Endpoints
-from cluster.closing import Closing
 from cluster.dlog.admin import TIMEOUT_S, Admin
 from cluster.dlog.changes import partition_of
 from cluster.dlog.errors import GapError, LogError, TrimmedError
 from cluster.dlog.reader import Entry, Reader, entries_of
+from cluster.system.closing import Closing
 from node.dlog.records import Batch
 
 Start = Literal["earliest", "latest"] | Mapping[int, int]

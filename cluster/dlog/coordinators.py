@@ -19,9 +19,9 @@ from typing import Final
 import zmq
 
 from cluster.client.api import Client
+from cluster.client.store import Store
 from cluster.client.types import ClientError, NoQuorumDefiniteError, Range, prefix_end
-from cluster.closing import Closing
-from cluster.etcd.store import Store
+from cluster.system.closing import Closing
 from node.dlog.copysets import rendezvous
 from node.dlog.ids import TWITTER, IdError, Snowflake
 from node.kv.commands import OutcomeCode

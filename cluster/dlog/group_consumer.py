@@ -15,14 +15,14 @@ from collections.abc import Mapping, Sequence
 from typing import Final, Literal
 
 from cluster.client.connections import Endpoints
-from cluster.closing import Closing
+from cluster.client.store import Store
 from cluster.dlog.admin import TIMEOUT_S, Admin
 from cluster.dlog.changes import find
 from cluster.dlog.consumer import Consumer
 from cluster.dlog.errors import DivergedError, LogError, RebalancedError
 from cluster.dlog.groups import KAFKA, Generation, Offset, Progress, key_of
 from cluster.dlog.reader import Entry
-from cluster.etcd.store import Store
+from cluster.system.closing import Closing
 from node.dlog.catalog import Catalog, LogSpec
 from node.kv.model import Put, RefusedError
 

@@ -7,6 +7,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
+from cluster.client.paging import dialogue
 from cluster.client.types import (
     ClientError,
     DefiniteError,
@@ -17,7 +18,6 @@ from cluster.client.types import (
     prefix_end,
 )
 from cluster.dlog.errors import LogError
-from cluster.etcd.paging import dialogue
 from node.dlog.loop import Later, Loop
 from node.formats import NewerFormatError, check_json_format
 from node.kv import commands

@@ -17,11 +17,11 @@ from typing import Any, Final, NamedTuple
 
 from cluster.client.connections import Endpoints
 from cluster.client.types import ClientError, DefiniteError
-from cluster.closing import Closing
 from cluster.dlog.admin import TIMEOUT_S, Admin
 from cluster.dlog.changes import partition_of
 from cluster.dlog.errors import LogError
 from cluster.dlog.writer import BATCH_BYTES, RECORD_OVERHEAD_BYTES, Chunk, Position, Writer
+from cluster.system.closing import Closing
 from node.dlog.catalog import LogSpec
 from node.dlog.loop import Later
 from node.dlog.records import RECORD_BYTES_MAX, Record, pack, unpack_records

@@ -13,12 +13,12 @@ from typing import Any
 
 from cluster.client.connections import Endpoints
 from cluster.client.types import ClientError
-from cluster.closing import Closing
 from cluster.dlog.admin import TIMEOUT_S, Admin
 from cluster.dlog.errors import AbortedError, FencedError, LogError
 from cluster.dlog.group_consumer import GroupConsumer
 from cluster.dlog.groups import Progress
 from cluster.dlog.producer import Producer, Receipt
+from cluster.system.closing import Closing
 from node.dlog.records import Marker, Record
 
 

@@ -14,7 +14,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Final, NamedTuple
 
-from cluster.text import printable
+from cluster.system.text import printable
 from cluster.view.frames import ClusterFrame, Event
 from cluster.view.narrator import words
 from cluster.view.tables import headline, status_table

@@ -24,13 +24,13 @@ from typing import Any, Final
 import msgpack
 import msgspec
 
-from cluster.exits import CommandError, Exit
 from cluster.recording.schema import (
     RECORDING_DIRECTORY,
     RunHeader,
     decompress,
     open_temporary,
 )
+from cluster.system.exits import CommandError, Exit
 from cluster.view.frames import Event
 
 MALFORMED: Final = (ArithmeticError, AttributeError, LookupError, TypeError, ValueError, zlib.error)

@@ -19,8 +19,6 @@ from typing import Any, Final, Self
 import msgpack
 import msgspec
 
-from cluster.closing import Closing
-from cluster.exits import CommandError, InconclusiveError, UnfitEnvironmentError
 from cluster.recording.chunks import MALFORMED, chunk_runs, convert, frame_document, is_chunk
 from cluster.recording.schema import (
     CHAIN_MAX,
@@ -32,6 +30,8 @@ from cluster.recording.schema import (
     open_to_read,
     unreadable,
 )
+from cluster.system.closing import Closing
+from cluster.system.exits import CommandError, InconclusiveError, UnfitEnvironmentError
 from cluster.view.frames import EVENTS_MAX, ClusterFrame, Event
 
 _EVENT_FIELDS: Final = tuple(spec.name for spec in fields(Event))

@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from cluster.exits import CommandError, UnfitEnvironmentError, UsageError
+from cluster.system.exits import CommandError, UnfitEnvironmentError, UsageError
 
 RECORDING_DIRECTORY: Final = "recording"
 """In the data directory of a cluster."""

@@ -29,7 +29,6 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgpack
 
-from cluster.exits import CommandError, UnfitEnvironmentError
 from cluster.recording.schema import (
     CHAIN_MAX,
     PAGE_BYTES,
@@ -40,6 +39,7 @@ from cluster.recording.schema import (
     open_to_write,
     unreadable,
 )
+from cluster.system.exits import CommandError, UnfitEnvironmentError
 from cluster.view.frames import EVENTS_MAX, Event
 
 if TYPE_CHECKING:

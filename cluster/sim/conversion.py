@@ -12,7 +12,7 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.text import TextError, read_json
+from cluster.system.text import TextError, read_json
 from node.formats import NewerFormatError, check_format
 from node.identity import write_atomically
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Final
 
 from cluster.chaos.scenario import Scenario, Shape, Step
-from cluster.sim.plan import MS, SECOND, Plan
-from cluster.sim.schedule import Fault, FaultKind
+from cluster.sim.world.plan import MS, SECOND, Plan
+from cluster.sim.world.schedule import Fault, FaultKind
 
 _COMMANDS: Final = {
     FaultKind.CRASH: "node kill {victims}",

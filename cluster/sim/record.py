@@ -15,13 +15,13 @@ from typing import Final
 
 from cluster.recording.schema import RunHeader
 from cluster.recording.writer import Recorder
-from cluster.sim.campaign import SeedFailure, outcome_of
-from cluster.sim.coverage import Coverage
-from cluster.sim.judges import WorldResult
-from cluster.sim.node import CLUSTER_ID, SimNode
-from cluster.sim.plan import MS, Plan
-from cluster.sim.schedule import Fault
-from cluster.sim.world import World
+from cluster.sim.campaigns.campaign import SeedFailure, outcome_of
+from cluster.sim.campaigns.judges import WorldResult
+from cluster.sim.checks.coverage import Coverage
+from cluster.sim.world.node import CLUSTER_ID, SimNode
+from cluster.sim.world.plan import MS, Plan
+from cluster.sim.world.schedule import Fault
+from cluster.sim.world.world import World
 from cluster.view.frames import (
     Cause,
     ClusterFrame,

@@ -22,18 +22,18 @@ from cluster.chaos.scenario import Scenario, Traffic
 from cluster.chaos.stepped import SteppedSystem
 from cluster.check.formats.exports import export_history
 from cluster.check.verdict import Finding, Verdict
-from cluster.exits import CommandError, Exit
-from cluster.fault import Fault
-from cluster.sim import schedule
-from cluster.sim.campaign import SeedFailure, outcome_of
-from cluster.sim.history import history_of
-from cluster.sim.network import LinkProfile, Network
-from cluster.sim.node import CLUSTER_ID, SimNode
-from cluster.sim.oracle import Op
-from cluster.sim.plan import MS, SECOND, Plan, draw_plan
+from cluster.faults.fault import Fault
+from cluster.sim.campaigns.campaign import SeedFailure, outcome_of
+from cluster.sim.campaigns.history import history_of
+from cluster.sim.checks.oracle import Op
 from cluster.sim.record import Life, frame_of_node
-from cluster.sim.schedule import FaultKind
-from cluster.sim.world import World
+from cluster.sim.world import schedule
+from cluster.sim.world.network import LinkProfile, Network
+from cluster.sim.world.node import CLUSTER_ID, SimNode
+from cluster.sim.world.plan import MS, SECOND, Plan, draw_plan
+from cluster.sim.world.schedule import FaultKind
+from cluster.sim.world.world import World
+from cluster.system.exits import CommandError, Exit
 from cluster.view.frames import ClusterFrame
 from node.fault_rules import FaultRules
 from node.lanes.codec import decode_peer_frame

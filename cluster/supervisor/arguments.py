@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
-from cluster.exits import UsageError
+from cluster.system.exits import UsageError
 
 ARGUMENT_LENGTH_MAX: Final = 1_024
 """Longest action or selector: four times the longest valid selector."""

@@ -15,12 +15,17 @@ import time
 from collections.abc import Mapping
 from typing import Any, Final
 
-from cluster.exits import CommandError, OperationFailedError, UnfitEnvironmentError, UsageError
 from cluster.supervisor.damage import damage_files
 from cluster.supervisor.faults import Course, Faults, Running
 from cluster.supervisor.members import WAIT_S
 from cluster.supervisor.operations import Operation, Operations, together
 from cluster.supervisor.processes import NodeProcess
+from cluster.system.exits import (
+    CommandError,
+    OperationFailedError,
+    UnfitEnvironmentError,
+    UsageError,
+)
 from cluster.view.frames import ProcessState
 from node.config import lane_endpoint
 from node.faults import FIELDS, NEEDS_POWER_LOSS

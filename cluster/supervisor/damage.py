@@ -19,9 +19,9 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final
 
-from cluster.exits import CommandError, OperationFailedError, UsageError
 from cluster.supervisor.faults import Faults, Running
 from cluster.supervisor.operations import Operation, Operations, together
+from cluster.system.exits import CommandError, OperationFailedError, UsageError
 from node.storage.guard import read_end
 from node.storage.snapshots import SNAPSHOT_DIRECTORY
 from wal import OsFilesystem

@@ -19,11 +19,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from cluster.actions import Action
-from cluster.exits import CommandError, OperationFailedError, UnfitEnvironmentError
-from cluster.fault import Fault
+from cluster.faults.actions import Action
+from cluster.faults.fault import Fault
 from cluster.supervisor.members import Members
 from cluster.supervisor.operations import Operation, Operations, Wanted, together
+from cluster.system.exits import CommandError, OperationFailedError, UnfitEnvironmentError
 from cluster.view.frames import FaultTruth
 from node.fault_rules import COUNTED_MAX, Rule, write_rules
 from node.raft.types import FOREVER

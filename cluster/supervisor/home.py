@@ -1,4 +1,4 @@
-"""Where the process of a node lives: on this machine, or on a host of Ray (`cluster.hosts`).
+"""Where the process of a node lives: on this machine, or on a host of Ray (`cluster.supervisor.hosts`).
 
 A home only starts, signals and measures. `cluster.supervisor.processes` says what that means.
 
@@ -24,8 +24,8 @@ import time
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
-from cluster.pidfd import pidfd_open, pidfd_send_signal
 from cluster.supervisor.nodelog import NodeLog
+from cluster.system.pidfd import pidfd_open, pidfd_send_signal
 from node.config import NodeConfig
 from node.fault_rules import Rule
 from node.identity import write_atomically

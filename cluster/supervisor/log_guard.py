@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Set
 
-from cluster.exits import UnavailableError
+from cluster.system.exits import UnavailableError
 from cluster.view.dlog import reports
 from cluster.view.frames import ClusterFrame
 from node.dlog.copysets import with_substitutes

@@ -38,7 +38,21 @@ from typing import Any, Final
 
 import zmq
 
-from cluster.exits import (
+from cluster.spec import SPEC_BYTES_MAX, ClusterSpec, prepare_data_dir
+from cluster.supervisor.arguments import integer, options, step, text
+from cluster.supervisor.companions import companions_of
+from cluster.supervisor.courses import COURSES
+from cluster.supervisor.damage import put_back
+from cluster.supervisor.events import EventLog
+from cluster.supervisor.faults import Faults
+from cluster.supervisor.hosts.connection import connect
+from cluster.supervisor.hosts.homes import Hosts
+from cluster.supervisor.members import Members
+from cluster.supervisor.observer import Observer
+from cluster.supervisor.operations import Operation, Operations, Wanted
+from cluster.supervisor.processes import NodeProcess, NodeProgram
+from cluster.supervisor.publisher import Publisher, recorder_of
+from cluster.system.exits import (
     CommandError,
     Exit,
     NoClusterError,
@@ -46,9 +60,7 @@ from cluster.exits import (
     UnfitEnvironmentError,
     UsageError,
 )
-from cluster.hosts.connection import connect
-from cluster.hosts.homes import Hosts
-from cluster.paths import (
+from cluster.system.paths import (
     DATA_LOCK_FILE,
     LOCK_FILE,
     FileLock,
@@ -60,18 +72,6 @@ from cluster.paths import (
     make_private,
     remove_run_files,
 )
-from cluster.spec import SPEC_BYTES_MAX, ClusterSpec, prepare_data_dir
-from cluster.supervisor.arguments import integer, options, step, text
-from cluster.supervisor.companions import companions_of
-from cluster.supervisor.courses import COURSES
-from cluster.supervisor.damage import put_back
-from cluster.supervisor.events import EventLog
-from cluster.supervisor.faults import Faults
-from cluster.supervisor.members import Members
-from cluster.supervisor.observer import Observer
-from cluster.supervisor.operations import Operation, Operations, Wanted
-from cluster.supervisor.processes import NodeProcess, NodeProgram
-from cluster.supervisor.publisher import Publisher, recorder_of
 from cluster.view.frames import ProcessState
 from node.assertions import NO_ASSERTIONS
 from node.config import lane_endpoint
@@ -566,7 +566,7 @@ def _read_spec(name: str, data_dir: Path) -> ClusterSpec:
 
 
 def main(arguments: list[str] | None = None) -> int:
-    """Run as a process. The exit code is that of a verb (`cluster.exits`)."""
+    """Run as a process. The exit code is that of a verb (`cluster.system.exits`)."""
     parser = argparse.ArgumentParser(prog="cluster.supervisor.main")
     parser.add_argument("--spec", required=True, help="a CLUSTER.json, or - for standard input")
     parser.add_argument("--data-dir", type=Path, required=True)

@@ -17,21 +17,21 @@ from collections.abc import Callable, Generator, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
-from cluster.actions import ACTIONS_BY_NAME, Action
-from cluster.exits import (
+from cluster.faults.actions import ACTIONS_BY_NAME, Action
+from cluster.faults.fault import with_peers
+from cluster.faults.options import Options
+from cluster.spec import KEEPERS_S, ClusterSpec
+from cluster.supervisor.events import EventLog
+from cluster.supervisor.observer import Observer
+from cluster.supervisor.processes import NodeProcess
+from cluster.system.exits import (
     CommandError,
     OperationFailedError,
     UnfitEnvironmentError,
     UsageError,
     exit_of_node,
 )
-from cluster.fault import with_peers
-from cluster.options import Options
-from cluster.paths import DATA_LOCK_FILE, FileLock
-from cluster.spec import KEEPERS_S, ClusterSpec
-from cluster.supervisor.events import EventLog
-from cluster.supervisor.observer import Observer
-from cluster.supervisor.processes import NodeProcess
+from cluster.system.paths import DATA_LOCK_FILE, FileLock
 from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.selectors import Selection, select
 

@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from cluster.exits import UsageError
+from cluster.system.exits import UsageError
 from cluster.view.dlog import stopped
 from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.tables import obstacles

@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from cluster.exits import CommandError, Exit
+from cluster.system.exits import CommandError, Exit
 from cluster.view.frames import ClusterFrame, ProcessState
 
 SELECTOR_LENGTH_MAX: Final = 256

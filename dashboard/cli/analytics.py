@@ -18,9 +18,9 @@ import click
 from cluster.analytics.catalog import DIRECTORY, KINDS, Catalog, Table, View, id_of
 from cluster.client.types import ClientError
 from cluster.dlog.admin import Admin
-from cluster.exits import CommandError, Exit
 from cluster.spec import require_extra
-from cluster.text import Decoder, printable
+from cluster.system.exits import CommandError, Exit
+from cluster.system.text import Decoder, printable
 from cluster.view.tables import aligned
 from dashboard.cli.dlog_support import Options, common, log_argument, open_admin, show
 from dashboard.cli.sql_output import RAW_CSV, write_result

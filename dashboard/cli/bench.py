@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from cluster.exits import CommandError, Exit
+from cluster.system.exits import CommandError, Exit
 from dashboard.cli.support import (
     CONTEXT,
     LazyGroup,
@@ -215,8 +215,8 @@ def replication_command(
     start    the time until 11 new nodes acknowledge a put
     peers    etcd and PySyncObj
     """  # noqa: D301 - click needs the character
-    from cluster.bench.replication import Settings, replication
-    from cluster.bench.replication_page import sections
+    from cluster.bench.replication.page import sections
+    from cluster.bench.replication.run import Settings, replication
 
     with scratch(data) as directory:
         settings = (
@@ -256,7 +256,7 @@ def paper_command(
     paper's nine tables beside the results, and a verdict on each sentence of its conclusion. It takes
     about 5 minutes, and needs 30 GB of free disk space.
     """
-    from cluster.bench.claims_page import as_section
+    from cluster.bench.claims.page import as_section
     from cluster.bench.paper.run import Settings, smr_vs_wal
     from cluster.bench.paper.tables import sections
     from dashboard.cli.dash import look_of, require_terminal
@@ -319,7 +319,7 @@ def dashboard_command(quick: bool, data: Path | None, *, as_json: bool) -> int:
     The cluster runs at half load and at full load. The terminal has 120 × 36 cells. A second part
     compares the work of the nodes with five open dashboards and with none.
     """
-    from cluster.bench.dashboard import Settings, dashboard, table
+    from cluster.bench.dashboard.run import Settings, dashboard, table
 
     with scratch(data) as directory:
         settings = Settings(directory)
@@ -350,7 +350,7 @@ def failover_command(rounds: int, peers: bool, data: Path | None, *, as_json: bo
     first commit. Limits: half of the kills 60 ms; 90 % of the kills 150 ms, of the freezes 500 ms, and
     of the planned transfers 50 ms.
     """
-    from cluster.bench.failover import Settings, failover, table
+    from cluster.bench.failover.run import Settings, failover, table
 
     with scratch(data) as directory:
         report = failover(Settings(directory, rounds, peers), note)
@@ -456,8 +456,8 @@ def wal_command(
     times as fast as the naive log (1,000 records of 1 KiB), and 85 % and 90 % of the speed of the raw
     disk with blocks of 64 KiB and 1 MiB.
     """
-    from cluster.bench.wal import Settings, wal
-    from cluster.bench.wal_charts import drawn, save_svg
+    from cluster.bench.wal.charts import drawn, save_svg
+    from cluster.bench.wal.run import Settings, wal
 
     with scratch(data) as directory:
         settings = Settings(directory, quick, rounds or (3 if quick else 5), policies, peers)
@@ -489,7 +489,7 @@ def compression_command(
     Writes batches of 64 KiB and 1 MiB to a log. Goals: the input shrinks to half its size, noise does
     not grow, and noise takes at most a quarter of the time that the input takes.
     """
-    from cluster.bench.compression import Settings, compression, table
+    from cluster.bench.wal.compression import Settings, compression, table
 
     with scratch(data) as directory:
         settings = Settings(directory, source)
@@ -509,7 +509,7 @@ def cwal_command(quick: bool, data: Path | None, *, as_json: bool) -> int:
     Writes 1,000 entries of 1,000 bytes. Goal: asynchronous appends take a tenth of the time of
     appends that are synced one by one.
     """
-    from cluster.bench.cwal import Settings, cwal, table
+    from cluster.bench.wal.cwal import Settings, cwal, table
 
     with scratch(data) as directory:
         settings = Settings(directory, 3, 16) if quick else Settings(directory)
@@ -551,7 +551,7 @@ def _conclude(report: BenchReport, rows: str, *, as_json: bool) -> int:
 @contextlib.contextmanager
 def scratch(data: Path | None) -> Iterator[Path]:
     """Give a new directory below `data` (or the state directory); it is gone afterwards."""
-    from cluster.paths import default_data_dir
+    from cluster.system.paths import default_data_dir
 
     parent = (data or default_data_dir("x").parent.parent).absolute()
     try:

@@ -45,7 +45,7 @@ def engines_command(
 
     It takes about 10 minutes. No other program should write to the disk meanwhile.
     """
-    from cluster.bench.claims_page import as_section
+    from cluster.bench.claims.page import as_section
     from cluster.bench.engines.run import PEERS, Settings, engines
     from cluster.bench.engines.tables import Tables
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import click
 
-from cluster.exits import CommandError, Exit
+from cluster.system.exits import CommandError, Exit
 from dashboard.cli.support import cluster_option, json_option, note, print_json, verb
 
 
@@ -22,9 +22,9 @@ def bundle(file: Path | None, cluster: str | None, as_json: bool) -> None:
     newest frames. The cluster may be running or stopped. FILE is a new tar.gz file
     [raftdeck-bundle-TIME.tar.gz]. docs/how-to/report-a-bug.md says what is removed.
     """
-    from cluster.bundle import Part, collect, write
-    from cluster.doctor import document
-    from cluster.paths import default_data_dir
+    from cluster.operate.bundle import Part, collect, write
+    from cluster.operate.doctor import document
+    from cluster.system.paths import default_data_dir
     from cluster.view.tables import aligned
     from dashboard.cli.doctor import findings_for
 
@@ -48,8 +48,8 @@ def bundle(file: Path | None, cluster: str | None, as_json: bool) -> None:
 def _data_dir(cluster: str | None) -> Path | None:
     """Return the directory of the named cluster, or the only running one, or the only one."""
     from cluster.local import names_directory
-    from cluster.paths import holder_of_data
-    from cluster.stored import find_stored, known_clusters
+    from cluster.operate.stored import find_stored, known_clusters
+    from cluster.system.paths import holder_of_data
 
     if cluster is not None:  # its CLUSTER.json may be the damaged part
         is_directory = names_directory(cluster) and Path(cluster).is_dir()

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any, cast
 
 import click
 
-from cluster.exits import CommandError, Exit
-from cluster.text import printable
+from cluster.system.exits import CommandError, Exit
+from cluster.system.text import printable
 from dashboard.cli.support import json_option, note, print_json, verb
 
 if TYPE_CHECKING:

@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from cluster.exits import CommandError, Exit
+from cluster.system.exits import CommandError, Exit
 from dashboard.cli import encoding
 from dashboard.cli.bench import data_option, new_file, scratch
 from dashboard.cli.support import json_option, note, print_json, verb
@@ -50,7 +50,8 @@ def claims_command(
 
     Exit codes: 0 every claim has a verdict, 3 a claim was not measured.
     """
-    from cluster.bench import claims, claims_page
+    from cluster.bench.claims import claims
+    from cluster.bench.claims import page as claims_page
     from cluster.bench.report import commit
     from dashboard.cli.claims_run import Runner, measure_all, write_whole
 

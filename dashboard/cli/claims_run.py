@@ -16,10 +16,18 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
 
-from cluster.bench.claims import Measurement, Run, Verdict, encode_results, judge, rows_of, table
+from cluster.bench.claims.claims import (
+    Measurement,
+    Run,
+    Verdict,
+    encode_results,
+    judge,
+    rows_of,
+    table,
+)
 from cluster.bench.report import machine
-from cluster.exits import CommandError, Exit
 from cluster.supervisor.processes import module_environment
+from cluster.system.exits import CommandError, Exit
 
 PROGRAM: Final = (sys.executable, "-P", "-m", "dashboard.cli.main")
 COMMAND_S_MAX: Final = 3_600.0

@@ -8,12 +8,12 @@ from collections.abc import Iterable
 import click
 from click.shell_completion import CompletionItem
 
-from cluster.exits import CommandError
+from cluster.system.exits import CommandError
 
 
 def clusters(_: click.Context, __: click.Parameter, begun: str) -> list[CompletionItem]:
     """Offer the names of running and stopped clusters, or else paths."""
-    from cluster.stored import known_clusters
+    from cluster.operate.stored import known_clusters
 
     try:
         return _names_or_paths(dict(known_clusters()), begun)
@@ -37,7 +37,7 @@ def lessons(_: click.Context, __: click.Parameter, begun: str) -> list[Completio
 
 def selectors(context: click.Context, _: click.Parameter, begun: str) -> list[str]:
     """Offer the words that select nodes, and the nodes of running clusters, also after a comma."""
-    from cluster.paths import list_runs, nodes_of
+    from cluster.system.paths import list_runs, nodes_of
     from cluster.view.selectors import SELECTORS
 
     try:

@@ -7,7 +7,7 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
-from cluster.paths import config_path
+from cluster.system.paths import config_path
 from cluster.view.tables import aligned
 from dashboard.cli.settings import SETTINGS
 from dashboard.cli.support import (

@@ -12,7 +12,7 @@ from typing import Any
 
 import click
 
-from cluster.exits import CommandError, Exit
+from cluster.system.exits import CommandError, Exit
 from dashboard.cli.log_files import WatchedFilesystem, log_directory, print_document, told
 from dashboard.cli.support import CONTEXT, LazyGroup, LazyVerb, json_option, verb
 from dashboard.cli.wal import hex_option

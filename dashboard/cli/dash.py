@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from cluster.exits import CommandError, Exit
+from cluster.system.exits import CommandError, Exit
 from dashboard.cli import completers
 from dashboard.cli.encoding import decode_keys_by_locale, needs_ascii
 from dashboard.cli.support import cluster_option, note, verb
@@ -103,7 +103,7 @@ def _replay(run: str, look: Look) -> int:
 
 def data_dir_of(run_dir: Path) -> Path | None:
     """Return where a cluster's data is: its lock says so, even if its supervisor hangs."""
-    from cluster.paths import FileLock
+    from cluster.system.paths import FileLock
 
     holder = FileLock.read_holder(run_dir)
     return None if holder is None else Path(holder.data_dir)

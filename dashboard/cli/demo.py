@@ -13,12 +13,12 @@ from typing import TYPE_CHECKING, Any, Final, Self
 
 import click
 
-from cluster.exits import CommandError, Exit
+from cluster.system.exits import CommandError, Exit
 from dashboard.cli.support import json_option, note, print_json, verb
 
 if TYPE_CHECKING:
-    from cluster.demo.report import Report
-    from cluster.demo.writer import Plan, Writer
+    from cluster.chaos.demo.report import Report
+    from cluster.chaos.demo.writer import Plan, Writer
     from cluster.local import LocalCluster
     from cluster.spec import ClusterSpec
     from dashboard.screen.tour_player import TourPlayer
@@ -62,7 +62,7 @@ class DemoData:
             return
         if not self.stays:
             try:
-                from cluster.stored import remove_data
+                from cluster.operate.stored import remove_data
 
                 freed = remove_data(self._directory).freed_bytes / 1e6
                 note(f"removed the demo's data, {freed:,.1f} MB; --keep keeps it")
@@ -169,10 +169,10 @@ def _prepare(
     nodes: int, seconds: float, source: Path | None, data: Path | None
 ) -> tuple[ClusterSpec, Plan]:
     """Return the cluster to start and what to write to it; CommandError for a wrong wish."""
-    from cluster.demo.writer import plan_rounds
+    from cluster.chaos.demo.writer import plan_rounds
     from cluster.load.workload import WorkloadError, read_input, standard_library
-    from cluster.paths import default_data_dir
     from cluster.spec import ClusterSpec
+    from cluster.system.paths import default_data_dir
 
     name = time.strftime("demo-%m%d-%H%M%S")
     data_dir = (data or default_data_dir(name)).absolute()
@@ -210,8 +210,8 @@ def _run(spec: ClusterSpec, plan: Plan, seconds: float) -> Report:
 
 def _work(cluster: LocalCluster, plan: Plan, seconds: float, screen: Screen) -> Report:
     """Write, tour, heal, read back."""
-    from cluster.demo.run import Run
-    from cluster.demo.tour import steps_for
+    from cluster.chaos.demo.run import Run
+    from cluster.chaos.demo.tour import steps_for
 
     run = Run(cluster, plan, screen.say)
     writer = run.writer

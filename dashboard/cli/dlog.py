@@ -12,7 +12,7 @@ import msgspec
 
 from cluster.dlog import coordinators, schemas
 from cluster.dlog.errors import LogError
-from cluster.text import read_stream
+from cluster.system.text import read_stream
 from cluster.view.tables import aligned
 from dashboard.cli.dlog_groups import groups, transactions
 from dashboard.cli.dlog_records import consume, produce

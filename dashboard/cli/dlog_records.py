@@ -23,8 +23,8 @@ from cluster.dlog.group_consumer import GroupConsumer
 from cluster.dlog.producer import Producer
 from cluster.dlog.reader import Entry
 from cluster.dlog.transactional import TransactionalProducer
-from cluster.exits import Exit
-from cluster.text import PIECE_BYTES, RecordSplitter, TextError, printable
+from cluster.system.exits import Exit
+from cluster.system.text import PIECE_BYTES, RecordSplitter, TextError, printable
 from dashboard.cli.dlog_support import (
     NATURAL,
     SCHEMA,

@@ -12,7 +12,7 @@ import msgspec
 from cluster.client.types import ClientError, IndefiniteError, NoQuorumError
 from cluster.dlog.admin import TIMEOUT_S, Admin
 from cluster.dlog.errors import LogError, QueryError
-from cluster.exits import CommandError, Exit
+from cluster.system.exits import CommandError, Exit
 from dashboard.cli.support import (
     attach,
     cluster_option,

@@ -7,17 +7,17 @@ from typing import TYPE_CHECKING
 
 import click
 
-from cluster.exits import Exit
+from cluster.system.exits import Exit
 from dashboard.cli.support import json_option, note, print_json, setting_option, verb
 from dashboard.entry.names import REMEDY, shared
 
 if TYPE_CHECKING:
-    from cluster.doctor import Finding
+    from cluster.operate.doctor import Finding
 
 
 def findings_for(data_dir: Path) -> list[Finding]:
     """Check this machine, and whether other distributions use the names of raftdeck's packages."""
-    from cluster.doctor import Finding, examine
+    from cluster.operate.doctor import Finding, examine
 
     if problems := shared():
         names = Finding("package names", "unusual", "; ".join(problems), REMEDY)
@@ -32,8 +32,8 @@ def findings_for(data_dir: Path) -> list[Finding]:
 @click.pass_context
 def doctor(ctx: click.Context, /, data: str | None, as_json: bool) -> None:
     """Check whether this machine can run clusters, and measure its disk. Exits with 4 if not."""
-    from cluster.doctor import document
-    from cluster.paths import default_data_dir
+    from cluster.operate.doctor import document
+    from cluster.system.paths import default_data_dir
     from cluster.view.tables import aligned
 
     data_dir = Path(data).expanduser().absolute() if data else default_data_dir("deck")

@@ -18,10 +18,10 @@ from typing import Any, Final
 
 import click
 
+from cluster.client.store import Store, with_prefix
 from cluster.client.types import NoQuorumError
-from cluster.etcd.store import Store, with_prefix
-from cluster.exits import CommandError, Exit
-from cluster.gateway.endpoints import APIS, Api
+from cluster.system.endpoints import APIS, Api
+from cluster.system.exits import CommandError, Exit
 from dashboard.cli.kv import (
     KV_SCHEMA,
     item_json,

@@ -1,4 +1,4 @@
-"""`raftdeck disk|net|clock|file VERB SELECTOR`, made from `cluster.actions`; and `raftdeck faults`."""
+"""`raftdeck disk|net|clock|file VERB SELECTOR`, made from `cluster.faults.actions`; and `raftdeck faults`."""
 
 from __future__ import annotations
 

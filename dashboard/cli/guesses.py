@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 
-from cluster.suggestions import nearest
+from cluster.system.suggestions import nearest
 
 SUGGESTIONS_MAX: Final = 4
 

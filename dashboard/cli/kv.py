@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from cluster.exits import CommandError, Exit
-from cluster.text import printable
+from cluster.system.exits import CommandError, Exit
+from cluster.system.text import printable
 from dashboard.cli.support import (
     CONTEXT,
     LazyGroup,
@@ -29,8 +29,8 @@ from dashboard.cli.support import (
 
 if TYPE_CHECKING:
     from cluster.client.api import Client
+    from cluster.client.store import Store
     from cluster.client.types import KeyValue, ReadMode
-    from cluster.etcd.store import Store
     from cluster.local import LocalCluster
     from node.kv.model import Item, Select
     from node.kv.outcomes import Outcome
@@ -382,7 +382,7 @@ def _client(cluster: LocalCluster, effect: str = "") -> Iterator[Client]:
 def store_of(cluster: LocalCluster, timeout: float, effect: str = "") -> Iterator[Store]:
     """Yield a `Store` whose errors become exit codes, as in `_client`."""
     from cluster.client.core import NEEDS_ONE_GROUP
-    from cluster.etcd.store import Store
+    from cluster.client.store import Store
     from node.kv.model import RefusedError, Why
 
     if cluster.spec.groups > 1:

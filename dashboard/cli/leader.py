@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from cluster.exits import CommandError, Exit
+from cluster.system.exits import CommandError, Exit
 from cluster.view.elections import explain
 from cluster.view.frames import ClusterFrame
 from cluster.view.tables import leaders, leaders_table, lost_quorum

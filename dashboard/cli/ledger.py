@@ -10,11 +10,11 @@ from typing import Any, Final
 import click
 import msgspec
 
-from cluster.exits import CommandError, Exit
 from cluster.local import names_directory
-from cluster.paths import default_data_dir
 from cluster.spec import load_spec, require_extra
-from cluster.text import read_text
+from cluster.system.exits import CommandError, Exit
+from cluster.system.paths import default_data_dir
+from cluster.system.text import read_text
 from dashboard.cli.kv import key_of, legible, store_of, timeout_option
 from dashboard.cli.support import (
     CONTEXT,

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from cluster.exits import CommandError, Exit
+from cluster.system.exits import CommandError, Exit
 from dashboard.cli import completers
 from dashboard.cli.support import json_option, note, print_json, verb
 

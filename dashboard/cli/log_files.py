@@ -13,7 +13,7 @@ from typing import Any, Final
 import click
 from click.core import ParameterSource
 
-from cluster.exits import CommandError, Exit
+from cluster.system.exits import CommandError, Exit
 from dashboard.cli.support import is_of_output, note, only_cluster, print_json, setting_option
 from wal.errors import OtherFormatError, WalError
 from wal.filesystem import OsFilesystem, ReadFile
@@ -44,7 +44,7 @@ def directory_argument(function: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def _node_directory(cluster: str, node: str) -> str:
-    from cluster.stored import find_stored
+    from cluster.operate.stored import find_stored
 
     data_dir = find_stored(cluster).data_dir
     if not (data_dir / node).is_dir():

@@ -10,8 +10,8 @@ from typing import BinaryIO, Final
 
 import click
 
-from cluster.exits import CommandError, Exit
-from cluster.text import printable
+from cluster.system.exits import CommandError, Exit
+from cluster.system.text import printable
 from dashboard.cli import completers
 from dashboard.cli.support import attach, cluster_option, verb
 

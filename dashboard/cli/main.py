@@ -110,7 +110,7 @@ def raftdeck(state: State, debug: bool, config: Path | None) -> None:
 
 
 def main(arguments: list[str] | None = None) -> int:
-    """Run `raftdeck`; return its exit code (`cluster.exits`)."""
+    """Run `raftdeck`; return its exit code (`cluster.system.exits`)."""
     words = sys.argv[1:] if arguments is None else arguments
     return run_any_release(lambda line: run(raftdeck, line), words)
 

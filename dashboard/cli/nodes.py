@@ -1,4 +1,4 @@
-"""`raftdeck node VERB SELECTOR`, made from `cluster.actions`."""
+"""`raftdeck node VERB SELECTOR`, made from `cluster.faults.actions`."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import click
 
-from cluster.actions import ACTIONS, ACTIONS_BY_NAME, Action, ActionResult, Group
-from cluster.options import OPTIONS
+from cluster.faults.actions import ACTIONS, ACTIONS_BY_NAME, Action, ActionResult, Group
+from cluster.faults.options import OPTIONS
 from cluster.view.selectors import describe_selectors
 from cluster.view.tables import headline, obstacles
 from dashboard.cli import completers

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from cluster.exits import CommandError, Exit
+from cluster.system.exits import CommandError, Exit
 from dashboard.cli import completers, encoding
 from dashboard.cli.support import (
     CONTEXT,
@@ -44,8 +44,8 @@ s is far behind  ? silent."""
 
 def find_place(run: str) -> tuple[Path, int | None]:
     """Resolve RUN: where its recording is, and which life is meant (None: the newest)."""
-    from cluster.paths import default_data_dir
-    from cluster.stored import known_clusters
+    from cluster.operate.stored import known_clusters
+    from cluster.system.paths import default_data_dir
 
     name, at, number = run.rpartition("@")
     if not at or not number.isdigit():
@@ -179,8 +179,8 @@ def runs() -> None:
 
 
 def _all_runs(cluster: str | None) -> list[tuple[str, Path, RunSummary]]:
+    from cluster.operate.stored import known_clusters
     from cluster.recording.reader import list_recordings
-    from cluster.stored import known_clusters
 
     if cluster is not None:
         place = find_place(cluster)[0]
@@ -271,10 +271,10 @@ def show(run: str, as_json: bool) -> None:
 @json_option
 def prune(cluster: str, keep: int, as_json: bool) -> None:
     """Remove old recordings of a cluster, never the one in progress."""
-    from cluster.paths import DATA_LOCK_FILE, FileLock
     from cluster.recording.reader import list_recordings
     from cluster.recording.schema import RECORDING_DIRECTORY
     from cluster.recording.writer import delete_recordings
+    from cluster.system.paths import DATA_LOCK_FILE, FileLock
 
     place, _ = find_place(cluster)
     if place.name == RECORDING_DIRECTORY:

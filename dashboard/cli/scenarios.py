@@ -23,7 +23,7 @@ from cluster.chaos.scenario import (
     warnings,
 )
 from cluster.check.verdict import Verdict
-from cluster.exits import CommandError, Exit
+from cluster.system.exits import CommandError, Exit
 from dashboard.cli import completers
 from dashboard.cli.support import attach, json_option, note, on_option, print_json, verb
 from node.config import ENGINES, NODES_MAX

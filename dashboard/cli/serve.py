@@ -7,7 +7,7 @@ import socket
 
 import click
 
-from cluster.exits import CommandError, Exit
+from cluster.system.exits import CommandError, Exit
 from dashboard.cli.support import cluster_option, note, verb
 
 
@@ -34,9 +34,9 @@ def serve(cluster: str | None, port: int, allow_faults: bool, tabs: int) -> None
     """
     import asyncio
 
-    from cluster.gateway.endpoints import HOST
     from cluster.local import find_run_dir
     from cluster.spec import require_extra
+    from cluster.system.endpoints import HOST
 
     require_extra("web", "textual_serve")
     run_dir = find_run_dir(cluster)

@@ -11,9 +11,9 @@ from dataclasses import dataclass, fields
 from pathlib import Path
 from typing import Any, Final, get_args
 
-from cluster.exits import CommandError, Exit
-from cluster.suggestions import did_you_mean
-from cluster.text import read_toml
+from cluster.system.exits import CommandError, Exit
+from cluster.system.suggestions import did_you_mean
+from cluster.system.text import read_toml
 from node.config import NodeSettings
 from wal.policy import Prepare, SyncPolicy
 from wal.quantities import read_whole, unit_in_name

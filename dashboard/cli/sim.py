@@ -13,16 +13,16 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from cluster.exits import CommandError, Exit
-from cluster.sim.plan import DEFAULT_PROFILE, PROFILES, Plan, Profile, draw_plan
+from cluster.sim.world.plan import DEFAULT_PROFILE, PROFILES, Plan, Profile, draw_plan
+from cluster.system.exits import CommandError, Exit
 from dashboard.cli.support import CONTEXT, LazyGroup, json_option, note, on_option, print_json, verb
 
 if TYPE_CHECKING:
-    from cluster.sim.campaign import Campaign, SeedFailure
-    from cluster.sim.corpus import OnPart
-    from cluster.sim.parallel import Jobs, Task
-    from cluster.sim.shrink import Shrunk
-    from cluster.sim.world import World
+    from cluster.sim.campaigns.campaign import Campaign, SeedFailure
+    from cluster.sim.campaigns.corpus import OnPart
+    from cluster.sim.campaigns.parallel import Jobs, Task
+    from cluster.sim.campaigns.shrink import Shrunk
+    from cluster.sim.world.world import World
 
 SEEDS: Final = 100
 KEPT_MAX: Final = 3
@@ -93,8 +93,8 @@ def run_command(seeds: int, first: int, profile: Profile, jobs: int | None, **op
     Exits with 1 if a seed fails. A failing seed is made smaller: raftdeck removes faults,
     operations and nodes as long as it still fails in the same way.
     """
-    from cluster.hosts.connection import pool_on
-    from cluster.sim.parallel import Task, run_task
+    from cluster.sim.campaigns.parallel import Task, run_task
+    from cluster.supervisor.hosts.connection import pool_on
 
     task = Task(first, seeds, profile, options["crash_points"])
     corpus, resume = options["corpus"], options["resume"]
@@ -132,7 +132,7 @@ def run_command(seeds: int, first: int, profile: Profile, jobs: int | None, **op
 @json_option
 def minimise_command(corpus: Path, jobs: int | None, *, as_json: bool) -> None:
     """Keep only the seeds of a corpus that its coverage needs."""
-    from cluster.sim.corpus import minimise, read_corpus
+    from cluster.sim.campaigns.corpus import minimise, read_corpus
 
     if not corpus.exists():
         raise CommandError(
@@ -167,7 +167,7 @@ def replay_command(
     story: str, profile: Profile, *, crash_points: bool, without: str, as_json: bool
 ) -> None:
     """Run one seed or schedule again, and print every change of state."""
-    from cluster.sim.campaign import SeedFailure, traced
+    from cluster.sim.campaigns.campaign import SeedFailure, traced
 
     outcome, text = traced(_world(story, profile, _numbers(without), crash_points=crash_points))
     failed = isinstance(outcome, SeedFailure)
@@ -246,9 +246,9 @@ def _campaign(
     jobs: Jobs = 1,
 ) -> tuple[Campaign, dict[str, Any], list[str]]:
     """Run a campaign, report its failures as they come, and keep the first few in `out`."""
-    from cluster.sim.corpus import CorpusError
-    from cluster.sim.parallel import ProgressError
-    from cluster.sim.progress import Progress
+    from cluster.sim.campaigns.corpus import CorpusError
+    from cluster.sim.campaigns.parallel import ProgressError
+    from cluster.sim.campaigns.progress import Progress
 
     kept: list[Callable[[], str]] = []
     progress = Progress(seeds, note)
@@ -278,8 +278,8 @@ def _with_corpus(
     path: Path, task: Task, jobs: Jobs, on_chunk: OnPart, fail_fast: bool
 ) -> tuple[Campaign, dict[str, Any]]:
     """Replay the seeds of a corpus, then run fresh ones and save those that increase coverage."""
-    from cluster.sim.campaign import Campaign
-    from cluster.sim.corpus import grow, in_order, read_corpus, replay, write_corpus
+    from cluster.sim.campaigns.campaign import Campaign
+    from cluster.sim.campaigns.corpus import grow, in_order, read_corpus, replay, write_corpus
 
     corpus = read_corpus(path)
     before = len(corpus.seeds)
@@ -310,8 +310,8 @@ def _tell(story: dict[str, Any], kept: list[str]) -> None:
 
 def _keep(out: Path, failure: SeedFailure, jobs: Jobs) -> Callable[[], str]:
     """Shrink a failing seed: here and now, or on a pool beside the campaign. The result waits for that."""
-    from cluster.sim.artefacts import described, keep_original, keep_shrunk
-    from cluster.sim.shrink import shrink
+    from cluster.sim.campaigns.artefacts import described, keep_original, keep_shrunk
+    from cluster.sim.campaigns.shrink import shrink
 
     profile = failure.profile or DEFAULT_PROFILE
     directory, plan = out / f"{profile}-{failure.seed}", draw_plan(failure.seed, profile)
@@ -337,11 +337,11 @@ def _keep(out: Path, failure: SeedFailure, jobs: Jobs) -> Callable[[], str]:
 
 def _world(story: str, profile: Profile, without: list[int], *, crash_points: bool) -> World:
     """Return the world of a seed or schedule, with its trace on; say which faults it will have."""
-    from cluster.sim.campaign import without_faults
-    from cluster.sim.world import World
+    from cluster.sim.campaigns.campaign import without_faults
+    from cluster.sim.world.world import World
 
     if crash_points:
-        from cluster.sim.crash_points import CrashPointWorld, draw_point
+        from cluster.sim.campaigns.crash_points import CrashPointWorld, draw_point
 
         point = draw_point(_seed(story))
         note(str(point))
@@ -362,8 +362,8 @@ def _seed(story: str) -> int:
 
 def _plan(story: str, profile: Profile) -> Plan:
     """Draw the plan of a seed, or read a schedule. CommandError if it is neither."""
-    from cluster.sim.plan_file import ScheduleError, decode_plan
-    from cluster.text import parse_json, read_text
+    from cluster.sim.world.plan_file import ScheduleError, decode_plan
+    from cluster.system.text import parse_json, read_text
 
     if story.lstrip("-").isdecimal():
         return draw_plan(int(story), profile)
@@ -387,7 +387,7 @@ def _require_new(directory: Path) -> None:
 
 def _record(plan: Plan, directory: Path) -> int:
     """Run a plan and record it."""
-    from cluster.sim.campaign import SeedFailure
+    from cluster.sim.campaigns.campaign import SeedFailure
     from cluster.sim.record import record_run
 
     try:

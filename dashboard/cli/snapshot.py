@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from cluster.exits import CommandError, Exit
+from cluster.system.exits import CommandError, Exit
 from dashboard.cli import completers
 from dashboard.cli.log_files import WatchedFilesystem
 from dashboard.cli.support import (
@@ -26,8 +26,8 @@ from dashboard.cli.support import (
 )
 
 if TYPE_CHECKING:
-    from cluster.backup.archive import Backup, GroupTotals
-    from cluster.backup.survivors import LostCluster
+    from cluster.operate.backup.archive import Backup, GroupTotals
+    from cluster.operate.backup.survivors import LostCluster
     from cluster.spec import ClusterSpec
 
 TIMEOUT_S: Final = 60.0
@@ -63,8 +63,8 @@ def save(file: Path, timeout: float, cluster: str | None, as_json: bool) -> None
     The file has every write that was acknowledged before the command. Writes go on meanwhile. Each group
     is saved as it was at one moment; with several groups, these moments differ.
     """
-    from cluster.backup.archive import Backup
-    from cluster.backup.save import save as save_cluster
+    from cluster.operate.backup.archive import Backup
+    from cluster.operate.backup.save import save as save_cluster
     from cluster.view.dlog import reports
 
     running = attach(cluster)
@@ -82,7 +82,7 @@ def status(file: Path, as_json: bool) -> None:
 
     Exit codes: 0 intact, 1 damaged, 2 no backup, 4 written by a newer version.
     """
-    from cluster.backup.archive import Backup
+    from cluster.operate.backup.archive import Backup
 
     with WatchedFilesystem("checking") as fs:
         backup = Backup(file, fs)
@@ -141,9 +141,9 @@ def restore(
     It has the keys and settings of the old cluster, and an id of its own. So nodes and clients of the old
     cluster can't connect to it, and both may run.
     """
-    from cluster.backup.archive import Backup
-    from cluster.backup.restore import create_cluster, new_cluster
-    from cluster.paths import default_data_dir
+    from cluster.operate.backup.archive import Backup
+    from cluster.operate.backup.restore import create_cluster, new_cluster
+    from cluster.system.paths import default_data_dir
 
     with WatchedFilesystem("restoring") as fs:
         backup = Backup(file, fs)
@@ -156,7 +156,7 @@ def restore(
 
 
 def _print_made(spec: ClusterSpec, what: str, *, as_json: bool, **more: Any) -> None:
-    from cluster.paths import default_data_dir
+    from cluster.system.paths import default_data_dir
 
     if as_json:
         document = {
@@ -197,9 +197,9 @@ def recover(cluster: str, nodes: int | None, yes: bool, as_json: bool) -> None:
     cluster in place of the old one, from the latest log that is left. Lost nodes that come back can't join
     it. The old data stays in DIR.before-recovery.
     """
-    from cluster.backup.survivors import LostCluster
+    from cluster.operate.backup.survivors import LostCluster
+    from cluster.operate.stored import find_stored
     from cluster.spec import load_spec
-    from cluster.stored import find_stored
 
     place = find_stored(cluster).data_dir
     with WatchedFilesystem("reading") as fs, LostCluster(place, fs) as lost:

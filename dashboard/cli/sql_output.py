@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from cluster.exits import CommandError, Exit
-from cluster.text import printable
+from cluster.system.exits import CommandError, Exit
+from cluster.system.text import printable
 from dashboard.cli.support import note
 from dashboard.presenter.sql import CELL_MAX, chart_lines, table_lines
 from dashboard.sources.queries import first_rows, values_of

@@ -69,7 +69,7 @@ def status(
     if watch:
         _watch(cluster, group, **options)
         return
-    from cluster.exits import CommandError, Exit
+    from cluster.system.exits import CommandError, Exit
     from cluster.view.conditions import parse_conditions
 
     conditions = parse_conditions(wait) if wait else None
@@ -121,8 +121,8 @@ def _verdicts(frame: ClusterFrame, group: int) -> dict[str, Any]:
 def _watch(
     cluster: str | None, group: int, *, plain_lines: bool, ascii_only: bool, as_json: bool
 ) -> None:
-    from cluster.exits import CommandError, Exit
     from cluster.local import find_run_dir
+    from cluster.system.exits import CommandError, Exit
     from dashboard.sources.live import LiveSource
 
     if as_json:

@@ -11,7 +11,7 @@ from dashboard.cli import completers
 from dashboard.cli.support import confirm_removal, json_option, note, print_json, verb, yes_option
 
 if TYPE_CHECKING:
-    from cluster.stored import Removed, StoredCluster
+    from cluster.operate.stored import Removed, StoredCluster
 
 
 @verb("ls", example="raftdeck ls\nraftdeck ls --all\nraftdeck ls --json")
@@ -30,7 +30,7 @@ def ls(every: bool, as_json: bool) -> None:
     remember other directories that were given with `up --data`.
     """
     from cluster.local import remove_leftovers
-    from cluster.stored import how_to_begin, known_clusters, look_at
+    from cluster.operate.stored import how_to_begin, known_clusters, look_at
     from cluster.view.tables import aligned
 
     removed = remove_leftovers()
@@ -87,7 +87,7 @@ def rm(clusters: tuple[str, ...], only_here: bool, yes: bool, as_json: bool) -> 
 
     A word without a slash is a cluster's name, as `ls --all` shows it.
     """
-    from cluster.stored import find_stored, in_use, remove_data
+    from cluster.operate.stored import find_stored, in_use, remove_data
 
     found = list({each.data_dir: each for each in map(find_stored, clusters)}.values())
     for each in found:

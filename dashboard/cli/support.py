@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TextIO, TypeVar
 import click
 from click.shell_completion import CompletionItem
 
-from cluster.exits import CommandError, Exit
+from cluster.system.exits import CommandError, Exit
 from dashboard.cli import completers, encoding
 from node.assertions import NO_ASSERTIONS
 
@@ -45,7 +45,7 @@ class State:
 
     def file_settings(self) -> dict[str, Any]:
         """Return the settings of the TOML file."""
-        from cluster.paths import config_path
+        from cluster.system.paths import config_path
         from dashboard.cli.settings import read_settings
 
         return read_settings(self.config or config_path(), required=self.config is not None)
@@ -361,8 +361,8 @@ def attach(cluster: str | None) -> LocalCluster:
 
 def only_cluster() -> str:
     """Return the name of the only running cluster, or else of the only stored one."""
-    from cluster.paths import list_runs
-    from cluster.stored import how_to_begin, known_clusters
+    from cluster.operate.stored import how_to_begin, known_clusters
+    from cluster.system.paths import list_runs
 
     running = [run.name for run in list_runs() if run.alive]
     names = running or [name for name, _ in known_clusters()]
@@ -402,7 +402,7 @@ def _plain(value: object) -> str:
 
 def note(text: str) -> None:
     """Tell a person something: on stderr, as everything that is not data."""
-    from cluster.text import printable
+    from cluster.system.text import printable
 
     with contextlib.suppress(OSError):  # the exit code speaks where nothing else can
         click.echo(printable(text, keep="\n\t"), err=True)

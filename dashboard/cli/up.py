@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from cluster.exits import CommandError, Exit
-from cluster.pidfd import pidfd_open
+from cluster.system.exits import CommandError, Exit
+from cluster.system.pidfd import pidfd_open
 from dashboard.cli.support import (
     attach,
     cluster_option,
@@ -142,8 +142,8 @@ def up(
 
 def chosen_spec(given: dict[str, Any]) -> ClusterSpec:
     """Make the spec of what was given, over what the data directory holds, over defaults."""
-    from cluster.paths import DEFAULT_NAME, default_data_dir
     from cluster.spec import ClusterSpec, load_spec
+    from cluster.system.paths import DEFAULT_NAME, default_data_dir
     from wal.compression import CODECS, MissingCodecError, require
 
     if "data" in given:

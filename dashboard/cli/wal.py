@@ -14,7 +14,7 @@ from typing import Final
 
 import click
 
-from cluster.exits import CommandError, Exit
+from cluster.system.exits import CommandError, Exit
 from dashboard.cli.log_files import (
     WatchedFilesystem,
     directory_argument,

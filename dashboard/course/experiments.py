@@ -24,8 +24,8 @@ import msgspec
 from msgspec import Meta
 
 from cluster.client.types import LEASE, LINEARIZABLE, ClientError
-from cluster.exits import CommandError, Exit
 from cluster.local import LocalCluster
+from cluster.system.exits import CommandError, Exit
 from cluster.view.frames import ClusterFrame
 from dashboard.course import log_experiments
 from dashboard.course.lab import PATIENCE_S, SOURCE, Lab

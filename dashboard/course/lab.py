@@ -20,12 +20,12 @@ from msgspec.structs import asdict
 
 from cluster.client.api import Client
 from cluster.client.types import ClientError
-from cluster.closing import Closing
-from cluster.exits import CommandError, Exit
 from cluster.local import LocalCluster, end_cluster_of
-from cluster.paths import list_runs
 from cluster.spec import ClusterSpec
 from cluster.supervisor.processes import module_environment
+from cluster.system.closing import Closing
+from cluster.system.exits import CommandError, Exit
+from cluster.system.paths import list_runs
 from node.config import NODES_MAX
 
 PATIENCE_S: Final = 30.0

@@ -20,8 +20,8 @@ from typing import Annotated, Any, Final
 import msgspec
 from msgspec import Meta, Struct
 
-from cluster.exits import CommandError, Exit
-from cluster.text import printable, read_toml
+from cluster.system.exits import CommandError, Exit
+from cluster.system.text import printable, read_toml
 from dashboard.course.experiments import check_call
 from dashboard.course.lab import Shape
 from node.config import ENGINES

@@ -18,8 +18,8 @@ from typing import Annotated, Final
 
 from msgspec import Meta
 
-from cluster.exits import CommandError, Exit
 from cluster.supervisor.processes import module_environment
+from cluster.system.exits import CommandError, Exit
 from dashboard.course.durable_kv import DurableKV
 from dashboard.course.lab import Lab
 from wal import Log, LogIdentity, OpenOptions, OsFilesystem, SyncPolicy, batch_record

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Final, Literal, Protocol
 
 from cluster.client.types import ClientError
-from cluster.exits import CommandError, Exit
+from cluster.system.exits import CommandError, Exit
 from dashboard.course.experiments import call
 from dashboard.course.lab import PATIENCE_S, Lab, failure
 from dashboard.course.lesson import Lesson, Step, number_of

@@ -6,9 +6,9 @@ from collections.abc import Sequence
 
 from cluster.view.narrator import clock_text
 from cluster.view.signs import FAULTS, event_sign
+from dashboard.presenter.keys import Key
 from dashboard.presenter.text import Row, Span, clip, fit, spread
 from dashboard.presenter.view import SLIDE_LINES, Picture, View
-from dashboard.screen.keys import Key
 
 FOOTER_ORDER = (
     "slide_next", "slide_back", "help", "palette", "chord", "undo", "tour_next", "tour_pause", "open", "wal", "link", "groups",

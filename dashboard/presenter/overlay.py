@@ -7,9 +7,9 @@ from dataclasses import dataclass
 from textwrap import wrap
 from typing import Final
 
+from dashboard.presenter.keys import Key
 from dashboard.presenter.text import Row, Span, box, clip, first_shown, fit, highlighted
 from dashboard.presenter.view import Size
-from dashboard.screen.keys import Key
 
 SIGNS: Final = (
     ("▲ ○", "leader, follower (OUSTED: of an older term)"),

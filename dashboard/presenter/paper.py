@@ -7,10 +7,10 @@ from collections.abc import Sequence
 from itertools import pairwise
 from typing import Final
 
-from cluster.bench.contestants import size_text
 from cluster.bench.page import Chart, decade_text, figure
 from cluster.bench.paper.run import CASES, Point
 from cluster.bench.paper.tables import SYSTEMS, claimed
+from cluster.bench.replication.contestants import size_text
 from dashboard.presenter.text import Row, Span, box, clip, fit, spread
 from dashboard.presenter.view import Size
 

@@ -25,6 +25,7 @@ from dashboard.presenter.events import event_rows
 from dashboard.presenter.footer import caption_rows, footer_row, timeline_row
 from dashboard.presenter.groups import group_page
 from dashboard.presenter.header import header_rows
+from dashboard.presenter.keys import Key
 from dashboard.presenter.links import link_page, link_rows
 from dashboard.presenter.logmap import log_rows
 from dashboard.presenter.microscope import WalSight, microscope_page
@@ -43,7 +44,6 @@ from dashboard.presenter.overlay import (
 from dashboard.presenter.sql import Answer, sql_page
 from dashboard.presenter.text import Row, ascii_row, cut, fit, plain, width_of
 from dashboard.presenter.view import SLIDE_LINES, TABS, Picture, Size, View
-from dashboard.screen.keys import Key
 
 WIDE: Final = 100
 """From this width on, panes are side by side and in boxes."""

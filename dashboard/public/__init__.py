@@ -13,13 +13,13 @@ from typing import TYPE_CHECKING, Final
 from raftdeck_entry.names import REMEDY, hidden
 
 if TYPE_CHECKING:
-    from cluster.actions import ActionResult
     from cluster.analytics.warehouse import Warehouse as Warehouse
     from cluster.chaos.deck import Deck, VerdictError
     from cluster.check.recorder import HistoryRecorder
     from cluster.check.verdict import Verdict
     from cluster.client.api import AsyncClient, Client
     from cluster.client.connections import Endpoints
+    from cluster.client.store import Store
     from cluster.client.types import (
         FOLLOWER,
         LEASE,
@@ -52,10 +52,13 @@ if TYPE_CHECKING:
         TrimmedError,
     )
     from cluster.dlog.group_consumer import GroupConsumer
+    from cluster.dlog.percolator.client import Percolator
     from cluster.dlog.producer import Producer
     from cluster.dlog.transactional import TransactionalProducer
-    from cluster.etcd.store import Store
-    from cluster.exits import (
+    from cluster.faults.actions import ActionResult
+    from cluster.local import LocalCluster
+    from cluster.spec import ClusterSpec
+    from cluster.system.exits import (
         CommandError,
         InconclusiveError,
         MissingExtraError,
@@ -66,9 +69,6 @@ if TYPE_CHECKING:
         UsageError,
         WaitTimeoutError,
     )
-    from cluster.local import LocalCluster
-    from cluster.percolator.client import Percolator
-    from cluster.spec import ClusterSpec
     from cluster.view.frames import ClusterFrame
     from node.dlog.quorums import Replication
     from node.dlog.records import Record
@@ -172,7 +172,7 @@ __all__ = [
 ]
 
 _NAMES_BY_MODULE: Final = {
-    "cluster.actions": "ActionResult",
+    "cluster.faults.actions": "ActionResult",
     "cluster.analytics.warehouse": "Warehouse",
     "cluster.chaos.deck": "Deck VerdictError",
     "cluster.check.recorder": "HistoryRecorder",
@@ -188,10 +188,10 @@ _NAMES_BY_MODULE: Final = {
     "cluster.dlog.group_consumer": "GroupConsumer",
     "cluster.dlog.producer": "Producer",
     "cluster.dlog.transactional": "TransactionalProducer",
-    "cluster.etcd.store": "Store",
-    "cluster.exits": "CommandError InconclusiveError MissingExtraError NoClusterError OperationFailedError UnavailableError UnfitEnvironmentError UsageError WaitTimeoutError",
+    "cluster.client.store": "Store",
+    "cluster.system.exits": "CommandError InconclusiveError MissingExtraError NoClusterError OperationFailedError UnavailableError UnfitEnvironmentError UsageError WaitTimeoutError",
     "cluster.local": "LocalCluster",
-    "cluster.percolator.client": "Percolator",
+    "cluster.dlog.percolator.client": "Percolator",
     "cluster.spec": "ClusterSpec",
     "cluster.view.frames": "ClusterFrame",
     "node.dlog.quorums": "Replication",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from cluster.actions import Action
+from cluster.faults.actions import Action
 from cluster.view.frames import ClusterFrame, NodeFrame
 from cluster.view.signs import standings
 from dashboard.presenter.overlay import Choice, ChordView

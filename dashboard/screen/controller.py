@@ -10,9 +10,10 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
-from cluster.actions import ACTIONS, Action
+from cluster.faults.actions import ACTIONS, Action
 from cluster.view.frames import ClusterFrame
 from cluster.view.narrator import clock_ms
+from dashboard.presenter.keys import KEYS, Key, key_for, keys_on
 from dashboard.presenter.microscope import WalSight
 from dashboard.presenter.node_detail import NodeFiles
 from dashboard.presenter.overlay import PaletteView, Question
@@ -21,7 +22,6 @@ from dashboard.presenter.sql import Answer
 from dashboard.presenter.view import TABS, Page, Picture, UndoStep, View
 from dashboard.screen.chord import action_for, choices_for, chord_view
 from dashboard.screen.event_list import EventList
-from dashboard.screen.keys import KEYS, Key, key_for, keys_on
 from dashboard.screen.palette import entries_for
 from dashboard.screen.prompt import Prompt
 from dashboard.screen.time_travel import TimeTravel

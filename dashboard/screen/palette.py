@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import get_args
 
-from cluster.actions import Group
+from cluster.faults.actions import Group
 from cluster.view.narrator import clock_ms
+from dashboard.presenter.keys import Key
 from dashboard.presenter.overlay import Choice
-from dashboard.screen.keys import Key
 
 
 def entries_for(

@@ -9,8 +9,8 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from textual import events
 from textual.app import App, ComposeResult
 
-from cluster.bench.contestants import Say
 from cluster.bench.paper.run import CASES, Point, Settings, smr_vs_wal
+from cluster.bench.replication.contestants import Say
 from cluster.bench.report import BenchReport
 from dashboard.presenter.paper import paper_rows
 from dashboard.presenter.text import Row

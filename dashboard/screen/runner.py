@@ -12,8 +12,8 @@ from pathlib import Path
 from queue import SimpleQueue
 from typing import Final, TypeVar
 
-from cluster.actions import Action, ActionResult
 from cluster.chaos.scenario import parse_command
+from cluster.faults.actions import Action, ActionResult
 from cluster.local import LocalCluster
 from cluster.view.frames import Event
 

@@ -13,7 +13,7 @@ import time
 from dataclasses import dataclass, field
 from typing import Final
 
-from cluster.closing import Closing
+from cluster.system.closing import Closing
 from dashboard.course.lab import Lab
 from dashboard.course.lesson import Lesson, Step
 from dashboard.course.player import Answer, Tone, play

@@ -1,7 +1,7 @@
 """Plays the demo's tour on the dashboard: it writes, causes faults and heals them in a thread.
 
 A person can go to the next step (`n`), pause (`p`), or cause faults by hand, which pauses the tour too. The
-steps, the writer and the checks are those of the headless demo (`cluster.demo`).
+steps, the writer and the checks are those of the headless demo (`cluster.chaos.demo`).
 """
 
 from __future__ import annotations
@@ -13,17 +13,17 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from cluster.demo.tour import steps_for
-from cluster.demo.writer import Plan, Writer
-from cluster.exits import CommandError
+from cluster.chaos.demo.tour import steps_for
+from cluster.chaos.demo.writer import Plan, Writer
+from cluster.system.exits import CommandError
 from dashboard.presenter.view import Verdict
 
 if TYPE_CHECKING:
-    from cluster.demo.report import Report
-    from cluster.demo.run import Run
+    from cluster.chaos.demo.report import Report
+    from cluster.chaos.demo.run import Run
 
 JOIN_TIMEOUT_S: Final = 60.0
-"""As long as the last answers of a demo may take (`cluster.demo.run`)."""
+"""As long as the last answers of a demo may take (`cluster.chaos.demo.run`)."""
 LOOK_S: Final = 0.05
 SHOWN_S: Final = 2.5
 """How long the result of a step is shown before the next one is announced."""
@@ -113,7 +113,7 @@ class TourPlayer:
     # ---- the thread ------------------------------------------------------------------------
 
     def _work(self) -> None:
-        from cluster.demo.run import Run
+        from cluster.chaos.demo.run import Run
         from cluster.local import LocalCluster
 
         cluster = LocalCluster(self._run_dir)

@@ -7,8 +7,8 @@ from concurrent.futures import Future
 from dataclasses import dataclass, replace
 from typing import Final, Protocol
 
-from cluster.actions import Action, ActionResult
-from cluster.exits import CommandError
+from cluster.faults.actions import Action, ActionResult
+from cluster.system.exits import CommandError
 from cluster.view.frames import Event
 from dashboard.presenter.view import UndoStep
 

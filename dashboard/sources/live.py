@@ -14,10 +14,10 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Final, TypeVar
 
-from cluster.control import FrameStream
-from cluster.exits import CommandError
-from cluster.paths import FileLock
 from cluster.recording.reader import Recording
+from cluster.supervisor.control import FrameStream
+from cluster.system.exits import CommandError
+from cluster.system.paths import FileLock
 from cluster.view.frames import ClusterFrame, Event
 from dashboard.presenter.history import Sample
 from dashboard.sources.past import open_life, samples_of

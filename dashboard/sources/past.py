@@ -7,9 +7,9 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from cluster.exits import CommandError, Exit
-from cluster.paths import FileLock
 from cluster.recording.reader import Recording
+from cluster.system.exits import CommandError, Exit
+from cluster.system.paths import FileLock
 from cluster.view.frames import ClusterFrame
 from dashboard.presenter.history import Sample, sample_of
 

@@ -8,9 +8,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from cluster.client.types import ClientError
-from cluster.exits import CommandError
 from cluster.local import LocalCluster
 from cluster.spec import require_extra
+from cluster.system.exits import CommandError
 from dashboard.presenter.sql import Answer
 
 if TYPE_CHECKING:

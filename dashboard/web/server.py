@@ -24,8 +24,8 @@ from aiohttp.typedefs import Handler
 from textual_serve.app_service import AppService
 from textual_serve.server import Server
 
-from cluster.gateway.endpoints import LOOPBACK
 from cluster.supervisor.processes import module_environment
+from cluster.system.endpoints import LOOPBACK
 
 HEADERS: Final = {
     "Content-Security-Policy": "default-src 'self'; style-src 'self' 'unsafe-inline';"

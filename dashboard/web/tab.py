@@ -24,7 +24,7 @@ ALWAYS_REFUSED: Final = {
     "sql": "no SQL in a browser: a query can read any file of the host",
     "screenshot": "no screenshot from a browser: it would write a file on the host",
 }
-"""Commands of `dashboard.screen.keys` that no tab runs, with the reason."""
+"""Commands of `dashboard.presenter.keys` that no tab runs, with the reason."""
 READ_ONLY_REFUSED: Final = ALWAYS_REFUSED | {
     "wal": "read-only: the WAL microscope reads files of the host; it needs serve --allow-faults"
 }

@@ -196,7 +196,7 @@ class Alarm(Value, frozen=True, tag=10):
 Step = Select | Put | Delete | Txn
 Write = Step | Compact | Grant | Revoke | KeepAlive | TimeToLive | Alarm
 
-# --- queries: each takes a node a few ms at most, and `cluster.etcd.paging` puts them together ---
+# --- queries: each takes a node a few ms at most, and `cluster.client.paging` puts them together ---
 
 
 class ReadPage(Value, frozen=True, tag=1):

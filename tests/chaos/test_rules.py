@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.actions import ACTIONS
 from cluster.chaos.scenario import parse_command
-from cluster.exits import CommandError
-from cluster.fault import MS, Fault, nodes_in
+from cluster.faults.actions import ACTIONS
+from cluster.faults.fault import MS, Fault, nodes_in
+from cluster.system.exits import CommandError
 from node.fault_rules import COUNTED_MAX, FaultRules, Rule, read_rules, write_rules
 from node.lanes.faulty import HELD_BYTES_MAX, FaultyLinks
 from node.raft.messages import NodeBeat

@@ -8,10 +8,10 @@ from xml.etree import ElementTree
 
 import pytest
 
-from cluster.actions import ACTIONS
 from cluster.chaos.scenario import as_toml, load, names, parse_command, warnings
-from cluster.exits import CommandError
+from cluster.faults.actions import ACTIONS
 from cluster.sim.scenario import simulate_scenario
+from cluster.system.exits import CommandError
 from dashboard.cli.main import main
 from tests.planted.chaos_bugs import BUGS
 

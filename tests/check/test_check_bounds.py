@@ -13,7 +13,7 @@ import pytest
 
 from cluster.check.budget import Budget
 from cluster.check.judge import JUDGES
-from cluster.exits import Exit
+from cluster.system.exits import Exit
 from dashboard.cli.main import main
 
 GOOD = "0 :invoke :write 1\n0 :ok :write 1\n0 :invoke :read\n0 :ok :read 1\n"

@@ -12,7 +12,7 @@ import pytest
 
 from cluster.check.judge import JUDGES
 from cluster.check.sample import SampleSpec, sample_history
-from cluster.exits import Exit
+from cluster.system.exits import Exit
 from dashboard.cli.check import EXPORTS, FORMATS, MODELS, check
 from dashboard.cli.main import main
 

@@ -10,7 +10,7 @@ from cluster.check.fsck import check_directory, node_directories
 from cluster.check.history import Status
 from cluster.check.replicas import Replica, check_replicas
 from cluster.check.verdict import Verdict, worst
-from cluster.exits import Exit
+from cluster.system.exits import Exit
 from dashboard.cli.main import main
 from node.storage.guard import LogGuard
 from tests.wal.support import SMALL, batch, fill_segments, open_log

@@ -14,10 +14,10 @@ from cluster.check.recorder import HistoryRecorder
 from cluster.check.replicas import Replica, check_replicas
 from cluster.check.verdict import Verdict
 from cluster.client.types import DefiniteError, GetResult, IndefiniteError, KeyValue
-from cluster.sim.history import history_of, replicas_of
-from cluster.sim.oracle import Op
-from cluster.sim.plan import draw_plan
-from cluster.sim.world import World
+from cluster.sim.campaigns.history import history_of, replicas_of
+from cluster.sim.checks.oracle import Op
+from cluster.sim.world.plan import draw_plan
+from cluster.sim.world.world import World
 from node.kv.commands import OutcomeCode
 from node.kv.outcomes import Outcome
 

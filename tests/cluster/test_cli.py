@@ -15,8 +15,8 @@ import click
 import pytest
 
 import dashboard.cli.status
-from cluster.exits import CommandError, Exit, exit_of_node
 from cluster.supervisor.processes import module_environment
+from cluster.system.exits import CommandError, Exit, exit_of_node
 from dashboard.cli.kv import legible
 from dashboard.cli.main import VERBS, main, raftdeck
 from dashboard.cli.settings import SETTINGS

@@ -11,11 +11,11 @@ import sys
 import pytest
 
 from cluster.client.types import Range
-from cluster.exits import Exit
 from cluster.local import LocalCluster
-from cluster.paths import list_runs
 from cluster.spec import ClusterSpec
 from cluster.supervisor.processes import NodeProgram, module_environment
+from cluster.system.exits import Exit
+from cluster.system.paths import list_runs
 from cluster.view.frames import ProcessState
 from node.config import policy_from
 

@@ -5,7 +5,7 @@ import shutil
 
 import pytest
 
-from cluster.paths import list_runs
+from cluster.system.paths import list_runs
 from node.identity import IDENTITY_FILE
 
 pytestmark = pytest.mark.process

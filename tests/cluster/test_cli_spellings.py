@@ -11,7 +11,7 @@ import click
 import pytest
 from textual.drivers import linux_driver
 
-from cluster.options import OPTIONS
+from cluster.faults.options import OPTIONS
 from dashboard.cli import guesses, log_files, spellings, status
 from dashboard.cli.dash import look_of
 from dashboard.cli.main import main, raftdeck
@@ -210,7 +210,7 @@ def test_the_wal_verbs_take_the_name_of_a_node_unless_a_directory_has_it(
     monkeypatch.chdir(tmp_path)
     (tmp_path / "t" / "n2").mkdir(parents=True)
     monkeypatch.setattr(
-        "cluster.stored.find_stored", lambda name: SimpleNamespace(data_dir=tmp_path / name)
+        "cluster.operate.stored.find_stored", lambda name: SimpleNamespace(data_dir=tmp_path / name)
     )
     monkeypatch.setattr(log_files, "only_cluster", lambda: "t")
     assert parsed("wal dump N2")["directory"] == str(tmp_path / "t" / "n2")

@@ -13,14 +13,11 @@ from typing import Any, cast
 
 import pytest
 
-from cluster.actions import ActionResult
-from cluster.client.api import Client
-from cluster.client.types import KeyValue, RangeResult
-from cluster.demo.collect import NodeTotals
-from cluster.demo.report import Report
-from cluster.demo.tour import Fault, Step, Tour, steps_for
-from cluster.demo.verify import Findings, View, verify
-from cluster.demo.writer import (
+from cluster.chaos.demo.collect import NodeTotals
+from cluster.chaos.demo.report import Report
+from cluster.chaos.demo.tour import Fault, Step, Tour, steps_for
+from cluster.chaos.demo.verify import Findings, View, verify
+from cluster.chaos.demo.writer import (
     BYTES_TARGET,
     FULL_S,
     ITEMS_TARGET,
@@ -29,6 +26,9 @@ from cluster.demo.writer import (
     Writer,
     plan_rounds,
 )
+from cluster.client.api import Client
+from cluster.client.types import KeyValue, RangeResult
+from cluster.faults.actions import ActionResult
 from cluster.load.workload import Workload, synthetic
 from cluster.view.frames import ClusterFrame, NodeFrame, ProcessState, ProcessTruth
 from tests.cluster.fake_client import FakeClient

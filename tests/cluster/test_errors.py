@@ -16,8 +16,8 @@ import pytest
 import raftdeck
 from packaging.requirements import Requirement
 
-from cluster.exits import CommandError, Exit
 from cluster.spec import require_extra
+from cluster.system.exits import CommandError, Exit
 from wal.extras import install_hint
 
 ROOT = Path(__file__).resolve().parents[2]

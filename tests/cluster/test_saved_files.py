@@ -4,9 +4,9 @@ import json
 
 import pytest
 
-from cluster.bench import claims
+from cluster.bench.claims import claims
 from cluster.dlog.reader import Entry
-from cluster.exits import CommandError
+from cluster.system.exits import CommandError
 from dashboard.cli import dlog_records
 from dashboard.course import lesson
 

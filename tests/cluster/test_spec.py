@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from cluster.exits import CommandError, Exit
 from cluster.spec import SPEC_FILE, ClusterSpec, load_spec, prepare_data_dir
+from cluster.system.exits import CommandError, Exit
 from wal.policy import SyncPolicy
 
 

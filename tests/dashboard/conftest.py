@@ -6,8 +6,8 @@ from concurrent.futures import Future
 
 import pytest
 
-from cluster.actions import ACTIONS, ActionResult
-from cluster.exits import CommandError, Exit
+from cluster.faults.actions import ACTIONS, ActionResult
+from cluster.system.exits import CommandError, Exit
 from cluster.view.frames import Event
 from dashboard.screen.controller import Controller
 from tests.dashboard.fake_source import FakeSource

@@ -8,10 +8,10 @@ from dataclasses import replace
 
 import pytest
 
+from dashboard.presenter.keys import KEYS
 from dashboard.presenter.screen import compose, screen_text
 from dashboard.presenter.view import Size
 from dashboard.screen.app import DeckApp, Look
-from dashboard.screen.keys import KEYS
 from tests.dashboard.scenes import START_MS
 
 STILL = Look(ticking=False)

@@ -6,14 +6,14 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.actions import ACTIONS, Action
+from cluster.faults.actions import ACTIONS, Action
 from cluster.view.frames import Event, ProcessState
+from dashboard.presenter.keys import KEYS, keys_on
 from dashboard.presenter.microscope import microscope_page
 from dashboard.presenter.screen import compose
 from dashboard.presenter.text import plain
 from dashboard.presenter.view import PAGES, Size, Verdict
 from dashboard.screen.controller import Controller
-from dashboard.screen.keys import KEYS, keys_on
 from tests.dashboard.scenes import START_MS
 
 MIDDLE = Size(120, 36)

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from cluster.exits import CommandError, Exit
+from cluster.system.exits import CommandError, Exit
 from dashboard.cli.main import main
 from dashboard.course import experiments, log_experiments
 from dashboard.course.lab import Lab

@@ -10,10 +10,10 @@ from xml.etree import ElementTree
 import pytest
 from click.testing import CliRunner
 
-from cluster.exits import CommandError
 from cluster.recording.reader import Recording
 from cluster.recording.schema import RECORDING_DIRECTORY, RunHeader
 from cluster.recording.writer import Recorder
+from cluster.system.exits import CommandError
 from dashboard.cli.export import export
 from dashboard.cli.support import State
 from dashboard.presenter.view import Size

@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 
+from dashboard.presenter.keys import keys_on
 from dashboard.presenter.screen import Beside, compose, screen_text
 from dashboard.presenter.text import width_of
 from dashboard.presenter.view import Size
-from dashboard.screen.keys import keys_on
 from tests.dashboard.scenes import SCENES, frames_of, picture_of, view_of
 
 GOLDENS = Path(__file__).parent / "goldens"

@@ -9,10 +9,10 @@ import pytest
 from textual import events
 from textual.drivers.headless_driver import HeadlessDriver
 
+from dashboard.presenter.keys import KEYS
 from dashboard.presenter.screen import compose
 from dashboard.presenter.view import Size
 from dashboard.screen.app import DeckApp, Look
-from dashboard.screen.keys import KEYS
 from tests.dashboard.emulator import Emulator, cells_of, first_difference
 from tests.dashboard.scenes import SCENES
 

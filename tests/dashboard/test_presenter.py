@@ -8,14 +8,15 @@ from typing import Any
 
 import pytest
 
-from cluster.actions import ACTIONS
-from cluster.demo.tour import steps_for
+from cluster.chaos.demo.tour import steps_for
+from cluster.faults.actions import ACTIONS
 from cluster.view.frames import FaultTruth
 from cluster.view.signs import ASCII, UNKNOWN
 from dashboard.presenter.charts import _bands, entries_chart, latency_chart
 from dashboard.presenter.events import cause_of, event_rows, filtered
 from dashboard.presenter.header import header_rows
 from dashboard.presenter.history import SAMPLES_MAX, History, Lag, Sample
+from dashboard.presenter.keys import keys_on
 from dashboard.presenter.links import link_cell
 from dashboard.presenter.microscope import FrameSight, WalSight
 from dashboard.presenter.node_detail import NodeFiles, ThreadTime
@@ -35,7 +36,6 @@ from dashboard.presenter.text import (
 )
 from dashboard.presenter.view import PAGES, Size, UndoStep, View
 from dashboard.screen.chord import choices_for, chord_view
-from dashboard.screen.keys import keys_on
 from dashboard.screen.palette import entries_for
 from dashboard.screen.themes import names_of, style_of
 from node.status.metrics import LinkSnapshot, MapSnapshot, WalSnapshot

@@ -12,9 +12,9 @@ import msgpack
 import pytest
 import zmq
 
-from cluster.paths import FileLock, Holder, frames_path
 from cluster.recording.schema import RECORDING_DIRECTORY, RECORDING_FILE, RunHeader
 from cluster.recording.writer import Recorder
+from cluster.system.paths import FileLock, Holder, frames_path
 from cluster.view.signs import FAULTS
 from dashboard.sources.live import NOT_RECORDED, LiveSource
 from dashboard.sources.replay import ReplaySource

@@ -18,8 +18,8 @@ from cluster.chaos.evidence import new_directory
 from cluster.chaos.judges import Result
 from cluster.chaos.run import run_scenario
 from cluster.chaos.scenario import Scenario, load
-from cluster.exits import CommandError
 from cluster.supervisor.processes import NodeProgram
+from cluster.system.exits import CommandError
 from tests.planted.chaos_bugs import BUGS
 
 ROOT = Path(__file__).resolve().parents[2]

@@ -23,11 +23,11 @@ from typing import Any
 ROOT = Path(__file__).resolve().parents[2]
 sys.path.insert(0, str(ROOT))
 
-from cluster.sim.campaign import SeedFailure, outcome_of, plan_of  # noqa: E402  # after the path
-from cluster.sim.crash_points import outcome_at  # noqa: E402
-from cluster.sim.plan import Profile  # noqa: E402
-from cluster.sim.shrink import operations_of, shrink  # noqa: E402
-from cluster.sim.world import World  # noqa: E402
+from cluster.sim.campaigns.campaign import SeedFailure, outcome_of, plan_of  # noqa: E402  # after the path
+from cluster.sim.campaigns.crash_points import outcome_at  # noqa: E402
+from cluster.sim.campaigns.shrink import operations_of, shrink  # noqa: E402
+from cluster.sim.world.plan import Profile  # noqa: E402
+from cluster.sim.world.world import World  # noqa: E402
 
 DOCUMENT = ROOT / "docs" / "reference" / "planted-bugs.md"
 BEGIN, END = "<!-- planted bugs: begin -->", "<!-- planted bugs: end -->"

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import psutil
 
-from cluster.closing import Closing
+from cluster.system.closing import Closing
 from tests.cluster.conftest import wait_until
 
 HEAD = "127.0.0.2"

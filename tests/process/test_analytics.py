@@ -26,9 +26,9 @@ from cluster.analytics.catalog import DIRECTORY, Catalog, View, id_of
 from cluster.analytics.main import Work
 from cluster.analytics.tables import archive
 from cluster.analytics.views import create_view, state_of
+from cluster.client.store import with_prefix
 from cluster.client.types import ClientError
 from cluster.dlog.errors import QueryError
-from cluster.etcd.store import with_prefix
 from dashboard.cli.main import main
 from dashboard.presenter.sql import sql_page
 from dashboard.presenter.text import plain

@@ -17,13 +17,13 @@ from random import Random
 
 import pytest
 
-from cluster.backup.archive import Backup
-from cluster.backup.save import save
 from cluster.client.api import Client
-from cluster.exits import CommandError, Exit
 from cluster.local import LocalCluster
+from cluster.operate.backup.archive import Backup
+from cluster.operate.backup.save import save
 from cluster.spec import SPEC_FILE, ClusterSpec, load_spec
 from cluster.supervisor.processes import module_environment
+from cluster.system.exits import CommandError, Exit
 from node.kv.machine import KeyValueMachine
 from tests.process.hand import START_S
 

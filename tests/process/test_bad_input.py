@@ -15,10 +15,10 @@ from pathlib import Path
 
 import pytest
 
-from cluster.exits import Exit
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from cluster.supervisor.processes import NodeProgram
+from cluster.system.exits import Exit
 from cluster.view.frames import ClusterFrame
 from node.limits import KEY_BYTES_MAX, VALUE_BYTES_MAX
 from tests.process.hand import PLANTED, SMALL

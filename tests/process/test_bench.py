@@ -13,11 +13,11 @@ from pathlib import Path
 
 import pytest
 
-from cluster.bench.contestants import BareSide, Case, OurSide
-from cluster.bench.failover_peers import find_etcd
+from cluster.bench.failover.peers import find_etcd
 from cluster.bench.paper import run as paper
-from cluster.bench.replication import Settings, replication
-from cluster.exits import Exit
+from cluster.bench.replication.contestants import BareSide, Case, OurSide
+from cluster.bench.replication.run import Settings, replication
+from cluster.system.exits import Exit
 
 RAFTDECK = [
     sys.executable,

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.bench.failover import CASES, Settings, failover
+from cluster.bench.failover.run import CASES, Settings, failover
 
 
 @pytest.mark.alone

@@ -11,8 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from cluster import ClusterSpec, LocalCluster, bundle
-from cluster.redaction import Redactor
+from cluster import ClusterSpec, LocalCluster
+from cluster.operate import bundle
+from cluster.operate.redaction import Redactor
 from cluster.view.frames import ClusterFrame
 from dashboard.cli.main import main
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from click.shell_completion import ShellComplete
 
-from cluster.paths import default_data_dir, run_dir_of
+from cluster.system.paths import default_data_dir, run_dir_of
 from dashboard.cli.main import raftdeck
 from tests.process.terminal import Terminal
 

@@ -17,8 +17,8 @@ from pathlib import Path
 import pytest
 from rich.cells import cached_cell_len
 
-from cluster.bench.driver import PacedPlan
-from cluster.bench.screens import Screen, pump, shut
+from cluster.bench.dashboard.screens import Screen, pump, shut
+from cluster.bench.replication.driver import PacedPlan
 from cluster.bench.stage import Reading, Stage, rss_bytes
 from dashboard.presenter.history import SAMPLES_MAX
 from dashboard.screen.app import DeckApp, Look

@@ -12,8 +12,8 @@ from pathlib import Path
 
 from cluster.client.types import Range
 from cluster.local import LocalCluster
-from cluster.paths import control_path
 from cluster.supervisor.processes import module_environment
+from cluster.system.paths import control_path
 from node.config import lane_path
 
 LIMIT = 1_024

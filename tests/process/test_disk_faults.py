@@ -16,13 +16,13 @@ from typing import Any
 
 import pytest
 
+from cluster.chaos.demo.verify import Findings, verify
+from cluster.chaos.demo.writer import Plan, Writer
 from cluster.client.api import Client
-from cluster.demo.verify import Findings, verify
-from cluster.demo.writer import Plan, Writer
-from cluster.exits import CommandError, Exit
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from cluster.supervisor.processes import NodeProgram
+from cluster.system.exits import CommandError, Exit
 from cluster.view.frames import ClusterFrame, Obstacle, ProcessState
 from tests.process.hand import PLANTED
 from tests.process.test_kill_all import endless_lines

@@ -31,7 +31,7 @@ from cluster.client.types import DefiniteError, IndefiniteError
 from cluster.dlog import schemas
 from cluster.dlog.coordinators import Ids, SharedMark
 from cluster.dlog.errors import LogError, TrimmedError
-from cluster.exits import CommandError
+from cluster.system.exits import CommandError
 from cluster.view import dlog
 from dashboard.cli.main import main
 from dashboard.presenter.dlog import dlog_page

@@ -11,10 +11,10 @@ import psutil
 import pytest
 
 from cluster import ClusterSpec, LocalCluster
-from cluster.backup.save import newest_file, save
 from cluster.chaos.scenario import names
 from cluster.client.types import Range
-from cluster.exits import CommandError
+from cluster.operate.backup.save import newest_file, save
+from cluster.system.exits import CommandError
 from dashboard.cli.main import main
 from node.config import DISK_ENGINES
 from node.engines.ledger import LedgerEngine

@@ -22,10 +22,10 @@ from aetcd.rpc import rpc_pb2 as pb
 from aetcd.rpc import rpc_pb2_grpc as stubs
 
 from cluster import ClusterSpec, LocalCluster, Store
-from cluster.bench.failover_peers import find_etcd
+from cluster.bench.failover.peers import find_etcd
 from cluster.bench.peers.speed import require_etcd
 from cluster.check.recorder import HistoryRecorder
-from cluster.exits import CommandError
+from cluster.system.exits import CommandError
 from dashboard.cli.main import main
 from node.kv.model import Compact, Grant, Put, RefusedError, Revoke, Select, Txn
 
@@ -198,7 +198,7 @@ def test_the_port_of_a_node_that_is_cut_off_gives_only_serializable_reads(cluste
 def test_a_killed_gateway_returns_on_the_same_ports_and_shares_them_with_nobody(cluster, home):
     before = cluster.etcd_endpoints()
     children = psutil.Process(cluster.supervisor_pid).children()
-    (gateway,) = (child for child in children if "cluster.etcd.gateway" in child.cmdline())
+    (gateway,) = (child for child in children if "cluster.gateways.etcd.gateway" in child.cmdline())
     gateway.kill()
     cluster.wait_for(
         lambda _: not gateway.is_running() and all(map(is_open, before.values())), WAIT_S

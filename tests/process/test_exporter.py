@@ -100,7 +100,9 @@ def test_a_node_counts_each_new_leader_and_the_time_of_its_syncs(cluster):
 def test_a_killed_exporter_returns_on_its_port_and_idle_clients_hold_up_nobody(cluster):
     url = cluster.metrics_url()
     children = psutil.Process(cluster.supervisor_pid).children()
-    (exporter,) = (child for child in children if "cluster.metrics.exporter" in child.cmdline())
+    (exporter,) = (
+        child for child in children if "cluster.gateways.metrics.exporter" in child.cmdline()
+    )
     exporter.kill()
     assert wait_until(lambda: not exporter.is_running())
     assert wait_until(lambda: get(url))

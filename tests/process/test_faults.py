@@ -9,9 +9,9 @@ import psutil
 import pytest
 
 from cluster import ClusterSpec, LocalCluster
-from cluster.actions import ACTIONS
 from cluster.chaos.scenario import parse_command
-from cluster.exits import CommandError
+from cluster.faults.actions import ACTIONS
+from cluster.system.exits import CommandError
 from dashboard.presenter.links import link_cell
 
 WAIT_S = 60

@@ -20,9 +20,9 @@ import pytest
 
 from cluster.client.api import Client
 from cluster.client.core import group_of
-from cluster.exits import CommandError
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
+from cluster.system.exits import CommandError
 from cluster.view.frames import ClusterFrame
 from node.raft.types import HardState
 from node.storage.store import stored_groups

@@ -19,14 +19,14 @@ import psutil
 import pytest
 import zmq
 
+from cluster.chaos.demo.verify import verify
+from cluster.chaos.demo.writer import Acknowledged
 from cluster.client.api import Client
 from cluster.client.connections import Endpoints
-from cluster.control import Control
-from cluster.demo.verify import verify
-from cluster.demo.writer import Acknowledged
 from cluster.local import LocalCluster
-from cluster.paths import control_path
 from cluster.spec import ClusterSpec
+from cluster.supervisor.control import Control
+from cluster.system.paths import control_path
 from node.config import LANES, Lane, lane_path
 from node.lanes.codec import Sender, decode_peer_frame
 from node.raft.types import NodeId

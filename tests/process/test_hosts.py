@@ -17,9 +17,9 @@ import pytest
 import zmq
 
 from cluster.client.types import FOLLOWER
-from cluster.exits import CommandError, Exit
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
+from cluster.system.exits import CommandError, Exit
 from cluster.view.frames import ProcessState
 from node.exits import NodeExit
 from node.lanes.admin import encode_request

@@ -23,8 +23,8 @@ from kafka.record.default_records import DefaultRecordBatchBuilder
 from cluster import GroupConsumer, Record, TransactionalProducer
 from cluster.dlog.errors import LogError
 from cluster.dlog.transactions import Holder, producer_of
-from cluster.kafka.groups import Groups
-from cluster.kafka.wire import CodeError, built, decode_batch, fields_of, holder_of
+from cluster.gateways.kafka.groups import Groups
+from cluster.gateways.kafka.wire import CodeError, built, decode_batch, fields_of, holder_of
 from dashboard.cli.main import main
 from tests.process.test_dlog import WAIT_S, launched, numbered, read, write
 

@@ -49,7 +49,8 @@ def shaken(home, request):
                         (gateway,) = (
                             x
                             for x in children
-                            if x.status() != "zombie" and "cluster.kafka.gateway" in x.cmdline()
+                            if x.status() != "zombie"
+                            and "cluster.gateways.kafka.gateway" in x.cmdline()
                         )
                         gateway.kill()
             finally:

@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
+from cluster.chaos.demo.verify import verify
+from cluster.chaos.demo.writer import Plan, Writer
 from cluster.client.api import Client
-from cluster.demo.verify import verify
-from cluster.demo.writer import Plan, Writer
 from cluster.load.workload import Workload, read_input
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from cluster.exits import CommandError, Exit
-from cluster.paths import list_runs
+from cluster.system.exits import CommandError, Exit
+from cluster.system.paths import list_runs
 from dashboard.cli.main import main
 from dashboard.course.lab import Lab, Shape
 from dashboard.course.lesson import Lesson, Step, course, load

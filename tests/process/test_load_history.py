@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from cluster.exits import Exit
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from cluster.supervisor.processes import NodeProgram
+from cluster.system.exits import Exit
 from dashboard.cli.main import main
 
 pytestmark = pytest.mark.process

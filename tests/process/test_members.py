@@ -14,9 +14,9 @@ from pathlib import Path
 import pytest
 
 from cluster.client.types import DefiniteError
-from cluster.exits import CommandError
 from cluster.local import LocalCluster
 from cluster.spec import SPEC_FILE, ClusterSpec
+from cluster.system.exits import CommandError
 from cluster.view.frames import Obstacle, ProcessState
 from node.raft.types import NodeId
 

@@ -19,8 +19,8 @@ from pathlib import Path
 
 import pytest
 
-from cluster.pidfd import pidfd_open
 from cluster.supervisor.processes import module_environment
+from cluster.system.pidfd import pidfd_open
 from node.config import LANES
 from node.exits import NodeExit
 from tests.process.hand import (

@@ -16,9 +16,9 @@ from pathlib import Path
 import pytest
 
 from cluster.bench.report import BenchReport, judge, limit
-from cluster.exits import Exit
 from cluster.local import end_cluster_of
-from cluster.paths import list_runs
+from cluster.system.exits import Exit
+from cluster.system.paths import list_runs
 from tests.process.terminal import ALTERNATE_ON, ESCAPES, Terminal
 from tests.repo.pages import PAGES, ROOT, Block, Command, name_of, steps_of
 

@@ -13,9 +13,9 @@ import pytest
 from cluster.local import LocalCluster
 from cluster.recording.reader import Recording
 from cluster.recording.schema import PAGE_BYTES, RECORDING_FILE
-from cluster.sim.plan import draw_plan
-from cluster.sim.plan_file import encode_plan
-from cluster.sim.schedule import Fault, FaultKind
+from cluster.sim.world.plan import draw_plan
+from cluster.sim.world.plan_file import encode_plan
+from cluster.sim.world.schedule import Fault, FaultKind
 from cluster.spec import ClusterSpec
 from dashboard.presenter.screen import compose, screen_text
 from dashboard.presenter.view import PAGES, Page, Size

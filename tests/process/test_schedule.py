@@ -9,9 +9,9 @@ import pytest
 
 from cluster.chaos.run import run_scenario
 from cluster.chaos.scenario import check
-from cluster.sim.plan import draw_plan
 from cluster.sim.real import scenario_of
-from cluster.sim.schedule import Fault, FaultKind
+from cluster.sim.world.plan import draw_plan
+from cluster.sim.world.schedule import Fault, FaultKind
 
 MS = 1_000_000
 

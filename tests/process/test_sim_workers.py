@@ -9,7 +9,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from cluster.exits import Exit
+from cluster.system.exits import Exit
 from tests.process.test_demo import RAFTDECK
 from tests.process.test_on_call import until
 

@@ -20,12 +20,12 @@ from cluster import (
     Store,
     TransactionalProducer,
 )
+from cluster.client.store import with_prefix
 from cluster.dlog.errors import AbortedError, DivergedError, FencedError, LogError, RebalancedError
 from cluster.dlog.groups import key_of
+from cluster.dlog.percolator.timestamps import SOURCES, Timestamps
+from cluster.dlog.percolator.transaction import Transaction
 from cluster.dlog.transactions import producer_of
-from cluster.etcd.store import with_prefix
-from cluster.percolator.timestamps import SOURCES, Timestamps
-from cluster.percolator.transaction import Transaction
 from dashboard.cli.main import main
 from node.kv.model import Compact, Delete, Grant, Put, RefusedError, Txn
 from tests.process.test_dlog import WAIT_S, launched, numbered, read, write

@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from cluster.control import FrameStream
 from cluster.load.run import Load, LoadPlan
 from cluster.load.workload import synthetic
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
+from cluster.supervisor.control import FrameStream
 from cluster.view.frames import ClusterFrame
 from tests.process.hand import PATIENT, SMALL
 

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from cluster.exits import CommandError, exit_of_node
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
+from cluster.system.exits import CommandError, exit_of_node
 from cluster.view.frames import ClusterFrame, ProcessState
 from node.exits import NodeExit
 from tests.process.hand import START_S, Start, config_for, get, kill, put, refused, stop

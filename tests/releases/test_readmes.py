@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.paths import default_data_dir
+from cluster.system.paths import default_data_dir
 from tests.process.conftest import home
 from tests.process.test_pages import person
 from tests.releases.history import RELEASES, ROOT, git

@@ -5,16 +5,16 @@ from contextlib import closing
 
 import pytest
 
-from cluster.backup.archive import Backup
 from cluster.check.formats.detect import read_history
 from cluster.client.types import KeyValue
 from cluster.dlog.errors import LogError
 from cluster.dlog.map import decoded
-from cluster.exits import CommandError
+from cluster.operate.backup.archive import Backup
 from cluster.recording.reader import Recording, list_recordings
 from cluster.recording.schema import RunHeader
 from cluster.recording.writer import Recorder, delete_recordings
 from cluster.spec import load_spec
+from cluster.system.exits import CommandError
 from dashboard.cli.main import main
 from node.config import DISK_ENGINES
 from node.dlog.catalog import CATALOG_KEY, Catalog

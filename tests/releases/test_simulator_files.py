@@ -5,10 +5,10 @@ from dataclasses import asdict
 
 import pytest
 
-from cluster.sim.corpus import CorpusError, read_corpus, write_corpus
-from cluster.sim.coverage import Mark
-from cluster.sim.parallel import ProgressError, Task, run_task
-from cluster.sim.plan_file import ScheduleError, decode_plan
+from cluster.sim.campaigns.corpus import CorpusError, read_corpus, write_corpus
+from cluster.sim.campaigns.parallel import ProgressError, Task, run_task
+from cluster.sim.checks.coverage import Mark
+from cluster.sim.world.plan_file import ScheduleError, decode_plan
 from tests.releases.history import RELEASES, unpack
 
 

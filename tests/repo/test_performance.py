@@ -4,9 +4,9 @@ import pytest
 from click.testing import CliRunner
 from msgspec.structs import replace
 
-from cluster.bench import claims
-from cluster.bench.claims import SHIPPED, read_results
-from cluster.exits import CommandError
+from cluster.bench.claims import claims
+from cluster.bench.claims.claims import SHIPPED, read_results
+from cluster.system.exits import CommandError
 from dashboard.cli.claims_run import Runner
 from scripts import performance
 from tests.repo.test_docs import parse

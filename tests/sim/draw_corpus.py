@@ -12,10 +12,10 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 
-from cluster.sim.campaign import Campaign, SeedFailure
-from cluster.sim.corpus import Corpus, grow, minimise
-from cluster.sim.parallel import Task
-from cluster.sim.plan import Profile
+from cluster.sim.campaigns.campaign import Campaign, SeedFailure
+from cluster.sim.campaigns.corpus import Corpus, grow, minimise
+from cluster.sim.campaigns.parallel import Task
+from cluster.sim.world.plan import Profile
 
 CORPUS = Path(__file__).with_name("corpus.json")
 PROFILES: tuple[Profile, ...] = ("lite", "swarm")

@@ -5,10 +5,10 @@ from functools import partial
 
 import pytest
 
-from cluster.sim.campaign import Campaign, SeedFailure, run_campaign, run_seed
-from cluster.sim.parallel import Task, run_task
-from cluster.sim.plan import PROFILES, SECOND, Profile, draw_plan
-from cluster.sim.schedule import FaultKind
+from cluster.sim.campaigns.campaign import Campaign, SeedFailure, run_campaign, run_seed
+from cluster.sim.campaigns.parallel import Task, run_task
+from cluster.sim.world.plan import PROFILES, SECOND, Profile, draw_plan
+from cluster.sim.world.schedule import FaultKind
 
 SEEDS = {"lite": 25, "swarm": 25}
 CHUNK = 25

@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from cluster.exits import Exit
-from cluster.sim.plan import draw_plan
-from cluster.sim.world import LivenessError, World
+from cluster.sim.world.plan import draw_plan
+from cluster.sim.world.world import LivenessError, World
+from cluster.system.exits import Exit
 from dashboard.cli.main import main, raftdeck
 from dashboard.cli.support import State
 

@@ -6,9 +6,9 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.sim.campaign import SeedFailure, outcome_of
-from cluster.sim.plan import draw_plan
-from cluster.sim.world import World
+from cluster.sim.campaigns.campaign import SeedFailure, outcome_of
+from cluster.sim.world.plan import draw_plan
+from cluster.sim.world.world import World
 from wal.compression import Codec
 
 SEEDS = 6

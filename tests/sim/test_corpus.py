@@ -9,9 +9,8 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from cluster.exits import Exit
-from cluster.sim.campaign import Campaign, SeedFailure
-from cluster.sim.corpus import (
+from cluster.sim.campaigns.campaign import Campaign, SeedFailure
+from cluster.sim.campaigns.corpus import (
     CORPUS_SCHEMA,
     Corpus,
     CorpusError,
@@ -22,11 +21,12 @@ from cluster.sim.corpus import (
     replay,
     write_corpus,
 )
-from cluster.sim.coverage import Coverage, Mark
-from cluster.sim.parallel import Task, run_chunk
-from cluster.sim.plan import Profile
-from cluster.sim.progress import Progress
-from cluster.sim.world import LivenessError, World
+from cluster.sim.campaigns.parallel import Task, run_chunk
+from cluster.sim.campaigns.progress import Progress
+from cluster.sim.checks.coverage import Coverage, Mark
+from cluster.sim.world.plan import Profile
+from cluster.sim.world.world import LivenessError, World
+from cluster.system.exits import Exit
 from dashboard.cli.main import main, raftdeck
 from dashboard.cli.support import State
 

@@ -10,9 +10,15 @@ from collections import Counter
 
 import pytest
 
-from cluster.sim.campaign import SeedFailure
-from cluster.sim.crash_points import CrashPointWorld, Death, draw_point, outcome_at, run_point
-from cluster.sim.disk import KINDS
+from cluster.sim.campaigns.campaign import SeedFailure
+from cluster.sim.campaigns.crash_points import (
+    CrashPointWorld,
+    Death,
+    draw_point,
+    outcome_at,
+    run_point,
+)
+from cluster.sim.world.disk import KINDS
 from tests.planted.clues import CRASH_POINT_CLUES
 from tests.sim.test_planted import find, load_planted
 

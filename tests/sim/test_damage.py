@@ -7,16 +7,16 @@ from pathlib import Path
 import pytest
 
 from cluster.recording.reader import Recording
-from cluster.sim.atlas import FaultAtlas, Flip, provable_frames, turn_bits
-from cluster.sim.campaign import SeedFailure, outcome_of
-from cluster.sim.coverage import Coverage, Mark
-from cluster.sim.disk import SimDisk
-from cluster.sim.node import SimNode
-from cluster.sim.plan import MS, SECOND, Plan, draw_plan
-from cluster.sim.plan_file import decode_plan, encode_plan
+from cluster.sim.campaigns.campaign import SeedFailure, outcome_of
+from cluster.sim.checks.coverage import Coverage, Mark
 from cluster.sim.record import record_run
-from cluster.sim.schedule import DAMAGE, LIVES, Fault, FaultKind
-from cluster.sim.world import World
+from cluster.sim.world.atlas import FaultAtlas, Flip, provable_frames, turn_bits
+from cluster.sim.world.disk import SimDisk
+from cluster.sim.world.node import SimNode
+from cluster.sim.world.plan import MS, SECOND, Plan, draw_plan
+from cluster.sim.world.plan_file import decode_plan, encode_plan
+from cluster.sim.world.schedule import DAMAGE, LIVES, Fault, FaultKind
+from cluster.sim.world.world import World
 from cluster.view.frames import ProcessState
 from node.raft.types import NodeId
 from tests.sim.test_disk import content_of, written

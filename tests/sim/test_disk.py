@@ -5,8 +5,8 @@ from itertools import pairwise
 
 import pytest
 
-from cluster.sim.disk import KINDS, SimDisk, Trap
-from cluster.sim.plan import draw_plan
+from cluster.sim.world.disk import KINDS, SimDisk, Trap
+from cluster.sim.world.plan import draw_plan
 from wal.errors import LockedError
 from wal.faults.draws import Stream
 from wal.faults.power_cut import SECTOR_BYTES, PowerCut

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.sim.campaign import SeedFailure, run_seed, trace_of
+from cluster.sim.campaigns.campaign import SeedFailure, run_seed, trace_of
 from tests.planted.dlog_bugs import PROFILES, planted
 
 

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from cluster.sim.invariants import INVARIANTS, GroupInvariants
-from cluster.sim.onlooker import InvariantError, StoredLog
+from cluster.sim.checks.invariants import INVARIANTS, GroupInvariants
+from cluster.sim.checks.onlooker import InvariantError, StoredLog
 from node.lanes.codec import batch_builder
 from node.raft.core import Core
 from node.raft.log_view import LogView

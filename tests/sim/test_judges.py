@@ -10,10 +10,10 @@ from msgspec import structs
 from cluster.check import judge as judges_of_models
 from cluster.client.lane import Lane
 from cluster.client.types import DefiniteError, GetResult
-from cluster.sim.campaign import SeedFailure, outcome_of, plan_of, run_seed
-from cluster.sim.judges import ALL_EVERY, JudgeError, findings_of, judge_sessions
-from cluster.sim.oracle import Applied, Op
-from cluster.sim.world import World
+from cluster.sim.campaigns.campaign import SeedFailure, outcome_of, plan_of, run_seed
+from cluster.sim.campaigns.judges import ALL_EVERY, JudgeError, findings_of, judge_sessions
+from cluster.sim.checks.oracle import Applied, Op
+from cluster.sim.world.world import World
 from node.kv.commands import OutcomeCode, encode, put
 from node.kv.outcomes import Outcome
 from node.kv.sessions import Session, SessionTable
@@ -44,7 +44,7 @@ def test_a_world_that_held_is_passed_by_every_judge(world: World) -> None:
 
 def test_the_time_for_a_history_begins_with_it(world: World) -> None:
     """A budget for all of a campaign would be used up after its first ten seconds."""
-    with patch("cluster.sim.judges.judge", wraps=judges_of_models.judge) as asked:
+    with patch("cluster.sim.campaigns.judges.judge", wraps=judges_of_models.judge) as asked:
         findings_of(world)
     budgets = [call.args[2].budget for call in asked.call_args_list]
     assert len({id(budget) for budget in budgets}) == len(budgets) == 2
@@ -154,6 +154,6 @@ def test_the_turn_of_the_costly_judges_comes_with_the_seed() -> None:
     plan = plan_of(ALL_EVERY, "lite")
     for seed, asked in ((ALL_EVERY, True), (ALL_EVERY + 1, False)):
         world = World(replace(plan, seed=seed))
-        with patch("cluster.sim.judges.findings_of", return_value=[]) as judges:
+        with patch("cluster.sim.campaigns.judges.findings_of", return_value=[]) as judges:
             outcome_of(world)
         assert judges.called is asked

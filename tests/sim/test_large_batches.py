@@ -2,7 +2,7 @@
 
 import pytest
 
-from cluster.sim.campaign import SeedFailure, run_seed
+from cluster.sim.campaigns.campaign import SeedFailure, run_seed
 from node.assembly import assemble
 
 

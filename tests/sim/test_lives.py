@@ -6,16 +6,16 @@ from pathlib import Path
 
 import pytest
 
-from cluster.sim.campaign import SeedFailure, outcome_of
-from cluster.sim.corpus import read_corpus
-from cluster.sim.coverage import Coverage, Mark
-from cluster.sim.judges import judge_run
-from cluster.sim.oracle import OracleError
-from cluster.sim.parallel import Task, run_task
-from cluster.sim.plan import MS, PROFILES, SECOND, draw_plan
-from cluster.sim.plan_file import decode_plan, encode_plan
-from cluster.sim.schedule import LIVES, Fault, FaultKind
-from cluster.sim.world import World
+from cluster.sim.campaigns.campaign import SeedFailure, outcome_of
+from cluster.sim.campaigns.corpus import read_corpus
+from cluster.sim.campaigns.judges import judge_run
+from cluster.sim.campaigns.parallel import Task, run_task
+from cluster.sim.checks.coverage import Coverage, Mark
+from cluster.sim.checks.oracle import OracleError
+from cluster.sim.world.plan import MS, PROFILES, SECOND, draw_plan
+from cluster.sim.world.plan_file import decode_plan, encode_plan
+from cluster.sim.world.schedule import LIVES, Fault, FaultKind
+from cluster.sim.world.world import World
 from node.kv import ids
 
 STORED = Path(__file__).with_name("stored")
@@ -40,7 +40,7 @@ def starts(world):
 
 
 def test_held_frames_arrive_after_the_restart_of_their_receiver_and_of_their_sender(monkeypatch):
-    monkeypatch.setattr("cluster.sim.lives._SET_BACK_PERMILLE", 0)
+    monkeypatch.setattr("cluster.sim.world.lives._SET_BACK_PERMILLE", 0)
     world, marks = run(Fault(1, SECOND, FaultKind.HOLD, "one", 900 * MS, 400))
     assert not marks[Mark.LOWER_LIFE], "else its peers ignore the victim for a second"
     assert marks[Mark.HELD_TO] > 0
@@ -102,7 +102,7 @@ def test_leases_are_renewed_revoked_and_expire():
 
 def test_a_lease_id_that_comes_again_after_a_restore_is_found(monkeypatch):
     monkeypatch.setattr(ids, "lease_id", lambda session, seq, index: 7)
-    monkeypatch.setattr("cluster.sim.holder.LeaseHolder._ended", lambda self, op: None)
+    monkeypatch.setattr("cluster.sim.world.holder.LeaseHolder._ended", lambda self, op: None)
     world = World(replace(QUIET, faults=(RESTORE,), leases=True))
     holder = world.callers[-1]
     monkeypatch.setattr(holder, "start", lambda: None)

@@ -6,12 +6,12 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.sim.atlas import FaultAtlas, Flip
-from cluster.sim.campaign import SeedFailure, outcome_of
-from cluster.sim.coverage import Coverage, Mark
-from cluster.sim.plan import MS, SECOND, Plan, draw_plan
-from cluster.sim.schedule import LIVES, Fault, FaultKind
-from cluster.sim.world import World
+from cluster.sim.campaigns.campaign import SeedFailure, outcome_of
+from cluster.sim.checks.coverage import Coverage, Mark
+from cluster.sim.world.atlas import FaultAtlas, Flip
+from cluster.sim.world.plan import MS, SECOND, Plan, draw_plan
+from cluster.sim.world.schedule import LIVES, Fault, FaultKind
+from cluster.sim.world.world import World
 from node.raft.types import NodeId
 from node.storage.compaction import CompactionPolicy
 

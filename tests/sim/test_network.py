@@ -1,7 +1,7 @@
 """The simulated network and the event heap: order, loss, delay, duplication and cuts."""
 
-from cluster.sim.heap import EventHeap
-from cluster.sim.network import LinkProfile, Network
+from cluster.sim.world.heap import EventHeap
+from cluster.sim.world.network import LinkProfile, Network
 
 QUIET = LinkProfile(delay_min=10, delay_spread=0, delay_tail=0)
 

@@ -4,7 +4,7 @@ import secrets
 
 import pytest
 
-from cluster.sim.parallel import Task, run_task
+from cluster.sim.campaigns.parallel import Task, run_task
 
 SEEDS = {"lite": 150, "swarm": 150, "dlog": 25, "transactions": 25}
 """Together about two minutes of one slow core."""

@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from cluster.sim.campaign import Campaign
-from cluster.sim.coverage import MARKS, Coverage, Mark
-from cluster.sim.parallel import ProgressError, Task, run_chunk, run_task
-from cluster.sim.progress import Progress
+from cluster.sim.campaigns.campaign import Campaign
+from cluster.sim.campaigns.parallel import ProgressError, Task, run_chunk, run_task
+from cluster.sim.campaigns.progress import Progress
+from cluster.sim.checks.coverage import MARKS, Coverage, Mark
 
 
 def sums(campaign: Campaign) -> tuple[object, ...]:
@@ -25,7 +25,7 @@ def sums(campaign: Campaign) -> tuple[object, ...]:
 
 @pytest.mark.long("simulator")
 def test_two_processes_find_what_one_does(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("cluster.sim.parallel.CHUNK", 4)
+    monkeypatch.setattr("cluster.sim.campaigns.parallel.CHUNK", 4)
     task = Task(1, 6, "lite")  # two chunks
     one = run_task(task, 1, lambda *_: None)
     two = run_task(task, 2, lambda *_: None)
@@ -36,7 +36,7 @@ def test_two_processes_find_what_one_does(monkeypatch: pytest.MonkeyPatch) -> No
 
 @pytest.mark.long("simulator")
 def test_what_is_done_is_not_done_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("cluster.sim.parallel.CHUNK", 5)
+    monkeypatch.setattr("cluster.sim.campaigns.parallel.CHUNK", 5)
     path = tmp_path / "progress.json"
     task = Task(1, 7, "swarm")
 
@@ -57,7 +57,9 @@ def test_what_is_done_is_not_done_again(tmp_path: Path, monkeypatch: pytest.Monk
 def test_a_place_that_cannot_be_written_fails_before_the_work(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("cluster.sim.parallel.run_chunk", lambda *_: pytest.fail("work has begun"))
+    monkeypatch.setattr(
+        "cluster.sim.campaigns.parallel.run_chunk", lambda *_: pytest.fail("work has begun")
+    )
     with pytest.raises(FileNotFoundError):
         run_task(Task(1, 1, "lite"), 1, lambda *_: None, tmp_path / "missing" / "progress.json")
 

@@ -10,10 +10,10 @@ from unittest.mock import patch
 
 import pytest
 
-from cluster.sim.campaign import RunSeed, SeedFailure, outcome_of, run_seed
-from cluster.sim.plan import draw_plan
-from cluster.sim.schedule import DAMAGE
-from cluster.sim.world import World
+from cluster.sim.campaigns.campaign import RunSeed, SeedFailure, outcome_of, run_seed
+from cluster.sim.world.plan import draw_plan
+from cluster.sim.world.schedule import DAMAGE
+from cluster.sim.world.world import World
 from node.assembly import assemble
 from node.raft.core import Core
 from tests.planted.clues import CLUES, Clue

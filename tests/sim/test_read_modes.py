@@ -10,11 +10,11 @@ from unittest.mock import PropertyMock, patch
 
 import pytest
 
-from cluster.sim.judges import judge_run
-from cluster.sim.oracle import OracleError
-from cluster.sim.plan import MS, SECOND, Plan, draw_plan
-from cluster.sim.schedule import Fault, FaultKind
-from cluster.sim.world import World
+from cluster.sim.campaigns.judges import judge_run
+from cluster.sim.checks.oracle import OracleError
+from cluster.sim.world.plan import MS, SECOND, Plan, draw_plan
+from cluster.sim.world.schedule import Fault, FaultKind
+from cluster.sim.world.world import World
 
 SEEDS = (1, 2)
 CUT = Fault(0, SECOND, FaultKind.CUT, "leader", 1500 * MS)

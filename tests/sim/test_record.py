@@ -6,11 +6,11 @@ from pathlib import Path
 from click.testing import CliRunner
 
 from cluster.recording.reader import Recording
-from cluster.sim.campaign import SeedFailure, run_seed
-from cluster.sim.plan import draw_plan
-from cluster.sim.plan_file import encode_plan
+from cluster.sim.campaigns.campaign import SeedFailure, run_seed
 from cluster.sim.record import record_run
-from cluster.sim.schedule import Fault, FaultKind
+from cluster.sim.world.plan import draw_plan
+from cluster.sim.world.plan_file import encode_plan
+from cluster.sim.world.schedule import Fault, FaultKind
 from cluster.view.frames import ProcessState
 from cluster.view.signs import ending
 from cluster.view.tables import status_table

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.sim.campaign import run_seed, trace_of
+from cluster.sim.campaigns.campaign import run_seed, trace_of
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -51,7 +51,7 @@ def test_the_trace_does_not_depend_on_the_hash_seed() -> None:
 
 DIGESTS = """
 import hashlib, sys
-from cluster.sim.campaign import trace_of
+from cluster.sim.campaigns.campaign import trace_of
 first, count = int(sys.argv[1]), int(sys.argv[2])
 for profile in ("lite", "swarm"):
     for seed in range(first, first + count):

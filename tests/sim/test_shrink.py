@@ -9,12 +9,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.sim.artefacts import described, keep_original, keep_shrunk
-from cluster.sim.campaign import SeedFailure, outcome_of, plan_of, traced
-from cluster.sim.plan import PROFILES, draw_plan
-from cluster.sim.plan_file import ScheduleError, decode_plan, encode_plan
-from cluster.sim.shrink import minimal, operations_of, shrink
-from cluster.sim.world import World
+from cluster.sim.campaigns.artefacts import described, keep_original, keep_shrunk
+from cluster.sim.campaigns.campaign import SeedFailure, outcome_of, plan_of, traced
+from cluster.sim.campaigns.shrink import minimal, operations_of, shrink
+from cluster.sim.world.plan import PROFILES, draw_plan
+from cluster.sim.world.plan_file import ScheduleError, decode_plan, encode_plan
+from cluster.sim.world.world import World
 
 _SPEC = importlib.util.spec_from_file_location(
     "raft_bugs", Path(__file__).resolve().parents[1] / "planted" / "raft_bugs.py"

@@ -11,8 +11,8 @@ from typing import Any, Final
 
 import psutil
 
-from cluster.bench.contestants import Say
 from cluster.bench.dlog.stage import PATIENCE_S, VALUE, staged
+from cluster.bench.replication.contestants import Say
 from cluster.dlog.admin import Admin
 from cluster.dlog.consumer import Consumer
 from cluster.dlog.producer import Producer, Receipt

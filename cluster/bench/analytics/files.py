@@ -25,7 +25,7 @@ from cluster.analytics.rows import base_rows, with_columns
 from cluster.analytics.segments import FileName, write_segment
 from cluster.analytics.warehouse import engine
 from cluster.bench.children import ChildError
-from cluster.bench.contestants import Say
+from cluster.bench.replication.contestants import Say
 from cluster.bench.report import median
 from node.dlog.records import Batch, Head, Origin, Record, Totals, pack
 from wal.extras import install_hint

@@ -23,9 +23,9 @@ from cluster.analytics.tables import archive
 from cluster.analytics.views import create_view, state_of
 from cluster.analytics.warehouse import Warehouse, engine, step_back
 from cluster.bench.analytics.files import COLUMNS, FIRST_MS, QUERIES, Files, order
-from cluster.bench.contestants import Say
 from cluster.bench.dlog.run import write_for
 from cluster.bench.dlog.stage import PATIENCE_S, staged
+from cluster.bench.replication.contestants import Say
 from cluster.bench.report import median
 from cluster.dlog.admin import Admin
 from cluster.dlog.producer import Producer

@@ -11,8 +11,8 @@ from cluster.bench.analytics import living
 from cluster.bench.analytics.cluster_tables import tables
 from cluster.bench.analytics.files import QUERIES, Files, queries, storage
 from cluster.bench.children import running
-from cluster.bench.contestants import Say
 from cluster.bench.page import Section
+from cluster.bench.replication.contestants import Say
 from cluster.bench.report import BenchReport, Ratio, commit, judge, limit, quotient
 from node.limits import MIB
 

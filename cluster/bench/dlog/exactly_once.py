@@ -11,16 +11,16 @@ from pathlib import Path
 from typing import Final
 
 from cluster.bench.children import running
-from cluster.bench.contestants import Say
 from cluster.bench.dlog.run import write_for
 from cluster.bench.dlog.stage import PATIENCE_S, VALUE, staged
 from cluster.bench.page import Section
+from cluster.bench.replication.contestants import Say
 from cluster.bench.report import BenchReport, Ratio, commit, median, quotient
 from cluster.dlog.admin import Admin
 from cluster.dlog.group_consumer import GroupConsumer
+from cluster.dlog.percolator.client import Percolator
 from cluster.dlog.producer import Producer
 from cluster.dlog.transactional import TransactionalProducer
-from cluster.percolator.client import Percolator
 from node.limits import MIB
 
 SAMPLES: Final = 200

@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from cluster.bench.children import running
-from cluster.bench.contestants import Say
 from cluster.bench.page import Section
+from cluster.bench.replication.contestants import Say
 from cluster.bench.report import BenchReport, commit, limit, median
 from node.dlog.ids import EPOCH_MS, VARIANTS, Snowflake, SparseCounter, Variant, document_id
 

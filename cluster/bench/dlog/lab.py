@@ -14,16 +14,16 @@ from statistics import fmean
 from typing import Any, Final
 
 from cluster.bench.children import running
-from cluster.bench.contestants import Say
 from cluster.bench.dlog.stage import PATIENCE_S, staged
 from cluster.bench.page import Section
+from cluster.bench.replication.contestants import Say
 from cluster.bench.report import BenchReport, commit, limit
 from cluster.dlog.admin import Admin
 from cluster.dlog.consumer import Consumer
 from cluster.dlog.errors import DataLossError
 from cluster.dlog.producer import Producer
 from cluster.dlog.reader import Reader
-from cluster.exits import UsageError
+from cluster.system.exits import UsageError
 from cluster.view import dlog
 from node.dlog.copysets import RULES, Rule, p_loss, p_loss_exact
 from node.dlog.host import names

@@ -15,18 +15,18 @@ from pathlib import Path
 from typing import Any, Final
 
 from cluster.bench.children import BarePipe, running
-from cluster.bench.contestants import Case, Say
 from cluster.bench.dlog import jetstream
 from cluster.bench.dlog.stage import PATIENCE_S, VALUE, staged
 from cluster.bench.page import Section
+from cluster.bench.replication.contestants import Case, Say
 from cluster.bench.report import BenchReport, commit, judge, limit, median, quotient
 from cluster.client.types import ClientError
 from cluster.dlog.admin import Admin
 from cluster.dlog.consumer import Consumer
 from cluster.dlog.errors import TrimmedError
 from cluster.dlog.producer import Producer, Receipt
-from cluster.exits import UsageError
 from cluster.local import LocalCluster
+from cluster.system.exits import UsageError
 from cluster.view import dlog as view
 from cluster.view.frames import ClusterFrame
 from node.dlog.quorums import Replication

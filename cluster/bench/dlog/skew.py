@@ -21,19 +21,19 @@ from random import Random
 from typing import Any, Final
 
 from cluster.bench.children import running
-from cluster.bench.contestants import Say
 from cluster.bench.dlog.stage import staged
 from cluster.bench.page import Chart, Section
+from cluster.bench.replication.contestants import Say
 from cluster.bench.report import BenchReport, commit, limit, median
 from cluster.dlog.errors import AbortedError
 from cluster.dlog.map import Map
-from cluster.percolator.timestamps import SOURCES, Source, Timestamps
-from cluster.percolator.transaction import Transaction
-from cluster.sim.driver import DiskTimes
-from cluster.sim.map import MapClient
-from cluster.sim.network import LinkProfile
-from cluster.sim.plan import Plan
-from cluster.sim.world import World
+from cluster.dlog.percolator.timestamps import SOURCES, Source, Timestamps
+from cluster.dlog.percolator.transaction import Transaction
+from cluster.sim.world.driver import DiskTimes
+from cluster.sim.world.map import MapClient
+from cluster.sim.world.network import LinkProfile
+from cluster.sim.world.plan import Plan
+from cluster.sim.world.world import World
 from node.dlog.loop import MS, SECOND, Later, Loop
 from node.limits import MIB
 from wal import SyncPolicy

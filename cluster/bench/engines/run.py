@@ -23,9 +23,9 @@ import psutil
 from cluster.bench.children import Child, running
 from cluster.bench.engines.worker import KEY_BYTES, SELF_TEST, VALUE_BYTES
 from cluster.bench.report import BenchReport, Ratio, commit, judge, limit, median, quotient
-from cluster.exits import UnfitEnvironmentError
 from cluster.spec import require_extra
 from cluster.supervisor.processes import module_environment
+from cluster.system.exits import UnfitEnvironmentError
 from node.config import DISK_ENGINES, ENGINES
 
 SIZES_GB: Final = (16, 24, 32, 40, 48, 64)

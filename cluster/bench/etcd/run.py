@@ -17,12 +17,12 @@ from cluster.bench.page import Section
 from cluster.bench.peers.speed import EtcdSide, check_perf, require_etcd
 from cluster.bench.report import BenchReport, Ratio, commit, judge, limit, median, quotient
 from cluster.client.api import Client
+from cluster.client.store import Store, with_prefix
 from cluster.client.types import FOLLOWER
-from cluster.etcd.store import Store, with_prefix
-from cluster.gateway.endpoints import HOST
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec, require_extra
 from cluster.supervisor.processes import module_environment
+from cluster.system.endpoints import HOST
 from node.config import ENGINES
 from node.kv.history import GRACE_MS
 from node.kv.model import Compact, Put, ReadSummary, Select

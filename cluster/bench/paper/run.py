@@ -16,11 +16,11 @@ from pathlib import Path
 from typing import Final
 
 from cluster.bench.children import running
-from cluster.bench.contestants import Case, OurSide, Sample, Say, Turn, take_turns
 from cluster.bench.paper import programs
 from cluster.bench.paper.logs import Logs
 from cluster.bench.paper.tables import FEWEST, GROUPED, LOGS, NODES, PER_ENTRY, ratios
-from cluster.bench.replication import NODE_BYTES, Row, head_of
+from cluster.bench.replication.contestants import Case, OurSide, Sample, Say, Turn, take_turns
+from cluster.bench.replication.run import NODE_BYTES, Row, head_of
 from cluster.bench.report import BenchReport, commit
 from node.limits import KIB, MIB
 from wal import SyncPolicy

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
-from cluster.bench.contestants import size_text
 from cluster.bench.page import Chart, Section
-from cluster.bench.replication_page import Rows, notes_of
+from cluster.bench.replication.contestants import size_text
+from cluster.bench.replication.page import Rows, notes_of
 from cluster.bench.report import BenchReport, Ratio, judge, quotient
 
 LOGS: Final = "logs"

@@ -16,7 +16,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from cluster.bench.failover_peers import Command, etcd_command
+from cluster.bench.failover.peers import Command, etcd_command
 from cluster.bench.peers.members import Gateway, Members
 from cluster.bench.peers.speed import require_peers, syncobj_command
 from cluster.bench.report import BenchReport, commit, machine
@@ -28,7 +28,7 @@ from cluster.chaos.report import conclude
 from cluster.chaos.run import RECOVERY_S, TICK_S, run_scenario
 from cluster.chaos.scenario import Scenario, Shape, Traffic, load
 from cluster.check.verdict import Finding, Verdict
-from cluster.exits import UnfitEnvironmentError
+from cluster.system.exits import UnfitEnvironmentError
 from cluster.view.tables import aligned, headline
 
 SCENARIOS: Final = (

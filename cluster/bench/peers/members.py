@@ -17,7 +17,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.bench.failover_peers import Command, free_ports, post
+from cluster.bench.failover.peers import Command, free_ports, post
 from cluster.bench.peers.proxy import HOST, Proxy
 from cluster.chaos.stepped import SteppedSystem
 from cluster.client.types import (
@@ -28,9 +28,9 @@ from cluster.client.types import (
     Range,
     RangeResult,
 )
-from cluster.closing import Closing
-from cluster.fault import MS, Fault
+from cluster.faults.fault import MS, Fault
 from cluster.supervisor.processes import module_environment
+from cluster.system.closing import Closing
 from cluster.view.frames import ClusterFrame, NodeFrame, ProcessState, ProcessTruth
 from node.fault_rules import Rule
 from node.kv.commands import Operation, OutcomeCode

@@ -13,13 +13,13 @@ from pathlib import Path
 from typing import Any, Final, TypeVar
 
 from cluster.bench.children import ANSWER_TIMEOUT_S, ChildError
-from cluster.bench.contestants import Case, Sample
-from cluster.bench.failover_peers import Command, etcd_command, find_etcd, post
+from cluster.bench.failover.peers import Command, etcd_command, find_etcd, post
 from cluster.bench.peers.members import Members
 from cluster.bench.peers.proxy import HOST
-from cluster.closing import Closing
-from cluster.exits import MissingExtraError
+from cluster.bench.replication.contestants import Case, Sample
 from cluster.spec import require_extra
+from cluster.system.closing import Closing
+from cluster.system.exits import MissingExtraError
 from wal.extras import install_hint
 
 T = TypeVar("T")

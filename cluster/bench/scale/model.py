@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from operator import mul
 from typing import Final
 
-from cluster.bench.bare_pipe import KEY_BYTES
+from cluster.bench.replication.bare_pipe import KEY_BYTES
 from node.kv.commands import VIEW_BYTES_MIN
 from node.limits import KIB
 

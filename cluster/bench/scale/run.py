@@ -13,15 +13,15 @@ from typing import Annotated, Any, Final, Literal
 
 import msgspec
 
-from cluster.bench.contestants import Say, size_text
 from cluster.bench.page import Chart, Section
-from cluster.bench.replication import Row
+from cluster.bench.replication.contestants import Say, size_text
+from cluster.bench.replication.run import Row
 from cluster.bench.report import BenchReport, judge, median
 from cluster.bench.scale.model import COSTS, TERMS, Shape, cost_of, fit
-from cluster.exits import UsageError
-from cluster.sim.priced import Price, PricedWorld, Prices
-from cluster.sim.world import LivenessError
-from cluster.text import TextError, read_json
+from cluster.sim.world.priced import Price, PricedWorld, Prices
+from cluster.sim.world.world import LivenessError
+from cluster.system.exits import UsageError
+from cluster.system.text import TextError, read_json
 from node.limits import KIB, MIB
 
 NODES: Final = (3, 5, 11, 21, 51, 101)

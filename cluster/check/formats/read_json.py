@@ -30,7 +30,7 @@ from cluster.check.formats.event_fields import event_of
 from cluster.check.formats.text import extended, numbered_lines
 from cluster.check.formats.values import freeze
 from cluster.check.history import Event, EventType, HistoryError
-from cluster.text import Decoder, TextError, unique_fields
+from cluster.system.text import Decoder, TextError, unique_fields
 
 HISTORY_SCHEMA: Final = "raftdeck.history/1"
 _HELD: Final = re.compile(r'\s*\{\s*"history"\s*:\s*\[')

@@ -21,7 +21,7 @@ from cluster.check.formats.event_fields import event_type, process_of
 from cluster.check.formats.read_edn import EdnReader
 from cluster.check.formats.text import numbered_lines
 from cluster.check.history import NEMESIS, Event, EventType, HistoryError
-from cluster.text import Tally
+from cluster.system.text import Tally
 
 _EVENT: Final = re.compile(
     r"(?:^|[\s:-])(?P<process>\d+|:?[A-Za-z][\w.-]{0,200}+)\s+:(?P<type>invoke|ok|fail|info)\b"

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import BinaryIO, Final
 
-from cluster import text
 from cluster.check.history import HistoryError
+from cluster.system import text
 
 _WORD_MAX: Final = 64 << 20
 """Characters. No event is longer. The budget cannot interrupt the single call that parses such a text."""

@@ -10,7 +10,7 @@ from random import Random
 
 import pytest
 
-from cluster.etcd.paging import dialogue
+from cluster.client.paging import dialogue
 from node.config import DISK_ENGINES, NodeConfig
 from node.engines.directory import EngineDirectory
 from node.kv import commands, model

@@ -1,0 +1,1 @@
+"""The claims of the source documents, their rules and their stored measurements."""

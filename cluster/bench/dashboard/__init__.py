@@ -1,0 +1,1 @@
+"""`bench dashboard`: what the screen costs, and how quickly it reacts."""

@@ -1,0 +1,1 @@
+"""`bench failover`: the time from the loss of a leader to the next acknowledged write."""

@@ -1,0 +1,169 @@
+"""Our cluster in `bench failover`. Events go straight to the leader, so that no other process delays them."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shutil
+import signal
+import time
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Any, Final
+
+import zmq
+
+from cluster.bench.children import ChildError
+from cluster.bench.failover.writer import Outage, Writer
+from cluster.client.types import ClientError
+from cluster.local import READY_TIMEOUT_S, LocalCluster
+from cluster.spec import ClusterSpec
+from cluster.supervisor.status_view import StatusView
+from cluster.system.closing import Closing
+from node.config import lane_endpoint
+from node.lanes.admin import AdminPool, Reply
+from node.status.metrics import NodeSnapshot
+
+NODES: Final = 3
+STALL_MS: Final = 3_000
+"""How long a disk hangs. The leader must give up its leadership long before that."""
+ELECTION_TIMEOUT_S: Final = 10.0
+ANSWER_S: Final = 0.5
+LOOK_S: Final = 0.02
+"""How often the nodes are asked for a new leader. They report the time of its election themselves."""
+
+
+class OurSide(Closing):
+    """A cluster of three nodes under a light load."""
+
+    def __init__(self, directory: Path) -> None:
+        """Start it. Its files are in `directory` until `close`."""
+        spec = ClusterSpec(
+            name=f"failover-{os.getpid()}", data_dir=directory, nodes=NODES, recording_bytes=0
+        )
+        with contextlib.ExitStack() as stack:
+            stack.callback(shutil.rmtree, directory, ignore_errors=True)
+            self._cluster = stack.enter_context(LocalCluster.launch(spec))
+            self._cluster.wait_ready(READY_TIMEOUT_S)
+            context: zmq.Context[Any] = zmq.Context()
+            stack.callback(context.term)
+            run_dir = self._cluster.run_dir
+            endpoints = {node: lane_endpoint(run_dir, node, "admin") for node in spec.node_ids}
+            self._pool = AdminPool(context, endpoints)
+            stack.callback(self._pool.close)
+            self._client = stack.enter_context(self._cluster.client())
+            self._writer = Writer(self._put)
+            stack.callback(self._writer.close)
+            self._stack = stack.pop_all()
+
+    def close(self) -> None:
+        """End every process and remove every file."""
+        self._stack.close()
+
+    def _put(self, number: int) -> bool:
+        try:
+            self._client.put(b"key-%d" % (number % 100), b"value")
+        except ClientError:
+            return False
+        return True
+
+    def measure(self, case: str) -> Outage | None:
+        """See `cluster.bench.failover.run.Side`."""
+        self._wait_well()
+        self._writer.forget()
+        self._writer.first_after(time.monotonic())
+        frame = self._cluster.frame()
+        leader = frame.leader()
+        if leader is None:
+            raise ChildError("the cluster lost its leader without an event of the bench")
+        process, state = frame.node(leader).process, frame.node(leader).group()
+        assert process.pid is not None
+        assert state is not None
+        begin, end = self._events(case, leader, process.pid)
+        began_s = time.monotonic()
+        begin()
+        try:
+            outage = self._follow(began_s, leader, state.term)
+        finally:
+            end()
+        return outage
+
+    def _events(
+        self, case: str, leader: int, pid: int
+    ) -> tuple[Callable[[], object], Callable[[], object]]:
+        """Return two functions: one causes the event, and one repairs the damage."""
+        heir = leader % NODES + 1
+        stall = {"kind": "stall", "for_ms": STALL_MS}
+        return {
+            "kill": (
+                lambda: os.kill(pid, signal.SIGKILL),
+                lambda: self._cluster.act("start", f"n{leader}"),
+            ),
+            "freeze": (
+                lambda: os.kill(pid, signal.SIGSTOP),
+                lambda: os.kill(pid, signal.SIGCONT),
+            ),
+            "stall": (
+                lambda: self._ask(leader, "fault", stall),
+                lambda: self._ask(leader, "fault", {"kind": "heal"}),
+            ),
+            "transfer": (
+                lambda: self._ask(leader, "transfer", {"to": heir}),
+                lambda: None,
+            ),
+        }[case]
+
+    def _follow(self, began_s: float, old: int, term: int) -> Outage:
+        """Wait for a leader of a later term and its first acknowledged write. Return the parts."""
+        deadline = time.monotonic() + ELECTION_TIMEOUT_S
+        while True:
+            for node in range(1, NODES + 1):
+                found = None if node == old else self._status(node)
+                if found is None:
+                    continue
+                started_s, snapshot = found
+                state = snapshot.group(0)
+                if state is None or state.role != "leader" or state.term <= term:
+                    continue
+                noticed_s = started_s + state.lost_at_ns / 1e9
+                led_s = started_s + state.led_at_ns / 1e9
+                acked_s = self._writer.first_after(led_s)
+                gap = self._writer.longest_gap(began_s, acked_s)
+                return Outage(
+                    total_ms=(acked_s - began_s) * 1e3,
+                    gap_ms=(gap[1] - gap[0]) * 1e3,
+                    detection_ms=(noticed_s - began_s) * 1e3,
+                    election_ms=(led_s - noticed_s) * 1e3,
+                    commit_ms=(acked_s - led_s) * 1e3,
+                )
+            if time.monotonic() > deadline:
+                raise ChildError(f"no new leader within {ELECTION_TIMEOUT_S:.0f} s")
+            time.sleep(LOOK_S)
+
+    def _status(self, node: int) -> tuple[float, NodeSnapshot] | None:
+        """Return when a node started (monotonic seconds), and its status; None if it does not answer."""
+        reply = self._ask(node, "status", {})
+        view = StatusView()
+        snapshot = None if reply is None else view.take(reply.payload)
+        if snapshot is None:
+            return None
+        return (view.at_ns - snapshot.uptime_ns) / 1e9, snapshot
+
+    def _ask(self, node: int, verb: str, args: Mapping[str, Any]) -> Reply | None:
+        """Send a request to a node and wait for the answer."""
+        number = self._pool.request(node, verb, args)
+        deadline = time.monotonic() + ANSWER_S
+        while number is not None and time.monotonic() < deadline:
+            for answer in self._pool.receive():
+                if answer.reply.number == number:
+                    if not answer.reply.ok:
+                        raise ChildError(f"n{node} refuses {verb}: {answer.reply.payload}")
+                    return answer.reply
+            time.sleep(0.0005)
+        return None
+
+    def _wait_well(self) -> None:
+        """Wait until all nodes have applied everything."""
+        self._cluster.wait_for(
+            lambda frame: len(frame.healthy()) == NODES, READY_TIMEOUT_S, "the nodes do not recover"
+        )

@@ -1,0 +1,1 @@
+"""`bench replication`: throughput and latency, beside the bare pipe."""

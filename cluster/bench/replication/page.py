@@ -1,0 +1,82 @@
+"""The tables and charts of `bench replication`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, Final
+
+from cluster.bench.page import Chart, Section
+from cluster.bench.replication.run import BARE, OURS, READS
+from cluster.bench.report import BenchReport, quotient
+
+_TITLES: Final = {
+    "goals": "Beside the bare pipe: the same work without Raft",
+    "peers": "Beside other products, with one future per put",
+    "written": "What a new cluster with 400 keys writes",
+    "state": "A state of 1 GiB, and one of 64 MiB",
+}
+_FIGURES: Final = {
+    "OPS/S": "ops_per_s", "MB/S": "mb_per_s", "P50 MS": "p50_ms", "P99 MS": "p99_ms",
+    "ENT/FSYNC": "entries_per_fsync", "WRITTEN/B": "written_per_user_byte",
+    "CPU% LEADER": "cpu_leader", "FOLLOWER": "cpu_follower", "CLIENT": "cpu_client",
+}  # fmt: skip
+_CURVES: Final = {OURS: "our writes", BARE: "the bare pipe's writes", READS: "our reads"}
+
+Rows = Sequence[Mapping[str, Any]]
+
+
+def sections(report: BenchReport) -> list[Section]:
+    """Return a section for each part that has a table."""
+    found = [_matrix(rows)] if (rows := report.section("matrix")) else []
+    for part, title in _TITLES.items():
+        if rows := report.section(part):
+            lines = [line for row in rows for line in _lines(row)]
+            found.append(Section(title, notes_of(rows), ("NODES", "CASE", "WHO", *_FIGURES), lines))
+    return found
+
+
+def notes_of(rows: Rows) -> list[str]:
+    """Return a sentence for each row that was disturbed."""
+    return [f"Disturbed: {x['nodes']} nodes, {x['case']}: {x['note']}." for x in rows if x["note"]]
+
+
+def _lines(row: Mapping[str, Any]) -> Iterator[list[Any]]:
+    head = [row["nodes"], row["case"]]
+    for name, side in row.items():
+        if isinstance(side, dict) and "ops_per_s" in side:
+            who = f"{name.replace('_', ' ')} {row.get('versions', {}).get(name, '')}".strip()
+            yield [*head, who, *(side[figure] for figure in _FIGURES.values())]
+            head = ["", ""]
+
+
+def _matrix(rows: Rows) -> Section:
+    columns = (
+        "NODES",
+        "CASE",
+        "WRITES/S",
+        "BARE PIPE",
+        "RATIO",
+        "MB/S",
+        "P50 MS",
+        "P99 MS",
+        "READS/S",
+    )
+    lines, charts = [], dict[str, dict[str, dict[int, float]]]()
+    for row in rows:
+        writes, bare, reads = (row[side]["ops_per_s"] for side in _CURVES)
+        ours = [row[OURS][name] for name in ("mb_per_s", "p50_ms", "p99_ms")]
+        lines.append(
+            [row["nodes"], row["case"], writes, bare, quotient(writes, bare), *ours, reads]
+        )
+        curves = charts.setdefault(f"{row['case']} outstanding: ops/s", {})
+        for side, name in _CURVES.items():
+            curves.setdefault(name, {})[row["nodes"]] = row[side]["ops_per_s"]
+    text = "Reads are linearizable. These turns are short, so most of them contain no snapshot."
+    drawn = [Chart(*chart) for chart in charts.items()]
+    return Section(
+        "Nodes, value sizes and outstanding operations",
+        [text, *notes_of(rows)],
+        columns,
+        lines,
+        drawn,
+    )

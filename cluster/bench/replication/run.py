@@ -1,0 +1,265 @@
+"""`bench replication`: compares our cluster with the bare pipe, with other products, and with itself.
+
+Theory of operation. The sides of a comparison are started and warmed up once. Then they are measured by turns
+(A B A B …), each while the others are idle. The result is the ratio of two medians, because the speed of the
+machine and its other load affect both. The absolute figures are only information.
+
+The bench has parts. `matrix` is every combination of nodes, value size and outstanding operations. Its turns
+are short. The other parts have the limits, and their turns are longer.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import shutil
+import time
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import Any, Final
+
+from cluster.bench.children import running
+from cluster.bench.peers.speed import EtcdSide, SyncObjSide, require_peers
+from cluster.bench.replication.contestants import (
+    READY_TIMEOUT_S,
+    STATE_BYTES,
+    BareSide,
+    Case,
+    OurSide,
+    Say,
+    bench_spec,
+    take_turns,
+)
+from cluster.bench.report import BenchReport, Ratio, commit, judge, limit, median, quotient
+from cluster.local import LocalCluster
+from cluster.system.exits import UsageError
+from node.limits import KIB, MIB
+from node.storage.compaction import LOG_STATES, LOG_STATES_SMALL
+
+OURS: Final = "ours"
+BARE: Final = "bare_pipe"
+READS: Final = "our_reads"
+SMALL: Final = Case.of(KIB, 1_000)
+SINGLE: Final = Case.of(KIB, 1)
+LARGE: Final = Case.of(MIB, 16)
+GOAL_CASES: Final = {3: (SINGLE, SMALL, LARGE), 5: (SMALL, LARGE), 11: (SMALL, LARGE)}
+WRITTEN: Final = Case(MIB, 16, 400)
+STATE_VALUE_BYTES: Final = 16 * KIB
+START_NODES: Final = 11
+
+AT_LEAST: Final = {
+    "vs_bare_pipe_ops_3": 0.70,
+    "vs_bare_pipe_bytes_3": 0.70,
+    "vs_bare_pipe_bytes_5": 0.70,
+    "vs_bare_pipe_bytes_11": 0.70,
+    "vs_bare_pipe_latency_3": 0.60,
+    "reads_vs_writes_3": 2.0,
+    "vs_etcd_ops_3": 10.0,
+    "vs_pysyncobj_ops_3": 10.0,
+    "state_1GiB_vs_64MiB_ops": 0.7,
+}
+AT_MOST: Final = {"written_per_user_byte": 1.5, "first_put_s_11": 4.0}
+
+NODE_BYTES: Final = 1_200 * MIB
+"""Disk space of a node with a small state, with spare segments, two snapshots and the bare pipe's file."""
+
+Row = dict[str, Any]
+
+
+@dataclass(frozen=True, slots=True)
+class Settings:
+    """What is measured, how often and how long, and where the files are (removed at the end)."""
+
+    directory: Path
+    parts: tuple[str, ...] = ("goals", "matrix", "written", "state", "start")
+    nodes: tuple[int, ...] = (1, 3, 5, 7, 9, 11)
+    value_bytes: tuple[int, ...] = (100, KIB, 16 * KIB, MIB)
+    outstanding: tuple[int, ...] = (1, 64, 1_000)
+    rounds: int = 5
+    seconds: float = 2.0
+    """Of one turn. In the matrix it is an eighth of this, and in `written` 30 times this."""
+    state_bytes: int = 1_024 * MIB
+    on: str = ""
+    """Where our nodes run (`ClusterSpec.on`). The bare pipe and the client always run here."""
+
+    def cases(self, nodes: int) -> list[tuple[Case, str]]:
+        """Return what is compared with the bare pipe, each case with its part. Small values come first."""
+        matrix = {Case.of(size, width) for size in self.value_bytes for width in self.outstanding}
+        found = [(case, "matrix") for case in matrix]
+        found += [(case, "goals") for case in GOAL_CASES.get(nodes, (SMALL,))]
+        return sorted(each for each in found if each[1] in self.parts)
+
+    def bytes_wanted(self) -> int:
+        """Return the disk space of the largest part."""
+        states = {"written": WRITTEN.keys * MIB, "state": self.state_bytes}
+        state = max(states.get(part, 0) for part in self.parts)
+        nodes = max((count for count in self.nodes if self.cases(count)), default=0)
+        return max(nodes * NODE_BYTES, 3 * (NODE_BYTES + (LOG_STATES + 4) * state))
+
+
+def replication(settings: Settings, say: Say) -> BenchReport:
+    """Run the bench. CommandError if it cannot be run; every process and file is gone at the end."""
+    if "peers" in settings.parts:
+        require_peers()
+    if settings.on and not set(settings.parts) <= {"goals", "matrix"}:
+        raise UsageError("with --on, there are only the parts goals and matrix")
+    rows: list[Row] = []
+    with running(settings.directory, settings.bytes_wanted(), say) as facts:
+        for nodes in filter(settings.cases, settings.nodes):
+            rows += _beside_bare_pipe(settings, nodes, say)
+        rows += [run(settings, say) for part, run in _OTHER_PARTS.items() if part in settings.parts]
+    ratios = [ratio for row in rows for ratio in ratios_of(row)]
+    if settings.on:  # every figure beside the bare pipe, and not only those that have a goal
+        ratios = [judge(name, x, None) for row in rows for name, x in _figures(row).items()]
+    return BenchReport("replication", rows, ratios, facts, commit()).with_nodes_on(settings.on)
+
+
+def head_of(section: str, nodes: int, case: Case) -> Row:
+    """Return what a row says about its load. `batch` is the number of operations in a request."""
+    return {
+        "section": section,
+        "nodes": nodes,
+        "case": case.name,
+        "value_bytes": case.value_bytes,
+        "outstanding": case.outstanding,
+        "batch": case.plan(0).bulk,
+    }
+
+
+def _beside_bare_pipe(settings: Settings, nodes: int, say: Say) -> Iterator[Row]:
+    cases = settings.cases(nodes)
+    say(f"{nodes} nodes: starting and warming up for {len(cases)} cases")
+    with (
+        OurSide(nodes, settings.directory / f"ours-{nodes}", on=settings.on) as ours,
+        BareSide(nodes, settings.directory / f"bare-{nodes}") as bare,
+    ):
+        ours.warm()
+        for case, part in cases:
+            seconds = settings.seconds / (8 if part == "matrix" else 1)
+            ours.fill(case)
+            bare.measure(case, seconds / 4)
+            sides = {
+                OURS: partial(ours.measure, case, seconds),
+                BARE: partial(bare.measure, case, seconds),
+            }
+            if (case, part) == (LARGE, "goals"):  # each turn has one snapshot, as in `_state`
+                period = LOG_STATES_SMALL * STATE_BYTES
+                ours.write(case, period * 3 // 2)
+                sides[OURS] = partial(ours.write, case, period)
+            if part == "matrix" or case == SMALL:
+                sides[READS] = partial(ours.measure, case, seconds / 2, reads=True)
+            yield take_turns(head_of(part, nodes, case), sides, settings.rounds, say)
+
+
+def _peers(settings: Settings, say: Say) -> Row:
+    """Compare with etcd and PySyncObj. Their clients have no bulks, so ours uses one future per put."""
+    say("peers: starting etcd and PySyncObj")
+    with (
+        OurSide(3, settings.directory / "ours") as ours,
+        EtcdSide(settings.directory / "etcd") as etcd,
+        SyncObjSide(settings.directory / "pysyncobj") as syncobj,
+    ):
+        ours.warm()
+        ours.fill(SMALL)
+        sides = {
+            OURS: partial(ours.measure, SMALL, settings.seconds, singly=True),
+            "etcd": partial(etcd.measure, settings.seconds),
+            "pysyncobj": partial(syncobj.measure, SMALL, settings.seconds),
+        }
+        versions = {"etcd": etcd.members.version, "pysyncobj": syncobj.members.version}
+        head = head_of("peers", 3, SMALL) | {"batch": 1, "versions": versions}
+        return take_turns(head, sides, settings.rounds, say)
+
+
+def _written(settings: Settings, say: Say) -> Row:
+    """Count what a new cluster writes to its files. A count needs neither rounds nor a yardstick."""
+    seconds = 30 * settings.seconds
+    say(f"written: loading a new cluster for {seconds:g} s")
+    with OurSide(3, settings.directory / "written") as ours:
+        sides = {OURS: partial(ours.measure, WRITTEN, seconds)}
+        return take_turns(head_of("written", 3, WRITTEN), sides, 1, say)
+
+
+def _state(settings: Settings, say: Say) -> Row:
+    """Compare a large with a small state.
+
+    A turn on the large one writes the log between two snapshots, and has one in its first half. With
+    shorter turns, the median would be a turn without a snapshot.
+    """
+    large, small = (
+        Case(STATE_VALUE_BYTES, 1_000, size // STATE_VALUE_BYTES)
+        for size in (settings.state_bytes, STATE_BYTES)
+    )
+    period = LOG_STATES * settings.state_bytes
+    say(f"state: filling; then each turn writes {period / 1e9:.1f} GB, which takes minutes in all")
+    with (
+        OurSide(3, settings.directory / "large") as big,
+        OurSide(3, settings.directory / "small") as little,
+    ):
+        little.warm()
+        little.fill(small)
+        big.fill(large)
+        big.write(large, period * 3 // 4 - settings.state_bytes)
+        sides = {
+            "large_state": partial(big.write, large, period),
+            "small_state": partial(little.write, small, period // 2),
+        }
+        return take_turns(head_of("state", 3, large), sides, settings.rounds, say)
+
+
+def _start(settings: Settings, say: Say) -> Row:
+    """Measure the time from the launch of a new cluster to its first acknowledged put."""
+    directory, times = settings.directory / "start", []
+    for _ in range(settings.rounds):
+        with contextlib.ExitStack() as stack:
+            stack.callback(shutil.rmtree, directory, ignore_errors=True)
+            began = time.monotonic()
+            cluster = stack.enter_context(LocalCluster.launch(bench_spec(START_NODES, directory)))
+            stack.enter_context(cluster.client()).put(b"key", b"value", READY_TIMEOUT_S)
+            times.append(round(time.monotonic() - began, 3))
+    say(f"start, {START_NODES} nodes: {median(times):.2f} s")
+    return {"section": "start", "nodes": START_NODES, "seconds_rounds": times, "note": None}
+
+
+_OTHER_PARTS: Final[Mapping[str, Callable[[Settings, Say], Row]]] = {
+    "peers": _peers,
+    "written": _written,
+    "state": _state,
+    "start": _start,
+}
+
+
+def ratios_of(row: Mapping[str, Any]) -> Iterator[Ratio]:
+    """Yield the ratios of a row, each compared with its limit."""
+    for name, value in _figures(row).items():
+        if name in AT_MOST:
+            yield limit(name, value, AT_MOST[name], disturbed=bool(row["note"]))
+        else:
+            yield judge(name, value, AT_LEAST.get(name), disturbed=bool(row["note"]))
+
+
+def _figures(row: Mapping[str, Any]) -> dict[str, float | None]:
+    def over(side: str, other: str, figure: str = "ops_per_s") -> float | None:
+        return quotient(row[side][figure], row[other][figure])
+
+    nodes, found = row["nodes"], {}
+    match row["section"]:
+        case "goals" if row["case"] == SINGLE.name:
+            found[f"vs_bare_pipe_latency_{nodes}"] = over(BARE, OURS, "p50_ms")
+        case "goals" if row["case"] == LARGE.name:
+            found[f"vs_bare_pipe_bytes_{nodes}"] = over(OURS, BARE)
+            found[f"bare_pipe_MB_per_s_{nodes}"] = row[BARE]["mb_per_s"]
+        case "goals":
+            found[f"vs_bare_pipe_ops_{nodes}"] = over(OURS, BARE)
+            found[f"reads_vs_writes_{nodes}"] = over(READS, OURS)
+            found[f"bare_pipe_ops_per_s_{nodes}"] = row[BARE]["ops_per_s"]
+        case "peers":
+            found = {f"vs_{peer}_ops_{nodes}": over(OURS, peer) for peer in row["versions"]}
+        case "written":
+            found["written_per_user_byte"] = row[OURS]["written_per_user_byte"]
+        case "state":
+            found["state_1GiB_vs_64MiB_ops"] = over("large_state", "small_state")
+        case "start":
+            found[f"first_put_s_{nodes}"] = median(row["seconds_rounds"])
+    return found

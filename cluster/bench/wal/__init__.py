@@ -1,0 +1,1 @@
+"""The benches of the write-ahead log, of CWal and of compression."""

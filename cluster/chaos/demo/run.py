@@ -1,0 +1,86 @@
+"""Runs the demo and ends it: stop writing, end the faults, read everything back.
+
+The headless demo and the one on the dashboard differ only in who decides when the next step begins.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from typing import Final
+
+from cluster.chaos.demo.collect import Collector
+from cluster.chaos.demo.report import Report
+from cluster.chaos.demo.tour import Tour
+from cluster.chaos.demo.verify import verify
+from cluster.chaos.demo.writer import Plan, Writer
+from cluster.client.api import Client
+from cluster.local import LocalCluster
+from cluster.system.exits import OperationFailedError, UnavailableError
+
+CLIENT_TIMEOUT_S: Final = 30.0
+DRAIN_TIMEOUT_S: Final = 60.0
+"""Maximum wait for the last answers."""
+
+
+class Run:
+    """One demo on a running cluster: the writer, the faults and the observer. Close it at the end."""
+
+    def __init__(self, cluster: LocalCluster, plan: Plan, say: Callable[[str], None]) -> None:
+        """Connect. Nothing is written yet. `say` gets a line of text about each step."""
+        self.cluster = cluster
+        self.started = 0.0
+        self._plan = plan
+        self._say = say
+        self._collector = Collector(cluster.run_dir)
+        self._client = Client(cluster.endpoints(), CLIENT_TIMEOUT_S)
+        self.writer = Writer(self._client, plan)
+        self.tour = Tour(cluster, self.writer, say)
+
+    def start(self) -> None:
+        """Start the writing and the clock."""
+        self.started = time.monotonic()
+        self.writer.start()
+
+    def finish(self) -> Report:
+        """End the writing and all faults, read everything back, and judge.
+
+        `CommandError`: some puts got no answer (no quorum), or one failed.
+        """
+        self._say("writing ends; waiting for the last answers")
+        if not self.writer.finish(DRAIN_TIMEOUT_S):
+            raise UnavailableError(
+                f"puts are unanswered after {DRAIN_TIMEOUT_S:.0f} s; see the logs"
+            )
+        if self.writer.error is not None:
+            raise OperationFailedError(str(self.writer.error))
+        elapsed = time.monotonic() - self.started
+        self.tour.heal()
+        self._collector.take(self.cluster.frame())
+        self._say("reading everything back, through the leader and from every replica")
+        spec = self.cluster.spec
+        findings = verify(
+            self._client,
+            spec.node_ids,
+            self.writer.acknowledged,
+            lambda source: self._say(f"reading everything back, now from {source}"),
+        )
+        report = Report(
+            plan=self._plan,
+            nodes=spec.nodes,
+            seconds=elapsed,
+            acknowledged=self.writer.acknowledged,
+            faults=tuple(self.tour.faults),
+            findings=findings,
+            totals=tuple(self._collector.totals()),
+            leaders=self._collector.leaders(),
+            data_dir=spec.data_dir,
+        )
+        with self.cluster.as_step("demo"):
+            self.cluster.mark("everything was read back", report.summary)
+        return report
+
+    def close(self) -> None:
+        """Disconnect. The cluster stays."""
+        self._client.close()
+        self._collector.close()

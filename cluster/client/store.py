@@ -1,0 +1,182 @@
+"""etcd's model for Python programs, without gRPC. It works with every cluster of one group.
+
+store = Store(cluster.client())
+store.do(Txn([Compare(b"key", "version", "=", 0)], [Put(b"key", b"first")]))
+with store.lock(b"printer") as held:
+store.do(Txn([held.guard], [Put(b"pages", b"7")]))
+"""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import secrets
+import threading
+import time
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+
+from cluster.client.api import Client
+from cluster.client.paging import POLL_S, dialogue
+from cluster.client.types import (
+    FOLLOWER,
+    LINEARIZABLE,
+    ClientError,
+    ModelQuery,
+    ReadMode,
+    prefix_end,
+)
+from node.kv import commands
+from node.kv.model import (
+    TO_THE_END,
+    Compare,
+    Delete,
+    Grant,
+    KeepAlive,
+    Put,
+    Read,
+    ReadEvents,
+    ReadSummary,
+    RefusedError,
+    Result,
+    Revoke,
+    Select,
+    Txn,
+    Why,
+    Write,
+    pack,
+    result_of,
+    unpack_result,
+)
+from node.raft.types import NodeId
+
+
+def with_prefix(prefix: bytes) -> tuple[bytes, bytes]:
+    """Return `key` and `end` for all keys that begin with a prefix."""
+    return prefix or b"\0", prefix_end(prefix) or TO_THE_END
+
+
+@dataclass(frozen=True, slots=True)
+class Held:
+    """A lock that was acquired. It may be lost at any moment, because its lease may end."""
+
+    key: bytes
+    token: int
+    """The fencing token. Each holder has a higher one, so a resource must refuse a lower one."""
+
+    @property
+    def guard(self) -> Compare:
+        """A compare that is true only while the lock is still held."""
+        return Compare(self.key, "create_revision", "=", self.token)
+
+
+@dataclass(frozen=True, slots=True)
+class Store:
+    """Any thread may use it. The fields mean what they mean in the methods of `Client`.
+
+    The methods raise `RefusedError` if the cluster says no, and `ClientError` if it does not answer.
+    """
+
+    client: Client
+    timeout: float | None = None
+    mode: ReadMode | None = None
+    node: NodeId | None = None
+
+    def do(self, request: Write | Read) -> Result:
+        """Send a request of `node.kv.model`. A retry never applies it twice."""
+        submit = self.client.submit
+        if not isinstance(request, Select | Read):
+            outcome = submit(commands.request(request), self.timeout).result()
+            return result_of(outcome)
+        queries = dialogue(request)
+        try:
+            query = next(queries)
+            while True:
+                answer = submit(ModelQuery(pack(query)), self.timeout, self.node, self.mode)
+                query = queries.send(unpack_result(answer.result()).accepted())
+        except StopIteration as end:
+            result: Result = end.value
+            return result
+
+    def watch(self, key: bytes, end: bytes = b"", revision: int = 0) -> Iterator[Result]:
+        """Return an endless iterator of results, with all `events` from a revision on (0: from now).
+
+        A result has only whole revisions. One without events tells the progress, 50 times a second. After
+        an error, a new watch continues at `next_event[0]` of the last result.
+
+        Raises `RefusedError` (FUTURE) if a linearizable watch finds the map at a lower revision than before:
+        the cluster was restored, and will use those revisions again for other changes.
+        """
+        now = self.do(ReadSummary())
+        is_linearizable = self.mode in (LINEARIZABLE, FOLLOWER) or (self.mode, self.node) == (
+            None,
+            None,
+        )
+        if 0 < revision < now.oldest:
+            raise RefusedError(Why.COMPACTED, now.oldest)
+
+        def follow(revision: int, reader: int) -> Iterator[Result]:
+            reached = now.revision
+            while True:
+                result = self.do(ReadEvents(key, end, revision, reader=reader, watchers=1))
+                if is_linearizable and result.revision < reached:
+                    raise RefusedError(Why.FUTURE)
+                reached = result.revision
+                yield result
+                revision = result.next_event[0]
+                if revision > result.revision:
+                    time.sleep(POLL_S)
+
+        return follow(revision if revision > 0 else now.revision + 1, secrets.randbits(62))
+
+    @contextlib.contextmanager
+    def lease(self, ttl_s: int, lost: Callable[[], object] = lambda: None) -> Iterator[int]:
+        """Yield a lease, keep it alive, and revoke it at the end.
+
+        If it has ended, or could not be renewed in time, another thread calls `lost`.
+        """
+        granted, ending = self.do(Grant(ttl_s)), threading.Event()
+
+        def renew() -> None:
+            patient = Store(self.client, granted.ttl_s * 2 / 3)
+            try:
+                while not ending.wait(granted.ttl_s / 3):
+                    patient.do(KeepAlive(granted.lease))
+            except (RefusedError, ClientError):
+                if not ending.is_set():
+                    lost()
+
+        threading.Thread(target=renew, name="raftdeck-lease", daemon=True).start()
+        try:
+            yield granted.lease
+        finally:
+            ending.set()
+            with contextlib.suppress(RefusedError, ClientError):  # it also ends by itself
+                self.do(Revoke(granted.lease))
+
+    @contextlib.contextmanager
+    def lock(self, name: bytes, ttl_s: int = 10, wait_s: float = math.inf) -> Iterator[Held]:
+        """Hold a lock, with a lease of its own. See `acquire`."""
+        with self.lease(ttl_s) as lease:
+            yield self.acquire(name, lease, wait_s)
+
+    def acquire(self, name: bytes, lease: int, wait_s: float = math.inf) -> Held:
+        """Wait for a lock, in the same queue as `etcdctl lock`. Raises TimeoutError after `wait_s`.
+
+        The oldest key below `name/` holds the lock. Our key must still exist then: etcd 3.4.3 did not check
+        that (jepsen.io/analyses/etcd-3.4.3).
+        """
+        key, deadline = b"%s/%x" % (name, lease), time.monotonic() + wait_s
+        own = self.do(Txn(then=[Put(key, lease=lease), Select(key)])).results[1].items[0]
+        token = own.create_revision
+        ahead = Select(*with_prefix(name + b"/"), keys_only=True, created=(0, token))
+        while True:
+            queue = [item.key for item in Store(self.client, self.timeout).do(ahead).items]
+            if queue == [key]:
+                return Held(key, token)
+            if key not in queue:
+                raise RefusedError(Why.LEASE_NOT_FOUND)
+            if time.monotonic() > deadline:
+                self.do(Delete(key))
+                raise TimeoutError(f"somebody else still holds the lock after {wait_s:g} s")
+            time.sleep(POLL_S)

@@ -1,0 +1,72 @@
+"""`Percolator` runs transactions with snapshot isolation on the replicated map, from any thread.
+
+with Percolator(cluster.endpoints()) as store, store.transaction() as transaction:
+    transaction.put(b"bob", transaction.get(b"anna"))
+"""
+
+from __future__ import annotations
+
+import contextlib
+import secrets
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from cluster.client.api import TIMEOUT_S, Client
+from cluster.client.connections import Endpoints
+from cluster.dlog.percolator.timestamps import Source, Timestamps
+from cluster.dlog.percolator.transaction import TTL_MS, Transaction
+from cluster.dlog.session import Session
+from cluster.system.closing import Closing
+
+
+@dataclass(frozen=True, slots=True)
+class Snapshot:
+    """What a transaction sees: the keys at its start, and its own writes."""
+
+    _session: Session
+    _transaction: Transaction
+
+    def get(self, key: bytes) -> bytes | None:
+        """Read a key."""
+        return self._session.run(self._transaction.get, key)
+
+    def put(self, key: bytes, value: bytes | None) -> None:
+        """Set a key at the commit; None deletes it."""
+        self._transaction.put(key, value)
+
+
+class Percolator(Closing):
+    """Each source of timestamps has keys of its own, because their timestamps cannot be compared."""
+
+    def __init__(
+        self,
+        endpoints: Endpoints,
+        timestamps: Source = "central",
+        *,
+        skew_ms: int = 0,
+        ttl_ms: int = TTL_MS,
+        timeout: float = TIMEOUT_S,
+    ) -> None:
+        """See `Timestamps` and `Transaction`. `timeout` is in seconds, for each request."""
+        with contextlib.ExitStack() as stack:
+            client = stack.enter_context(Client(endpoints, timeout))
+            self._session = Session(endpoints)
+            stack.callback(self._session.close)
+            self._map, self._ttl_ms = self._session.map_of(client), ttl_ms
+            self._timestamps = Timestamps(self._map, timestamps, secrets.randbits(10), skew_ms)
+            self._open = stack.pop_all()
+
+    def close(self) -> None:
+        """Close the connections."""
+        self._open.close()
+
+    @contextlib.contextmanager
+    def transaction(self) -> Iterator[Snapshot]:
+        """Commit at the end of the block, unless it raises.
+
+        `AbortedError` tells of a conflict: try again. After `IndefiniteError` it may have committed.
+        """
+        transaction = Transaction(self._map, self._timestamps, secrets.randbits(62), self._ttl_ms)
+        self._session.run(transaction.begin)
+        yield Snapshot(self._session, transaction)
+        self._session.run(transaction.commit)

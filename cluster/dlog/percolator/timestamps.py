@@ -1,0 +1,60 @@
+"""Where a transaction of `cluster.dlog.percolator.transaction` gets its timestamps. `bench skew` compares the sources.
+
+Snapshot isolation needs one thing: a transaction that locks a key after somebody has read it must commit
+with a timestamp that is not below the reader's.
+
+    central       one counter in the replicated map                      holds; two more writes
+    snowflake     each client's own clock (the DLog document, §6.1)      broken if the clocks differ
+    max-ts        the same, but a key remembers its newest reader        holds; a read is a write, and may be stale
+    hlc           max-ts, and clocks jump to what they see in a key      holds; fewer stale reads
+    commit-wait   wait until all clocks have passed the timestamp        holds while `skew_ms` is true
+"""
+
+from __future__ import annotations
+
+from typing import Final, Literal, get_args
+
+from cluster.dlog.map import Map
+from node.dlog.ids import EPOCH_MS, TWITTER, Snowflake
+from node.dlog.loop import MS
+from node.kv import commands
+
+Source = Literal["central", "snowflake", "max-ts", "hlc", "commit-wait"]
+SOURCES: Final[tuple[Source, ...]] = get_args(Source)
+_ORACLE: Final = b"/percolator/oracle"
+
+
+class _NoMark:
+    """Transactions have random ids. So nothing breaks if a restart repeats a timestamp."""
+
+    reserved = 0
+
+    def raise_to(self, value: int) -> None:
+        self.reserved = value
+
+
+class Timestamps:
+    """The source of one client. It reads the clock of its `Map`."""
+
+    def __init__(self, shared: Map, source: Source, worker: int = 0, skew_ms: int = 0) -> None:
+        """`worker` is part of a Snowflake id. `skew_ms` is the most by which two clocks may differ."""
+        if source not in SOURCES or skew_ms < 0:
+            raise ValueError(f"a source of {SOURCES} and a skew of at least 0 are needed")
+        self.source = source
+        self.marks_reads = source in ("max-ts", "hlc")
+        self._map, self._skew_ms, self._seen_ms = shared, skew_ms, 0
+        self._ids = Snowflake(worker, _NoMark(), lambda: max(shared.wall_ms(), self._seen_ms))
+
+    def see(self, timestamp: int) -> None:
+        """Take note of a timestamp in a key."""
+        if self.source == "hlc":
+            self._seen_ms = max(self._seen_ms, EPOCH_MS + TWITTER.unpack(timestamp)[0] + 1)
+
+    async def take(self) -> int:
+        """Return a new timestamp. Raises `ClientError`."""
+        if self.source == "central":
+            return int((await self._map.do(commands.put(_ORACLE, b""))).revision)
+        timestamp = self._ids.take().start
+        if self.source == "commit-wait":
+            await self._map.loop.sleep((self._skew_ms + 1) * MS)
+        return timestamp

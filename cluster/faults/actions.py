@@ -1,0 +1,394 @@
+"""The verbs for nodes and their disks, links, clocks and files, declared once.
+
+The command line, keys, command palette, help and scenario steps are made from `ACTIONS`, and the supervisor
+accepts exactly these. Programs call `cluster.act(name, selector)`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass, field, replace
+from typing import Any, Final, Literal
+
+from cluster.faults.options import OPTIONS, Options
+from cluster.system.exits import UsageError
+from cluster.view.frames import ProcessState
+from node.faults import DELAY_MS, FIELDS, FOR_MS
+
+ACTION_SCHEMA: Final = "raftdeck.action/1"
+
+Group = Literal["node", "disk", "net", "clock", "file"]
+"""The first word of a verb on the command line."""
+
+_RUNNING: Final = frozenset({ProcessState.RUNNING})
+_ALIVE: Final = frozenset({ProcessState.RUNNING, ProcessState.FROZEN})
+_ENDED: Final = frozenset({ProcessState.KILLED, ProcessState.STOPPED, ProcessState.CRASHED})
+
+
+@dataclass(frozen=True, slots=True)
+class Action:
+    """One verb. `undone_by` names the verb that reverses it; None if there is nothing to reverse.
+
+    `applies_to` are the process states in which the verb makes sense. `key` is the second key of the
+    dashboard's chord. A verb without one is only in the command palette. Two verbs
+    may share a key if they never apply to the same node. `effect` says what happens to a node, with the
+    signal's name. If `asks` is true, the verb cannot be undone, and the dashboard asks for confirmation.
+    """
+
+    name: str
+    help: str
+    example: str
+    group: Group
+    undone_by: str | None
+    applies_to: frozenset[ProcessState]
+    key: str = ""
+    effect: str = ""
+    asks: bool = False
+    options: Mapping[str, int | None] = field(default_factory=dict, hash=False)
+    """Its options (`cluster.faults.options`) with their defaults."""
+    counts: str = ""
+    """What the proof of a fault counts. Empty for a verb that is no fault."""
+
+    @property
+    def word(self) -> str:
+        """The verb as on the command line: `raftdeck node kill`, `raftdeck disk slow`."""
+        return self.name.removeprefix(f"{self.group}-")
+
+    @property
+    def command(self) -> str:
+        """Both words: "node kill"."""
+        return f"{self.group} {self.word}"
+
+    @property
+    def arguments(self) -> list[str]:
+        """The options that must follow the selector, without a flag."""
+        return [name for name in self.options if not OPTIONS[name].flag.startswith("--")]
+
+    def checked(self, given: Mapping[str, object]) -> Options:
+        """Return the values of the given options. Raises `UsageError`."""
+        if unknown := sorted(given.keys() - self.options.keys()):
+            known = ", ".join(self.options) or "none"
+            text = f"{self.command} has no option {unknown[0][:40]!r}; it has: {known}"
+            raise UsageError(text)
+        if missing := [OPTIONS[name].flag for name in self.arguments if name not in given]:
+            raise UsageError(f"{self.command} needs {' and '.join(missing)}")
+        if self.name == "net-cut" and not given.keys() & {"peer", "messages"}:
+            text = "net cut needs --peer or --messages, as in: net cut n1 --peer n2"
+            raise UsageError(text)
+        return {name: OPTIONS[name].read(value) for name, value in given.items()}
+
+    def line(self, selector: str, given: Options) -> str:
+        """Return the command that a person would type, without `raftdeck`."""
+        words = [self.command, selector, *(str(given[name]) for name in self.arguments)]
+        flags = [name for name in given if name not in self.arguments]
+        words += [f"{OPTIONS[name].flag} {OPTIONS[name].show(given[name])}" for name in flags]
+        return " ".join(words)
+
+    @property
+    def reversible(self) -> bool:
+        """Whether another verb reverses this one."""
+        return self.undone_by is not None
+
+
+@dataclass(frozen=True, slots=True)
+class ActionResult:
+    """A verb that took effect: on which nodes, their new states, and notes for the user.
+
+    `states` are `ProcessState` values by "nI". `notes` say what `random` picked and what was skipped.
+    """
+
+    action: str
+    selector: str
+    nodes: tuple[int, ...]
+    states: dict[str, str]
+    notes: tuple[str, ...] = ()
+    fault: int = 0
+    """The number of the fault (`LocalCluster.faults`); 0 if the verb is no fault."""
+
+    def encode(self) -> dict[str, Any]:
+        """Return the JSON document of `--json`."""
+        return {"schema": ACTION_SCHEMA} | asdict(self)
+
+
+def _disk(
+    fault: str, help: str, options: str = "", *, key: str = "", effect: str = "", asks: bool = False
+) -> Action:
+    """Declare a verb for disks. Without options it uses the fault's defaults (`node.faults`)."""
+    ends = fault in ("powercut", "torn")
+    defaults = {"for_ms": FOR_MS, "delay_ms": DELAY_MS, "odds": 100}
+    own = {name: defaults.get(name) for name in FIELDS[fault] if name in OPTIONS}
+    counts = {"heal": "", "show": "", "flip": "bits flipped"}.get(fault, "operations hit")
+    return Action(
+        f"disk-{fault}",
+        help,
+        f"raftdeck disk {fault} leader{options}",
+        "disk",
+        "start" if ends else None if fault in ("flip", "heal", "show") else "disk-heal",
+        {"powercut": _ALIVE, "heal": frozenset(ProcessState)}.get(fault, _RUNNING),
+        key=key,
+        effect=effect,
+        asks=asks,
+        options={"for_ms": None} if ends else own,
+        counts="power cuts" if ends else counts,
+    )
+
+
+def _fault(
+    example: str, help: str, counts: str = "", key: str = "", **options: int | None
+) -> Action:
+    """Declare a fault that ends by itself. The first two words of the example are its name."""
+    words: list[Any] = example.split()
+    group, word = words[:2]
+    usual = {"net": "messages hit", "clock": "wrong readings", "file": "directories damaged"}
+    return Action(
+        word if group == "node" else f"{group}-{word}",
+        help,
+        f"raftdeck {example}",
+        group,
+        None if word == "jump" else "heal" if group == "node" else f"{group}-heal",
+        frozenset(ProcessState) if group in ("net", "file") else _RUNNING,
+        key=key,
+        options={"for_ms": FOR_MS, **options},
+        counts=counts or usual[group],
+    )
+
+
+def _link(example: str, help: str, key: str = "", **options: int) -> Action:
+    """Declare a fault that can be limited to some links and some types of messages."""
+    return _fault(example, help, "", key, **options, peer=None, messages=None)
+
+
+def _heal(group: Group, help: str, key: str = "") -> Action:
+    name = "heal" if group == "node" else f"{group}-heal"
+    return Action(
+        name, help, f"raftdeck {group} heal all", group, None, frozenset(ProcessState), key
+    )
+
+
+_NODES_AND_DISKS: Final = (
+    Action(
+        "kill",
+        "Kill node processes with SIGKILL, without warning.",
+        "raftdeck node kill leader",
+        "node",
+        "start",
+        _ALIVE,
+        key="k",
+        effect="SIGKILL: gone at once, without a word; its log stays as it is on disk",
+        options={"for_ms": None},
+        counts="processes killed",
+    ),
+    Action(
+        "stop",
+        "Stop nodes cleanly.",
+        "raftdeck node stop n2,n3",
+        "node",
+        "start",
+        _ALIVE,
+        key="t",
+        effect="SIGTERM: a clean stop; SIGKILL if it does not end in time",
+        options={"for_ms": None},
+        counts="processes stopped",
+    ),
+    Action(
+        "start",
+        "Start nodes that are killed, stopped or crashed.",
+        "raftdeck node start down",
+        "node",
+        "stop",
+        _ENDED,
+        key="r",
+        effect="a new process on the old log: recovery, then catch-up",
+    ),
+    Action(
+        "restart",
+        "Stop nodes cleanly, then start them.",
+        "raftdeck node restart followers",
+        "node",
+        None,
+        frozenset(ProcessState),
+        key="r",
+        effect="SIGTERM, then a new process on the same log",
+        counts="processes restarted",
+    ),
+    Action(
+        "pause",
+        "Freeze node processes with SIGSTOP.",
+        "raftdeck node pause random --seed 7",
+        "node",
+        "resume",
+        _RUNNING,
+        key="p",
+        effect="SIGSTOP: the process exists and does nothing",
+        options={"for_ms": None},
+        counts="processes frozen",
+    ),
+    Action(
+        "resume",
+        "Continue frozen node processes with SIGCONT.",
+        "raftdeck node resume frozen",
+        "node",
+        "pause",
+        frozenset({ProcessState.FROZEN}),
+        key="p",
+        effect="SIGCONT: it wakes up with old messages in its inbox",
+    ),
+    Action(
+        "remove",
+        "Remove nodes from the cluster. The others take over before they end.",
+        "raftdeck node remove n3",
+        "node",
+        None,
+        frozenset(ProcessState),
+        key="m",
+        effect="it leaves the cluster for good: the others go on without its vote",
+        counts="nodes removed",
+        options={"logs": None},
+        asks=True,
+    ),
+    Action(
+        "replace",
+        "Put a new node, with a new number, in the place of a lost one. It gets the data from the others.",
+        "raftdeck node replace n3",
+        "node",
+        None,
+        frozenset(ProcessState),
+        key="n",
+        effect="a new node gets the data and its vote; this one leaves for good",
+        counts="nodes replaced",
+        options={"logs": None},
+        asks=True,
+    ),
+    Action(
+        "lead",
+        "Transfer the leadership of all groups to one node.",
+        "raftdeck node lead n2",
+        "node",
+        None,
+        _RUNNING,
+        key="d",
+        effect="the leader brings it up to date, and lets it win an election",
+        counts="transfers",
+    ),
+    _disk(
+        "slow",
+        "Make syncs (or another operation) slower.",
+        " --by 50ms --for 2s",
+        key="s",
+        effect="every sync of its log takes 100 ms longer, for 10 s",
+    ),
+    _disk(
+        "stall",
+        "Make syncs (or another operation) hang until the fault ends.",
+        " --for 2s",
+        key="l",
+        effect="its disk hangs: every sync waits, for 10 s",
+    ),
+    _disk(
+        "fail",
+        "Make a sync (or another operation) fail with EIO.",
+        key="f",
+        effect="its next sync fails with EIO: the log is poisoned, exit 74",
+    ),
+    _disk(
+        "full",
+        "Make the disk full: no file can grow.",
+        " --bytes 1000000 --for 5s",
+        key="u",
+        effect="its disk is full: ENOSPC for whatever grows a file, for 10 s",
+    ),
+    _disk(
+        "short",
+        "Make a write store only a part of its data, and end with ENOSPC.",
+        " --seed 7",
+        key="h",
+        effect="its next write ends half-way with ENOSPC, and is tried again",
+    ),
+    _disk(
+        "flip",
+        "Flip one bit in a log file.",
+        " --offset 4711 --bit 3",
+        key="b",
+        effect="one durable bit of its log flips: a restart refuses the log, exit 65",
+        asks=True,
+    ),
+    _disk(
+        "torn",
+        "Simulate a power cut: a random part of the unsynced data survives.",
+        " --seed 7",
+        key="o",
+        effect="a random part of the unsynced data reaches the disk, then SIGKILL",
+    ),
+    _disk(
+        "powercut",
+        "Simulate a power cut: unsynced data is lost.",
+        " --seed 7",
+        key="c",
+        effect="SIGKILL, and unsynced data of its log is lost (needs up --power-loss)",
+    ),
+    _disk(
+        "heal",
+        "End all disk faults, and show what they did.",
+        key="e",
+        effect="every fault of its disk ends",
+    ),
+    _disk(
+        "at",
+        "Kill the node, fail or stall once, at a named point of the write path.",
+        " wal.sync.before kill",
+    ),
+    _disk(
+        "lie",
+        "Make syncs report success and store nothing. If the process ends before a true sync, even by a clean stop, its data is lost for good.",
+        " --for 2s",
+        asks=True,
+    ),
+    _disk("show", "Show the disk faults: state, how often each took effect, and where."),
+)
+
+_FURTHER_FAULTS: Final = (
+    _fault("node throttle leader --share 10", "Give processes only a small share of the CPU.", "stops", share=20),
+    _fault("node crashloop follower --for 5s", "Kill nodes again and again, soon after each start.", "kills", every_ms=200),
+    _fault("node descriptors follower", "Refuse processes any further file descriptor.", "processes that ran out"),
+    _fault("node memory follower", "Refuse processes any further memory.", "processes that ran out"),
+    _fault("node storm all --every 100ms", "Transfer the leadership among these nodes again and again.", "transfers", every_ms=200),
+    replace(_fault("node churn all --count 2", "Add nodes again and again, and remove as many: selected or new ones.", "nodes added or removed", count=1, every_ms=500), asks=True),
+    _fault("node burst all --for 2s", "Flood the whole cluster with writes that change no key.", "writes"),
+    _fault("net isolate leader --for 5s", "Cut each node off from all others.", key="i"),
+    _fault("net partition minority", "Split the cluster: these nodes on one side, the rest on the other. A second selector splits the rest again.", peer=None),
+    _link("net cut leader --peer follower", "Cut single links, or single types of messages, both ways."),
+    _link("net mute leader", "Drop what nodes send. They still hear the others."),
+    _link("net deaf leader", "Drop what is sent to nodes. The others still hear them."),
+    _fault("net bridge follower", "Split the other nodes into two halves. Only these nodes reach both."),
+    _fault("net ring all", "Let each node reach another majority. Needs four nodes or more."),
+    _fault("net swizzle majority --for 4s", "Cut nodes off one by one, and let them return in another order."),
+    _link("net flap leader --peer follower", "Cut and repair links in turn.", every_ms=400),
+    _link("net jam leader --for 2s", "Hold all messages back, and deliver them at once at the end."),
+    _link("net loss all --odds 30", "Drop some messages.", odds=30),
+    _link("net duplicate all --messages Append,Vote", "Deliver some messages twice.", odds=50),
+    _link("net replay all --by 2s", "Deliver some messages again, much later.", odds=20, delay_ms=1_000),
+    _link("net reorder all", "Hold some messages back, so that later ones overtake them.", odds=30, delay_ms=20),
+    _link("net delay follower --by 80ms", "Delay every message, both ways.", "y", delay_ms=50),
+    _link("net jitter all --by 30ms", "Delay messages by random times. They keep their order.", delay_ms=50),
+    _link("net bandwidth follower --rate 100000", "Limit the bytes per second.", rate=125_000),
+    _link("net corrupt all --odds 10", "Flip one bit in some messages.", odds=5),
+    _heal("net", "End the network faults that name these nodes."),
+    _fault("clock jump leader --by 30s", "Let clocks jump ahead, once. They stay ahead until the node restarts.", key="a", delay_ms=5_000),
+    _fault("clock drift follower --speed 300", "Let clocks run too fast or too slowly.", speed=200),
+    _fault("clock strobe all --every 400ms", "Let clocks stand still and jump in turn.", every_ms=200),
+    _heal("clock", "Let clocks run at the true speed again. They keep their offset."),
+    _fault("file wipe follower", "Empty the directory of a node."),
+    _fault("file rollback follower", "Give a node an older copy of its directory."),
+    _fault("file swap n1,n2", "Give two nodes each other's directory."),
+    _fault("file truncate follower", "Cut off the end of the log."),
+    _fault("file hole follower", "Fill a sector in the middle of the log with zeros."),
+    _fault("file misdirect follower", "Write a sector of the log to a wrong place."),
+    _fault("file flip follower", "Flip one bit in the log."),
+    _fault("file snapshot follower", "Flip one bit in the newest snapshot."),
+    _heal("file", "Give nodes their intact files back."),
+    _heal("node", "End all faults, of any kind, that name these nodes.", "v"),
+)  # fmt: skip
+
+ACTIONS: Final[tuple[Action, ...]] = (*_NODES_AND_DISKS, *_FURTHER_FAULTS)
+ACTIONS_BY_COMMAND: Final[Mapping[str, Action]] = {action.command: action for action in ACTIONS}
+ACTIONS_BY_NAME: Final[Mapping[str, Action]] = {action.name: action for action in ACTIONS}

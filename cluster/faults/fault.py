@@ -1,0 +1,192 @@
+"""One fault while it stands, and the rules that it means for links and clocks. Pure.
+
+The supervisor, the simulator and the bench of other systems all use this.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Sequence
+from dataclasses import dataclass, field, replace
+from itertools import permutations, product
+from typing import Any, Final, get_args
+
+from cluster.faults.actions import Action
+from cluster.faults.options import Options
+from cluster.system.exits import UsageError
+from cluster.view.frames import ClusterFrame, FaultTruth
+from cluster.view.selectors import select
+from node.fault_rules import Link, LinkEffect, Rule
+from node.raft.types import FOREVER
+from wal.faults.draws import Stream
+
+MS: Final = 1_000_000
+
+
+@dataclass(slots=True)
+class Fault:
+    """A verb on some nodes, from `from_ns` until `until_ns` (monotonic)."""
+
+    number: int
+    verb: Action
+    nodes: tuple[int, ...]
+    given: Options
+    """The options that the user gave. `peer` holds names of nodes: "n1,n2"."""
+    seed: int
+    from_ns: int
+    began_unix_ms: int
+    until_ns: int = FOREVER
+    ended_unix_ms: int | None = None
+    strikes: dict[Hashable, int] = field(default_factory=dict)
+    """How often it took effect, by who counted."""
+    notes: list[str] = field(default_factory=list)
+    unnoticed: bool = False
+    """Whether a node started from damaged files."""
+
+    def __post_init__(self) -> None:
+        """Set the end."""
+        self.last_from(self.from_ns)
+
+    def last_from(self, now: int) -> None:
+        """Let the duration count from `now`."""
+        if self.option("for_ms"):
+            self.until_ns = now + self.option("for_ms") * MS
+
+    def option(self, name: str) -> int:
+        """Return a number that was given, or the verb's default, or 0."""
+        return int(self.given.get(name, self.verb.options.get(name) or 0))
+
+    def struck(self, times: int = 1) -> None:
+        """Count a strike."""
+        self.strikes[None] = self.strikes.get(None, 0) + times
+
+    def truth(self, members: Sequence[int], now: int) -> FaultTruth:
+        """Return the fault as frames and reports show it."""
+        stands = self.ended_unix_ms is None
+        rules = [rule for rule in self.rules(members) if rule.is_on(now)] if stands else []
+        strikes = sum(self.strikes.values())
+        counted = f"{self.verb.counts}: {strikes:,}" if strikes else "no effect"
+        is_timed = stands and self.until_ns != FOREVER
+        return FaultTruth(
+            number=self.number,
+            action=self.verb.name,
+            nodes=self.nodes,
+            text=self.verb.line(names_of(self.nodes), self.given),
+            began_unix_ms=self.began_unix_ms,
+            ended_unix_ms=self.ended_unix_ms,
+            left_ms=max(0, self.until_ns - now) // MS if is_timed else None,
+            strikes=strikes,
+            proof="; ".join([counted, *self.notes]),
+            unnoticed=self.unnoticed,
+            links=tuple(link for rule in rules for link in rule.links),
+            sign=_sign(rules[0]) if rules else "",
+        )
+
+    def rules(self, members: Sequence[int]) -> list[Rule]:
+        """Return the rules for a cluster of `members`; none if it is no fault of links or clocks."""
+        group = self.verb.group
+        if group not in ("net", "clock"):
+            return []
+        word: Any = self.verb.word
+        rule = Rule(
+            self.number,
+            word if group == "clock" or word in get_args(LinkEffect) else "cut",
+            self.from_ns,
+            self.until_ns,
+            messages=tuple(filter(None, str(self.given.get("messages", "")).split(","))),
+            odds=self.option("odds") or 100,
+            by_ns=self.option("delay_ms") * MS,
+            every_ns=self.option("every_ms") * MS,
+            rate=self.option("rate") or self.option("speed"),
+            seed=self.seed,
+        )
+        if group == "clock":
+            return [replace(rule, clocks=self.nodes)]
+        if word == "swizzle":
+            return self._swizzled(rule, members)
+        return [replace(rule, links=self._links(members))]
+
+    def _links(self, members: Sequence[int]) -> tuple[Link, ...]:
+        """Return the links of the fault's shape (Jepsen's nemesis has the same shapes)."""
+        peers = nodes_in(str(self.given["peer"])) if "peer" in self.given else members
+        others = [node for node in members if node not in self.nodes]
+        draws = Stream(self.seed, "shape")
+        match self.verb.word:
+            case "partition":
+                second = peers if "peer" in self.given else others
+                if both := names_of([node for node in second if node in self.nodes]):
+                    raise UsageError(f"net partition: {both} cannot be on both sides")
+                rest = [node for node in others if node not in second]
+                return tuple(sorted({*_between(self.nodes, others), *_between(second, rest)}))
+            case "mute":
+                return _one_way(self.nodes, peers)
+            case "deaf":
+                return _one_way(peers, self.nodes)
+            case "bridge":
+                order = draws.shuffled(others)
+                return _between(order[::2], order[1::2])
+            case "ring":
+                return _across_the_ring(draws.shuffled(self.nodes))
+            case _:
+                return _between(self.nodes, peers)
+
+    def _swizzled(self, rule: Rule, members: Sequence[int]) -> list[Rule]:
+        """Cut the nodes off one by one, and let them return in another order (FoundationDB)."""
+        draws = Stream(self.seed, "shape")
+        going, returning = draws.shuffled(self.nodes), draws.shuffled(self.nodes)
+        step_ns = self.option("for_ms") * MS // (2 * len(going) - 1)
+        return [
+            replace(
+                rule,
+                links=_between([node], members),
+                from_ns=self.from_ns + place * step_ns,
+                until_ns=self.until_ns - returning.index(node) * step_ns,
+            )
+            for place, node in enumerate(going)
+        ]
+
+
+def with_peers(options: Options, frame: ClusterFrame, seed: int | None) -> Options:
+    """Return the options with names of nodes instead of the selector of `peer`."""
+    if "peer" not in options:
+        return options
+    return {**options, "peer": names_of(select(str(options["peer"]), frame, seed=seed).nodes)}
+
+
+def names_of(nodes: Sequence[int]) -> str:
+    """Return the selector of these nodes: "n1,n2"."""
+    return ",".join(f"n{node}" for node in nodes)
+
+
+def nodes_in(names: str) -> tuple[int, ...]:
+    """Return the nodes for which `names_of` gave this text."""
+    return tuple(int(name[1:]) for name in names.split(","))
+
+
+def _one_way(senders: Sequence[int], receivers: Sequence[int]) -> tuple[Link, ...]:
+    return tuple(link for link in product(senders, receivers) if link[0] != link[1])
+
+
+def _between(some: Sequence[int], others: Sequence[int]) -> tuple[Link, ...]:
+    return tuple(sorted({*_one_way(some, others), *_one_way(others, some)}))
+
+
+def _across_the_ring(ring: Sequence[int]) -> tuple[Link, ...]:
+    """Return the links to cut, so that each node and its neighbours are just a majority."""
+    size = len(ring)
+    reach = (size // 2 + 1) // 2
+    return tuple(
+        (ring[one], ring[two])
+        for one, two in permutations(range(size), 2)
+        if reach < (one - two) % size < size - reach
+    )
+
+
+def _sign(rule: Rule) -> str:
+    """Return at most four characters for a cell of the link matrix."""
+    if rule.effect in ("delay", "jitter"):
+        ms = rule.by_ns // MS
+        return f"+{ms}" if ms < 1_000 else f"+{ms // 1_000}s"
+    if rule.effect == "cut":
+        return "some" if rule.messages else "CUT"
+    words = {"duplicate": "dup", "replay": "dup", "reorder": "mix", "bandwidth": "slow"}
+    return (words | {"corrupt": "flip"}).get(rule.effect, rule.effect)

@@ -1,0 +1,95 @@
+"""The options of the verbs in `cluster.faults.actions`: their flags, types and limits.
+
+The command line, scenario files and Python read them with `Option.read`, and the supervisor checks them with it.
+"""
+
+from __future__ import annotations
+
+import reprlib
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Final, Literal
+
+from cluster.system.exits import CommandError, Exit
+from cluster.system.suggestions import did_you_mean
+from node.faults import NUMBERS, WORDS
+from node.raft.messages import MESSAGE_TYPES
+from wal.quantities import Unit, read_quantity, read_whole
+
+_MESSAGES: Final = tuple(kind.__name__ for kind in MESSAGE_TYPES.values())
+
+Options = Mapping[str, int | str]
+"""Values by the names in `OPTIONS`. Times are ms."""
+
+
+@dataclass(frozen=True, slots=True)
+class Option:
+    """One option. Without dashes in its `flag`, it is an argument that follows the selector."""
+
+    flag: str
+    kind: Literal["TIME", "N", "WORD", "WORDS", "SELECTOR"]
+    help: str
+    limits: tuple[int, int] = (0, 0)
+    words: tuple[str, ...] = ()
+    unit: Unit = field(default="count", kw_only=True)
+    """What a bare number of the kind "N" means. A bare time is seconds."""
+
+    def read(self, value: object) -> int | str:
+        """Return the value for a person's text or a program's number. Raises `CommandError` (usage)."""
+        if self.kind in ("TIME", "N"):
+            return self._number(value)
+        if isinstance(value, str):
+            given = value.split(",") if self.kind == "WORDS" else [value]
+            if self.kind == "SELECTOR" or set(given) <= set(self.words):
+                return value
+        valid = ", ".join(self.words) or "selectors"
+        raise self._refusal(
+            value, f"not valid{did_you_mean(str(value), self.words)}; valid are: {valid}"
+        )
+
+    def show(self, value: int | str) -> str:
+        """Return a value as a person writes it."""
+        if self.kind != "TIME":
+            return str(value)
+        return f"{value}ms" if int(value) < 1_000 else f"{int(value) / 1_000:g}s"
+
+    def _number(self, value: object) -> int:
+        number = value
+        try:
+            if isinstance(value, str) and self.kind == "TIME":
+                number = round(read_quantity(value, "s") * 1_000)
+            elif isinstance(value, str):
+                number = read_whole(value.removesuffix("%"), self.unit)
+        except ValueError as error:
+            raise CommandError(Exit.USAGE, f"{self.flag}: {error}") from None
+        low, high = self.limits
+        if type(number) is not int or not low <= number <= high:
+            what = "time" if self.kind == "TIME" else "whole number"
+            raise self._refusal(value, f"not a {what} from {self.show(low)} to {self.show(high)}")
+        return number
+
+    def _refusal(self, value: object, what: str) -> CommandError:
+        return CommandError(Exit.USAGE, f"{self.flag}: {reprlib.repr(value)} is {what}")
+
+
+OPTIONS: Final[Mapping[str, Option]] = {
+    "for_ms": Option("--for", "TIME", "The fault ends by itself after this time.", NUMBERS["for_ms"]),
+    "delay_ms": Option("--by", "TIME", "How long the delay or the jump is.", NUMBERS["delay_ms"]),
+    "every_ms": Option("--every", "TIME", "Time between two changes.", (10, 60_000)),
+    "odds": Option("--odds", "N", "Percent of the operations or messages that it affects.", NUMBERS["odds"], unit="%"),
+    "peer": Option("--peer", "SELECTOR", "Only the links with these nodes; in a partition, the second side. [all]"),
+    "messages": Option("--messages", "WORDS", "Only these types of messages, by commas.", words=_MESSAGES),
+    "rate": Option("--rate", "N", "Bytes per second of each link.", (1, 1 << 40), unit="bytes/s"),
+    "speed": Option("--speed", "N", "Percent of the true speed; 0 stops the clock.", (0, 10_000), unit="%"),
+    "share": Option("--share", "N", "Percent of the time in which the process may run.", (1, 95), unit="%"),
+    "count": Option("--count", "N", "Nodes that join and leave in each round.", (1, 7)),
+    "on": Option("--on", "WORD", "The disk operation that it affects. [sync]", words=WORDS["on"]),
+    "times": Option("--times", "N", "How many operations it affects at most; 0: no limit. [0; fail, short, at: 1 without --for]", NUMBERS["times"]),
+    "quota": Option("--bytes", "N", "Bytes that can still be written before the disk is full. [0]", NUMBERS["quota"], unit="bytes"),
+    "segment": Option("--segment", "N", "Number of the log segment. [the newest]", NUMBERS["segment"]),
+    "offset": Option("--offset", "N", "Byte in the segment. [random]", NUMBERS["offset"], unit="bytes"),
+    "bit": Option("--bit", "N", "Bit in the byte, 0 to 7. [random]", NUMBERS["bit"]),
+    "logs": Option("--logs", "WORD", "If the change would stop a distributed log: protect refuses it, and stop lets it happen. [protect]", words=("protect", "stop")),
+    "point": Option("POINT", "WORD", "A point of the write path.", words=WORDS["point"]),
+    "effect": Option("ACTION", "WORD", "What happens there.", words=WORDS["effect"]),
+}  # fmt: skip

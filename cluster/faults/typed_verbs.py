@@ -1,0 +1,230 @@
+"""The signatures of the methods of `cluster.faults.verbs.Verbs`, for editors and type checkers.
+
+Generated from `cluster.faults.actions` by `python -m scripts.reference`. Do not edit.
+"""
+
+# fmt: off
+from collections.abc import Collection
+from typing import TYPE_CHECKING, Literal
+
+from cluster.compat import OldDiskCall
+from cluster.faults.actions import ActionResult
+from cluster.faults.verbs import Verbs
+
+Selector = str | int | Collection[str | int]
+"""Nodes: "leader", "n2", 2 or [1, 2]."""
+Time = float | str
+"""Seconds, or a text such as "50ms"."""
+
+
+class NodeVerbs(Verbs):
+    """The verbs of `raftdeck node`."""
+
+    if TYPE_CHECKING:
+
+        def kill(self, selector: Selector, *, seconds: Time = ..., seed: int | None = None) -> ActionResult:
+            """Kill node processes with SIGKILL, without warning."""
+
+        def stop(self, selector: Selector, *, seconds: Time = ..., seed: int | None = None) -> ActionResult:
+            """Stop nodes cleanly."""
+
+        def start(self, selector: Selector, *, seed: int | None = None) -> ActionResult:
+            """Start nodes that are killed, stopped or crashed."""
+
+        def restart(self, selector: Selector, *, seed: int | None = None) -> ActionResult:
+            """Stop nodes cleanly, then start them."""
+
+        def pause(self, selector: Selector, *, seconds: Time = ..., seed: int | None = None) -> ActionResult:
+            """Freeze node processes with SIGSTOP."""
+
+        def resume(self, selector: Selector, *, seed: int | None = None) -> ActionResult:
+            """Continue frozen node processes with SIGCONT."""
+
+        def remove(self, selector: Selector, *, logs: Literal["protect", "stop"] = ..., seed: int | None = None) -> ActionResult:
+            """Remove nodes from the cluster. The others take over before they end."""
+
+        def replace(self, selector: Selector, *, logs: Literal["protect", "stop"] = ..., seed: int | None = None) -> ActionResult:
+            """Put a new node, with a new number, in the place of a lost one. It gets the data from the others."""
+
+        def lead(self, selector: Selector, *, seed: int | None = None) -> ActionResult:
+            """Transfer the leadership of all groups to one node."""
+
+        def throttle(self, selector: Selector, *, seconds: Time = ..., share: int | str = ..., seed: int | None = None) -> ActionResult:
+            """Give processes only a small share of the CPU."""
+
+        def crashloop(self, selector: Selector, *, seconds: Time = ..., every: Time = ..., seed: int | None = None) -> ActionResult:
+            """Kill nodes again and again, soon after each start."""
+
+        def descriptors(self, selector: Selector, *, seconds: Time = ..., seed: int | None = None) -> ActionResult:
+            """Refuse processes any further file descriptor."""
+
+        def memory(self, selector: Selector, *, seconds: Time = ..., seed: int | None = None) -> ActionResult:
+            """Refuse processes any further memory."""
+
+        def storm(self, selector: Selector, *, seconds: Time = ..., every: Time = ..., seed: int | None = None) -> ActionResult:
+            """Transfer the leadership among these nodes again and again."""
+
+        def churn(self, selector: Selector, *, seconds: Time = ..., count: int | str = ..., every: Time = ..., seed: int | None = None) -> ActionResult:
+            """Add nodes again and again, and remove as many: selected or new ones."""
+
+        def burst(self, selector: Selector, *, seconds: Time = ..., seed: int | None = None) -> ActionResult:
+            """Flood the whole cluster with writes that change no key."""
+
+        def heal(self, selector: Selector, *, seed: int | None = None) -> ActionResult:
+            """End all faults, of any kind, that name these nodes."""
+
+
+class DiskVerbs(Verbs, OldDiskCall):
+    """The verbs of `raftdeck disk`."""
+
+    if TYPE_CHECKING:
+
+        def slow(self, selector: Selector, *, seconds: Time = ..., on: Literal["create", "write", "sync", "truncate", "rename", "unlink", "dir-sync"] = ..., by: Time = ..., times: int | str = ..., odds: int | str = ..., seed: int | None = None) -> ActionResult:
+            """Make syncs (or another operation) slower."""
+
+        def stall(self, selector: Selector, *, seconds: Time = ..., on: Literal["create", "write", "sync", "truncate", "rename", "unlink", "dir-sync"] = ..., seed: int | None = None) -> ActionResult:
+            """Make syncs (or another operation) hang until the fault ends."""
+
+        def fail(self, selector: Selector, *, seconds: Time = ..., on: Literal["create", "write", "sync", "truncate", "rename", "unlink", "dir-sync"] = ..., times: int | str = ..., odds: int | str = ..., seed: int | None = None) -> ActionResult:
+            """Make a sync (or another operation) fail with EIO."""
+
+        def full(self, selector: Selector, *, seconds: Time = ..., bytes: int | str = ..., seed: int | None = None) -> ActionResult:
+            """Make the disk full: no file can grow."""
+
+        def short(self, selector: Selector, *, seconds: Time = ..., times: int | str = ..., odds: int | str = ..., seed: int | None = None) -> ActionResult:
+            """Make a write store only a part of its data, and end with ENOSPC."""
+
+        def flip(self, selector: Selector, *, segment: int | str = ..., offset: int | str = ..., bit: int | str = ..., seed: int | None = None) -> ActionResult:
+            """Flip one bit in a log file."""
+
+        def torn(self, selector: Selector, *, seconds: Time = ..., seed: int | None = None) -> ActionResult:
+            """Simulate a power cut: a random part of the unsynced data survives."""
+
+        def powercut(self, selector: Selector, *, seconds: Time = ..., seed: int | None = None) -> ActionResult:
+            """Simulate a power cut: unsynced data is lost."""
+
+        def heal(self, selector: Selector, *, seed: int | None = None) -> ActionResult:
+            """End all disk faults, and show what they did."""
+
+        def at(self, selector: Selector, *, seconds: Time = ..., point: Literal["wal.create.before", "wal.create.after", "wal.write.before", "wal.write.after", "wal.sync.before", "wal.sync.after", "wal.truncate.before", "wal.truncate.after", "wal.rename.before", "wal.rename.after", "wal.unlink.before", "wal.unlink.after", "wal.dir-sync.before", "wal.dir-sync.after", "snap.create.before", "snap.create.after", "snap.write.before", "snap.write.after", "snap.sync.before", "snap.sync.after", "snap.truncate.before", "snap.truncate.after", "snap.rename.before", "snap.rename.after", "snap.unlink.before", "snap.unlink.after", "snap.dir-sync.before", "snap.dir-sync.after"], action: Literal["kill", "error", "stall"], times: int | str = ..., seed: int | None = None) -> ActionResult:
+            """Kill the node, fail or stall once, at a named point of the write path."""
+
+        def lie(self, selector: Selector, *, seconds: Time = ..., seed: int | None = None) -> ActionResult:
+            """Make syncs report success and store nothing. If the process ends before a true sync, even by a clean stop, its data is lost for good."""
+
+        def show(self, selector: Selector, *, seed: int | None = None) -> ActionResult:
+            """Show the disk faults: state, how often each took effect, and where."""
+
+
+class NetVerbs(Verbs):
+    """The verbs of `raftdeck net`."""
+
+    if TYPE_CHECKING:
+
+        def isolate(self, selector: Selector, *, seconds: Time = ..., seed: int | None = None) -> ActionResult:
+            """Cut each node off from all others."""
+
+        def partition(self, selector: Selector, *, seconds: Time = ..., peer: Selector = ..., seed: int | None = None) -> ActionResult:
+            """Split the cluster: these nodes on one side, the rest on the other. A second selector splits the rest again."""
+
+        def cut(self, selector: Selector, *, seconds: Time = ..., peer: Selector = ..., messages: Collection[str] = ..., seed: int | None = None) -> ActionResult:
+            """Cut single links, or single types of messages, both ways."""
+
+        def mute(self, selector: Selector, *, seconds: Time = ..., peer: Selector = ..., messages: Collection[str] = ..., seed: int | None = None) -> ActionResult:
+            """Drop what nodes send. They still hear the others."""
+
+        def deaf(self, selector: Selector, *, seconds: Time = ..., peer: Selector = ..., messages: Collection[str] = ..., seed: int | None = None) -> ActionResult:
+            """Drop what is sent to nodes. The others still hear them."""
+
+        def bridge(self, selector: Selector, *, seconds: Time = ..., seed: int | None = None) -> ActionResult:
+            """Split the other nodes into two halves. Only these nodes reach both."""
+
+        def ring(self, selector: Selector, *, seconds: Time = ..., seed: int | None = None) -> ActionResult:
+            """Let each node reach another majority. Needs four nodes or more."""
+
+        def swizzle(self, selector: Selector, *, seconds: Time = ..., seed: int | None = None) -> ActionResult:
+            """Cut nodes off one by one, and let them return in another order."""
+
+        def flap(self, selector: Selector, *, seconds: Time = ..., every: Time = ..., peer: Selector = ..., messages: Collection[str] = ..., seed: int | None = None) -> ActionResult:
+            """Cut and repair links in turn."""
+
+        def jam(self, selector: Selector, *, seconds: Time = ..., peer: Selector = ..., messages: Collection[str] = ..., seed: int | None = None) -> ActionResult:
+            """Hold all messages back, and deliver them at once at the end."""
+
+        def loss(self, selector: Selector, *, seconds: Time = ..., odds: int | str = ..., peer: Selector = ..., messages: Collection[str] = ..., seed: int | None = None) -> ActionResult:
+            """Drop some messages."""
+
+        def duplicate(self, selector: Selector, *, seconds: Time = ..., odds: int | str = ..., peer: Selector = ..., messages: Collection[str] = ..., seed: int | None = None) -> ActionResult:
+            """Deliver some messages twice."""
+
+        def replay(self, selector: Selector, *, seconds: Time = ..., odds: int | str = ..., by: Time = ..., peer: Selector = ..., messages: Collection[str] = ..., seed: int | None = None) -> ActionResult:
+            """Deliver some messages again, much later."""
+
+        def reorder(self, selector: Selector, *, seconds: Time = ..., odds: int | str = ..., by: Time = ..., peer: Selector = ..., messages: Collection[str] = ..., seed: int | None = None) -> ActionResult:
+            """Hold some messages back, so that later ones overtake them."""
+
+        def delay(self, selector: Selector, *, seconds: Time = ..., by: Time = ..., peer: Selector = ..., messages: Collection[str] = ..., seed: int | None = None) -> ActionResult:
+            """Delay every message, both ways."""
+
+        def jitter(self, selector: Selector, *, seconds: Time = ..., by: Time = ..., peer: Selector = ..., messages: Collection[str] = ..., seed: int | None = None) -> ActionResult:
+            """Delay messages by random times. They keep their order."""
+
+        def bandwidth(self, selector: Selector, *, seconds: Time = ..., rate: int | str = ..., peer: Selector = ..., messages: Collection[str] = ..., seed: int | None = None) -> ActionResult:
+            """Limit the bytes per second."""
+
+        def corrupt(self, selector: Selector, *, seconds: Time = ..., odds: int | str = ..., peer: Selector = ..., messages: Collection[str] = ..., seed: int | None = None) -> ActionResult:
+            """Flip one bit in some messages."""
+
+        def heal(self, selector: Selector, *, seed: int | None = None) -> ActionResult:
+            """End the network faults that name these nodes."""
+
+
+class ClockVerbs(Verbs):
+    """The verbs of `raftdeck clock`."""
+
+    if TYPE_CHECKING:
+
+        def jump(self, selector: Selector, *, seconds: Time = ..., by: Time = ..., seed: int | None = None) -> ActionResult:
+            """Let clocks jump ahead, once. They stay ahead until the node restarts."""
+
+        def drift(self, selector: Selector, *, seconds: Time = ..., speed: int | str = ..., seed: int | None = None) -> ActionResult:
+            """Let clocks run too fast or too slowly."""
+
+        def strobe(self, selector: Selector, *, seconds: Time = ..., every: Time = ..., seed: int | None = None) -> ActionResult:
+            """Let clocks stand still and jump in turn."""
+
+        def heal(self, selector: Selector, *, seed: int | None = None) -> ActionResult:
+            """Let clocks run at the true speed again. They keep their offset."""
+
+
+class FileVerbs(Verbs):
+    """The verbs of `raftdeck file`."""
+
+    if TYPE_CHECKING:
+
+        def wipe(self, selector: Selector, *, seconds: Time = ..., seed: int | None = None) -> ActionResult:
+            """Empty the directory of a node."""
+
+        def rollback(self, selector: Selector, *, seconds: Time = ..., seed: int | None = None) -> ActionResult:
+            """Give a node an older copy of its directory."""
+
+        def swap(self, selector: Selector, *, seconds: Time = ..., seed: int | None = None) -> ActionResult:
+            """Give two nodes each other's directory."""
+
+        def truncate(self, selector: Selector, *, seconds: Time = ..., seed: int | None = None) -> ActionResult:
+            """Cut off the end of the log."""
+
+        def hole(self, selector: Selector, *, seconds: Time = ..., seed: int | None = None) -> ActionResult:
+            """Fill a sector in the middle of the log with zeros."""
+
+        def misdirect(self, selector: Selector, *, seconds: Time = ..., seed: int | None = None) -> ActionResult:
+            """Write a sector of the log to a wrong place."""
+
+        def flip(self, selector: Selector, *, seconds: Time = ..., seed: int | None = None) -> ActionResult:
+            """Flip one bit in the log."""
+
+        def snapshot(self, selector: Selector, *, seconds: Time = ..., seed: int | None = None) -> ActionResult:
+            """Flip one bit in the newest snapshot."""
+
+        def heal(self, selector: Selector, *, seed: int | None = None) -> ActionResult:
+            """Give nodes their intact files back."""

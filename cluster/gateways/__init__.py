@@ -1,0 +1,1 @@
+"""The processes that speak other systems' protocols: etcd, Kafka and Prometheus."""

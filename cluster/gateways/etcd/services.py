@@ -1,0 +1,382 @@
+"""etcd's gRPC services for one port. The methods have the names of rpc.proto."""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import hashlib
+import os
+import tempfile
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+from typing import Any, BinaryIO, Final, TypeVar
+
+from aetcd.rpc import rpc_pb2 as pb
+from aetcd.rpc import rpc_pb2_grpc as stubs
+from grpc import StatusCode
+
+from cluster.client.api import TIMEOUT_S
+from cluster.client.paging import ALL
+from cluster.client.types import FOLLOWER, LOCAL, ClientError, DefiniteError
+from cluster.gateways.etcd.member import Member
+from cluster.gateways.etcd.messages import (
+    ALARMS,
+    CODES,
+    CallError,
+    Fields,
+    named,
+    response_of,
+    step_of,
+)
+from cluster.gateways.etcd.watches import Stream, Watches
+from cluster.local import LocalCluster
+from cluster.operate.backup.save import save
+from cluster.system.endpoints import HOST, Published
+from cluster.system.exits import CommandError
+from node.config import lane_path
+from node.kv import model
+from node.kv.model import ReadPage, ReadSummary, RefusedError, Result, Select, Why
+from node.lanes.client_wire import Status
+from wal.checksum import crc32c
+
+T = TypeVar("T")
+_Method = Callable[[Any, Any, Any], Awaitable[Any]]
+
+VERSION: Final = "3.5.1"
+"""The version of etcd whose behaviour the tests compare. Clients choose their features by it."""
+BLOB_BYTES: Final = 256 << 10
+RENEWALS_MAX: Final = 1_024
+"""Renewals of one stream that are under way."""
+_LOOK_S: Final = 0.5
+
+
+def _call(method: _Method) -> _Method:
+    """Let a method end with etcd's codes and words."""
+
+    @functools.wraps(method)
+    async def answering(self: Services, request: Any, context: Any) -> Any:
+        try:
+            self.require_leader(context)
+            return await method(self, request, context)
+        except RefusedError as error:
+            code, text = CODES.get(error.why, StatusCode.INVALID_ARGUMENT), str(error.why)
+        except CallError as error:
+            code, text = error.code, str(error)
+        except CommandError as error:
+            code, text = StatusCode.FAILED_PRECONDITION, str(error)
+        except (ClientError, TimeoutError) as error:
+            code, text = StatusCode.UNAVAILABLE, "request timed out"
+            if isinstance(error, DefiniteError) and error.status is Status.DISK_FULL:
+                code, text = CODES[Why.NO_SPACE], Why.NO_SPACE
+        return await context.abort(code, f"etcdserver: {text}")
+
+    return answering
+
+
+class Services:
+    """KV, Watch, Lease, Cluster and Maintenance. Auth is never enabled."""
+
+    def __init__(self, member: Member, run_dir: Path) -> None:
+        self.watches = Watches(member)
+        self._member = member
+        self._run_dir = run_dir
+
+    def add_to(self, server: Any) -> None:
+        """Register all services with a server of `grpc.aio`."""
+        for name in ("KV", "Watch", "Lease", "Cluster", "Maintenance", "Auth"):
+            getattr(stubs, f"add_{name}Servicer_to_server")(self, server)
+
+    def __getattr__(self, name: str) -> Callable[[Any, Any], Awaitable[None]]:
+        """Return the handler of a method that raftdeck does not have."""
+        if not name[0].isupper():
+            raise AttributeError(name)
+
+        async def refuse(_request: Any, context: Any) -> None:
+            await context.abort(
+                StatusCode.UNIMPLEMENTED, f"raftdeck has no {name}: docs/how-to/etcd.md"
+            )
+
+        return refuse
+
+    def require_leader(self, context: Any) -> None:
+        """Raise `CallError` if the client requires a leader, and the node knows none."""
+        if self._member.is_leaderless and ("hasleader", "true") in context.invocation_metadata():
+            raise CallError(StatusCode.UNAVAILABLE, "no leader")
+
+    # --- KV and Watch ---------------------------------------------------------------------
+
+    async def _step(self, request: Any) -> Fields:
+        step = step_of(request)
+        if isinstance(step, Select):
+            result = await self._member.read(step, LOCAL if request.serializable else FOLLOWER)
+        else:
+            result = await self._member.write(step)
+        return {"header": self._header(result), **response_of(step, result)}
+
+    @_call
+    async def Range(self, request: Any, context: Any) -> Any:
+        """Read keys."""
+        return pb.RangeResponse(**await self._step(request))
+
+    @_call
+    async def Put(self, request: Any, context: Any) -> Any:
+        """Set a key."""
+        return pb.PutResponse(**await self._step(request))
+
+    @_call
+    async def DeleteRange(self, request: Any, context: Any) -> Any:
+        """Remove keys."""
+        return pb.DeleteRangeResponse(**await self._step(request))
+
+    @_call
+    async def Txn(self, request: Any, context: Any) -> Any:
+        """Run a transaction. It goes through the log even if it only reads."""
+        return pb.TxnResponse(**await self._step(request))
+
+    @_call
+    async def Compact(self, request: Any, context: Any) -> Any:
+        """Forget history."""
+        result = await self._member.write(model.Compact(request.revision))
+        return pb.CompactionResponse(header=self._header(result))
+
+    @_call
+    async def Watch(self, requests: Any, context: Any) -> None:
+        """Serve a stream of watches. They continue when the client has no more requests."""
+        stream = Stream(self._member)
+
+        async def listen() -> None:
+            async for request in requests:
+                await stream.take(request)
+
+        self.watches.streams.add(stream)
+        listening = asyncio.create_task(listen())
+        try:
+            while True:
+                self.require_leader(context)
+                if listening.done():
+                    listening.result()
+                try:
+                    async with asyncio.timeout(_LOOK_S):
+                        response = await stream.next_response()
+                except TimeoutError:
+                    continue
+                await context.write(response)
+        finally:
+            self.watches.streams.remove(stream)
+            listening.cancel()
+
+    # --- Lease ----------------------------------------------------------------------------
+
+    @_call
+    async def LeaseGrant(self, request: Any, context: Any) -> Any:
+        """Create a lease."""
+        result = await self._member.write(model.Grant(request.TTL, request.ID))
+        return pb.LeaseGrantResponse(header=self._header(result), ID=result.lease, TTL=result.ttl_s)
+
+    @_call
+    async def LeaseRevoke(self, request: Any, context: Any) -> Any:
+        """End a lease."""
+        result = await self._member.write(model.Revoke(request.ID))
+        return pb.LeaseRevokeResponse(header=self._header(result))
+
+    @_call
+    async def LeaseKeepAlive(self, requests: Any, context: Any) -> None:
+        """Renew leases. Each renewal is a write, so many are under way at once."""
+        renewals: asyncio.Queue[asyncio.Task[Result] | None] = asyncio.Queue(RENEWALS_MAX)
+
+        async def listen() -> None:
+            async for request in requests:
+                await renewals.put(asyncio.create_task(self._of_lease(model.KeepAlive(request.ID))))
+            await renewals.put(None)
+
+        listening = asyncio.create_task(listen())
+        try:
+            while renewal := await renewals.get():
+                result = await renewal
+                fields = {"header": self._header(result), "ID": result.lease, "TTL": result.ttl_s}
+                await context.write(pb.LeaseKeepAliveResponse(**fields))
+        finally:
+            listening.cancel()
+            while not renewals.empty() and (renewal := renewals.get_nowait()):
+                renewal.cancel()
+
+    @_call
+    async def LeaseTimeToLive(self, request: Any, context: Any) -> Any:
+        """Describe a lease."""
+        result = await self._of_lease(model.TimeToLive(request.ID, request.keys))
+        return pb.LeaseTimeToLiveResponse(
+            header=self._header(result), ID=request.ID, TTL=result.left_s, grantedTTL=result.ttl_s,
+            keys=[item.key for item in result.items],
+        )  # fmt: skip
+
+    @_call
+    async def LeaseLeases(self, request: Any, context: Any) -> Any:
+        """List the leases."""
+        result = await self._member.read(ReadSummary(leases=True))
+        leases = [{"ID": lease} for lease in result.leases]
+        return pb.LeaseLeasesResponse(header=self._header(result), leases=leases)
+
+    async def _of_lease(self, request: model.KeepAlive | model.TimeToLive) -> Result:
+        """In these two requests, a missing lease is no error."""
+        try:
+            return await self._member.write(request)
+        except RefusedError as error:
+            if error.why is not Why.LEASE_NOT_FOUND:
+                raise
+            return Result(self._member.revision, lease=request.lease, left_s=-1)
+
+    # --- Cluster --------------------------------------------------------------------------
+
+    @_call
+    async def MemberList(self, request: Any, context: Any) -> Any:
+        """List the nodes."""
+        members = [self._described(part.node) for part in self._member.frame.nodes]
+        return pb.MemberListResponse(header=self._member.header(), members=members)
+
+    @_call
+    async def MemberAdd(self, request: Any, context: Any) -> Any:
+        """Start a new node, and wait until it votes. The URLs of the request are not used."""
+        if request.isLearner:
+            raise CallError(StatusCode.UNIMPLEMENTED, "raftdeck has no members that only learn")
+        (added,) = await self._with_cluster(LocalCluster.add_nodes)
+        members = {node: self._described(node) for node in (*self._member.frame.voters(), added)}
+        header = self._member.header()
+        return pb.MemberAddResponse(header=header, member=members[added], members=members.values())
+
+    @_call
+    async def MemberRemove(self, request: Any, context: Any) -> Any:
+        """Remove a node for good."""
+        nodes = [part.node for part in self._member.frame.nodes]
+        if request.ID not in nodes:
+            raise CallError(StatusCode.NOT_FOUND, "member not found")
+        await self._with_cluster(lambda cluster: cluster.act("remove", f"n{request.ID}"))
+        members = [self._described(node) for node in nodes if node != request.ID]
+        return pb.MemberRemoveResponse(header=self._member.header(), members=members)
+
+    def _described(self, node: int) -> Fields:
+        port = Published.read(self._run_dir, "etcd").ports.get(node)
+        return {
+            "ID": node,
+            "name": f"n{node}",
+            "peerURLs": [f"unix://{lane_path(self._run_dir, node, 'control')}"],
+            "clientURLs": [f"http://{HOST}:{port}"] if port else [],
+            "isLearner": node not in self._member.frame.voters(),
+        }
+
+    # --- Maintenance ----------------------------------------------------------------------
+
+    @_call
+    async def Status(self, request: Any, context: Any) -> Any:
+        """Describe the node. The size is that of its keys and values."""
+        result = await self._member.read(ReadSummary(), LOCAL)
+        frame, node = await self._with_cluster(LocalCluster.frame), self._member.node
+        status, state = frame.node(node).snapshot, frame.node(node).group()
+        if status is None or state is None:
+            raise TimeoutError
+        errors = [] if state.leader else ["etcdserver: no leader"]
+        errors += [f"memberID:{one.member} alarm:{one.kind} " for one in self._alarms(result)]
+        return pb.StatusResponse(
+            header=self._header(result), version=VERSION, leader=state.leader, errors=errors,
+            dbSize=status.map.item_bytes, dbSizeInUse=status.map.item_bytes, raftTerm=state.term,
+            raftIndex=state.commit, raftAppliedIndex=state.applied, isLearner=node not in state.voters,
+        )  # fmt: skip
+
+    @_call
+    async def Alarm(self, request: Any, context: Any) -> Any:
+        """List, raise or end alarms."""
+        kind = named(ALARMS, request.alarm)
+        if request.action == request.GET or kind == "NONE":
+            result = await self._member.read(ReadSummary())
+            listed = self._alarms(result) if request.action == request.GET else []
+            found = [one for one in listed if kind in ("NONE", one.kind)]
+        else:
+            raised = request.action == request.ACTIVATE
+            result = await self._member.write(model.Alarm(request.memberID, kind, raised))
+            found = list(result.alarms)
+        alarms = [{"memberID": one.member, "alarm": one.kind} for one in found]
+        return pb.AlarmResponse(header=self._header(result), alarms=alarms)
+
+    def _alarms(self, summary: Result) -> list[model.Alarm]:
+        """Return the raised alarms, and NOSPACE for each node while its disk is full."""
+        nodes = self._member.frame.nodes
+        full = [part.node for part in nodes if part.snapshot and part.snapshot.wal.disk_full]
+        return [*summary.alarms, *(model.Alarm(node, "NOSPACE") for node in full)]
+
+    @_call
+    async def HashKV(self, request: Any, context: Any) -> Any:
+        """Return a checksum of the node's keys at a revision."""
+        summary, crc = await self._checksum(request.revision)
+        oldest = summary.oldest or -1
+        return pb.HashKVResponse(header=self._header(summary), hash=crc, compact_revision=oldest)
+
+    @_call
+    async def Hash(self, request: Any, context: Any) -> Any:
+        """Return a checksum of the node's keys."""
+        summary, crc = await self._checksum(0)
+        return pb.HashResponse(header=self._header(summary), hash=crc)
+
+    async def _checksum(self, revision: int) -> tuple[Result, int]:
+        summary, key, crc = await self._member.read(ReadSummary()), b"\0", 0
+        while key:
+            query = ReadPage(key, model.TO_THE_END, revision or summary.revision, ALL)
+            page = await self._member.read(query, LOCAL)
+            # Item by item, because members cut the pages of one revision at different keys.
+            key, crc = page.next_key, crc32c(b"".join(map(model.pack, page.items)), crc)
+        return summary, crc
+
+    @_call
+    async def Snapshot(self, request: Any, context: Any) -> None:
+        """Send a backup for `raftdeck snapshot restore`, and then its SHA-256, as etcd does."""
+
+        def saved(cluster: LocalCluster) -> BinaryIO:
+            with tempfile.TemporaryDirectory(".tmp", ".", cluster.spec.data_dir) as directory:
+                save(cluster, Path(directory, "backup"), 4 * TIMEOUT_S)
+                return Path(directory, "backup").open("rb")
+
+        with await self._with_cluster(saved) as file:
+            size, digest = os.fstat(file.fileno()).st_size, hashlib.sha256()
+            while blob := file.read(BLOB_BYTES):
+                digest.update(blob)
+                await context.write(
+                    pb.SnapshotResponse(remaining_bytes=size - file.tell(), blob=blob)
+                )
+        await context.write(pb.SnapshotResponse(blob=digest.digest()))
+
+    @_call
+    async def MoveLeader(self, request: Any, context: Any) -> Any:
+        """Hand the leadership over."""
+        frame = await self._with_cluster(LocalCluster.frame)
+        if frame.leader() != self._member.node:
+            raise CallError(StatusCode.FAILED_PRECONDITION, "not leader")
+        if request.targetID not in frame.voters():
+            raise CallError(StatusCode.FAILED_PRECONDITION, "bad leader transferee")
+        await self._with_cluster(lambda cluster: cluster.act("lead", f"n{request.targetID}"))
+        return pb.MoveLeaderResponse()
+
+    @_call
+    async def Defragment(self, request: Any, context: Any) -> Any:
+        """Do nothing. There is no quota, and an engine uses its free space again by itself."""
+        return pb.DefragmentResponse()
+
+    @_call
+    async def AuthStatus(self, request: Any, context: Any) -> Any:
+        """Say that there are no users."""
+        result = await self._member.read(ReadSummary())
+        return pb.AuthStatusResponse(header=self._header(result), authRevision=1)
+
+    @_call
+    async def Authenticate(self, request: Any, context: Any) -> Any:
+        """Refuse, in the words after which etcd's clients continue without a user."""
+        raise CallError(StatusCode.FAILED_PRECONDITION, "authentication is not enabled")
+
+    def _header(self, result: Result) -> Fields:
+        return self._member.header(result.revision)
+
+    async def _with_cluster(self, work: Callable[[LocalCluster], T]) -> T:
+        """Talk to the supervisor, in another thread."""
+
+        def run() -> T:
+            with LocalCluster(self._run_dir) as cluster:
+                return work(cluster)
+
+        return await asyncio.to_thread(run)

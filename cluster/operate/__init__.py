@@ -1,0 +1,1 @@
+"""Operating clusters: backups, stored clusters, diagnosis and bundles for bug reports."""

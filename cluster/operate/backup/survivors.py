@@ -1,0 +1,277 @@
+"""What is left of a cluster that has lost most of its nodes, and a new cluster from it ("unsafe recovery").
+
+Theory of operation. An entry is committed when most nodes have it. If only a minority is left, an entry that
+clients know to be written may have been on the lost nodes alone. Nobody can find out, so Raft stops. A person
+may decide to go on with what is left.
+
+Of the nodes that are left, the one with the latest log has everything that any of them knows to be committed:
+the log whose last entry has the highest term, and of these the longest (Raft §5.4.1). It is chosen for each
+group. All of its log is taken, because its last entries may have been committed.
+
+The result is a new cluster, as after a restore (`cluster.operate.backup.restore`). If the survivors only voted for
+themselves in the old cluster, the lost nodes could come back, still be a majority of the old members, and elect
+a second leader. With the new cluster's id, no node talks to them. The old directory is renamed and stays as it
+was: what is lost may still be found there, or on the disks of the lost nodes.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import tempfile
+from collections.abc import Iterator, Mapping
+from contextlib import ExitStack, closing, contextmanager
+from dataclasses import dataclass, field, replace
+from itertools import chain, count
+from pathlib import Path
+from typing import Final
+
+from cluster.operate.backup.archive import GroupState
+from cluster.operate.backup.restore import create_cluster, new_cluster
+from cluster.operate.backup.save import newest_file
+from cluster.spec import load_spec, require_extra
+from cluster.system.closing import Closing
+from cluster.system.exits import OperationFailedError, UnfitEnvironmentError, UsageError
+from cluster.system.paths import DATA_LOCK_FILE, FileLock, Holder, holder_of_data, how_to_end
+from node.config import DISK_ENGINES
+from node.console import say
+from node.engines.directory import EngineDirectory
+from node.exits import StartError
+from node.kv.machine import KeyValueMachine
+from node.ports import Loaded
+from node.raft.quorum import is_quorum
+from node.raft.types import Index, LogStart, Membership, NodeId, Term
+from node.storage.compaction import CHUNK_BYTES
+from node.storage.compression import BatchCompression
+from node.storage.guard import read_end
+from node.storage.snapshots import SNAPSHOT_DIRECTORY, SnapshotError, open_snapshot
+from node.storage.store import batch_of_record, hard_state_of
+from wal import BatchRef, GroupLog, LogIdentity, LostLogError, OsFilesystem, Recovered, WalError
+from wal.compression import Codec
+from wal.recovery import refuse_lost
+from wal.tools.excerpt import record_at
+from wal.tools.survey import recovered
+
+ASIDE: Final = "before-recovery"
+"""The old directory of cluster `deck` becomes `deck.before-recovery`."""
+
+
+@dataclass(frozen=True, slots=True)
+class Survivor:
+    """One node of the old cluster, and what can be read of it."""
+
+    node: int
+    log: Recovered | None
+    """None: nothing can be used."""
+    trouble: str = ""
+    """Why the node could not start. With a log: what it has certainly lost."""
+    ends: Mapping[int, LogStart] = field(default_factory=dict)
+    """The last entry of each group."""
+    written_unix_s: float = 0.0
+    """When the log was last written. A start writes to it too, so its last entry may be much older."""
+
+    def rank(self, group: int) -> tuple[int, int]:
+        """Return a value that is higher for a later log (Raft §5.4.1)."""
+        end = self.ends.get(group, LogStart())
+        return end.term, end.index
+
+
+class LostCluster(Closing):
+    """A stopped cluster, which cannot start while this is open. `CommandError`: it runs, or has no data."""
+
+    def __init__(self, data_dir: Path, fs: OsFilesystem | None = None) -> None:
+        """Read everything that the nodes have. Changes nothing."""
+        spec = load_spec(data_dir)
+        if spec is None:
+            raise UsageError(f"{data_dir}: no cluster here")
+        spec.require_local("recover")
+        self.spec = spec
+        self._fs = fs or OsFilesystem()
+        self._lock = FileLock(data_dir / DATA_LOCK_FILE)
+        holder = holder_of_data(data_dir)
+        own = Holder(os.getpid(), spec.name, "", "", str(data_dir))
+        if holder is not None or not self._lock.acquire(own):
+            raise UnfitEnvironmentError(
+                f"{data_dir} is in use by {holder or 'another process'}; end it first:"
+                f" {how_to_end(holder)}",
+            )
+        with ExitStack() as undo:
+            undo.callback(self.close)
+            self.nodes = tuple(self._look_at(node) for node in spec.node_ids)
+            undo.pop_all()
+
+    def close(self) -> None:
+        """Let the cluster start again."""
+        self._lock.release()
+
+    @property
+    def able(self) -> tuple[int, ...]:
+        """The nodes that could start."""
+        return tuple(each.node for each in self.nodes if not each.trouble)
+
+    @property
+    def has_quorum(self) -> bool:
+        """Whether the nodes that could start can elect a leader in every group. Learners do not count."""
+        able = [NodeId(node) for node in self.able]
+        return all(is_quorum(self._membership(group), able) for group in range(self.spec.groups))
+
+    def _membership(self, group: int) -> Membership:
+        """Return the members of a group, as its latest log knows them."""
+        survivor = self.latest(group)
+        assert survivor.log is not None
+        log = survivor.log.groups.get(group, GroupLog())
+        snapshot = self._snapshot(survivor.node, log, group)
+        start = 0 if snapshot is None else snapshot.place.index
+        for change in reversed(hard_state_of(log.term, log.vote, log.config).changes):
+            if start < change.index <= survivor.ends[group].index:
+                return change.membership
+        if snapshot is not None and snapshot.membership is not None:
+            return snapshot.membership
+        return Membership(tuple(NodeId(node) for node in range(1, self.spec.nodes + 1)))
+
+    def latest(self, group: int) -> Survivor:
+        """Return the node with the latest log of a group. `CommandError` (failed) if no node has any."""
+        left = [each for each in self.nodes if each.log is not None]
+        if not left:
+            raise OperationFailedError(f"{self.spec.data_dir}: no node has a log that can be read")
+        return max(left, key=lambda each: each.rank(group))
+
+    def recover(self, nodes: int) -> Path:
+        """Replace the cluster by a new one of `nodes` nodes. Return where the old data is now."""
+        place = self.spec.data_dir
+        made = _free_name(place.with_name(f"{place.name}.recovered"))
+        aside = _free_name(place.with_name(f"{place.name}.{ASIDE}"))
+        try:
+            create_cluster(new_cluster(self.spec, self.spec.name, made, nodes), self._states())
+            place.rename(aside)
+            made.rename(place)
+        except BaseException as error:  # also Ctrl-C between the two
+            if not place.exists():
+                aside.rename(place)
+            shutil.rmtree(made, ignore_errors=True)
+            if isinstance(error, StartError):
+                raise UnfitEnvironmentError(f"{error}; nothing was changed") from None
+            if isinstance(error, OSError):
+                text = f"{place}: cannot be renamed ({error.strerror}); nothing was changed"
+                raise UnfitEnvironmentError(text) from None
+            raise
+        self._lock.path = aside / DATA_LOCK_FILE
+        self._fs.sync_dir(str(place.parent))
+        return aside
+
+    # ---- reading ---------------------------------------------------------------------------
+
+    def _look_at(self, node: int) -> Survivor:
+        """Read the log and the snapshots of a node, and check them as a start does."""
+        directory = self.spec.node_dir(node)
+        wal = str(directory / "wal")
+        files = [*directory.glob("wal/*.wal"), *directory.glob(f"{SNAPSHOT_DIRECTORY}/*.snap")]
+        if not files:
+            return Survivor(node, None, "no data")
+        try:
+            log = recovered(self._fs, wal) if self._fs.exists(wal) else Recovered(wal, {})
+            if log.identity not in (self._owner(node), None):
+                return Survivor(node, None, "the data of another node or cluster")
+            ends = {group: self._end(node, log, group) for group in range(self.spec.groups)}
+        except (WalError, OSError) as error:
+            return Survivor(node, None, str(error))
+        trouble = ""
+        try:
+            refuse_lost(log, read_end(directory))
+        except (LostLogError, StartError) as error:
+            trouble = str(error)
+        return Survivor(node, log, trouble, ends, max(file.stat().st_mtime for file in files))
+
+    def _owner(self, node: int) -> LogIdentity:
+        return LogIdentity(bytes.fromhex(self.spec.cluster_id), node)
+
+    def _end(self, node: int, log: Recovered, group: int) -> LogStart:
+        """Return the last entry of a group. Checks its snapshot."""
+        found = log.groups.get(group, GroupLog())
+        snapshot = self._snapshot(node, found, group)
+        end = LogStart()
+        if snapshot is not None:
+            end = snapshot.place
+            for _ in snapshot.chunks:
+                pass
+        for batch in _behind(end, found):
+            end = LogStart(Index(batch.last_index), Term(batch.term))
+        return end
+
+    def _snapshot(self, node: int, log: GroupLog, group: int) -> Loaded | None:
+        """Open the newest snapshot of a group; None if the log has everything."""
+        try:
+            path = str(newest_file(self.spec.node_dir(node), group))
+        except FileNotFoundError:
+            if log.released_index:
+                raise
+            return None
+        header, loaded = open_snapshot(self._fs.open_read(path), path)
+        if header.owner != self._owner(node):
+            raise SnapshotError(path, "it belongs to another node or cluster")
+        if loaded.place.index < log.released_index:
+            raise SnapshotError(path, f"the log is released up to {log.released_index}")
+        return loaded
+
+    def _states(self) -> Iterator[GroupState]:
+        """Yield the state of every group after the last entry of its latest log."""
+        for group in range(self.spec.groups):
+            survivor = self.latest(group)
+            end = survivor.ends[group]
+            if end.index:  # otherwise the group has never had an entry
+                with self._engine(group) as disk:
+                    yield GroupState(group, end, _chunks_of(self._machine(survivor, group, disk)))
+
+    @contextmanager
+    def _engine(self, group: int) -> Iterator[EngineDirectory | None]:
+        """Yield an empty engine of the cluster's kind: the state may be large, or be a ledger."""
+        if self.spec.engine not in DISK_ENGINES:
+            yield None
+            return
+        require_extra("engines", DISK_ENGINES[self.spec.engine][2])
+        with tempfile.TemporaryDirectory(".tmp", ".", self.spec.data_dir) as directory:
+            config = replace(self.spec.node_config(1, Path(directory)), data_dir=Path(directory))
+            with closing(EngineDirectory(config, group, say)) as disk:
+                yield disk
+
+    def _machine(
+        self, survivor: Survivor, group: int, disk: EngineDirectory | None
+    ) -> KeyValueMachine:
+        """Load a group's snapshot, and apply the log behind it."""
+        assert survivor.log is not None
+        log = survivor.log.groups.get(group, GroupLog())
+        snapshot = self._snapshot(survivor.node, log, group)
+        machine = (
+            KeyValueMachine(disk=disk)
+            if snapshot is None
+            else KeyValueMachine.restore(snapshot.chunks, disk=disk)
+        )
+        compression = BatchCompression(Codec.NONE, lambda: 0)
+        for ref in _behind(LogStart() if snapshot is None else snapshot.place, log):
+            batch = batch_of_record(record_at(self._fs, survivor.log.directory, ref.position))
+            machine.apply(batch.meta, batch.leader_time_ms, compression.plain(batch))
+        return machine
+
+
+def _behind(place: LogStart, log: GroupLog) -> list[BatchRef]:
+    """Return the batches of a log that continue a snapshot which ends at `place`.
+
+    There are none if the log does not have the last entry of the snapshot: then the node died while it took
+    over a snapshot of another node, which was about to replace this log (`Follower.install`).
+    """
+    ends = {(batch.last_index, batch.term) for batch in log.batches}
+    if place.index > log.released_index and (place.index, place.term) not in ends:
+        return []
+    return [batch for batch in log.batches if batch.base_index > place.index]
+
+
+def _chunks_of(machine: KeyValueMachine) -> Iterator[bytes]:
+    frozen = machine.freeze()
+    while (chunk := frozen.next_chunk(CHUNK_BYTES)) is not None:
+        yield chunk
+
+
+def _free_name(path: Path) -> Path:
+    """Return `path`, or the first of `path`-2, `path`-3 … that does not exist."""
+    names = (path.with_name(f"{path.name}-{number}") for number in count(2))
+    return next(each for each in chain([path], names) if not each.exists())

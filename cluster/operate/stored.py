@@ -1,0 +1,230 @@
+"""Finds clusters on disk, running and stopped, and removes their data.
+
+A cluster is known by its name while it runs, and when its data is in the default place; any other
+by its data directory. `CLUSTER.json` makes a directory one of ours; it is the last file to go, so
+that an interrupted removal can be repeated.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import re
+import shlex
+import shutil
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any, Final
+
+from cluster.spec import SPEC_BYTES_MAX, SPEC_FILE, load_spec
+from cluster.system.exits import CommandError, NoClusterError, UnfitEnvironmentError, UsageError
+from cluster.system.paths import (
+    DATA_LOCK_FILE,
+    DEFAULT_NAME,
+    FileLock,
+    Holder,
+    default_data_dir,
+    holder_of_data,
+    how_to_end,
+    list_runs,
+)
+
+_NODE: Final = re.compile(r"n([1-9][0-9]{0,9})", re.ASCII)
+_MADE: Final = re.compile(
+    r"archive|log-ends|intact|cluster\.key|hosts\.json|recording|CLUSTER\.json|supervisor\.log(\.1)?|\..*\.tmp"
+)
+"""The names that raftdeck creates in a data directory, besides its lock and its nodes' directories."""
+
+
+@dataclass(frozen=True, slots=True)
+class StoredCluster:
+    """A data directory that belongs to raftdeck."""
+
+    name: str
+    cluster_id: str
+    data_dir: Path
+    holder: Holder | None
+    """Its supervisor, if it runs."""
+    disk_bytes: int
+    used_unix_s: float
+    """When one of its files was last written."""
+
+
+@dataclass(frozen=True, slots=True)
+class Removed:
+    """How much a removal freed, and which files it left, because raftdeck did not create them."""
+
+    data_dir: Path
+    freed_bytes: int
+    left: tuple[str, ...]
+    unreached: tuple[str, ...] = ()
+    """Directories on hosts that Ray does not have now, or that another data directory uses."""
+
+
+def known_clusters() -> list[tuple[str, Path]]:
+    """Return the clusters that can be named: running ones, then those in the default directory.
+
+    One name can mean two clusters: one that runs elsewhere, and a stopped one in the default directory.
+    """
+    running = [
+        (run.name, Path(run.holder.data_dir)) for run in list_runs() if run.alive and run.holder
+    ]
+    base = default_data_dir("any").parent
+    kept = [(path.name, path) for path in base.iterdir() if path.is_dir()] if base.is_dir() else []
+    places = {path.resolve() for _, path in running}
+    return sorted(running) + sorted(one for one in kept if one[1].resolve() not in places)
+
+
+def how_to_begin() -> str:
+    """Return the command that starts a cluster: a stopped one with a name, or else a new one."""
+    # The old data that `raftdeck recover` keeps has a point in its name, and cannot be started by it.
+    stopped = [
+        name for name, path in known_clusters() if (path / SPEC_FILE).is_file() and not path.suffix
+    ]
+    if not stopped:
+        return "begin: raftdeck up -n 3"
+    if DEFAULT_NAME in stopped:
+        return f"start {DEFAULT_NAME} again: raftdeck up"
+    return f"start {stopped[-1]} again: raftdeck up --name {stopped[-1]}"
+
+
+def find_stored(where: str) -> StoredCluster:
+    """Return the cluster with a name, or in a directory. `CommandError` if there is none."""
+    if os.sep in where or where in (".", ".."):
+        data_dir = Path(where).expanduser().absolute()
+        found = look_at(data_dir)
+        if found is None:
+            raise UsageError(
+                f"{data_dir}: no data directory of raftdeck's (it holds no {SPEC_FILE} of a cluster)",
+            )
+        return found
+    known = known_clusters()
+    places = [path for name, path in known if name == where]
+    if len(places) > 1:
+        raise UsageError(
+            f"{len(places)} clusters are called {where!r}; name one by its directory:"
+            f" {' or '.join(map(str, places))}",
+        )
+    found = look_at(places[0]) if places else None
+    if found is None:
+        names = ", ".join(dict(known)) or "none"
+        raise NoClusterError(
+            f"no cluster {where!r}; known: {names}; or give a directory, as ./{where}",
+        )
+    return found
+
+
+def look_at(data_dir: Path) -> StoredCluster | None:
+    """Return what a data directory contains; None if it does not belong to raftdeck."""
+    document = _document(data_dir)
+    if document is None:
+        return None
+    files = _sizes(data_dir)
+    return StoredCluster(
+        document["name"],
+        document["cluster_id"],
+        data_dir,
+        holder_of_data(data_dir),
+        sum(file.st_blocks * 512 for file in files),
+        max((file.st_mtime for file in files), default=0.0),
+    )
+
+
+def _document(data_dir: Path) -> dict[str, Any] | None:
+    """Return the content of `CLUSTER.json`, also from other versions; None if it is not one."""
+    try:
+        with (data_dir / SPEC_FILE).open("rb") as file:
+            document = json.loads(file.read(SPEC_BYTES_MAX))
+        kinds = {name: type(document[name]) for name in ("name", "cluster_id", "nodes")}
+    except (OSError, ValueError, KeyError, TypeError, RecursionError):
+        return None
+    return document if list(kinds.values()) == [str, str, int] else None
+
+
+def in_use(data_dir: Path, holder: Holder | None) -> CommandError:
+    """Return the error for removing the data of a running cluster."""
+    return UnfitEnvironmentError(
+        f"{data_dir} is in use by {holder or 'another process'}; end it first: {how_to_end(holder)};"
+        f" then: raftdeck rm {shlex.quote(str(data_dir))}",
+    )
+
+
+def remove_data(data_dir: Path, *, only_here: bool = False) -> Removed:
+    """Remove what raftdeck created in a data directory, and the directory if it is then empty.
+
+    `UnfitEnvironmentError`: the cluster runs, or the disk refuses.
+    """
+    lock = FileLock(data_dir / DATA_LOCK_FILE)
+    try:
+        if not lock.acquire(Holder(os.getpid(), data_dir.name, "", "", str(data_dir))):
+            raise in_use(data_dir, FileLock.read_holder(lock.path))
+        try:
+            if (holder := holder_of_data(data_dir)) is not None:  # its lock file was removed
+                raise in_use(data_dir, holder)
+            return _remove(data_dir) if only_here else _remove_everywhere(data_dir)
+        finally:
+            lock.release()
+            _remove_empty(data_dir)
+    except OSError as error:
+        raise UnfitEnvironmentError(f"{error.filename or data_dir}: {error.strerror}") from None
+
+
+def _remove_everywhere(data_dir: Path) -> Removed:
+    """Remove the nodes' data from the hosts first, because only the data directory knows where it is."""
+    if not (_document(data_dir) or {}).get("on") or (spec := load_spec(data_dir)) is None:
+        return _remove(data_dir)
+    from cluster.supervisor.hosts.placement import remove_from_hosts
+
+    try:
+        freed, lost = remove_from_hosts(spec)
+    except CommandError as error:
+        raise UnfitEnvironmentError(
+            f"{error}. If the hosts are gone for good, add --only-here"
+        ) from None
+    here = _remove(data_dir)
+    away = tuple(
+        f"{host}: raftdeck/hosted/{spec.cluster_id} in its XDG_STATE_HOME or ~/.local/state"
+        for host in lost
+    )
+    return replace(here, freed_bytes=here.freed_bytes + freed, unreached=away)
+
+
+def _remove(data_dir: Path) -> Removed:
+    """Remove our files, `CLUSTER.json` last. So an interrupted removal can be repeated."""
+    names = {path.name for path in data_dir.iterdir()} - {DATA_LOCK_FILE}
+    document = _document(data_dir) or {}
+    counts = [document.get("nodes"), document.get("last_node")]  # some nodes may have left
+    last = max((count for count in counts if type(count) is int), default=0)
+    ours = {name for name in names if _is_node(name, last) or _MADE.fullmatch(name)}
+    freed = 0
+    for name in sorted(ours, key=lambda name: (name == SPEC_FILE, name)):
+        path = data_dir / name
+        freed += sum(found.st_blocks * 512 for found in _sizes(path))
+        if path.is_dir() and not path.is_symlink():
+            shutil.rmtree(path)
+        else:
+            path.unlink()
+    return Removed(data_dir, freed, tuple(sorted(names - ours)))
+
+
+def _is_node(name: str, last: int) -> bool:
+    found = _NODE.fullmatch(name)
+    return found is not None and int(found[1]) <= last
+
+
+def _sizes(path: Path) -> list[os.stat_result]:
+    """Return the state of every file at or below a path. Links are not followed."""
+    if path.is_symlink() or not path.is_dir():
+        return [path.lstat()]
+    found = []
+    for root, _, names in os.walk(path):
+        for name in names:
+            with contextlib.suppress(FileNotFoundError):  # a running node removed it meanwhile
+                found.append(os.lstat(os.path.join(root, name)))
+    return found
+
+
+def _remove_empty(directory: Path) -> None:
+    with contextlib.suppress(OSError):  # it contains files of the user, or is a mount point
+        directory.rmdir()

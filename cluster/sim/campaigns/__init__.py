@@ -1,0 +1,1 @@
+"""Runs and judges many seeds: the corpus, parallel workers and shrinking."""

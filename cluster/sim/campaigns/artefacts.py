@@ -1,0 +1,62 @@
+"""The files for a failed seed: a small schedule, its trace, and a script that repeats it."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+from cluster.sim.campaigns.campaign import SeedFailure, traced
+from cluster.sim.campaigns.shrink import Shrunk, operations_of
+from cluster.sim.world.plan import Plan
+from cluster.sim.world.plan_file import encode_plan
+from cluster.sim.world.world import World
+from node.identity import write_atomically
+
+_REPRO: Final = """\
+#!/bin/sh
+# Runs the schedule beside this script again, with its trace. Exit code 1: it still fails.
+cd "$(dirname "$0")" || exit 4
+exec raftdeck sim replay {schedule}
+"""
+
+
+def described(shrunk: Shrunk) -> str:
+    """Return the small schedule for a person: the cluster, the faults, and the failure."""
+    plan = shrunk.plan
+    counts = (
+        f"{plan.nodes} nodes, {plan.groups} groups, {plan.clients} clients, seed {plan.seed},"
+        f" heartbeat {plan.heartbeat_ms} ms"
+    )
+    lines = [counts, *(f"  {fault}" for fault in plan.faults)]
+    operations = operations_of(plan)
+    if operations:
+        names = " ".join(f"{client}.{number}" for client, number in operations)
+        lines.append(f"  operations (client.number): {names}")
+    lines.append(f"fails at {shrunk.failure.at_ns / 1e9:.3f} s: {shrunk.failure.text}")
+    if not shrunk.complete:
+        lines.append(f"(not smallest: the budget ended after {shrunk.runs} runs)")
+    return "\n".join(lines) + "\n"
+
+
+def keep_original(
+    directory: Path, plan: Plan, failure: SeedFailure, say: Callable[[str], object]
+) -> None:
+    """Write a failing plan into `directory`, so that it exists even if the shrinking is interrupted. Raises OSError."""
+    directory.mkdir(parents=True, exist_ok=True)
+    write_atomically(directory / "original.json", encode_plan(plan, failure.kind))
+    write_atomically(directory / "failure.txt", f"{failure}\n")
+    say(f"seed {failure.seed}: making it smaller")
+
+
+def keep_shrunk(directory: Path, shrunk: Shrunk) -> Shrunk:
+    """Write the small schedule, its trace and its script beside the original. Raises OSError."""
+    write_atomically(directory / "schedule.json", encode_plan(shrunk.plan, shrunk.failure.kind))
+    write_atomically(directory / "schedule.txt", described(shrunk))
+    _, trace = traced(World(shrunk.plan, tracing=True))
+    write_atomically(directory / "trace.txt", trace)
+    script = directory / "repro.sh"
+    write_atomically(script, _REPRO.format(schedule=shlex.quote("schedule.json")))
+    script.chmod(0o755)
+    return shrunk

@@ -1,0 +1,229 @@
+"""Runs many seeds in several processes. A long campaign can be stopped and continued.
+
+Each process of a pool runs a chunk of seeds and returns one `Campaign`: sums, failures and coverage. With a
+progress file, the numbers of the finished chunks and their sum are saved every second and at the end (atomically). The
+next call runs only the missing chunks.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, wait
+from dataclasses import asdict, dataclass, fields
+from itertools import islice
+from multiprocessing import parent_process
+from pathlib import Path
+from threading import Thread
+from time import monotonic, process_time
+from typing import Any, Final, Protocol, TypeVar
+
+from cluster.sim.campaigns.campaign import Campaign, SeedFailure, outcome_of, plan_of
+from cluster.sim.checks.coverage import Coverage
+from cluster.sim.conversion import read_document, write_document
+from cluster.sim.world.plan import Profile
+from cluster.sim.world.world import World
+
+CHUNK: Final = 25
+PROGRESS_SCHEMA: Final = "raftdeck.sim-progress/2"
+_AHEAD: Final = 2
+"""Chunks that wait per process. So no process idles, and Ctrl-C needs only a short wait."""
+_BEHIND: Final = 16
+"""While the oldest chunk is late, each other worker may finish this many. So a lost worker does not stop the rest."""
+_SAVE_S: Final = 1.0
+"""A thousand cores finish hundreds of chunks in a second, and each save writes the whole file."""
+_T = TypeVar("_T")
+
+
+class Pool(Protocol):
+    """Workers on other hosts. `size` is the number of tasks that shall be under way at a time."""
+
+    size: int
+
+    def submit(self, function: Callable[..., _T], /, *arguments: Any) -> Future[_T]:
+        """Begin a task. The pool runs it again if its worker dies."""
+
+
+Jobs = int | Pool
+"""A number of processes on this machine, or a pool."""
+
+
+class ProgressError(ValueError):
+    """The progress file belongs to another campaign, or is not a progress file."""
+
+
+@dataclass(frozen=True, slots=True)
+class Task:
+    """Which seeds to run, and how."""
+
+    first: int
+    seeds: int
+    profile: Profile
+    crash_points: bool = False
+
+    def chunks(self) -> Iterator[range]:
+        """The seeds in the order of their chunks."""
+        end = self.first + self.seeds
+        for start in range(self.first, end, CHUNK):
+            yield range(start, min(end, start + CHUNK))
+
+
+def run_chunk(profile: Profile, seeds: Iterable[int], crash_points: bool = False) -> Campaign:
+    """Run seeds one after another, with coverage."""
+    campaign = Campaign()
+    for seed in seeds:
+        began = process_time()
+        if crash_points:
+            from cluster.sim.campaigns.crash_points import outcome_at
+
+            campaign.add(outcome_at(seed))
+        else:
+            coverage = Coverage()
+            campaign.add(outcome_of(World(plan_of(seed, profile), coverage=coverage)))
+            campaign.reached(seed, coverage)
+        campaign.cpu_s += process_time() - began
+    return campaign
+
+
+def run_task(
+    task: Task,
+    jobs: Jobs,
+    on_chunk: Callable[[Campaign, list[SeedFailure]], object],
+    progress: Path | None = None,
+    *,
+    fail_fast: bool = False,
+    known: Coverage | None = None,
+) -> Campaign:
+    """Run all seeds on `jobs` processes; `on_chunk` gets the sum so far and what newly failed.
+
+    Coverage that is `known` does not count as new. With `fail_fast` no chunk is begun after one that failed.
+
+    Ctrl-C ends the processes and is raised; the progress file then has all chunks that `on_chunk` got.
+    `ProgressError` if the file is of another campaign. OSError if it cannot be written.
+    """
+    total, done = _read(progress, task) if progress is not None else (Campaign(), set())
+    if progress is not None:
+        _write(progress, task, total, done)  # a place that cannot be written fails before the work
+    if known is not None:
+        total.coverage.merge(known)
+
+    saved_s, is_whole = 0.0, True
+
+    def take(seeds: Sequence[int], part: Campaign) -> bool:
+        nonlocal saved_s, is_whole
+        is_whole = False  # a Ctrl-C between the next two lines must not be saved
+        total.merge(part)
+        done.add(seeds[0])
+        is_whole = True
+        if progress is not None and monotonic() > saved_s + _SAVE_S:
+            _write(progress, task, total, done)
+            saved_s = monotonic()
+        on_chunk(total, part.failures)
+        return not (fail_fast and total.failures)
+
+    left = (chunk for chunk in task.chunks() if chunk.start not in done)
+    try:
+        spread(((task.profile, chunk, task.crash_points) for chunk in left), jobs, take)
+    finally:
+        if progress is not None and is_whole:
+            _write(progress, task, total, done)
+    return total
+
+
+def spread(
+    chunks: Iterable[tuple[Profile, Sequence[int], bool]],
+    jobs: Jobs,
+    take: Callable[[Sequence[int], Campaign], bool],
+) -> None:
+    """Run chunks (see `run_chunk`). When `take` returns False, it gets no more.
+
+    `take` gets them in their order. So the result does not depend on which worker was faster.
+    """
+    if not isinstance(jobs, int):
+        _spread(iter(chunks), jobs.submit, jobs.size, take)
+    elif jobs == 1:
+        for chunk in chunks:
+            if not take(chunk[1], run_chunk(*chunk)):
+                return
+    else:
+        with ProcessPoolExecutor(jobs, initializer=_end_with_campaign) as pool:
+            try:
+                _spread(iter(chunks), pool.submit, jobs * _AHEAD, take)
+            except BaseException:
+                pool.shutdown(wait=False, cancel_futures=True)
+                raise
+
+
+def _end_with_campaign() -> None:
+    """End this worker when the campaign's process is killed. A pool's worker would wait forever.
+
+    `die_with_parent` does not fit: since Python 3.14, the parent of a worker is a fork server.
+    """
+    campaign = parent_process()
+    assert campaign is not None
+
+    def watch() -> None:
+        campaign.join()
+        os._exit(1)
+
+    Thread(target=watch, name="lifeline", daemon=True).start()
+
+
+def _spread(
+    left: Iterator[tuple[Profile, Sequence[int], bool]],
+    submit: Callable[..., Future[Campaign]],
+    size: int,
+    take: Callable[[Sequence[int], Campaign], bool],
+) -> None:
+    begun: deque[tuple[Sequence[int], Future[Campaign]]] = deque()
+    running: set[Future[Campaign]] = set()
+    while True:
+        for chunk in islice(left, min(size - len(running), size * _BEHIND - len(begun))):
+            begun.append((chunk[1], submit(run_chunk, *chunk)))
+            running.add(begun[-1][1])
+        if not begun:
+            return
+        running = wait(running, return_when=FIRST_COMPLETED).not_done
+        while begun and begun[0][1] not in running:
+            seeds, future = begun.popleft()
+            if not take(seeds, future.result()):
+                return
+
+
+def _write(path: Path, task: Task, total: Campaign, done: set[int]) -> None:
+    sums = {
+        spec.name: getattr(total, spec.name)
+        for spec in fields(Campaign)
+        if spec.name not in ("failures", "coverage", "brought")
+    }
+    document = {
+        "schema": PROGRESS_SCHEMA,
+        "task": asdict(task),
+        "done": sorted(done),
+        "sums": sums,
+        "failures": [asdict(failure) for failure in total.failures],
+        **total.coverage.encode(),
+    }
+    write_document(path, json.dumps(document) + "\n")
+
+
+def _read(path: Path, task: Task) -> tuple[Campaign, set[int]]:
+    if path.exists() and not path.is_file():
+        raise ProgressError(f"{path}: not a regular file")
+    try:
+        document = read_document(path, PROGRESS_SCHEMA, ProgressError)
+        if document["task"] != asdict(task):
+            kept = Task(**document["task"])
+            raise ProgressError(f"{path}: is of another campaign ({kept}); give another file")
+        total = Campaign(**document["sums"])
+        total.failures = [SeedFailure(**failure) for failure in document["failures"]]
+        total.coverage = Coverage.decode(document)
+        return total, set(document["done"])
+    except FileNotFoundError:
+        return Campaign(), set()
+    except (ValueError, TypeError, KeyError, AttributeError) as error:
+        if isinstance(error, ProgressError):
+            raise
+        raise ProgressError(f"{path}: no progress of a campaign ({error!r})") from None

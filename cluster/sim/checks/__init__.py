@@ -1,0 +1,1 @@
+"""What must hold while a simulation runs: invariants, the oracle, and coverage."""

@@ -1,0 +1,261 @@
+"""The users of a distributed log in a simulated world: producers, consumers and an operator.
+
+They run the real `Writer` and `Reader`. `cluster.check.log` judges what they saw. Two promises are checked
+here, because no client can see them: a released batch has W durable copies, and at the end it has N.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final, Protocol, cast
+
+from msgspec.structs import replace
+
+from cluster.check.log import LogHistory, Write
+from cluster.client.types import NoQuorumError
+from cluster.dlog import changes
+from cluster.dlog.errors import TrimmedError
+from cluster.dlog.reader import Entry, Reader, entries_of
+from cluster.dlog.router import Router
+from cluster.dlog.transactions import Transactions
+from cluster.dlog.writer import BATCH_BYTES, Chunk, Position, Writer
+from cluster.sim.world.node import CLUSTER_ID, NodeWorld, SimNode
+from cluster.sim.world.plan import draw_replication
+from node.dlog import messages
+from node.dlog.catalog import CATALOG_KEY, Catalog, LogSpec
+from node.dlog.copysets import with_substitutes
+from node.dlog.loop import MS, SECOND, Later, Loop
+from node.dlog.messages import Describe, EndEpoch, Failed, Inspect, Place, Report, Trim
+from node.dlog.records import Head, Record
+from node.dlog.refusals import Problem
+from node.dlog.service import Dlog
+from node.kv import commands
+from node.lanes.client_wire import DlogRequest, encode_dlog_request
+from node.raft.types import FOREVER, GroupId, NodeId
+from wal.faults.draws import Stream
+
+_ADDRESS: Final = -1
+_ROOT: Final = GroupId(0)
+
+
+class CopiesError(AssertionError):
+    """A consumer has got a batch that has fewer than W durable copies."""
+
+
+class LogWorld(NodeWorld, Protocol):
+    """What the users need from the world."""
+
+    nodes: dict[NodeId, SimNode]
+
+    def leader(self, group: GroupId) -> NodeId | None:
+        """Return the leader of a group."""
+
+    def members(self) -> list[SimNode]:
+        """Return the voters that have their disks."""
+
+    def note(self, text: str) -> None:
+        """Put a row into the trace, if there is one."""
+
+
+class LogUsers:
+    """They begin with the world. The ids of the partitions are their numbers."""
+
+    def __init__(self, world: LogWorld) -> None:
+        self._world, self._plan = world, world.plan
+        self._stream = stream = Stream(world.plan.seed, "log")
+        how = draw_replication(world.plan.seed, world.plan.nodes)
+        stores = how.n == world.plan.nodes or stream.chance(700)
+        log = LogSpec("log", replication=how, sequencer_stores=stores, compact=stream.chance(200))
+        self._log = changes.divided(log, stream.pick((1, 1, 2)), 0)
+        self.history = LogHistory(compacted=log.compact)
+        self._loop = Loop(self._send)
+        self._transactions: Transactions | None = None
+        self._timer_at = FOREVER
+        self._healed: Later[None] = Later()
+        self._busy = {"the last reader"}
+        self._last_heads: list[Head] = []
+        self._seen: dict[tuple[int, int], object] = {}
+        for number in range(1, world.plan.clients + 1):
+            self._loop.spawn(self._produce(number))
+        self._loop.spawn(self._operate())
+        world.heap.at(0, self._run)
+
+    # ---- for the world --------------------------------------------------------------------
+
+    def receive(self, node: int, target: int, frame: object) -> None:
+        """Take a reply."""
+        number, reply = messages.decode(*cast("list[bytes]", frame))
+        assert isinstance(reply, messages.Reply)
+        self._loop.receive(node, number, reply)
+        self._run()
+
+    def node_lost(self, node: int) -> None:
+        """Note a broken connection."""
+        self._loop.lost(node)
+        self._run()
+
+    def finish(self) -> None:
+        """The faults are over: write a last record, and read everything."""
+        self._healed.set(None)
+        self._run()
+
+    def missing(self) -> list[str]:
+        """Say what must still happen before the world ends."""
+        if self._busy:
+            return [f"{name} is not done" for name in sorted(self._busy)]
+        members = tuple(node.node for node in self._world.members())
+        self._last_heads = [
+            head
+            for head in self._last_heads
+            if not self._has_copies(head, set(with_substitutes(head.copyset, members)).issubset)
+        ]
+        return [f"{head} is not repaired" for head in self._last_heads[:1]]
+
+    def watch(self, node: SimNode) -> None:
+        """Note the closed epochs that a node knows after a turn."""
+        for partition, known in cast("Dlog", node.multi.service).partitions.items():
+            if self._seen.get((node.node, partition)) is not known.state:
+                self._seen[node.node, partition] = known.state
+                for each in known.state.epochs:
+                    if each.end is not None:
+                        self.history.closed.add((partition, each.number, each.start, each.end))
+                epochs = [(each.number, each.start, each.end) for each in known.state.epochs]
+                self._world.note(f"node {node.node} partition {partition}: epochs {epochs}")
+
+    def _run(self) -> None:
+        heap = self._world.heap
+        self._loop.run(heap.now)
+        if heap.now >= self._timer_at or self._loop.next_deadline < self._timer_at:
+            self._timer_at = self._loop.next_deadline
+            heap.at(self._timer_at, self._run)
+
+    def _send(self, node: int, number: int, request: messages.Request) -> None:
+        if self._plan.reports_death and not self._world.nodes[NodeId(node)].up:
+            self._loop.receive(node, number, Failed(Problem.UNREACHABLE))
+        else:
+            wrapped = DlogRequest(number, CLUSTER_ID, messages.encode(number, request))
+            self._world.network.send(_ADDRESS, node, encode_dlog_request(wrapped))
+
+    def _router(self) -> Router:
+        return Router(
+            self._loop, lambda: [n for n, x in self._world.nodes.items() if not x.retired]
+        )
+
+    def _has_copies(self, head: Head, are_enough: Callable[[set[int]], bool]) -> bool:
+        span = Describe(head.partition, head.epoch, head.offset, head.end)
+        disks = ((number, node.records) for number, node in self._world.nodes.items())
+        holders = {int(number) for number, disk in disks if disk and disk.describe(span).heads}
+        return head.end <= self.history.trimmed.get(head.partition, 0) or are_enough(holders)
+
+    # ---- the users ------------------------------------------------------------------------
+
+    async def _produce(self, number: int) -> None:
+        plan, loop = self._plan, self._loop
+        self._busy.add(f"producer {number}")
+        writer, pending = Writer(self._router(), self._log, number), []
+        for operation in range(1, plan.operations + 1):
+            stream = Stream(plan.seed, "producer", number, operation)
+            await loop.sleep(stream.below(plan.pace_ns))
+            for _ in range(0 if (number, operation) in plan.skipped else stream.pick((1, 1, 3))):
+                pending.append(self._write(writer, stream))
+        for each in pending:
+            await each
+        await self._healed
+        while not isinstance((await self._write(writer, self._stream)).results()[0], Position):
+            await loop.sleep(100 * MS)
+        self._busy.remove(f"producer {number}")
+
+    def _write(self, writer: Writer, stream: Stream) -> Later[Chunk]:
+        writes: list[Write] = []
+        for _ in range(stream.between(1, 3)):
+            value = (b"%d" % len(self.history.writes)).ljust(stream.pick(self._plan.value_bytes))
+            writes.append(Write(writer.producer, Record(value, b"key %d" % stream.below(6))))
+            self.history.writes.append(writes[-1])
+
+        def ended(chunk: Chunk) -> None:
+            for write, outcome in zip(writes, chunk.results(), strict=True):
+                write.outcome = outcome
+                self._world.note(f"record {int(write.record.value or 0)}: {outcome!r}")
+            done.set(chunk)
+
+        done: Later[Chunk] = Later()
+        sizes = [BATCH_BYTES // 3] * len(writes)  # so several batches are in flight
+        deadline = self._loop.now + stream.pick((300 * MS, 5 * SECOND, 5 * SECOND))
+        writer.write(Chunk([write.record for write in writes], sizes, deadline, ended))
+        return done
+
+    async def _consume(self, number: int, entries: list[Entry], end: int = FOREVER) -> None:
+        reader = Reader(self._router(), self._log, number, 0, self._transactions)
+        while reader.offset < end and not reader.has_ended:
+            start = reader.offset
+            try:
+                batches = await reader.read(self._loop.now + 5 * SECOND)
+            except (TrimmedError, NoQuorumError):
+                continue
+            for batch in batches:
+                if not self._has_copies(batch.head, lambda x: len(x) >= self._log.replication.w):
+                    raise CopiesError(f"{batch.head} is released with fewer than W copies")
+                entries += entries_of(batch, number, start)
+                if entries is self.history.final:
+                    self._last_heads.append(batch.head)
+            await self._loop.sleep(self._stream.below(300 * MS) if end == FOREVER else 0)
+
+    async def _operate(self) -> None:
+        """Create the log, and change it from time to time. At the end, read all of it."""
+        loop, router = self._loop, self._router()
+        await self._publish(self._log)
+        while not self._healed.done:
+            await loop.sleep(self._stream.below(2 * SECOND))
+            await self._change(router)
+        while len(self._busy) > 1:
+            await loop.sleep(20 * MS)
+        loop.cancel(self)
+        for number in range(len(self._log.partitions)):
+            await self._consume(number, self.history.final, await self._end_of(number))
+        self._busy.clear()
+
+    async def _end_of(self, number: int) -> int:
+        place = await self._router().locate(number, None, FOREVER)
+        assert isinstance(place, Place)
+        return place.released
+
+    async def _change(self, router: Router) -> None:
+        log, stream, deadline = self._log, self._stream, self._loop.now + SECOND
+        order = sorted(log.partitions, key=lambda partition: partition.low)
+        numbers = [partition.id for partition in order if not partition.closed]
+        number, what = (
+            stream.pick(numbers),
+            stream.pick(("split", "merge", "nodes", "trim", "seal", "")),
+        )
+        self._world.note(f"the operator tries: {what or 'nothing'}")
+        if what == "split" and len(log.partitions) < 3:
+            await self._publish(changes.split(log, number))
+        elif what == "merge" and len(numbers) > 1:
+            await self._publish(changes.merge(log, *numbers[:2]))
+        elif what == "nodes":
+            nodes = stream.shuffled(self._plan.node_ids)[
+                : log.replication.n + (not log.sequencer_stores)
+            ]
+            await self._publish(replace(log, nodes=tuple(nodes)))
+        elif isinstance(report := await router.ask(Inspect(number), deadline), Report):
+            if what == "seal":
+                await router.ask(EndEpoch(number, report.now.term), deadline)
+            elif what == "trim":
+                offset, trimmed = stream.below(report.now.released + 1), self.history.trimmed
+                trimmed[number] = max(offset, trimmed.get(number, 0))
+                await router.ask(Trim(number, offset), deadline)
+
+    async def _publish(self, log: LogSpec) -> None:
+        """Let the leader of group 0 write the catalog. Start consumers for new partitions."""
+        self._log, nodes = log, self._world.nodes
+        for number in range(len(self.history.reads), len(log.partitions)):
+            self.history.reads.append([])
+            self._loop.spawn(self._consume(number, self.history.reads[-1]), self)
+        put = commands.put(CATALOG_KEY, Catalog((log,)).encode())
+        while True:
+            if (leader := self._world.leader(_ROOT)) is not None:
+                known = cast("Dlog", nodes[leader].multi.service).partitions.get(0)
+                if known is not None and known.log == log:
+                    return
+                nodes[leader].multi.groups[_ROOT].write_own([put], nodes[leader].clock.now_ns())
+            await self._loop.sleep(150 * MS)

@@ -1,0 +1,129 @@
+"""The operator of a simulated cluster: adds nodes, removes them, and replaces them.
+
+Theory of operation. A fault of the kind `members` changes the *wish*: the nodes that shall vote. New nodes get
+new numbers, because a node that was removed may never vote again. They start with an empty disk. The operator
+repeats the wish until every group has it, because leaders may die and forget it. Only then it stops the
+nodes that were removed, and some of them run on for a while first: they must do no harm.
+
+Until a change is complete, a group may need a majority of the old voters, of the new ones, or of both. So
+`atlas.voters` has all of these sets, and only a minority of each of them may lose its data.
+
+`cluster.view.voters` tells when a change is complete, as for a real cluster.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Final, Protocol
+
+from cluster.sim.checks.coverage import Mark
+from cluster.sim.world.atlas import FaultAtlas
+from cluster.sim.world.heap import EventHeap
+from cluster.sim.world.node import SimNode
+from cluster.sim.world.plan import MS, Plan
+from cluster.sim.world.schedule import Fault
+from cluster.view.voters import groups_with
+from node.raft.types import GroupId, NodeId
+from node.status.status import group_row
+from wal.faults.draws import Stream
+
+VOTERS_MAX: Final = 9
+_REPEAT_NS: Final = 50 * MS
+_REPLACED_PERMILLE: Final = 500
+"""Seeds in which nodes without their data are replaced at the end. In the others they stay out."""
+
+
+class StaffedWorld(Protocol):
+    """What the operator needs from the world."""
+
+    heap: EventHeap
+    plan: Plan
+    groups: list[GroupId]
+    nodes: dict[NodeId, SimNode]
+
+    def join(self) -> NodeId:
+        """Start a new node with an empty disk; return its number."""
+
+    def retire(self, node: NodeId) -> None:
+        """Stop a node for good."""
+
+    def sometimes(self, mark: Mark) -> None:
+        """Note that a situation was reached."""
+
+    def note(self, text: str) -> None:
+        """Put a row into the trace, if there is one."""
+
+
+class Operator:
+    """Changes the members of all groups, one wish at a time."""
+
+    def __init__(self, world: StaffedWorld, atlas: FaultAtlas) -> None:
+        """Begin with the voters of the plan. `atlas` learns which sets of voters matter."""
+        self._world = world
+        self._atlas = atlas
+        self.wish = tuple(world.nodes)
+        """The nodes that shall vote, sorted."""
+        self.settled = True
+        """Whether all groups have the wish, and will keep it."""
+        self._before = self.wish
+        """The latest voters that all groups had."""
+        self._linger_ns = 0
+
+    def change(self, fault: Fault, victims: Sequence[NodeId]) -> bool:
+        """Remove `victims` and add `fault.amount` nodes. False if that would leave too few good disks."""
+        self._linger_ns = fault.duration_ns
+        return self._replace(victims, fault.amount)
+
+    def replace_lost(self) -> None:
+        """In some seeds, replace the nodes that can't start because they have lost their data."""
+        plan = self._world.plan  # a log may need all its nodes
+        if plan.dlog_groups or Stream(plan.seed, "replaced").chance(_REPLACED_PERMILLE):
+            self._replace_all(self._lost(self.wish))
+
+    def _lost(self, nodes: Iterable[NodeId]) -> list[NodeId]:
+        return [node for node in nodes if self._world.nodes[node].out]
+
+    def _replace_all(self, lost: Sequence[NodeId]) -> None:
+        if lost and self._replace(lost, len(lost)):
+            self._world.sometimes(Mark.NODE_REPLACED)
+
+    def _replace(self, removed: Sequence[NodeId], new: int) -> bool:
+        """Wish for `new` other nodes instead of `removed`. False if too few good disks would be left."""
+        kept = [node for node in self.wish if node not in removed]
+        count = len(kept) + new
+        if not 0 < count <= VOTERS_MAX or not self._atlas.is_sound(kept, count):
+            return False
+        self.wish = (*kept, *(self._world.join() for _ in range(new)))
+        self._atlas.voters.append(self.wish)
+        self._world.note(f"the members shall be {list(self.wish)}")
+        if self.settled:
+            self.settled = False
+            self._repeat()
+        return True
+
+    def _repeat(self) -> None:
+        """Tell the wish to all leaders, until every group has it."""
+        now = self._world.heap.now
+        rows = {
+            int(node.node): [group_row(group, now) for group in node.multi.groups.values()]
+            for node in self._world.nodes.values()
+            if node.up
+        }
+        if len(groups_with(self.wish, rows)) == len(self._world.groups):
+            self._finish()
+            return
+        new = [node for node in self.wish if node not in self._before]
+        self._replace_all(self._lost(new))  # the change would wait until they have caught up
+        for node in self._world.nodes.values():
+            node.change_voters(self.wish)
+        self._world.heap.after(_REPEAT_NS, self._repeat)
+
+    def _finish(self) -> None:
+        """Stop the nodes that were removed, now or later."""
+        self.settled = True
+        self._before = self.wish
+        self._atlas.voters[:] = [self.wish]
+        self._world.note(f"the members are {list(self.wish)}")
+        for node in self._world.nodes.values():
+            if node.node not in self.wish and not node.retired:
+                self._world.heap.after(self._linger_ns, self._world.retire, node.node)

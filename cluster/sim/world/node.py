@@ -1,0 +1,556 @@
+"""One simulated node: the code of a real process with simulated ports.
+
+`boot` opens a real `Log` on the node's disk and calls `node.assembly.assemble`. A turn runs shortly after
+something arrived, became durable or is due. Only the ports are replaced: the clock, the transport, the
+replies, and the file system and driver below the log.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+from pathlib import Path
+from typing import Protocol, cast
+
+from cluster.sim.world.clock import SimClock
+from cluster.sim.world.disk import SimDisk
+from cluster.sim.world.driver import HeapDriver, HeapOperations, StorageObserver, Unwatched
+from cluster.sim.world.heap import EventHeap
+from cluster.sim.world.network import Network
+from cluster.sim.world.plan import MS, Plan
+from node import identity
+from node.assembly import Member, Ports, assemble
+from node.dlog.directory import DLOG_DIRECTORY
+from node.dlog.service import DlogPorts
+from node.dlog.storage import Storage
+from node.exits import StartError
+from node.identity import IDENTITY_FILE, Identity, encode_identity
+from node.kv.machine import KeyValueMachine
+from node.kv.outcomes import Outcome, Outcomes
+from node.kv.state import State
+from node.lanes.client_wire import decode_request
+from node.lanes.codec import Sender, WireError, decode_peer_frame, encode_alone
+from node.lanes.lives import Freshness, PeerLives, life_number
+from node.limits import DISK_FULL_RETRY_NS, FORGET_SPREAD_NS
+from node.multiraft import MultiRaft
+from node.ports import FrozenState, StateMachine, StoredGroup
+from node.raft.cause import Reason
+from node.raft.messages import Bulk, Message
+from node.raft.types import BatchMeta, Buffer, GroupId, NodeId
+from node.storage.snapshots import SNAPSHOT_DIRECTORY, SnapshotStore
+from node.storage.store import WalStore, stored_groups
+from wal import (
+    AppendHandle,
+    JobRunner,
+    Log,
+    LogIdentity,
+    OpenOptions,
+    Recovered,
+    SegmentIO,
+)
+from wal.driver import OnComplete
+from wal.errors import CorruptLogError, IdentityMismatchError, WalError
+from wal.faults.draws import Stream
+from wal.faults.power_cut import PowerCut
+
+CLUSTER_ID = b"raftdeck-sim-01!"
+LOG_DIRECTORY = "wal"
+_TIGHT_PERMILLE = 250
+"""Nodes of a swarm whose disk is always nearly full."""
+_COUNTED = "INCARNATION"
+_CLIENT_BYTES = 4
+
+Assemble = Callable[[Member, Mapping[GroupId, StoredGroup], Ports], MultiRaft]
+ValueFrame = tuple[Sender, list[Message]]
+"""A frame between nodes in a world without `Plan.codec`."""
+
+
+class NodeWorld(Protocol):
+    """What a node needs from the world."""
+
+    heap: EventHeap
+    network: Network
+    plan: Plan
+
+    def submitted(self, node: NodeId, handle: AppendHandle) -> None:
+        """Called when a handle's records were queued in a node's log."""
+
+    def synced(self, node: NodeId, count: int) -> None:
+        """Called when a node's oldest queued records are durable."""
+
+    def stopped(self, node: SimNode) -> None:
+        """Called just before a node's process ends."""
+
+    def started(self, node: SimNode) -> None:
+        """Called when a node has been assembled."""
+
+    def turned(self, node: SimNode, messages: Sequence[Message], requests: int) -> None:
+        """Called after a node's turn, with its messages and the number of its client requests."""
+
+    def sending(self, message: Message) -> None:
+        """Called for each message that a node sends."""
+
+    def holds(self, message: Message, frame: object) -> bool:
+        """Tell whether a fault holds a frame back. Then the fault sends it later."""
+
+    def applied(
+        self,
+        place: tuple[NodeId, GroupId],
+        meta: BatchMeta,
+        body: Buffer,
+        outcome: Sequence[Outcome],
+        *,
+        time_ms: int = 0,
+    ) -> None:
+        """Called when a batch was applied to a replica, with the result."""
+
+    def died(self, node: SimNode, reason: str) -> None:
+        """Called when a node's process has ended by itself."""
+
+    def refused(self, node: SimNode, error: Exception) -> None:
+        """Called when a node refuses the data on its disk. If nothing damaged the disk, it is a bug."""
+
+    def found_damage(self, node: SimNode, error: Exception) -> None:
+        """Called when a running node found damage on its disk, and ends."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Observed:
+    """Wraps a state machine, and reports its inputs and results."""
+
+    machine: StateMachine
+    world: NodeWorld
+    place: tuple[NodeId, GroupId]
+
+    def apply_in_steps(
+        self, meta: BatchMeta, leader_time_ms: int, body: Buffer
+    ) -> Generator[None, None, Outcomes]:
+        outcomes = yield from self.machine.apply_in_steps(meta, leader_time_ms, body)
+        self.world.applied(self.place, meta, body, outcomes, time_ms=leader_time_ms)
+        return outcomes
+
+    def load(self, chunks: Iterator[bytes]) -> Iterator[None]:
+        return self.machine.load(chunks)
+
+    def query_all(self, queries: Sequence[object]) -> list[object]:
+        return self.machine.query_all(queries)
+
+    @property
+    def state(self) -> State:
+        return cast("KeyValueMachine", self.machine).state
+
+    def freeze(self) -> FrozenState:
+        return self.machine.freeze()
+
+    @property
+    def due_ms(self) -> int | None:
+        return self.machine.due_ms
+
+    @property
+    def state_bytes(self) -> int:
+        return self.machine.state_bytes
+
+    @property
+    def leader_time_ms(self) -> int:
+        return self.machine.leader_time_ms
+
+
+class SimNode:
+    """A node that can be killed, powered off, frozen and restarted."""
+
+    def __init__(self, world: NodeWorld, number: int, build: Assemble = assemble) -> None:
+        """Create a node that is down. A launcher has prepared its directory."""
+        self.node = NodeId(number)
+        self.disk = SimDisk()
+        self._identity = Identity(CLUSTER_ID.hex(), number)
+        self._directory = Path(f"n{number}")
+        self.disk.kept[IDENTITY_FILE] = encode_identity(self._identity)
+        self.out = ""
+        """Why the node refuses to start; empty if it does not refuse."""
+        self.retired = False
+        """Whether the node was removed from the cluster and stopped for good."""
+        self.times = replace(world.plan.disk)
+        self.up = False
+        self.paused = False
+        self.incarnation = 0
+        """How often the node was started. Its peers see `life` instead."""
+        self.turns = 0
+        self.malformed = 0
+        """Malformed frames, over all lives."""
+        self.tore = False
+        """Whether the last start removed a torn tail."""
+        self.trap: Callable[[], None] | None = None
+        """Called once, in the middle of the next write: between cache and disk."""
+        self._world = world
+        self._build = build
+        self._heap = world.heap
+        self._stream = Stream(world.plan.seed, "node", number)
+        self._torn = Stream(world.plan.seed, "torn", number)
+        if world.plan.profile == "swarm":
+            self.disk.tight = Stream(world.plan.seed, "tight", number).chance(_TIGHT_PERMILLE)
+        self.clock = SimClock(world.heap, self._stream.below(10_000 * MS))
+        self._messages: list[object] = []
+        self._requests: list[tuple[bytes, Sequence[Buffer]]] = []
+        self._turn_at: int | None = None
+        self._turn_waits = False
+        self._timer_at: int | None = None
+        self._retry_at = 0
+        self._multi: MultiRaft | None = None
+        self._store: WalStore | None = None
+        self._drivers: list[HeapDriver] = []
+        self.records: Storage | None = None
+        """Of the distributed log, in the last life of the node."""
+        self._operations: HeapOperations | None = None
+        self._sender = Sender(CLUSTER_ID, self.node, 1)
+        self._lives = PeerLives()
+
+    @property
+    def life(self) -> int:
+        """The number of the node's latest process (`node.lanes.lives`)."""
+        return self._sender.incarnation
+
+    @property
+    def multi(self) -> MultiRaft:
+        """The node's groups; only while it is up."""
+        assert self._multi is not None, "the node is down"
+        return self._multi
+
+    @property
+    def store(self) -> WalStore:
+        """The node's log store; only while it is up."""
+        assert self._store is not None, "the node is down"
+        return self._store
+
+    @property
+    def snapshotting(self) -> bool:
+        """Whether a snapshot is being written or removed."""
+        return self._operations is not None and self._operations.busy
+
+    def machine(self, group: GroupId) -> StateMachine:
+        """Return a group's state machine."""
+        observed = self.multi.groups[group].machine
+        assert isinstance(observed, _Observed)
+        return observed.machine
+
+    # ---- life ----------------------------------------------------------------------------
+
+    def boot(self, fuse: int | None = None) -> bool:
+        """Recover and start.
+
+        False if the disk failed, the power failed after `fuse` operations, or the node is `out`.
+        """
+        assert not self.up
+        plan = self._world.plan
+        self.incarnation += 1
+        started_at = self.clock.wall_ns() + self.incarnation * MS  # here a start takes no time
+        self._sender = Sender(CLUSTER_ID, self.node, life_number(started_at))
+        self._lives = PeerLives()
+        self.disk.fuse = fuse
+        kept = self.disk.kept
+        # Any log is accepted: no fault puts back an older copy of a single node.
+        known_end = int(_COUNTED in kept)
+        options = OpenOptions(
+            plan.policy, partial(self._make_driver, self), self._draw_uid, known_end=known_end
+        )
+        try:
+            text = kept.get(IDENTITY_FILE)
+            identity.recognise(
+                self._directory, None if text is None else text.encode(), self._identity
+            )
+            log, found = Log.open(
+                self.disk, LOG_DIRECTORY, LogIdentity(CLUSTER_ID, self.node), options
+            )
+            self._store = WalStore(log, found, self._wake)
+            self._multi = self._assembled(found)
+        except PowerCut:
+            self._forget()
+            self.power_loss()
+            return False
+        except OSError as error:
+            self._exit(f"cannot open its log: {error}")
+            return False
+        except (CorruptLogError, IdentityMismatchError, StartError) as error:
+            self.kill()
+            self.out = str(error)
+            self._world.refused(self, error)
+            return False
+        self.disk.fuse = None
+        self.tore = found.torn is not None
+        for number, group in self._multi.groups.items():
+            group.machine = _Observed(group.machine, self._world, (self.node, number))
+        self.up = True
+        self._world.started(self)
+        self._arm_timer()
+        return True
+
+    def _assembled(self, found: Recovered) -> MultiRaft:
+        plan = self._world.plan
+        member = Member(
+            node=self.node,
+            voters=tuple(NodeId(node) for node in plan.node_ids),
+            seed=plan.seed,
+            groups=plan.groups,
+            heartbeat_ms=plan.heartbeat_ms,
+            election_ms_min=plan.election_ms_min,
+            election_ms_max=plan.election_ms_max,
+            compaction=plan.compaction,
+            compression=plan.compression,
+            hold_bytes_max=plan.hold_bytes_max,
+            piece_bytes=plan.piece_bytes,
+            dlog_groups=plan.dlog_groups,
+            life=self.life,
+        )
+        dlog = self._open_records() if plan.dlog_groups else None
+        ports = Ports(self.clock, self, self.store, self, self._open_snapshots(), dlog=dlog)
+        multi = self._build(member, stored_groups(found), ports)
+        for number in list(multi.unused):  # the invariants watch all groups from their beginning
+            multi.start_group(number)
+        return multi
+
+    def _open_records(self) -> DlogPorts:
+        make_driver = partial(self._make_driver, Unwatched(self.wrote))
+        options = OpenOptions(self._world.plan.policy, make_driver, self._draw_uid)
+        opened = Log.open(self.disk, DLOG_DIRECTORY, LogIdentity(CLUSTER_ID, self.node), options)
+        self.records = Storage(opened, self.store, self._wake)
+        return DlogPorts(lambda: self.records, lambda: self.clock.now_ns() // MS, self.life)
+
+    def _open_snapshots(self) -> SnapshotStore:
+        """Open the snapshots on the same disk. Their thread is events on the heap as well."""
+        self.disk.mkdirs(SNAPSHOT_DIRECTORY)
+        io = SegmentIO(self.disk, SNAPSHOT_DIRECTORY)
+        self._operations = HeapOperations(io, self._heap, self.times, self._stream)
+        owner = LogIdentity(CLUSTER_ID, self.node)
+        return SnapshotStore(
+            self.disk,
+            SNAPSHOT_DIRECTORY,
+            owner,
+            self._operations,
+            self._wake,
+            reserve_bytes=self._world.plan.policy.reserve,
+        )
+
+    def kill(self) -> None:
+        """End the process at once; the disk's cache survives."""
+        for driver in self._drivers:
+            with contextlib.suppress(OSError):
+                driver.die()
+        self._forget()
+        self.disk.kill()
+
+    def power_loss(self) -> None:
+        """Cut the power: the process ends, and unsynced data is lost."""
+        if self.up:
+            self.kill()
+        torn = self._world.plan.torn
+        self.disk.power_cut(self._torn if torn else None)
+
+    def pause(self) -> None:
+        """Freeze the process (SIGSTOP)."""
+        self.paused = True
+        for driver in self._drivers:
+            driver.pause()
+        if self._operations is not None:
+            self._operations.pause()
+
+    def resume(self) -> None:
+        """Continue the process."""
+        self.paused = False
+        for driver in self._drivers:
+            driver.resume()
+        if self._operations is not None:
+            self._operations.resume()
+        if self._turn_waits:
+            self._turn_waits = False
+            self._wake()
+
+    # ---- what arrives --------------------------------------------------------------------
+
+    def receive(self, source: int, frame: object) -> None:
+        """Receive a frame from a peer or a client. It is lost if the process is down."""
+        if not self.up:
+            return
+        if source < 0:
+            assert isinstance(frame, list)
+            self._requests.append((client_identity(source), frame))
+        else:
+            self._messages.append(frame)
+        if self._turn_at is None:
+            self._wake()
+
+    def peer_lost(self, peer: NodeId, incarnation: int) -> None:
+        """Called when the connection to a peer broke."""
+        if self.up and not self.paused and self.incarnation == incarnation:
+            self.multi.peer_lost(peer, self.clock.now_ns(), FORGET_SPREAD_NS)
+            self._wake()
+
+    def transfer(self, group: GroupId, target: NodeId) -> None:
+        """Ask this node to hand a group over, as `raftdeck node lead` does."""
+        if self.up and not self.paused:
+            now = self.clock.now_ns()
+            self.multi.groups[group].transfer(target, Reason.REQUEST, now)
+            self._wake()
+
+    def change_voters(self, voters: tuple[NodeId, ...]) -> None:
+        """Ask this node for other voters, as the supervisor of a real cluster does."""
+        if self.up and not self.paused:
+            self.multi.change_voters(voters, self.clock.now_ns())
+            self._wake()
+
+    # ---- ports ---------------------------------------------------------------------------
+
+    def send(self, messages: Sequence[Message]) -> None:
+        """See `node.ports.Transport`."""
+        world = self._world
+        network = world.network
+        codec = world.plan.codec
+        for message in messages:
+            world.sending(message)
+            frame = self._encoded(message) if codec else (self._sender, [message])
+            if not world.holds(message, frame):
+                network.send(self.node, message.to, frame, isinstance(message, Bulk))
+
+    def reply(self, client: bytes, parts: Sequence[Buffer]) -> None:
+        """See `node.ports.ReplySink`."""
+        number = -int.from_bytes(client, "little")
+        self._world.network.send(self.node, number, [bytes(part) for part in parts])
+
+    def submitted(self, handle: AppendHandle) -> None:
+        """See `StorageObserver`."""
+        self._world.submitted(self.node, handle)
+
+    def synced(self, count: int) -> None:
+        """See `StorageObserver`. After the first call, each start must find a log."""
+        self.disk.kept.setdefault(_COUNTED, "1")
+        self._world.synced(self.node, count)
+
+    def wrote(self) -> None:
+        """See `StorageObserver`. A fault may have waited for this moment."""
+        trap, self.trap = self.trap, None
+        if trap is not None:
+            self._heap.after(self._stream.below(self.times.sync_min), trap)
+
+    def _encoded(self, message: Message) -> list[bytes]:
+        return [bytes(part) for part in encode_alone(self._sender, message)]
+
+    # ---- turns ---------------------------------------------------------------------------
+
+    def _wake(self) -> None:
+        """Schedule a turn soon."""
+        if self._turn_at is None and self.up:
+            self._turn_at = self._heap.now + self._world.plan.turn_ns
+            self._heap.at(self._turn_at, self._turn, self.incarnation)
+
+    def _turn(self, incarnation: int) -> None:
+        if incarnation != self.incarnation or not self.up:
+            return
+        self._turn_at = None
+        if self.paused:
+            self._turn_waits = True
+            return
+        self.turns += 1
+        multi, store = self.multi, self.store
+        frames, self._messages = self._messages, []
+        requests, self._requests = self._requests, []
+        for client, parts in requests:
+            multi.take_request(decode_request(parts, client))
+        messages = self._admitted(frames)
+        try:
+            multi.turn(self.clock.now_ns(), messages, self._world.plan.apply_ns)
+            failure = store.failure
+        except CorruptLogError as error:
+            self._world.found_damage(self, error)
+            failure = error
+        except WalError as error:
+            failure = error
+        self._world.turned(self, messages, len(requests))  # the last turn has sent messages too
+        if failure is not None:
+            self._exit(str(failure))
+            return
+        if store.disk_full and self._heap.now >= self._retry_at:
+            self._retry_at = self._heap.now + DISK_FULL_RETRY_NS
+            store.log.retry()
+        if multi.has_backlog:
+            self._wake()
+        self._arm_timer()
+
+    def _admitted(self, frames: Sequence[object]) -> list[Message]:
+        """Decode frames, and drop those that a real node drops. They have no numbers, so duplicates pass."""
+        messages: list[Message] = []
+        now = self.clock.now_ns()
+        for frame in frames:
+            try:
+                if isinstance(frame, list):
+                    sender, decoded = decode_peer_frame(self.node, frame)
+                else:
+                    sender, decoded = cast("ValueFrame", frame)
+            except WireError:
+                self.malformed += 1
+                continue
+            if self._lives.admit(sender, "", now) is Freshness.FRESH:
+                messages += decoded
+        return messages
+
+    def _arm_timer(self) -> None:
+        """Keep one timer event, at or before the deadline. Deadlines mostly move later."""
+        due = max(self._heap.now, self.clock.due_at(self.multi.next_deadline))
+        if self._timer_at is None or due < self._timer_at:
+            self._timer_at = due
+            self._heap.at(due, self._timer, due, self.incarnation)
+
+    def clock_changed(self) -> None:
+        """Compute the deadline again, because the rate of its clock has changed."""
+        if self.up:
+            self._timer_at = None
+            self._arm_timer()
+
+    def _timer(self, armed: int, incarnation: int) -> None:
+        if armed != self._timer_at or incarnation != self.incarnation or not self.up:
+            return
+        self._timer_at = None
+        if self.clock.due_at(self.multi.next_deadline) <= self._heap.now:
+            self._wake()
+        else:
+            self._arm_timer()
+
+    # ---- small parts ---------------------------------------------------------------------
+
+    def _make_driver(
+        self, observer: StorageObserver, runner: JobRunner, done: OnComplete
+    ) -> HeapDriver:
+        driver = HeapDriver(
+            runner, done, heap=self._heap, times=self.times, stream=self._stream, observer=observer
+        )
+        self._drivers.append(driver)
+        return driver
+
+    def _draw_uid(self) -> int:
+        return self._stream.bits()
+
+    def _exit(self, reason: str) -> None:
+        self.kill()
+        self._world.died(self, reason)
+
+    def _forget(self) -> None:
+        """Drop everything that was in the process's memory."""
+        self._world.stopped(self)
+        self.up = False
+        self.paused = False
+        for driver in self._drivers:
+            driver.close()
+        self._multi = self._store = None
+        self._drivers = []
+        if self._operations is not None:
+            self._operations.close()
+            self._operations = None
+        self._messages.clear()
+        self._requests.clear()
+        self._turn_at = self._timer_at = None
+        self._turn_waits = False
+        self._retry_at = 0
+
+
+def client_identity(endpoint: int) -> bytes:
+    """Return the name that a node's ROUTER gives to the client at a (negative) endpoint."""
+    return (-endpoint).to_bytes(_CLIENT_BYTES, "little")

@@ -1,0 +1,351 @@
+"""A plan is what one seed stands for: sizes, latencies, policies and the list of faults."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, field, replace
+from typing import Literal, get_args
+
+from cluster.sim.world.driver import DiskTimes
+from cluster.sim.world.network import LinkProfile
+from cluster.sim.world.schedule import (
+    ALL_KINDS,
+    CLOCKS,
+    LIVES,
+    Fault,
+    FaultKind,
+    draw_faults,
+    draw_lives,
+)
+from node.dlog.copysets import RULES
+from node.dlog.quorums import Replication
+from node.raft.types import HOLD_BYTES_MAX
+from node.storage.compaction import CompactionPolicy
+from node.storage.transfer import PIECE_BYTES
+from wal import SyncPolicy
+from wal.compression import Codec
+from wal.faults.draws import Stream
+from wal.policy import Prepare
+
+Profile = Literal["lite", "swarm", "soak", "dlog", "transactions"]
+DEFAULT_PROFILE: Profile = "lite"
+PROFILES: tuple[Profile, ...] = get_args(Profile)
+"""lite: five nodes and eight virtual seconds, every kind of fault. swarm: sizes, latencies and the
+kinds of faults themselves are drawn. soak: a minute of many faults. dlog: producers and consumers of a
+distributed log, instead of clients of the map. transactions: the same in transactions, and Percolator."""
+
+MS = 1_000_000
+SECOND = 1_000 * MS
+
+_SEGMENT_BYTES = 64 << 10
+_FILL_STEP_BYTES = 16 << 10
+_LITE_FAULTS = (3, 7)
+_LITE_OPERATIONS_MIN = 60
+_SOAK_FAULTS = (30, 60)
+_SHORT_HOLD_PERMILLE = 600
+_SOAK_RARE = (2, 3, 4, 5)
+_MODES_PERMILLE = 250
+_LEASES_PERMILLE = 200
+READS = ("linearizable", "lease", "lease", "follower", "stale:0.2")
+"""The modes of reads, in the seeds that use them."""
+_PREPARATIONS: tuple[Prepare, ...] = ("recycle", "append", "zero_fill", "fallocate")
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """Everything that a world needs to know. `faults` may be replaced by a shorter list."""
+
+    seed: int
+    nodes: int
+    groups: int
+    clients: int
+    operations: int
+    """Per client, before the last operation, which must be acknowledged."""
+    keys: int
+    safety_ns: int
+    """Faults begin before this time; then everything heals."""
+    liveness_ns: int
+    """How long a healed cluster may take until it answers and all nodes agree."""
+    heartbeat_ms: int
+    election_ms_min: int
+    election_ms_max: int
+    links: LinkProfile
+    policy: SyncPolicy
+    faults: tuple[Fault, ...]
+    disk: DiskTimes = field(default_factory=DiskTimes)
+    compaction: CompactionPolicy = field(default_factory=CompactionPolicy)
+    compression: Codec = Codec.NONE
+    """Not drawn, because a seed must mean the same whatever packages are installed."""
+    value_bytes: tuple[int, ...] = (8, 60, 60, 700, 2500)
+    """The possible sizes of values. A torn write needs writes of several sectors."""
+    hold_bytes_max: int = HOLD_BYTES_MAX
+    """How much log is kept for a node that is behind. Beyond that it gets a snapshot."""
+    piece_bytes: int = PIECE_BYTES
+    """How much of a snapshot travels in one message."""
+    turn_ns: int = 20_000
+    """From the arrival of a message to the turn that handles it."""
+    apply_ns: int = 5 * MS
+    """The slice of `MultiRaft.turn`; 0 applies one batch per turn."""
+    codec: bool = False
+    """Whether peer messages travel as the bytes of `node.lanes.codec`."""
+    torn: bool = False
+    """Whether a power cut tears (some unsynced sectors survive) instead of losing all of them."""
+    reports_death: bool = True
+    """Whether peers and clients notice a dead process at once, as a broken connection tells."""
+    operations_min: int = 0
+    """Per client. A client with fewer operations at the end of the faults goes on, without pauses."""
+    pace_ns: int = 100 * MS
+    """Longest pause of a client of one operation at a time, between two of them."""
+    skipped: tuple[tuple[int, int], ...] = ()
+    """Operations that are left out: (client, number), both from 1."""
+    profile: str = ""
+    """The profile of the drawn plan; empty for other plans."""
+    reads: tuple[str, ...] = ("linearizable",)
+    """The modes from which clients choose for each read (`cluster.client.types.read_mode`)."""
+    virtual_ns_min: int = 0
+    """How long the world runs at least, also if all nodes agree earlier."""
+    dlog_groups: int = 0
+    """Further groups, for partitions. With them, the clients use a log (`cluster.sim.world.dlog`)."""
+    transactions: bool = False
+    """Whether they use transactions (`cluster.sim.world.transactions`)."""
+    leases: bool = field(default=False, kw_only=True)
+    """Whether one more client holds leases of keys (`cluster.sim.world.holder`). It needs one group."""
+
+    @property
+    def keeps_time(self) -> bool:
+        """Whether no fault changes a clock. Only then do leases and ages of reads promise anything."""
+        return all(fault.kind not in CLOCKS for fault in self.faults)
+
+    @property
+    def node_ids(self) -> tuple[int, ...]:
+        """The nodes, 1 to n."""
+        return tuple(range(1, self.nodes + 1))
+
+
+def draw_plan(seed: int, profile: Profile = DEFAULT_PROFILE) -> Plan:
+    """Draw the plan of a seed. ValueError for a profile that does not exist."""
+    if profile not in PROFILES:
+        raise ValueError(f"profile {profile!r} is not one of {', '.join(PROFILES)}")
+    plan = _with_lives(_DRAWN[profile](seed))
+    if plan.groups == 1 and not plan.dlog_groups:
+        plan = replace(plan, leases=Stream(seed, "leases").chance(_LEASES_PERMILLE))
+    hold = Stream(seed, "hold")
+    if hold.chance(_SHORT_HOLD_PERMILLE):
+        # A node that was down for a while needs a snapshot.
+        kept, piece = hold.below(3_000), hold.pick((500, 2_000, PIECE_BYTES))
+        plan = replace(plan, hold_bytes_max=kept, piece_bytes=piece)
+    if Stream(seed, "read modes").chance(_MODES_PERMILLE):
+        plan = replace(plan, reads=READS)
+    corrupts = any(fault.kind is FaultKind.CORRUPT for fault in plan.faults)
+    if corrupts and Stream(seed, "codec").chance(500):
+        return replace(plan, codec=True)  # without bytes there is no bit to flip
+    return plan
+
+
+def _with_lives(plan: Plan) -> Plan:
+    """Add faults of `LIVES`. The judges of a distributed log know no restore."""
+    kinds = [kind for kind in LIVES if kind is not FaultKind.RESTORE or not plan.dlog_groups]
+    first = max(fault.number for fault in plan.faults) + 1
+    lives = draw_lives(plan.seed, first, plan.safety_ns, plan.election_ms_max * MS, kinds)
+    if not lives:
+        return plan
+    faults = sorted((*plan.faults, *lives), key=lambda fault: (fault.at_ns, fault.number))
+    return replace(plan, faults=tuple(faults))
+
+
+def _draw_swarm(seed: int) -> Plan:
+    stream = Stream(seed, "plan")
+    nodes = stream.pick((3, 3, 3, 3, 5, 5, 5, 7, 1, 2))
+    groups = stream.pick((1, 1, 1, 1, 2, 2, 3, 4))
+    clients = stream.between(2, 4)
+    fast = stream.chance(700)
+    safety_ns = stream.between(3500, 6500) * MS
+    small = stream.chance(500)
+    sliced = stream.chance(400)
+    heartbeat_ms = stream.pick((20, 50, 50, 50, 100))
+    policy = _draw_policy(stream, small)
+    operations = -(-stream.between(80, 130) // clients)
+    return Plan(
+        seed=seed,
+        nodes=nodes,
+        groups=groups,
+        clients=clients,
+        operations=operations,
+        pace_ns=2 * safety_ns // operations,
+        keys=stream.between(2, 6),
+        safety_ns=safety_ns,
+        liveness_ns=12 * SECOND,
+        heartbeat_ms=heartbeat_ms,
+        election_ms_min=3 * heartbeat_ms,
+        election_ms_max=6 * heartbeat_ms,
+        links=_draw_links(stream, fast),
+        policy=policy,
+        faults=draw_faults(seed, safety_ns, _draw_kinds(seed)),
+        profile="swarm",
+        disk=_draw_disk(stream),
+        compaction=_draw_compaction(seed),
+        turn_ns=stream.pick((200_000, MS, 3 * MS) if sliced else (5_000, 20_000, 200_000)),
+        apply_ns=0 if sliced else 5 * MS,
+        codec=stream.chance(60),
+        torn=stream.chance(600),
+        reports_death=stream.chance(600),
+    )
+
+
+def _draw_lite(seed: int) -> Plan:
+    """Draw five nodes on a quiet network for eight virtual seconds; faults begin in the first six."""
+    stream = Stream(seed, "lite")
+    clients = stream.between(2, 4)
+    heartbeat_ms = stream.between(100, 250)
+    safety_ns = 6 * SECOND
+    small = stream.chance(500)
+    policy = _draw_policy(stream, small)
+    operations = -(-stream.between(84, 110) // clients)
+    return Plan(
+        seed=seed,
+        nodes=5,
+        groups=1,
+        clients=clients,
+        operations=operations,
+        operations_min=-(-_LITE_OPERATIONS_MIN // clients),
+        pace_ns=2 * safety_ns // operations,
+        keys=stream.between(1, 4),
+        safety_ns=safety_ns,
+        liveness_ns=20 * SECOND,
+        heartbeat_ms=heartbeat_ms,
+        election_ms_min=3 * heartbeat_ms,
+        election_ms_max=6 * heartbeat_ms,
+        links=_draw_links(stream, fast=True),
+        policy=policy,
+        faults=draw_faults(seed, safety_ns, counts=_LITE_FAULTS),
+        disk=_draw_disk(stream),
+        compaction=_draw_compaction(seed),
+        turn_ns=stream.pick((20_000, 200_000, MS)),
+        apply_ns=0 if stream.chance(300) else 5 * MS,
+        codec=stream.chance(30),
+        torn=stream.chance(600),
+        reports_death=stream.chance(600),
+        profile="lite",
+        virtual_ns_min=8 * SECOND,
+    )
+
+
+def _draw_soak(seed: int) -> Plan:
+    """Draw a minute of many faults over what swarm draws, with more nodes and operations."""
+    plan = _draw_swarm(seed)
+    stream = Stream(seed, "soak")
+    return replace(
+        plan,
+        nodes=stream.pick((3, 5, 5, 7)),
+        operations=10 * plan.operations,
+        safety_ns=60 * SECOND,
+        faults=draw_faults(seed, 60 * SECOND, counts=_SOAK_FAULTS, rare=_SOAK_RARE),
+        profile="soak",
+    )
+
+
+def draw_replication(seed: int, nodes: int) -> Replication:
+    """Draw how the log of a seed copies its records."""
+    stream = Stream(seed, "replication")
+    n, w = stream.pick(((3, 2), (3, 2), (3, 2), (2, 2), (3, 3), (3, 1), (2, 1), (4, 3)))
+    r = stream.pick((1, 1, 2))
+    return Replication(min(n, nodes), min(w, nodes), min(r, nodes), stream.pick(RULES), block=8)
+
+
+def _draw_dlog(seed: int) -> Plan:
+    """Draw a swarm for a log. If W is above 1, one node may lose its disk or be replaced."""
+    stream, safety_ns = Stream(seed, "dlog"), 4 * SECOND
+    nodes = stream.pick((3, 3, 4, 5, 5))
+    kinds = set(_draw_kinds(seed)) - {
+        FaultKind.ROT,
+        FaultKind.WIPE,
+        FaultKind.SWAP,
+        FaultKind.MEMBERS,
+    }
+    faults = list(draw_faults(seed, safety_ns, kinds))
+    if draw_replication(seed, nodes).w > 1 and stream.chance(300):
+        kind = stream.pick((FaultKind.WIPE, FaultKind.MEMBERS))
+        faults.append(Fault(len(faults), stream.between(SECOND, safety_ns), kind, "leader", MS, 1))
+    return replace(
+        _draw_swarm(seed),
+        nodes=nodes,
+        groups=1,
+        dlog_groups=stream.pick((1, 1, 2)),
+        clients=2,
+        operations=25,
+        pace_ns=300 * MS,
+        safety_ns=safety_ns,
+        liveness_ns=60 * SECOND,
+        heartbeat_ms=80,
+        election_ms_min=240,
+        election_ms_max=480,
+        faults=tuple(faults),
+        profile="dlog",
+    )
+
+
+_DRAWN: dict[Profile, Callable[[int], Plan]] = {
+    "lite": _draw_lite,
+    "swarm": _draw_swarm,
+    "soak": _draw_soak,
+    "dlog": _draw_dlog,
+    "transactions": lambda seed: replace(
+        _draw_dlog(seed), transactions=True, profile="transactions"
+    ),
+}
+
+
+def _draw_kinds(seed: int) -> tuple[FaultKind, ...]:
+    """Draw the kinds of faults of a seed: a few of them, or all.
+
+    If all kinds always occur together, they hide each other's findings (swarm testing, Groce et al.
+    2012).
+    """
+    stream = Stream(seed, "kinds")
+    if stream.chance(400):
+        return ALL_KINDS
+    kinds = tuple(kind for kind in ALL_KINDS if stream.chance(500))
+    return kinds or ALL_KINDS
+
+
+def _draw_policy(stream: Stream, small: bool) -> SyncPolicy:
+    return SyncPolicy(
+        segment_bytes=_FILL_STEP_BYTES if small else _SEGMENT_BYTES,
+        fill_step_bytes=_FILL_STEP_BYTES,
+        prepare=stream.pick(_PREPARATIONS),
+        job_records_max=stream.pick((2, 8, 256)),
+    )
+
+
+def _draw_links(stream: Stream, fast: bool) -> LinkProfile:
+    return LinkProfile(
+        delay_min=stream.between(20, 100) * 1000 if fast else stream.between(1, 5) * MS,
+        delay_spread=stream.between(50, 400) * 1000 if fast else stream.between(1, 15) * MS,
+        delay_tail=stream.between(1, 40) * MS,
+        loss=stream.pick((0, 0, 5, 20, 60)),
+        duplication=stream.pick((0, 0, 10, 50)),
+        in_order=stream.chance(500),
+    )
+
+
+def _draw_disk(stream: Stream) -> DiskTimes:
+    slow = stream.chance(300)
+    return DiskTimes(
+        wake=stream.between(5, 50) * 1000,
+        operation=stream.between(5, 40) * 1000,
+        sync_min=stream.between(1, 8) * MS if slow else stream.between(50, 300) * 1000,
+        sync_spread=stream.between(1, 20) * MS if slow else stream.between(100, 900) * 1000,
+    )
+
+
+def _draw_compaction(seed: int) -> CompactionPolicy:
+    """Draw how often the nodes compact, and how much log a group may keep.
+
+    Two seeds in five take no snapshots. Then only copied entries release old segments.
+    """
+    stream = Stream(seed, "compaction", 0)
+    pinned = stream.pick((0, 0, 1, 4))
+    if stream.below(5) < 2:
+        return CompactionPolicy(1 << 40, 1 << 40, pinned)
+    log_bytes_min, trailing_bytes = 1_000 + stream.below(4_000), stream.below(4_000)
+    return CompactionPolicy(log_bytes_min, trailing_bytes, pinned)

@@ -1,0 +1,154 @@
+"""The client side of the supervisor's control socket and frame stream. One thread for each."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import time
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+import msgpack
+import zmq
+
+from cluster.system.closing import Closing
+from cluster.system.exits import CommandError, NoClusterError, UnfitEnvironmentError, UsageError
+from cluster.system.paths import FileLock, control_path, frames_path
+from cluster.view.frames import ClusterFrame, FrameError
+from node.config import lane_path
+from node.lanes.admin import MESSAGE_BYTES_MAX, Malformed, decode_reply, encode_request
+from node.lanes.admission import shut_path
+
+REQUEST_TIMEOUT_S = 10.0
+LOOK_INTERVAL_S = 0.25
+"""How often a waiting request checks that the supervisor is alive."""
+LAST_WORDS_MS = 100
+
+
+class Control(Closing):
+    """Requests to one supervisor. `CommandError`: it refused the request, or it is gone.
+
+    With `node`, the requests go to the admin lane of that node, which has the same layout.
+    """
+
+    def __init__(self, run_dir: Path, node: int = 0) -> None:
+        self._run_dir = run_dir
+        path = lane_path(run_dir, node, "admin") if node else control_path(run_dir)
+        self._to = f"n{node}" if node else "the supervisor"
+        self._context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
+        self._socket = _connected(self._context, zmq.DEALER, path)
+        self._number = 0
+        self._pid = os.getpid()
+
+    def close(self) -> None:
+        """Close the connection. The supervisor continues."""
+        self._socket.close()
+        self._context.term()
+
+    def request(
+        self,
+        verb: str,
+        args: Mapping[str, Any] | None = None,
+        timeout_s: float = REQUEST_TIMEOUT_S,
+    ) -> Any:
+        """Send one request and return its payload."""
+        self.refuse_fork()
+        self._number += 1
+        deadline = time.monotonic() + timeout_s
+        self._wait(zmq.POLLOUT, deadline, verb)
+        try:
+            request = encode_request(self._number, verb, args)
+        except (OverflowError, TypeError, ValueError) as error:
+            raise UsageError(f"{verb}: an argument cannot be sent: {error}") from None
+        self._socket.send(request)
+        while True:
+            self._wait(zmq.POLLIN, deadline, verb)
+            try:
+                reply = decode_reply(self._socket.recv())
+            except Malformed as error:
+                raise UnfitEnvironmentError(f"supervisor of {self._name}: {error}") from None
+            if reply.number == self._number:
+                break  # others are late answers to requests that timed out here
+        if not reply.ok:
+            raise CommandError.decode(reply.payload)
+        return reply.payload
+
+    def refuse_fork(self) -> None:
+        """Raise `CommandError` in a forked child."""
+        _refuse_fork(self._pid)
+
+    @property
+    def _name(self) -> str:
+        return f"cluster {self._run_dir.name!r}"
+
+    def _wait(self, flag: int, deadline: float, verb: str) -> None:
+        while True:
+            remaining = deadline - time.monotonic()
+            if self._socket.poll(int(max(0, min(remaining, LOOK_INTERVAL_S)) * 1000), flag):
+                return
+            if not FileLock.is_held(self._run_dir):
+                # The last answer may have arrived between the two checks.
+                if self._socket.poll(LAST_WORDS_MS, flag):
+                    return
+                raise NoClusterError(f"{self._name}: its supervisor is gone; see: raftdeck ls")
+            if remaining <= 0 and shut_path(control_path(self._run_dir)).exists():
+                raise UnfitEnvironmentError(
+                    f"{self._name}: too many connections to its supervisor are open; end some programs"
+                    " that watch or steer it",
+                )
+            if remaining <= 0:
+                raise UnfitEnvironmentError(
+                    f"{self._name}: {self._to} did not answer {verb!r} in time"
+                )
+
+
+class FrameStream:
+    """A subscription. While it exists, the supervisor publishes ten frames a second, or five with many nodes."""
+
+    def __init__(self, run_dir: Path) -> None:
+        self._context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
+        self._socket = _connected(self._context, zmq.SUB, frames_path(run_dir))
+        self._socket.set(zmq.SUBSCRIBE, b"frame")
+        self._pid = os.getpid()
+        self.malformed = 0
+
+    def newest(self, timeout_s: float) -> ClusterFrame | None:
+        """Wait for a frame and return the newest one; None after the timeout."""
+        _refuse_fork(self._pid)
+        if not self._socket.poll(int(timeout_s * 1000)):
+            return None
+        parts: list[bytes] = []
+        with contextlib.suppress(zmq.Again):
+            while True:
+                parts = self._socket.recv_multipart(zmq.NOBLOCK)
+        try:
+            return ClusterFrame.decode(msgpack.unpackb(parts[-1]))
+        except (FrameError, ValueError, msgpack.UnpackException):
+            self.malformed += 1
+            return None
+
+    def close(self) -> None:
+        """End the subscription."""
+        self._socket.close()
+        self._context.term()
+
+
+def _refuse_fork(made_by: int) -> None:
+    """Raise `CommandError` in a forked child, because ZeroMQ's threads exist only in the parent."""
+    if os.getpid() != made_by:
+        raise UnfitEnvironmentError(
+            "this process was forked and has no connection to the cluster; make one of its own:"
+            " LocalCluster.attach",
+        )
+
+
+def _connected(context: zmq.Context[zmq.Socket[bytes]], kind: int, path: Path) -> zmq.Socket[bytes]:
+    socket = context.socket(kind)
+    socket.set(zmq.LINGER, 0)
+    # Not IMMEDIATE: with it, answers that are not read yet are lost when the peer leaves.
+    socket.set(zmq.RECONNECT_IVL, 10)
+    socket.set(zmq.RCVHWM, 64)
+    socket.set(zmq.MAXMSGSIZE, MESSAGE_BYTES_MAX)
+    socket.connect(f"ipc://{path}")
+    return socket

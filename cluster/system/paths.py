@@ -1,0 +1,350 @@
+"""Where a cluster's files are: its run directory (sockets) and its data directory.
+
+    $XDG_RUNTIME_DIR/raftdeck/NAME  or  TMP/raftdeck-UID/NAME      mode 0700, gone after `down`
+        supervisor.lock   JSON: whose run directory it is
+        supervisor.control supervisor.frames nI.LANE (`node.config.LANES`)    sockets
+        nI.json           the configuration of node I
+        rules.json        the faults of links and clocks (`node.fault_rules`)
+    DATA (default ${XDG_STATE_HOME:-~/.local/state}/raftdeck/clusters/NAME)
+        CLUSTER.json LOCK supervisor.log nI/ log-ends/nI
+
+A directory under the world-writable temporary directory may have been made by someone else, so
+owner, mode and kind are checked each time. A lock (flock) is what tells the living from the dead: a
+supervisor that was killed leaves its files, and no lock. The run directory itself is locked, and no
+file in it: a cleaner of temporary files may remove a file (and systemd-tmpfiles leaves a locked directory
+alone). In the data directory it is the file LOCK, because NFS does not lock directories.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import fcntl
+import json
+import os
+import re
+import shlex
+import stat
+import tempfile
+import time
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass
+from pathlib import Path
+from typing import Final
+
+from cluster.system.exits import UnfitEnvironmentError, UsageError
+from node.config import LANES, lane_path
+
+SOCKET_PATH_BYTES_MAX: Final = 107
+"""`sockaddr_un.sun_path` has 108 bytes. The last one is 0 (Linux)."""
+DEFAULT_NAME: Final = "deck"
+"""Name of a cluster without `--name`."""
+LOCK_BYTES_MAX: Final = 16 << 10
+LOCK_FILE: Final = "supervisor.lock"
+"""In the run directory. It names the process that holds the directory."""
+DATA_LOCK_FILE: Final = "LOCK"
+"""In the data directory. While it is locked, the data is in use."""
+
+_NAME = re.compile(r"[a-z0-9][a-z0-9_-]{0,31}")
+
+
+def check_name(name: str) -> str:
+    """Return a cluster name that can be a part of a path. Otherwise refuse it (usage)."""
+    if not _NAME.fullmatch(name):
+        raise UsageError(
+            f"cluster name {name!r}: use 1 to 32 of a-z, 0-9, '-' and '_',"
+            " beginning with a letter or digit",
+        )
+    return name
+
+
+def run_root(environment: Mapping[str, str] = os.environ) -> Path:
+    """Return the directory of all run directories of this user. It may not exist yet."""
+    runtime = environment.get("XDG_RUNTIME_DIR", "")
+    if runtime and Path(runtime).is_absolute() and Path(runtime).is_dir():
+        return Path(runtime) / "raftdeck"
+    return Path(tempfile.gettempdir()).absolute() / f"raftdeck-{os.geteuid()}"
+
+
+def run_dir_of(name: str, environment: Mapping[str, str] = os.environ) -> Path:
+    """Return the run directory of a cluster name."""
+    return run_root(environment) / check_name(name)
+
+
+def default_data_dir(name: str, environment: Mapping[str, str] = os.environ) -> Path:
+    """Return the default data directory of a cluster."""
+    state = environment.get("XDG_STATE_HOME", "")
+    base = Path(state) if state and Path(state).is_absolute() else Path.home() / ".local" / "state"
+    return base / "raftdeck" / "clusters" / check_name(name)
+
+
+def config_path(environment: Mapping[str, str] = os.environ) -> Path:
+    """Return the path of the settings file."""
+    home = environment.get("XDG_CONFIG_HOME", "")
+    base = Path(home) if home and Path(home).is_absolute() else Path.home() / ".config"
+    return base / "raftdeck" / "config.toml"
+
+
+def control_path(run_dir: Path) -> Path:
+    """Return the supervisor's control socket."""
+    return run_dir / "supervisor.control"
+
+
+def frames_path(run_dir: Path) -> Path:
+    """Return the socket on which the supervisor publishes frames."""
+    return run_dir / "supervisor.frames"
+
+
+def check_socket_paths(run_dir: Path, nodes: int) -> None:
+    """Refuse a run directory whose socket paths are too long for the kernel."""
+    paths = [control_path(run_dir), frames_path(run_dir)]
+    paths += [lane_path(run_dir, nodes, lane) for lane in LANES]
+    longest = max(paths, key=lambda path: len(os.fsencode(path)))
+    length = len(os.fsencode(longest))
+    if length > SOCKET_PATH_BYTES_MAX:
+        raise UnfitEnvironmentError(
+            f"socket path {longest}: {length} bytes, {SOCKET_PATH_BYTES_MAX} are possible;"
+            " use a shorter --name, or set XDG_RUNTIME_DIR or TMPDIR to a shorter directory",
+        )
+
+
+def make_private(directory: Path) -> None:
+    """Create a directory with mode 0700, or check that an existing one is ours."""
+    with contextlib.suppress(FileExistsError):
+        try:
+            directory.mkdir(mode=0o700)
+        except FileExistsError:
+            raise
+        except OSError as error:
+            raise UnfitEnvironmentError(f"{directory}: {error.strerror}") from None
+    found = directory.lstat()
+    problem = None
+    if not stat.S_ISDIR(found.st_mode):
+        problem = "is not a directory"
+    elif found.st_uid != os.geteuid():
+        problem = f"belongs to user {found.st_uid}, not to you"
+    elif found.st_mode & 0o077:
+        problem = f"is open to others (mode {stat.S_IMODE(found.st_mode):04o}, 0700 is needed)"
+    if problem:
+        raise UnfitEnvironmentError(
+            f"run directory {directory} {problem}; remove it, or set XDG_RUNTIME_DIR"
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class Holder:
+    """The process that holds a lock, as the lock file names it."""
+
+    pid: int
+    name: str
+    cluster_id: str
+    run_dir: str
+    data_dir: str
+
+    def __str__(self) -> str:
+        return f"cluster {self.name!r} (supervisor pid {self.pid})"
+
+
+class FileLock:
+    """An exclusive `flock` on a file or directory; the kernel releases it on any death.
+
+    The file names its holder; for a directory, `LOCK_FILE` in it does. The file is unlinked while it is
+    still locked, and a lock on a removed file does not count. So two processes cannot hold "the same"
+    lock on two files.
+    """
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        self._descriptor: int | None = None
+
+    def acquire(self, holder: Holder, patience_s: float = 0.5) -> bool:
+        """Take the lock and write the holder into the file; False if another process has it.
+
+        `patience_s` is for readers: `read_holder` locks the file for microseconds.
+        """
+        deadline = time.monotonic() + patience_s
+        while not self._try(fcntl.LOCK_EX):
+            if time.monotonic() > deadline:
+                return False
+            time.sleep(0.01)
+        with contextlib.suppress(OSError):  # on a full disk the holder stays unknown
+            _holder_file(self.path).write_text(json.dumps(asdict(holder)) + "\n")
+        return True
+
+    def _try(self, kind: int) -> bool:
+        flags = os.O_RDONLY if self.path.is_dir() else os.O_RDWR | os.O_CREAT
+        descriptor = os.open(self.path, flags | os.O_CLOEXEC, 0o600)
+        try:
+            fcntl.flock(descriptor, kind | fcntl.LOCK_NB)
+            if _same_file(descriptor, self.path):
+                self._descriptor, descriptor = descriptor, -1
+                return True
+        except BlockingIOError:
+            return False
+        finally:
+            if descriptor >= 0:
+                os.close(descriptor)
+        return False
+
+    def release(self) -> None:
+        """Delete the file and release the lock. Does nothing without the lock."""
+        if self._descriptor is not None:
+            # Another process may have created a new file in the meantime. That one stays.
+            if _same_file(self._descriptor, self.path):
+                _holder_file(self.path).unlink(missing_ok=True)
+            os.close(self._descriptor)
+            self._descriptor = None
+
+    @staticmethod
+    def is_held(path: Path) -> bool:
+        """Say whether a living process holds the lock."""
+        try:
+            descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+        except FileNotFoundError:
+            return False
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        except BlockingIOError:
+            return True
+        finally:
+            os.close(descriptor)
+        return False
+
+    @staticmethod
+    def read_holder(path: Path) -> Holder | None:
+        """Return the last holder of the lock, running or not; None if it is unknown."""
+        try:
+            with _holder_file(path).open("rb") as file:
+                document = json.loads(file.read(LOCK_BYTES_MAX))
+            return Holder(**document)
+        except (OSError, ValueError, TypeError):
+            return None
+
+
+def _holder_file(path: Path) -> Path:
+    return path / LOCK_FILE if path.is_dir() else path
+
+
+def _same_file(descriptor: int, path: Path) -> bool:
+    try:
+        there = path.stat()
+    except FileNotFoundError:
+        return False
+    here = os.fstat(descriptor)
+    return (here.st_dev, here.st_ino) == (there.st_dev, there.st_ino)
+
+
+@dataclass(frozen=True, slots=True)
+class RunDirectory:
+    """A run directory that was found. `alive`: its supervisor holds the lock."""
+
+    name: str
+    path: Path
+    alive: bool
+    holder: Holder | None
+
+    @property
+    def leftover(self) -> bool:
+        """Whether a supervisor died here. One that is just starting has no files yet."""
+        return not self.alive and any(_OURS.fullmatch(name) for name in os.listdir(self.path))
+
+
+def list_runs(environment: Mapping[str, str] = os.environ) -> list[RunDirectory]:
+    """Return this user's run directories by name, also those of dead supervisors."""
+    root = run_root(environment)
+    if not root.is_dir():
+        return []
+    make_private(root)
+    return [
+        RunDirectory(
+            name=path.name,
+            path=path,
+            alive=FileLock.is_held(path),
+            holder=FileLock.read_holder(path),
+        )
+        for path in sorted(root.iterdir())
+        if path.is_dir() and _NAME.fullmatch(path.name)
+    ]
+
+
+def holder_of_data(data_dir: Path, environment: Mapping[str, str] = os.environ) -> Holder | None:
+    """Return the living supervisor that uses a data directory; None if there is none.
+
+    The lock in the directory names it. If that file was removed, a run directory does.
+    """
+    lock = data_dir / DATA_LOCK_FILE
+    holder = FileLock.read_holder(lock) if FileLock.is_held(lock) else None
+    if holder is not None and holder.run_dir:  # otherwise `raftdeck rm` holds it
+        return holder
+    place = os.path.realpath(data_dir)
+    for run in list_runs(environment):
+        if run.alive and run.holder and os.path.realpath(run.holder.data_dir) == place:
+            return run.holder
+    return None
+
+
+def how_to_end(holder: Holder | None) -> str:
+    """Return the command that ends a cluster, even if its run directory was removed."""
+    where = f" --cluster {shlex.quote(holder.data_dir)}" if holder else ""
+    return f"raftdeck down{where}"
+
+
+_OURS = re.compile(
+    r"(n[0-9]{1,10}\.(control|data|snapshot|client|admin|json)|supervisor\.(control|frames))(\.shut)?"
+    r"|supervisor\.lock|(rules|etcd|kafka|metrics|addresses)\.json(\.new)?"
+)
+
+
+def nodes_of(run_dir: Path) -> list[int]:
+    """Return the nodes of a running cluster, alive or not, in order; none if the cluster is down.
+
+    The supervisor keeps one configuration file for each node, from its first start until it leaves the cluster.
+    """
+    try:
+        names = os.listdir(run_dir)
+    except OSError:
+        return []
+    return sorted(int(found[1]) for name in names if (found := re.fullmatch(r"n(\d+)\.json", name)))
+
+
+def remove_run_files(run_dir: Path, *, keep: frozenset[str] = frozenset()) -> list[str]:
+    """Delete the sockets and files that raftdeck makes. Return the names of all others.
+
+    Files with other names stay, because they may belong to the user.
+    """
+    strangers = []
+    try:
+        names = sorted(os.listdir(run_dir))
+    except FileNotFoundError:
+        return []
+    for name in names:
+        if name in keep:
+            continue
+        if _OURS.fullmatch(name):
+            (run_dir / name).unlink(missing_ok=True)
+        else:
+            strangers.append(name)
+    return strangers
+
+
+def remove_leftover(run: RunDirectory) -> bool:
+    """Remove the run directory of a dead supervisor. False if the supervisor is alive after all."""
+    lock = FileLock(run.path)
+    holder = Holder(os.getpid(), run.name, "", str(run.path), "")
+    try:
+        if not lock.acquire(holder, patience_s=0):
+            return False
+    except FileNotFoundError:
+        return True
+    remove_run_files(run.path, keep=frozenset({LOCK_FILE}))
+    lock.release()
+    _remove_directory(run.path)
+    return True
+
+
+def _remove_directory(path: Path) -> None:
+    try:
+        path.rmdir()
+    except OSError as error:
+        if error.errno not in (errno.ENOENT, errno.ENOTEMPTY, errno.EEXIST):
+            raise

@@ -1,0 +1,351 @@
+"""Reads text as people save it, and makes it safe to show.
+
+Every file of a user comes in through this module. The result is the same with or without a byte
+order mark, in UTF-8, UTF-16 or UTF-32, and with the line ends of Unix, Windows or old Macs. Other
+encodings are refused, because a wrong guess would change letters without a warning.
+"""
+
+from __future__ import annotations
+
+import codecs
+import io
+import json
+import re
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from typing import IO, Any, Final
+
+from cluster.system.exits import UsageError
+
+FILE_BYTES_MAX: Final = 16 << 20
+"""Default limit of a file that is read whole."""
+LINE_CHARACTERS_MAX: Final = 16 << 20
+"""Default limit of one line: four times the largest value of a key."""
+DEPTH_MAX: Final = 100
+"""Levels of lists and tables in JSON and TOML. Python's parsers give up at a few hundred."""
+PIECE_BYTES: Final = 1 << 18
+"""Bytes in one read: small compared with a large file, and large compared with a line."""
+
+_MARK: Final = "\ufeff"
+_MARKS: Final = (
+    (codecs.BOM_UTF32_LE, "utf-32-le"),  # it begins with the mark of UTF-16
+    (codecs.BOM_UTF32_BE, "utf-32-be"),
+    (codecs.BOM_UTF16_LE, "utf-16-le"),
+    (codecs.BOM_UTF16_BE, "utf-16-be"),
+    (codecs.BOM_UTF8, "utf-8"),
+)
+_ZEROS: Final = {
+    (False, True, True, True): "utf-32-le",
+    (True, True, True, False): "utf-32-be",
+    (False, True, False, True): "utf-16-le",
+    (True, False, True, False): "utf-16-be",
+}
+"""Which of the first four bytes are zero, if a text without a mark begins with ASCII (RFC 4627)."""
+_NOT_TEXT: Final = {
+    b"\x1f\x8b": "it is compressed with gzip; unpack it first",
+    b"\x28\xb5\x2f\xfd": "it is compressed with zstd; unpack it first",
+    b"\xfd7zXZ": "it is compressed with xz; unpack it first",
+    b"PK\x03\x04": "it is a ZIP archive or an office document; unpack it, or save it as text",
+}
+_TOO_DEEP: Final = f"its values are nested too deeply; the limit is {DEPTH_MAX} levels"
+_DEEP_KEY: Final = re.compile(
+    rf"""(?:^|[{{,])[ \t\[]*+(?:(?:[\w-]++|"[^"\n]*+"|'[^'\n]*+')[ \t]*+\.[ \t]*+){{{DEPTH_MAX}}}""",
+    re.MULTILINE,
+)
+"""A dotted key of TOML. The parser's time grows with the square of its parts."""
+_UNSAFE: Final = re.compile(
+    r"[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff\ufffe\uffff]"
+)
+"""Controls of terminals, overrides of the writing direction, and what XML or UTF-8 cannot hold."""
+_BINARY: Final = re.compile(rb"[\x00-\x08\x0e-\x1a\x1c-\x1f]")
+"""Control characters that no text has. Logs have tabs, form feeds and colours."""
+_NAMED_MAX: Final = 5
+
+
+class TextError(UsageError):
+    """A text that cannot be read. The message names the file, the line and the remedy."""
+
+    def __init__(self, name: object, reason: str, *, line: int = 0) -> None:
+        """Name the line, counted from 1; 0 means the whole file."""
+        where = f"{name}: line {line}" if line else name
+        super().__init__(f"{where}: {reason}")
+        self.reason = reason
+        self.line = line
+
+
+def marked_encoding(begin: bytes) -> str | None:
+    """Return the encoding that a byte order mark names, or None if there is no mark."""
+    return next((encoding for mark, encoding in _MARKS if begin.startswith(mark)), None)
+
+
+class Decoder:
+    """Decodes a text block by block. Lines end with a newline, and byte order marks are removed."""
+
+    def __init__(self, name: object) -> None:
+        """`name` stands for the text in error messages."""
+        self._name = name
+        self._begin = b""
+        self._encoding = "utf-8"
+        self._decoder: codecs.IncrementalDecoder | None = None
+        self._newlines = io.IncrementalNewlineDecoder(None, translate=True)
+        self._offset, self._line, self._at_line_start = 0, 1, True
+
+    def decode(self, block: bytes, *, final: bool = False) -> str:
+        """Return the text of the next block. Raises TextError."""
+        if self._decoder is None:
+            block = self._begin = self._begin + block
+            if len(block) < 4 and not final:
+                return ""
+            self._begin = block[:8]
+            zeros = tuple(byte == 0 for byte in block[:4])
+            by_zeros = (name for pattern, name in _ZEROS.items() if pattern == zeros)
+            self._encoding = marked_encoding(block) or next(by_zeros, "utf-8")
+            self._decoder = codecs.getincrementaldecoder(self._encoding)()
+        self._offset += len(block)
+        try:
+            text = self._newlines.decode(self._decoder.decode(block, final), final)
+        except UnicodeDecodeError as error:
+            raise self._refusal(error) from None
+        # Files that were joined have a mark at the start of each part.
+        text = text.replace(f"\n{_MARK}", "\n")
+        if text and self._at_line_start:
+            text = text.lstrip(_MARK)
+        if text:
+            self._at_line_start = text.endswith("\n")
+        self._line += text.count("\n")
+        return text
+
+    def _refusal(self, error: UnicodeDecodeError) -> TextError:
+        for magic, reason in _NOT_TEXT.items():
+            if self._begin.startswith(magic):
+                return TextError(self._name, reason)
+        before = error.object[: error.start].decode(self._encoding, "replace")
+        line = self._line + self._newlines.decode(before, final=True).count("\n")
+        place = self._offset - len(error.object) + error.start
+        encoding = self._encoding.upper().removesuffix("-LE").removesuffix("-BE")
+        reason = f"byte {place} is not {encoding}; if this is text, save it as UTF-8"
+        return TextError(self._name, reason, line=line)
+
+
+def pieces_of(stream: IO[bytes], name: object) -> Iterator[str]:
+    """Yield the text of a stream in pieces, none of them empty. Raises TextError and OSError."""
+    decoder = Decoder(name)
+    while True:
+        block = stream.read(PIECE_BYTES)
+        if text := decoder.decode(block, final=not block):
+            yield text
+        if not block:
+            return
+
+
+def lines_of(
+    pieces: Iterable[str], name: object, *, limit: int = LINE_CHARACTERS_MAX
+) -> Iterator[tuple[int, str]]:
+    """Yield the number and the text of each line that is not blank, without its newline.
+
+    Raises TextError as soon as a line has more than `limit` characters.
+    """
+    begun: list[str] = []
+    number, size = 1, 0
+    too_long = f"it is longer than the limit of {limit:,} characters"
+    for piece in pieces:
+        *ended, rest = piece.split("\n")
+        if ended:
+            ended[0] = "".join((*begun, ended[0]))
+            begun, size = [], 0
+        for line in ended:
+            if len(line) > limit:
+                raise TextError(name, too_long, line=number)
+            if line and not line.isspace():
+                yield number, line
+            number += 1
+        begun.append(rest)
+        size += len(rest)
+        if size > limit:
+            raise TextError(name, too_long, line=number)
+    if (line := "".join(begun)).strip():
+        yield number, line
+
+
+class Tally:
+    """Counts lines, and remembers the numbers of the first few."""
+
+    def __init__(self) -> None:
+        self.count = 0
+        self._first: list[int] = []
+
+    def add(self, line: int) -> None:
+        """Count a line."""
+        self.count += 1
+        if self.count <= _NAMED_MAX:
+            self._first.append(line)
+
+    def describe(self, quality: str) -> str:
+        """Return a phrase such as "2 lines without text (lines 4, 9)"."""
+        lines = "line" if self.count == 1 else "lines"
+        numbers = ", ".join(map(str, self._first)) + ", ..." * (self.count > _NAMED_MAX)
+        return f"{self.count:,} {lines} {quality} ({lines} {numbers})"
+
+
+class RecordSplitter:
+    """Splits a stream into one record per line, where the stream may be text or binary.
+
+    Text becomes UTF-8 without byte order marks, carriage returns at line ends and blank lines. From
+    the first line that is not text, all lines stay as they are, because there every byte may be data.
+    For the same reason UTF-16 needs its mark, and a carriage return alone ends a line only if the
+    stream has no newline.
+    """
+
+    def __init__(self, name: object, *, limit: int, raw: bool = False) -> None:
+        """A line has at most `limit` bytes. With `raw`, all lines stay as they are."""
+        self._name, self._limit, self._raw = name, limit, raw
+        self._decoder: Decoder | None = None
+        self._rest, self._count = b"", 0
+        self._is_first, self._ends_with_cr = not raw, False
+        self.blank = Tally()
+        """The lines that were left out."""
+        self.binary_from = 0
+        """The first line that is not text; 0 if there is none."""
+
+    def split(self, block: bytes) -> list[bytes]:
+        """Return the records that a block completes. An empty block is the end. Raises TextError."""
+        final = not block
+        if self._is_first:
+            block, self._rest = self._rest + block, b""
+            if not final and any(mark.startswith(block) for mark, _ in _MARKS):
+                self._rest = block
+                return []
+            self._is_first = False
+            if marked_encoding(block) not in (None, "utf-8"):
+                self._decoder = Decoder(self._name)
+        if self._decoder is not None:
+            block = self._decoder.decode(block, final=final).encode()
+        content = self._rest + block
+        if not (self._raw or self._count) and (final or len(content) > self._limit):
+            head = content.rpartition(b"\r")[0]
+            self._ends_with_cr = b"\n" not in content and bool(head) and _is_text(head)
+        if self._ends_with_cr:
+            content = content.replace(b"\r", b"\n")
+        *lines, self._rest = content.split(b"\n")
+        if final and self._rest:
+            lines.append(self._rest)
+        first, self._count = self._count + 1, self._count + len(lines)
+        if len(self._rest) > self._limit:
+            reason = f"it is longer than the {self._limit:,} bytes of a record"
+            raise TextError(self._name, reason, line=self._count + (not final))
+        return lines if self._raw else self._cleaned(lines, first)
+
+    def _cleaned(self, lines: list[bytes], first: int) -> list[bytes]:
+        all_text = _is_text(b"\n".join(lines))
+        records: list[bytes] = []
+        for number, line in enumerate(lines, first):
+            if not all_text and not _is_text(line):
+                self._raw, self.binary_from = True, number
+                return records + lines[number - first :]
+            record = line.removeprefix(codecs.BOM_UTF8).rstrip(b"\r")
+            if record and not record.isspace():
+                records.append(record)
+            else:
+                self.blank.add(number)
+        return records
+
+
+def _is_text(content: bytes) -> bool:
+    try:
+        content.decode()
+    except UnicodeDecodeError:
+        return False
+    return _BINARY.search(content) is None
+
+
+def decode_text(content: bytes, name: object) -> str:
+    """Return the text of a whole file's bytes. Raises TextError."""
+    return Decoder(name).decode(content, final=True)
+
+
+def read_stream(stream: IO[bytes], name: object, *, limit: int = FILE_BYTES_MAX) -> str:
+    """Return the whole text of a stream of at most `limit` bytes. Raises TextError and OSError."""
+    content = stream.read(limit + 1)
+    if len(content) > limit:
+        raise TextError(name, f"it is too large; the limit is {limit:,} bytes")
+    return decode_text(content, name)
+
+
+def read_text(path: Path, *, limit: int = FILE_BYTES_MAX) -> str:
+    """Return the whole text of a file of at most `limit` bytes. Raises TextError and OSError."""
+    with path.open("rb") as stream:
+        return read_stream(stream, path, limit=limit)
+
+
+def parse_json(text: str, name: object) -> Any:
+    """Return the value of a JSON text. Raises TextError, also if an object repeats a field."""
+    try:
+        document = json.loads(text, object_pairs_hook=unique_fields)
+    except json.JSONDecodeError as error:
+        reason = f"not JSON: {error.msg} (column {error.colno})"
+        raise TextError(name, reason, line=error.lineno) from None
+    except RecursionError:
+        raise TextError(name, _TOO_DEEP) from None
+    except ValueError as error:  # a repeated field, or a number of thousands of digits
+        raise TextError(name, str(error).partition("; use sys.")[0]) from None
+    _check_depth(document, name)
+    return document
+
+
+def unique_fields(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    """Build a JSON object. Raises ValueError if a field repeats: a parser would drop one value."""
+    fields = dict(pairs)
+    if len(fields) < len(pairs):
+        seen: set[str] = set()
+        for name, _ in pairs:
+            if name in seen:
+                raise ValueError(f"the field {name[:40]!r} is given twice; remove one")
+            seen.add(name)
+    return fields
+
+
+def parse_toml(text: str, name: object) -> dict[str, Any]:
+    """Return the tables of a TOML text. Raises TextError."""
+    import tomllib  # most commands read no TOML
+
+    if _DEEP_KEY.search(text):
+        raise TextError(name, _TOO_DEEP)
+    try:
+        document = tomllib.loads(text)
+    except RecursionError:
+        raise TextError(name, _TOO_DEEP) from None
+    except ValueError as error:
+        raise TextError(name, str(error).partition("; use sys.")[0]) from None
+    _check_depth(document, name)
+    return document
+
+
+def _check_depth(document: object, name: object) -> None:
+    level = [document]
+    for _ in range(DEPTH_MAX + 1):
+        inner = [x.values() if isinstance(x, dict) else x for x in level if type(x) in (dict, list)]
+        if not inner:
+            return
+        level = [item for items in inner for item in items]  # type: ignore[attr-defined]  # lists and values of dicts
+    raise TextError(name, _TOO_DEEP)
+
+
+def read_json(path: Path, *, limit: int = FILE_BYTES_MAX) -> Any:
+    """Return the value of a JSON file. Raises TextError and OSError."""
+    return parse_json(read_text(path, limit=limit), path)
+
+
+def read_toml(path: Path, *, limit: int = FILE_BYTES_MAX) -> dict[str, Any]:
+    """Return the tables of a TOML file. Raises TextError and OSError."""
+    return parse_toml(read_text(path, limit=limit), path)
+
+
+def printable(text: str | bytes, *, keep: str = "") -> str:
+    r"""Return a text that is safe on a terminal and in XML: an escape character becomes `\x1b`.
+
+    `keep` names the control characters that stay, such as "\n\t". Bytes that are not UTF-8 are
+    shown as `\xff`.
+    """
+    if isinstance(text, bytes):
+        text = text.decode(errors="backslashreplace")
+    return _UNSAFE.sub(lambda found: found[0] if found[0] in keep else ascii(found[0])[1:-1], text)

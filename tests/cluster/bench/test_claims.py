@@ -1,0 +1,190 @@
+"""`raftdeck claims`: the table, its rules, its page, and what a failed run does."""
+
+import json
+import os
+import re
+import signal
+import subprocess
+from pathlib import Path
+
+import psutil
+import pytest
+from msgspec.structs import replace
+
+from cluster.bench.claims.claims import (
+    SHIPPED,
+    Run,
+    Verdict,
+    encode_results,
+    judge,
+    read_results,
+    table,
+)
+from cluster.system.exits import CommandError
+from dashboard.cli.claims_run import PROGRAM, Runner, lost_claims
+from dashboard.cli.main import main
+
+ROOT = Path(__file__).parents[3]
+CLAIMS = {claim.name: claim for claim in table().claim}
+
+
+def printed(capfd):
+    return {row["name"]: row for row in json.loads(capfd.readouterr().out)["claims"]}
+
+
+def with_rows(rows):
+    return replace(read_results(SHIPPED)["ids"], rows=rows)
+
+
+def without_badger():
+    engines = read_results(SHIPPED)["engines"]
+    return replace(engines, rows=[row for row in engines.rows if row.get("engine") != "badger"])
+
+
+def test_the_page_is_what_the_shipped_results_give_and_every_claim_has_a_verdict(tmp_path, capfd):
+    assert main(["claims", "--markdown", str(tmp_path / "page.md")]) == 0
+    assert f"{len(CLAIMS)} claims: " in capfd.readouterr().out
+    is_current = (tmp_path / "page.md").read_bytes() == (
+        ROOT / "docs/reference/claims.md"
+    ).read_bytes()
+    assert is_current, "run: raftdeck claims --markdown docs/reference/claims.md"
+
+
+def test_every_row_is_complete():
+    sources = (ROOT / "docs/reference/sources.md").read_text()
+    assert len(CLAIMS) == len(table().claim)
+    assert {claim.run for claim in CLAIMS.values()} - {""} == set(table().run)
+    for claim in CLAIMS.values():
+        assert f"| {claim.source} |" in sources
+        assert claim.reproduced or "two rules" not in claim.beyond, f"{claim.name}: tell why"
+        assert not claim.run or "{" in claim.figure, f"{claim.name}: show the figure"
+
+
+def test_every_command_and_flag_exists(capfd):
+    for run in table().run.values():
+        assert main([*f"{run.command} {run.quick} {run.optional}".split()[1:], "--help"]) == 0
+
+
+@pytest.mark.parametrize(
+    ("source", "word", "count"),
+    [
+        ("the throughput paper", "tables", 9),
+        ("the throughput paper", "graphs", 9),
+        ("the write-amplification paper", "tables", 12),
+        ("the write-amplification paper", "graphs", 36),
+    ],
+)
+def test_every_table_and_graph_of_the_papers_has_a_row(source, word, count):
+    places = ";".join(x.place.lower() for x in CLAIMS.values() if x.source == source)
+    spans = re.findall(rf"{word} (?:and graphs )?(\d+) to (\d+)", places)
+    assert {n for a, b in spans for n in range(int(a), int(b) + 1)} == set(range(1, count + 1))
+
+
+def test_a_measured_row_names_its_command_machine_commit_and_date(capfd):
+    assert main(["claims", "cwal", "--json"]) == 0
+    rows = printed(capfd).values()
+    assert {row["source"] for row in rows} == {"CWal"}
+    assert all(row[x] for row in rows for x in ("figure", "command", "machine", "commit", "date"))
+
+
+@pytest.mark.parametrize(
+    ("ms", "verdict"),
+    [(2.08, Verdict.REPRODUCED), (2.3, Verdict.OUT_OF_REACH), (3.0, Verdict.REFUTED)],
+)
+def test_figure_and_verdict_follow_the_measurement(ms, verdict):
+    rows = [{"who": "plain", "p50_ms": 2.0}, {"who": "idempotent", "p50_ms": ms}]
+    finding = judge(CLAIMS["idempotence-is-cheap"], with_rows(rows))
+    assert (finding.verdict, f"{ms:.2f} ms with it" in finding.figure) == (verdict, True)
+
+
+def test_a_run_without_rows_gives_no_verdict():
+    empty = with_rows([])
+    verdicts = {judge(claim, empty).verdict for claim in CLAIMS.values() if claim.run}
+    assert verdicts == {Verdict.NOT_MEASURED}
+
+
+def test_a_missing_peer_leaves_only_its_own_rows_empty(tmp_path, capfd):
+    path = tmp_path / "results.json"
+    path.write_bytes(encode_results(read_results(SHIPPED) | {"engines": without_badger()}))
+    assert main(["claims", "--results", str(path), "--json"]) == 3
+    empty = {name: x for name, x in printed(capfd).items() if x["verdict"] == "not measured"}
+    assert all(name.startswith("badger") and "apt" in x["reason"] for name, x in empty.items())
+    assert lost_claims("engines", read_results(SHIPPED)["engines"], without_badger()) == list(empty)
+
+
+def test_a_failed_or_poorer_run_gives_no_verdict_and_keeps_the_earlier_result(
+    tmp_path, capfd, monkeypatch
+):
+    monkeypatch.setitem(table().run, "torn-tail", Run("raftdeck test no-such-scenario"))
+    monkeypatch.setitem(table().run, "wal", Run("raftdeck bench smr-vs-wal --programs"))
+    monkeypatch.setitem(table().run, "cwal", Run("raftdeck bench no-such-bench"))
+    out = tmp_path / "results.json"
+    out.write_bytes(SHIPPED.read_bytes())
+    words = ["claims", "--run", "cwal", "--out", str(out), "--data", str(tmp_path), "--json"]
+    assert main(words) == 3
+    output, progress = capfd.readouterr()
+    rows = json.loads(output)["claims"]
+    assert {row["verdict"] for row in rows} == {"not measured"}
+    assert "no-such-scenario" in rows[0]["reason"]
+    assert progress.count("keeps the earlier result") == 3
+    assert (out.read_bytes(), list(tmp_path.iterdir())) == (SHIPPED.read_bytes(), [out])
+
+
+def shell_runner(directory, script):
+    return Runner(directory, "abc", True, lambda _: None, ("sh", "-c", script, "sh"))
+
+
+def test_a_command_runs_without_its_optional_flags_if_the_peer_is_missing(tmp_path):
+    script = """case "$*" in *--peers*) exit 4;; esac
+        echo '{"rows": [{"a": 1}], "ratios": [], "machine": {}}'; exit 1"""
+    run = Run("raftdeck bench x", quick="--quick", optional="--peers")
+    measured = shell_runner(tmp_path, script).measure(run)
+    assert (measured.command, measured.rows[0]) == ("raftdeck bench x --quick", {"a": 1})
+
+
+def test_a_scenario_that_proves_nothing_is_no_measurement(tmp_path):
+    runner = shell_runner(tmp_path, """echo '{"verdict": "unknown", "runs": []}'; exit 3""")
+    with pytest.raises(CommandError, match="could not judge"):
+        runner.measure(Run("raftdeck test x"))
+
+
+@pytest.mark.parametrize(
+    "words",
+    ["nothing", "--quick", "--results gone", "--results text", "--run --out text", "--run --out a --markdown a"],
+)  # fmt: skip
+def test_wrong_arguments_are_refused_before_any_work(words, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    Path("text").write_text("mine")
+    assert main(["claims", *words.split()]) == 2
+    assert [path.read_text() for path in tmp_path.iterdir()] == ["mine"]
+
+
+@pytest.mark.long("scale")
+def test_a_quick_run_measures_a_document_and_its_results_can_be_shown_again(tmp_path, capfd):
+    out = str(tmp_path / "results.json")
+    assert main(["claims", "--run", "--quick", "cwal", "--out", out, "--data", str(tmp_path), "--json"]) == 0  # fmt: skip
+    measured = printed(capfd)
+    assert measured["log-is-durable"]["verdict"] == "reproduced"
+    assert main(["claims", "cwal", "--results", out, "--json"]) == 0
+    assert printed(capfd) == measured
+
+
+@pytest.mark.long("scale")
+def test_ctrl_c_ends_the_nodes_and_removes_the_files(tmp_path):
+    words = [*PROGRAM, "claims", "--run", "cwal", "--data", str(tmp_path)]
+    with subprocess.Popen(words, stderr=subprocess.PIPE, text=True, process_group=0) as child:
+        assert child.stderr is not None
+        next(line for line in child.stderr if re.match(r"\s+[\d.]+ s ", line))  # the first step
+        family = psutil.Process(child.pid).children(recursive=True)
+        os.killpg(child.pid, signal.SIGINT)
+        assert child.wait(120) == 130
+    assert len(family) > 3
+    assert not psutil.wait_procs(family, 30)[1]
+    assert not list(tmp_path.iterdir())
+
+
+def test_a_verdict_selects_its_rows(capsys):
+    assert main(["claims", "cwal", "--verdict", "refuted"]) == 0
+    output = capsys.readouterr().out
+    assert "\n  refuted " in output
+    assert "reproduced" not in output

@@ -1,0 +1,39 @@
+import pytest
+
+from cluster.faults.actions import ACTIONS, ACTIONS_BY_NAME, ActionResult
+from dashboard.cli.faults import clock, disk, file, net
+from dashboard.cli.nodes import node
+from node.faults import FIELDS
+
+COMMANDS = {group.name: group for group in (node, disk, net, clock, file)}
+
+
+def test_the_registry_and_the_command_line_know_the_same_verbs():
+    assert list(ACTIONS_BY_NAME) == [action.name for action in ACTIONS]
+    verbs = {f"{name} {word}" for name, group in COMMANDS.items() for word in group.commands}
+    assert {action.command for action in ACTIONS} == verbs - {"node add"}  # it selects no node
+    assert {action.word for action in ACTIONS if action.group == "disk"} == set(FIELDS)
+
+
+def test_an_undoing_verb_exists_and_applies_to_what_the_undone_one_leaves():
+    for action in ACTIONS:
+        if action.undone_by is not None:
+            assert action.reversible
+            assert action.undone_by in ACTIONS_BY_NAME
+    leaves = {"kill": "killed", "stop": "stopped", "pause": "frozen", "disk-powercut": "killed"}
+    for name, state in leaves.items():
+        undoing = ACTIONS_BY_NAME[str(ACTIONS_BY_NAME[name].undone_by)]
+        assert state in {s.value for s in undoing.applies_to}
+
+
+@pytest.mark.parametrize("action", ACTIONS, ids=lambda action: action.name)
+def test_an_action_explains_itself(action):
+    command = COMMANDS[action.group].commands[action.word]
+    assert action.example.startswith(f"raftdeck {action.group} {action.word} ")
+    assert action.example in str(command.epilog)
+    assert action.help in str(command.help)
+
+
+def test_a_result_is_one_json_document():
+    result = ActionResult("kill", "random", (2,), {"n2": "killed"}, ("random picked n2",))
+    assert result.encode()["schema"] == "raftdeck.action/1"

@@ -1,0 +1,168 @@
+"""What `--on` does before it needs Ray, and the parts of it that are pure."""
+
+from __future__ import annotations
+
+import fcntl
+import threading
+from concurrent.futures import Future
+from dataclasses import replace
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+import zmq
+
+from cluster.operate.stored import remove_data
+from cluster.sim.campaigns.campaign import Campaign
+from cluster.sim.campaigns.parallel import spread
+from cluster.spec import ClusterSpec, prepare_data_dir
+from cluster.supervisor.hosts import keeper
+from cluster.supervisor.hosts.homes import Hosts, RemoteHome
+from cluster.supervisor.hosts.keeper import Keeper
+from cluster.supervisor.hosts.placement import Placement, owner_of
+from cluster.system.exits import CommandError, Exit
+from dashboard.cli.main import main
+from node.config import LANES, NODES_MAX
+from node.lanes.tcp import Addresses
+
+
+@pytest.mark.parametrize("words", ["up", "sim run", "test torn-tail", "bench sim"])
+def test_a_missing_extra_and_a_wrong_address_are_named(
+    words, monkeypatch, capsys, tmp_path
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    monkeypatch.setattr("cluster.spec.find_spec", lambda name: None)
+    assert main([*words.split(), "--on", "ray"]) == Exit.UNFIT
+    assert "install raftdeck's extra [ray]: " in capsys.readouterr().err
+    assert main([*words.split(), "--on", "ray://head"]) == Exit.USAGE
+    assert "ray://HOST:10001" in capsys.readouterr().err
+
+
+def test_a_new_node_goes_to_the_host_with_the_fewest_nodes_that_stay(tmp_path: Path) -> None:
+    Placement({1: "a", 2: "b", 3: "c", 4: "a"}, {1}).write(tmp_path)
+    placement = Placement.read(tmp_path)
+    assert placement.emptiest("abc", (1, 2, 3, 4)) == "b"
+    assert placement.emptiest("abc", (1, 2, 4)) == "c"
+
+
+def test_no_two_lanes_on_a_host_share_a_port_and_an_unknown_host_is_an_error() -> None:
+    addresses = Addresses(20_000, "", dict.fromkeys(range(1, NODES_MAX + 1), "10.0.0.1"))
+    ends = {addresses.endpoint(lane, node) for lane in LANES for node in addresses.hosts}
+    assert len(ends) == len(LANES) * NODES_MAX
+    with pytest.raises(zmq.ZMQError):
+        addresses.endpoint("control", NODES_MAX + 1)
+
+
+class Backwards:
+    """A pool in which the first task ends last."""
+
+    size = 2
+
+    def __init__(self) -> None:
+        self.tasks: list[Future] = []
+
+    def submit(self, function, /, *arguments):
+        self.tasks.append(Future())
+        for task in {1: [], 4: [self.tasks[-1], self.tasks[0]]}.get(
+            len(self.tasks), self.tasks[-1:]
+        ):
+            task.set_result(Campaign())
+        return self.tasks[-1]
+
+
+def test_chunks_are_taken_in_their_order_whichever_ends_first() -> None:
+    taken: list[int] = []
+
+    def take(seeds, part) -> bool:
+        taken.extend(seeds)
+        return True
+
+    spread((("lite", [seed], False) for seed in range(4)), Backwards(), take)
+    assert taken == [0, 1, 2, 3]
+
+
+def test_nodes_that_have_run_get_no_new_host_if_the_placement_is_lost(
+    tmp_path, monkeypatch
+) -> None:
+    monkeypatch.setattr("cluster.supervisor.hosts.homes.connect", lambda on: None)
+    Placement({1: "a", 2: "b"}).write(tmp_path)
+    (tmp_path / "n3").mkdir()
+    with pytest.raises(CommandError, match="on which host n3 has run"):
+        Hosts(ClusterSpec("far", tmp_path, on="ray"), tmp_path)
+
+
+def test_a_host_that_cannot_make_a_directory_refuses_and_is_not_lost(tmp_path, monkeypatch) -> None:
+    """The supervisor takes an OSError for a refusal, and any other error for a lost host."""
+    (tmp_path / "raftdeck").write_text("a file in the place of the directory")
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    config = ClusterSpec("far", tmp_path / "far", on="ray").node_config(1, tmp_path)
+    with pytest.raises(OSError, match="free space"):
+        Keeper().open(config, "owner", has_run=False)
+
+
+def test_a_lost_placement_is_not_taken_for_a_new_cluster(tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr("cluster.supervisor.hosts.homes.connect", lambda on: None)
+    spec = prepare_data_dir(ClusterSpec("far", tmp_path, on="ray"))
+    assert Placement.read(tmp_path) == Placement()
+    (tmp_path / "hosts.json").unlink()
+    with pytest.raises(CommandError, match="restore this file"):
+        Hosts(prepare_data_dir(spec), tmp_path)
+    with pytest.raises(CommandError, match=r"restore this file.*--only-here"):
+        remove_data(tmp_path)
+
+
+@pytest.fixture
+def hosted(tmp_path, monkeypatch) -> ClusterSpec:
+    """A cluster whose nodes n1 and n2 have had a keeper on this machine."""
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    monkeypatch.setattr("cluster.supervisor.hosts.keeper.run_root", lambda: tmp_path / "run")
+    spec = ClusterSpec("far", tmp_path / "far", on="ray")
+    keep(spec, 1)
+    keep(spec, 2)
+    return spec
+
+
+def keep(spec: ClusterSpec, node: int) -> None:
+    Keeper().open(spec.node_config(node, spec.data_dir), owner_of(spec), has_run=False)
+
+
+def is_removed_by(spec: ClusterSpec) -> bool:
+    keeper.remove_data(spec.cluster_id, owner_of(spec))
+    return not keeper.hosted_dir(spec.cluster_id).exists()
+
+
+def test_a_copy_with_the_same_path_on_another_machine_removes_nothing(hosted, monkeypatch) -> None:
+    monkeypatch.setattr("socket.gethostname", lambda: "another-machine")
+    assert not is_removed_by(hosted)
+
+
+def test_a_copy_does_not_take_over_a_node_that_runs(hosted, tmp_path) -> None:
+    copy = replace(hosted, data_dir=tmp_path / "copy")
+    log = keeper.hosted_dir(hosted.cluster_id) / "n1" / "wal"
+    log.mkdir()
+    with (log / "LOCK").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        with pytest.raises(OSError, match="in use"):
+            keep(copy, 1)
+    assert not is_removed_by(copy)
+
+
+def test_a_moved_directory_also_owns_the_nodes_that_have_left(hosted, tmp_path) -> None:
+    keep(replace(hosted, data_dir=tmp_path / "moved"), 1)
+    (tmp_path / "link").symlink_to("moved")
+    assert is_removed_by(replace(hosted, data_dir=tmp_path / "link"))
+
+
+def test_a_keeper_that_does_not_open_delays_no_fault(tmp_path) -> None:
+    given_up = threading.Event()
+    hosts = Mock(open_keeper=lambda *_: given_up.wait())
+    home = RemoteHome(hosts, ClusterSpec("far", tmp_path, on="ray").node_config(1, tmp_path), "a")
+    try:
+        home.spawn()
+        assert home.share_rules([])
+    finally:
+        home.leave()
+        given_up.set()
+        home.thread.join()
+        home.reap()

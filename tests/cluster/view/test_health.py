@@ -1,0 +1,117 @@
+"""Who counts as healthy over time, and what `status --wait` makes of it."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from cluster.gateways.metrics.families import OBSTACLE, STOPPED, own_points
+from cluster.view.conditions import parse_conditions
+from cluster.view.frames import ClusterFrame, Obstacle
+from cluster.view.progress import ProgressWatch
+from cluster.view.signs import standings
+from cluster.view.tables import status_table
+from node.dlog.status import DlogSnapshot, PartitionSnapshot
+from node.status.metrics import LinkSnapshot, PeerSnapshot, WalSnapshot
+from tests.cluster.conftest import frame_of, node_frame
+
+ALL_WELL = parse_conditions("healthy=all,caughtup=all")
+S = 10**9
+
+
+def reporting(part, **values):
+    return replace(part, snapshot=replace(part.snapshot, **values))
+
+
+def cluster(last=21, matches=(21, 20), leader=1, **group):
+    """Three nodes. `matches` are those of the two followers."""
+    others = [node for node in (1, 2, 3) if node != leader]
+    peers = tuple(
+        PeerSnapshot(n, m, last + 1, "replicate") for n, m in zip(others, matches, strict=True)
+    )
+    parts = [node_frame(leader, role="leader", leader=leader, last=last, peers=peers, **group)]
+    parts += [node_frame(node, leader=leader, **group) for node in others]
+    return frame_of(*sorted(parts, key=lambda part: part.node))
+
+
+def changed(frame, part):
+    return replace(frame, nodes=tuple(part if x.node == part.node else x for x in frame.nodes))
+
+
+def watched(*frames):
+    """The frames as the observer gives them, if they are 600 ms apart."""
+    watch = ProgressWatch()
+    return [watch.marked(frame, 600 * number) for number, frame in enumerate(frames)]
+
+
+def healthy(*frames):
+    return [len(frame.healthy()) for frame in watched(*frames)]
+
+
+def test_a_follower_that_lacks_one_entry_for_a_second_is_not_healthy_until_it_has_it():
+    assert healthy(*[cluster()] * 3, cluster(matches=(21, 21))) == [3, 3, 2, 3]
+
+
+def test_every_view_says_why():
+    frame = ClusterFrame.decode(watched(*[cluster()] * 3)[-1].encode())
+    why = "replication makes no progress"
+    assert not ALL_WELL(frame)
+    assert f"n3: {why}" in ALL_WELL.missing(frame)
+    assert status_table(frame).splitlines()[3].endswith(why)
+    assert standings(frame, 0)[3].word == "STUCK"
+    assert [x.labels["reason"] for x in own_points(frame) if x.family is OBSTACLE] == [why]
+
+
+def test_followers_that_always_lag_and_move_stay_healthy_also_through_an_election():
+    loaded = [cluster(100 * n + 50, (100 * n, 100 * n)) for n in range(1, 5)]
+    elected = cluster(600, (0, 0), leader=2, term=4, commit=500)
+    assert healthy(*loaded, elected, elected) == [3] * 6
+
+
+def test_elections_do_not_hide_that_no_entry_arrives():
+    frames = [cluster(21, (0, 0), leader=1 + n % 2, term=4 + n) for n in range(5)]
+    assert healthy(*frames) == [3, 3, 1, 1, 1]
+
+
+def test_a_busy_machine_does_not_make_a_follower_stuck():
+    frame = cluster()
+    slow_timers = changed(frame, reporting(frame.node(1), election_timeout_ns=S))
+    assert healthy(*[slow_timers] * 5) == [3, 3, 3, 3, 2]
+    asleep = [changed(frame, replace(frame.node(3), snapshot_age_ms=600 * n)) for n in range(4)]
+    assert healthy(*asleep) == [3] * 4
+    writing = reporting(node_frame(3, last=21), wal=WalSnapshot(stalled_ns=S // 2))
+    assert healthy(*[changed(frame, writing)] * 4) == [3] * 4
+
+
+@pytest.mark.parametrize(("uptime_ns", "counts"), [(60 * S, [3, 3, 2]), (S, [2, 2, 2])])
+def test_a_follower_whose_frames_are_dropped_is_not_healthy_though_it_lacks_nothing(
+    uptime_ns, counts
+):
+    frame = cluster(20, (20, 20))
+    links = LinkSnapshot(2, 1000, -1), LinkSnapshot(3, 2 * S, -1)
+    frame = changed(frame, reporting(frame.node(1), links=links))
+    frame = changed(frame, reporting(frame.node(3), uptime_ns=uptime_ns))
+    assert healthy(*[frame] * 3) == counts
+    last = watched(*[frame] * 3)[-1]
+    assert (last.obstacle(3), last.present()) == (Obstacle.UNHEARD, (1, 2))
+
+
+@pytest.mark.parametrize(
+    ("phase", "problem", "why"),
+    [
+        ("active", "", ""),
+        ("active", "offset 7 has no write quorum", "offset 7 has no write quorum"),
+        ("electing", "", "it has no sequencer"),
+    ],
+)
+def test_a_cluster_with_a_stopped_log_is_not_all_healthy(phase, problem, why):
+    frame = cluster(20, (20, 20))
+    report = DlogSnapshot((PartitionSnapshot(9, "orders", 2, phase, 1, problem=problem),))
+    frame = changed(frame, reporting(frame.node(2), dlog=report))
+    for text in ("healthy=all", "caughtup=all", "healthy=3"):
+        conditions = parse_conditions(text)
+        assert conditions(frame) is not bool(why)
+        assert conditions.missing(frame) == (why and f"log orders, partition 2 is stopped: {why}")
+    assert parse_conditions("up=all,healthy>=2")(frame)
+    assert [x.value for x in own_points(frame) if x.family is STOPPED] == [bool(why)]
