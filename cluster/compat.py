@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
 from wal.compat import also_takes
 
-if TYPE_CHECKING:
-    from cluster.faults.actions import ActionResult
+Result = TypeVar("Result")
+"""`ActionResult`, which belongs to a higher floor than this module."""
 
 _SPEC_ORDER: Final = (
     "name", "data_dir", "nodes", "groups", "cluster_id", "heartbeat_ms", "election_ms_min",
@@ -30,45 +30,45 @@ def with_old_fields(frame: dict[str, Any]) -> dict[str, Any]:
     return frame
 
 
-class OldNodeVerbs:
+class OldNodeVerbs(Generic[Result]):
     """A base of `LocalCluster`: `cluster.kill(…)` for `cluster.node.kill(…)`, and so on."""
 
     if TYPE_CHECKING:
 
         def act(
             self, verb: str, selector: str, *, seed: int | None = None, **options: int | str
-        ) -> ActionResult:
+        ) -> Result:
             """See `LocalCluster.act`."""
 
-    def kill(self, selector: str, seed: int | None = None) -> ActionResult:
+    def kill(self, selector: str, seed: int | None = None) -> Result:
         """Do `node.kill`."""
         return self.act("kill", selector, seed=seed)
 
-    def stop(self, selector: str, seed: int | None = None) -> ActionResult:
+    def stop(self, selector: str, seed: int | None = None) -> Result:
         """Do `node.stop`."""
         return self.act("stop", selector, seed=seed)
 
-    def start(self, selector: str, seed: int | None = None) -> ActionResult:
+    def start(self, selector: str, seed: int | None = None) -> Result:
         """Do `node.start`."""
         return self.act("start", selector, seed=seed)
 
-    def restart(self, selector: str, seed: int | None = None) -> ActionResult:
+    def restart(self, selector: str, seed: int | None = None) -> Result:
         """Do `node.restart`."""
         return self.act("restart", selector, seed=seed)
 
-    def pause(self, selector: str, seed: int | None = None) -> ActionResult:
+    def pause(self, selector: str, seed: int | None = None) -> Result:
         """Do `node.pause`."""
         return self.act("pause", selector, seed=seed)
 
-    def resume(self, selector: str, seed: int | None = None) -> ActionResult:
+    def resume(self, selector: str, seed: int | None = None) -> Result:
         """Do `node.resume`."""
         return self.act("resume", selector, seed=seed)
 
 
-class OldDiskCall:
+class OldDiskCall(Generic[Result]):
     """A base of `LocalCluster.disk`: `cluster.disk("full", "n2")` for `cluster.disk.full("n2")`."""
 
-    _act: Callable[..., ActionResult]
+    _act: Callable[..., Result]
 
     def __call__(
         self,
@@ -76,6 +76,6 @@ class OldDiskCall:
         selector: str,
         seed: int | None = None,
         options: Mapping[str, int | str] | None = None,
-    ) -> ActionResult:
+    ) -> Result:
         """Cause the disk fault with this name."""
         return self._act(f"disk-{fault}", selector, seed=seed, **(options or {}))

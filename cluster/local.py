@@ -33,8 +33,7 @@ import msgspec
 from cluster.compat import OldNodeVerbs
 from cluster.faults.actions import ActionResult
 from cluster.faults.typed_verbs import ClockVerbs, DiskVerbs, FileVerbs, NetVerbs, NodeVerbs
-from cluster.operate.stored import how_to_begin
-from cluster.spec import KEEPERS_S, SPEC_FILE, ClusterSpec, load_spec, require_extra
+from cluster.spec import KEEPERS_S, ClusterSpec, load_spec, require_extra
 from cluster.supervisor.control import REQUEST_TIMEOUT_S, Control, FrameStream
 from cluster.supervisor.processes import NodeProgram, module_environment
 from cluster.system.endpoints import HOST, WHOLE_CLUSTER, Api, Published
@@ -47,7 +46,9 @@ from cluster.system.exits import (
     WaitTimeoutError,
     exit_of_node,
 )
+from cluster.system.known import how_to_begin
 from cluster.system.paths import (
+    SPEC_FILE,
     FileLock,
     Holder,
     check_socket_paths,
@@ -146,7 +147,7 @@ def _end(pidfd: int, name: str) -> None:
         raise UnfitEnvironmentError(f"{name} does not end")
 
 
-class LocalCluster(OldNodeVerbs):
+class LocalCluster(OldNodeVerbs[ActionResult]):
     """A running cluster of processes. For one thread."""
 
     def __init__(self, run_dir: Path, lifeline: int = -1) -> None:

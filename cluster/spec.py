@@ -26,7 +26,7 @@ from typing import Any, Final
 from cluster.compat import takes_old_spec_order
 from cluster.system.endpoints import APIS, HOST, Api
 from cluster.system.exits import CommandError, MissingExtraError, UnfitEnvironmentError, UsageError
-from cluster.system.paths import check_name
+from cluster.system.paths import SPEC_FILE, check_name
 from node.config import NODES_MAX, ConfigError, EntryOption, NodeConfig, NodeSettings, policy_from
 from node.identity import write_atomically
 from wal.extras import install_hint
@@ -36,7 +36,6 @@ KEEPERS_S: Final = 80.0
 taken more than 30 s."""
 HOSTS_FILE: Final = "hosts.json"
 """See `cluster.supervisor.hosts.placement`."""
-SPEC_FILE: Final = "CLUSTER.json"
 SPEC_FORMAT: Final = 1
 SPEC_BYTES_MAX: Final = 64 << 10
 STOP_TIMEOUT_MS_MAX: Final = 60_000

@@ -39,7 +39,7 @@ def source() -> str:
 
 
 def _class(group: str) -> str:
-    bases = "Verbs, OldDiskCall" if group == "disk" else "Verbs"
+    bases = "Verbs, OldDiskCall[ActionResult]" if group == "disk" else "Verbs"
     head = f'\n\nclass {group.title()}Verbs({bases}):\n    """The verbs of `raftdeck {group}`."""\n'
     methods = "".join(_method(action) for action in ACTIONS if action.group == group)
     return f"{head}\n    if TYPE_CHECKING:\n{methods}"

@@ -74,7 +74,7 @@ class NodeVerbs(Verbs):
             """End all faults, of any kind, that name these nodes."""
 
 
-class DiskVerbs(Verbs, OldDiskCall):
+class DiskVerbs(Verbs, OldDiskCall[ActionResult]):
     """The verbs of `raftdeck disk`."""
 
     if TYPE_CHECKING:

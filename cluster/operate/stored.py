@@ -17,17 +17,16 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.spec import SPEC_BYTES_MAX, SPEC_FILE, load_spec
+from cluster.spec import SPEC_BYTES_MAX, load_spec
 from cluster.system.exits import CommandError, NoClusterError, UnfitEnvironmentError, UsageError
+from cluster.system.known import known_clusters
 from cluster.system.paths import (
     DATA_LOCK_FILE,
-    DEFAULT_NAME,
+    SPEC_FILE,
     FileLock,
     Holder,
-    default_data_dir,
     holder_of_data,
     how_to_end,
-    list_runs,
 )
 
 _NODE: Final = re.compile(r"n([1-9][0-9]{0,9})", re.ASCII)
@@ -60,33 +59,6 @@ class Removed:
     left: tuple[str, ...]
     unreached: tuple[str, ...] = ()
     """Directories on hosts that Ray does not have now, or that another data directory uses."""
-
-
-def known_clusters() -> list[tuple[str, Path]]:
-    """Return the clusters that can be named: running ones, then those in the default directory.
-
-    One name can mean two clusters: one that runs elsewhere, and a stopped one in the default directory.
-    """
-    running = [
-        (run.name, Path(run.holder.data_dir)) for run in list_runs() if run.alive and run.holder
-    ]
-    base = default_data_dir("any").parent
-    kept = [(path.name, path) for path in base.iterdir() if path.is_dir()] if base.is_dir() else []
-    places = {path.resolve() for _, path in running}
-    return sorted(running) + sorted(one for one in kept if one[1].resolve() not in places)
-
-
-def how_to_begin() -> str:
-    """Return the command that starts a cluster: a stopped one with a name, or else a new one."""
-    # The old data that `raftdeck recover` keeps has a point in its name, and cannot be started by it.
-    stopped = [
-        name for name, path in known_clusters() if (path / SPEC_FILE).is_file() and not path.suffix
-    ]
-    if not stopped:
-        return "begin: raftdeck up -n 3"
-    if DEFAULT_NAME in stopped:
-        return f"start {DEFAULT_NAME} again: raftdeck up"
-    return f"start {stopped[-1]} again: raftdeck up --name {stopped[-1]}"
 
 
 def find_stored(where: str) -> StoredCluster:

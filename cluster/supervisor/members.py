@@ -21,10 +21,11 @@ from dataclasses import replace
 from typing import Final
 
 from cluster.faults.options import Options
-from cluster.spec import SPEC_FILE, ClusterSpec
+from cluster.spec import ClusterSpec
 from cluster.supervisor.log_guard import check_logs
 from cluster.supervisor.operations import Operation, Operations
 from cluster.system.exits import CommandError, UnavailableError, UnfitEnvironmentError, UsageError
+from cluster.system.paths import SPEC_FILE
 from cluster.view.dlog import troubles
 from cluster.view.frames import ClusterFrame, Obstacle, ProcessState
 from cluster.view.tables import lost_quorum

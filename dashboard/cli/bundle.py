@@ -48,7 +48,8 @@ def bundle(file: Path | None, cluster: str | None, as_json: bool) -> None:
 def _data_dir(cluster: str | None) -> Path | None:
     """Return the directory of the named cluster, or the only running one, or the only one."""
     from cluster.local import names_directory
-    from cluster.operate.stored import find_stored, known_clusters
+    from cluster.operate.stored import find_stored
+    from cluster.system.known import known_clusters
     from cluster.system.paths import holder_of_data
 
     if cluster is not None:  # its CLUSTER.json may be the damaged part

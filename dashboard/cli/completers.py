@@ -13,7 +13,7 @@ from cluster.system.exits import CommandError
 
 def clusters(_: click.Context, __: click.Parameter, begun: str) -> list[CompletionItem]:
     """Offer the names of running and stopped clusters, or else paths."""
-    from cluster.operate.stored import known_clusters
+    from cluster.system.known import known_clusters
 
     try:
         return _names_or_paths(dict(known_clusters()), begun)

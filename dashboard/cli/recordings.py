@@ -44,7 +44,7 @@ s is far behind  ? silent."""
 
 def find_place(run: str) -> tuple[Path, int | None]:
     """Resolve RUN: where its recording is, and which life is meant (None: the newest)."""
-    from cluster.operate.stored import known_clusters
+    from cluster.system.known import known_clusters
     from cluster.system.paths import default_data_dir
 
     name, at, number = run.rpartition("@")
@@ -179,8 +179,8 @@ def runs() -> None:
 
 
 def _all_runs(cluster: str | None) -> list[tuple[str, Path, RunSummary]]:
-    from cluster.operate.stored import known_clusters
     from cluster.recording.reader import list_recordings
+    from cluster.system.known import known_clusters
 
     if cluster is not None:
         place = find_place(cluster)[0]

@@ -30,7 +30,8 @@ def ls(every: bool, as_json: bool) -> None:
     remember other directories that were given with `up --data`.
     """
     from cluster.local import remove_leftovers
-    from cluster.operate.stored import how_to_begin, known_clusters, look_at
+    from cluster.operate.stored import look_at
+    from cluster.system.known import how_to_begin, known_clusters
     from cluster.view.tables import aligned
 
     removed = remove_leftovers()

@@ -361,7 +361,7 @@ def attach(cluster: str | None) -> LocalCluster:
 
 def only_cluster() -> str:
     """Return the name of the only running cluster, or else of the only stored one."""
-    from cluster.operate.stored import how_to_begin, known_clusters
+    from cluster.system.known import how_to_begin, known_clusters
     from cluster.system.paths import list_runs
 
     running = [run.name for run in list_runs() if run.alive]

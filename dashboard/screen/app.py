@@ -23,12 +23,12 @@ from dashboard.presenter.node_detail import NodeFiles
 from dashboard.presenter.screen import compose, layout, overlay_rows
 from dashboard.presenter.text import Row, ascii_row, cut, plain
 from dashboard.presenter.view import Size
+from dashboard.screen.canvas import Canvas
 from dashboard.screen.controller import Controller
 from dashboard.screen.svg import svg_of
 from dashboard.screen.themes import THEMES
 from dashboard.sources.node_files import Microscope, read_node_files
 from dashboard.sources.queries import Queries
-from dashboard.widgets.canvas import Canvas
 
 TICK_S: Final = 0.1
 READ_EVERY: Final = 5

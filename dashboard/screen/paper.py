@@ -16,7 +16,7 @@ from dashboard.presenter.paper import paper_rows
 from dashboard.presenter.text import Row
 from dashboard.presenter.view import Size
 from dashboard.screen.app import Look
-from dashboard.widgets.canvas import Canvas
+from dashboard.screen.canvas import Canvas
 
 TICK_S = 0.5
 """The screen takes processor time from the bench, so it is drawn rarely."""

@@ -76,8 +76,8 @@ class DeckServer(Server):
     """Serves the dashboard of one cluster to those who know the token."""
 
     def __init__(self, run_dir: Path, mode: str, tabs_max: int) -> None:
-        """`mode` is an argument of `dashboard.web.tab`."""
-        program = [sys.executable, "-P", "-m", "dashboard.web.tab"]
+        """`mode` is an argument of `dashboard.cli.serve_tab`."""
+        program = [sys.executable, "-P", "-m", "dashboard.cli.serve_tab"]
         super().__init__("exec " + shlex.join([*program, str(run_dir), str(os.getpid()), mode]))
         self._token = secrets.token_urlsafe(24)
         self._tabs_max = tabs_max

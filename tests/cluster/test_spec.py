@@ -4,8 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from cluster.spec import SPEC_FILE, ClusterSpec, load_spec, prepare_data_dir
+from cluster.spec import ClusterSpec, load_spec, prepare_data_dir
 from cluster.system.exits import CommandError, Exit
+from cluster.system.paths import SPEC_FILE
 from wal.policy import SyncPolicy
 
 

@@ -21,9 +21,10 @@ from cluster.client.api import Client
 from cluster.local import LocalCluster
 from cluster.operate.backup.archive import Backup
 from cluster.operate.backup.save import save
-from cluster.spec import SPEC_FILE, ClusterSpec, load_spec
+from cluster.spec import ClusterSpec, load_spec
 from cluster.supervisor.processes import module_environment
 from cluster.system.exits import CommandError, Exit
+from cluster.system.paths import SPEC_FILE
 from node.kv.machine import KeyValueMachine
 from tests.process.hand import START_S
 

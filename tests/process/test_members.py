@@ -15,8 +15,9 @@ import pytest
 
 from cluster.client.types import DefiniteError
 from cluster.local import LocalCluster
-from cluster.spec import SPEC_FILE, ClusterSpec
+from cluster.spec import ClusterSpec
 from cluster.system.exits import CommandError
+from cluster.system.paths import SPEC_FILE
 from cluster.view.frames import Obstacle, ProcessState
 from node.raft.types import NodeId
 

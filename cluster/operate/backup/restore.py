@@ -24,8 +24,9 @@ from dataclasses import replace
 from pathlib import Path
 
 from cluster.operate.backup.archive import GroupState
-from cluster.spec import SPEC_FILE, ClusterSpec
+from cluster.spec import ClusterSpec
 from cluster.system.exits import UnfitEnvironmentError, UsageError
+from cluster.system.paths import SPEC_FILE
 from node.identity import IDENTITY_FILE, Identity, encode_identity, write_atomically
 from node.raft.types import GroupId, LogStart, Membership, NodeId, Term
 from node.storage.snapshots import SNAPSHOT_DIRECTORY, Done, SnapshotStore, SnapshotWriter

@@ -22,9 +22,9 @@ from pathlib import Path
 from typing import Any, Final, get_args
 
 from cluster.sim.campaigns.campaign import Campaign, SeedFailure
+from cluster.sim.campaigns.conversion import read_document, write_document
 from cluster.sim.campaigns.parallel import Jobs, Task, run_task, spread
 from cluster.sim.checks.coverage import Coverage
-from cluster.sim.conversion import read_document, write_document
 from cluster.sim.world.plan import Profile
 
 CORPUS_SCHEMA: Final = "raftdeck.sim-corpus/2"

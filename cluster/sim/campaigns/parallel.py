@@ -21,8 +21,8 @@ from time import monotonic, process_time
 from typing import Any, Final, Protocol, TypeVar
 
 from cluster.sim.campaigns.campaign import Campaign, SeedFailure, outcome_of, plan_of
+from cluster.sim.campaigns.conversion import read_document, write_document
 from cluster.sim.checks.coverage import Coverage
-from cluster.sim.conversion import read_document, write_document
 from cluster.sim.world.plan import Profile
 from cluster.sim.world.world import World
 

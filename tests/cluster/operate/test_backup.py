@@ -13,9 +13,9 @@ import pytest
 
 from cluster.operate.backup.archive import Backup, GroupState, write_backup
 from cluster.operate.backup.restore import create_cluster, new_cluster
-from cluster.operate.stored import how_to_begin
 from cluster.spec import ClusterSpec, load_spec
 from cluster.system.exits import CommandError, Exit
+from cluster.system.known import how_to_begin
 from cluster.system.paths import default_data_dir
 from node.kv.commands import encode, encode_open_session, put
 from node.kv.machine import KeyValueMachine

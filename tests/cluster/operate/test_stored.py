@@ -9,10 +9,11 @@ import pytest
 
 from cluster import ClusterSpec, LocalCluster
 from cluster.operate.stored import remove_data
-from cluster.spec import SPEC_FILE, prepare_data_dir
+from cluster.spec import prepare_data_dir
 from cluster.system.exits import CommandError, Exit
 from cluster.system.paths import (
     DATA_LOCK_FILE,
+    SPEC_FILE,
     FileLock,
     Holder,
     default_data_dir,

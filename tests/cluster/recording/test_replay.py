@@ -10,8 +10,8 @@ from cluster.recording.export import documents
 from cluster.recording.reader import list_recordings
 from cluster.recording.schema import RunHeader
 from cluster.recording.writer import Recorder
-from cluster.spec import SPEC_FILE, ClusterSpec
-from cluster.system.paths import FileLock, Holder, default_data_dir
+from cluster.spec import ClusterSpec
+from cluster.system.paths import SPEC_FILE, FileLock, Holder, default_data_dir
 from cluster.view.frames import Event
 from cluster.view.narrator import clock_ms, clock_text, marks, narrate, words
 from dashboard.cli.main import raftdeck

@@ -1,6 +1,6 @@
 """The dashboard of one browser tab. It attaches to a cluster, and never starts one.
 
-    python -P -m dashboard.web.tab RUN_DIR SERVER_PID read-only|faults
+    python -P -m dashboard.cli.serve_tab RUN_DIR SERVER_PID read-only|faults
 
 This file alone decides what a visitor can do. The browser sends nothing but keys, clicks and its size.
 """

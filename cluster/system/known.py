@@ -1,0 +1,34 @@
+"""The clusters that can be addressed by name: those that run, and those in the default directory."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from cluster.system.paths import DEFAULT_NAME, SPEC_FILE, default_data_dir, list_runs
+
+
+def known_clusters() -> list[tuple[str, Path]]:
+    """Return the clusters that can be named: running ones, then those in the default directory.
+
+    One name can mean two clusters: one that runs elsewhere, and a stopped one in the default directory.
+    """
+    running = [
+        (run.name, Path(run.holder.data_dir)) for run in list_runs() if run.alive and run.holder
+    ]
+    base = default_data_dir("any").parent
+    kept = [(path.name, path) for path in base.iterdir() if path.is_dir()] if base.is_dir() else []
+    places = {path.resolve() for _, path in running}
+    return sorted(running) + sorted(one for one in kept if one[1].resolve() not in places)
+
+
+def how_to_begin() -> str:
+    """Return the command that starts a cluster: a stopped one with a name, or else a new one."""
+    # The old data that `raftdeck recover` keeps has a point in its name, and cannot be started by it.
+    stopped = [
+        name for name, path in known_clusters() if (path / SPEC_FILE).is_file() and not path.suffix
+    ]
+    if not stopped:
+        return "begin: raftdeck up -n 3"
+    if DEFAULT_NAME in stopped:
+        return f"start {DEFAULT_NAME} again: raftdeck up"
+    return f"start {stopped[-1]} again: raftdeck up --name {stopped[-1]}"

@@ -1,1 +1,0 @@
-"""Widgets that paint presenter rows."""
