@@ -15,6 +15,7 @@ from typing import Final, Protocol
 from wal.committer import Committer
 from wal.job import AppendHandle, Job
 from wal.operations import BARRIERS, Operation
+from wal.quantiles import quantile
 from wal.segment_io import SegmentIO
 
 BUCKETS: Final = 40
@@ -38,8 +39,7 @@ class SyncTimes:
 
     def quantiles(self, *fractions: float) -> list[int]:
         """Return the quantiles (nearest rank) of the kept times; 0 without times."""
-        ordered = sorted(self.recent) or [0]
-        return [ordered[min(len(ordered) - 1, int(each * len(ordered)))] for each in fractions]
+        return [quantile(self.recent, fraction) or 0 for fraction in fractions]
 
 
 def bucket_of(value: int) -> int:

@@ -13,6 +13,7 @@ from cluster.chaos.judges import Result, is_change
 from cluster.check.history import Status
 from cluster.faults.actions import ACTIONS_BY_NAME
 from cluster.view.frames import FaultTruth
+from wal.quantiles import quantile
 
 WIDTH: Final = 1_140
 LEFT: Final = 76
@@ -70,7 +71,7 @@ class Charts:
             for op in self._result.history.operations
             if op.status is Status.OK and op.call_ns and op.ret_ns and is_change(op)
         )
-        median = [(at, sorted(all_)[len(all_) // 2] if all_ else None) for at, all_ in found]
+        median = [(at, quantile(all_, 0.5)) for at, all_ in found]
         slowest = [(at, max(all_, default=None)) for at, all_ in found]
         ticks = {0.1: "0.1 ms", 1: "1 ms", 10: "10 ms", 100: "100 ms", 1_000: "1 s", 10_000: "10 s"}
         return self._lines(

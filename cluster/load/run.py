@@ -27,6 +27,7 @@ from itertools import chain, islice
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from cluster.client.types import ClientError, DefiniteError
+from wal.quantiles import nearest_rank
 
 if TYPE_CHECKING:
     from cluster.client.api import Client, ClientFuture
@@ -63,7 +64,7 @@ class LatencyHistogram:
         """Return the middle of the bucket with the quantile; None if nothing was counted."""
         if not self._total:
             return None
-        left = fraction * self._total
+        left = nearest_rank(self._total, fraction)
         for bucket in sorted(self._counts):
             left -= self._counts[bucket]
             if left <= 0:

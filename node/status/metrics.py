@@ -16,6 +16,7 @@ from operator import attrgetter
 from typing import Any, Final, Literal
 
 from node.dlog.status import DlogSnapshot
+from wal.quantiles import nearest_rank
 
 MetricKind = Literal["counter", "gauge"]
 Section = Literal["node", "group", "peer", "link", "wal", "lane", "traffic", "compression", "map"]
@@ -504,4 +505,4 @@ class QuantileWindow:
         """Return the value at `fraction` (0 to 1) of the sorted values (nearest rank); 0 without values."""
         if not self._sorted:
             return 0
-        return self._sorted[min(len(self._sorted) - 1, int(fraction * len(self._sorted)))]
+        return self._sorted[nearest_rank(len(self._sorted), fraction) - 1]

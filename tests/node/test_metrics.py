@@ -22,6 +22,7 @@ from node.status.metrics import (
     metric,
     samples,
 )
+from wal.quantiles import quantile
 
 SECTIONS = {
     "node": NodeSnapshot,
@@ -197,5 +198,5 @@ def test_a_window_knows_the_exact_quantiles_of_its_last_values():
         window.add(value)
         recent = sorted(values[max(0, count - 50) : count])
         for fraction in (0.0, 0.5, 0.99, 1.0):
-            expected = recent[min(len(recent) - 1, int(fraction * len(recent)))]
+            expected = quantile(recent, fraction)
             assert window.quantile(fraction) == expected

@@ -250,7 +250,7 @@ def test_quantiles_are_of_the_recent_past() -> None:
     assert times.quantiles(0.5) == [0]
     for value in (1000, 1, 2, 3, 4):
         times.add(value)
-    assert times.quantiles(0.0, 0.5, 0.99) == [1, 3, 4]
+    assert times.quantiles(0.0, 0.5, 0.99) == [1, 2, 4]
 
 
 def test_latencies_are_measured_with_the_given_clock() -> None:

@@ -22,6 +22,7 @@ from cluster.view import dlog
 from node.dlog.copysets import Rule
 from node.dlog.quorums import Replication
 from node.dlog.records import Record
+from wal.quantiles import quantile
 
 Row = dict[str, Any]
 PARTITIONS_PER_NODE: Final = 10
@@ -73,7 +74,7 @@ def _used(cluster: LocalCluster) -> tuple[float, ...]:
 def _row(count: int, began: float, times: list[float]) -> Row:
     return {
         "per_s": count / (time.monotonic() - began),
-        "p99_ms": 1e3 * sorted(times)[len(times) * 99 // 100],
+        "p99_ms": quantile((1e3 * seconds for seconds in times), 0.99),
     }
 
 

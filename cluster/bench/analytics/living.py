@@ -33,6 +33,7 @@ from cluster.supervisor.processes import module_environment
 from node.dlog.records import Record
 from node.lifeline import die_with_parent
 from node.limits import MIB
+from wal.quantiles import quantile
 
 Row = dict[str, Any]
 RATE: Final = 10_000
@@ -62,13 +63,12 @@ def freshness(directory: Path, seconds: float) -> Iterator[Row]:
             found = warehouse.sql(f"SELECT count(*) FROM orders WHERE key = '{key}'")
             assert found[0][0].as_py() == 1, "a query sees all that was acknowledged before it"
             times.append(1e3 * (time.monotonic() - began))
-    times.sort()
     yield {
         "who": "raftdeck",
         "per_s": load.result(),
         "samples": len(times),
-        "p50_ms": median(times),
-        "p99_ms": times[len(times) * 99 // 100],
+        "p50_ms": quantile(times, 0.5),
+        "p99_ms": quantile(times, 0.99),
     }
 
 
@@ -153,7 +153,7 @@ def views(directory: Path, records: int, rounds: int) -> Iterator[Row]:
                 times[who].append(1e3 * (time.perf_counter() - began))
         assert results["the log"] == results["the view"]
     yield from (
-        {"who": who, "records": records, "p50_ms": median(own), "per_s": per_s}
+        {"who": who, "records": records, "p50_ms": quantile(own, 0.5), "per_s": per_s}
         for who, own in times.items()
     )
 

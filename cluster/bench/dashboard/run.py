@@ -10,7 +10,6 @@ measured too, and a missed limit proves nothing if they were busy.
 from __future__ import annotations
 
 import contextlib
-import math
 import random
 import shutil
 from collections.abc import Callable, Mapping, Sequence
@@ -26,6 +25,7 @@ from cluster.bench.report import BenchReport, Ratio, commit, limit, machine, med
 from cluster.bench.stage import Reading, Stage
 from cluster.system.exits import UnfitEnvironmentError
 from cluster.view.tables import aligned
+from wal.quantiles import quantile
 
 NODES: Final = 11
 HALF: Final = 0.5
@@ -70,13 +70,6 @@ class PerOperation:
     cpu_us: float
     admin_frames: float
     """Bytes of the lane for the nodes' status. They are in `frames` too."""
-
-
-def quantile(values: Sequence[float], fraction: float) -> float | None:
-    """Return the value at a fraction (nearest rank); None without values."""
-    if not values:
-        return None
-    return sorted(values)[max(0, math.ceil(fraction * len(values)) - 1)]
 
 
 def change(without: Sequence[float], beside: Sequence[float]) -> float | None:

@@ -22,6 +22,7 @@ from cluster.dlog.percolator.client import Percolator
 from cluster.dlog.producer import Producer
 from cluster.dlog.transactional import TransactionalProducer
 from node.limits import MIB
+from wal.quantiles import quantile
 
 SAMPLES: Final = 200
 """Of each kind of write, in each round."""
@@ -58,14 +59,14 @@ def exactly_once(directory: Path, rounds: int, say: Say, on: str = "") -> BenchR
         {
             "section": "cost",
             "who": who,
-            "p50_ms": median(own),
-            "p99_ms": sorted(own)[len(own) * 99 // 100],
+            "p50_ms": quantile(own, 0.5),
+            "p99_ms": quantile(own, 0.99),
             "per_s": median(rates[who]),
         }
         for who in writes
         for own in [times[who]]
     ]
-    p50 = {who: median(own) or 0 for who, own in times.items()}
+    p50 = {who: quantile(own, 0.5) or 0 for who, own in times.items()}
     ratios = [
         Ratio("idempotent_latency_vs_plain", quotient(p50[IDEMPOTENT], p50[PLAIN])),
         Ratio(

@@ -24,7 +24,7 @@ from cluster.bench.children import running
 from cluster.bench.dlog.stage import staged
 from cluster.bench.page import Chart, Section
 from cluster.bench.replication.contestants import Say
-from cluster.bench.report import BenchReport, commit, limit, median
+from cluster.bench.report import BenchReport, commit, limit
 from cluster.dlog.errors import AbortedError
 from cluster.dlog.map import Map
 from cluster.dlog.percolator.timestamps import SOURCES, Source, Timestamps
@@ -37,6 +37,7 @@ from cluster.sim.world.world import World
 from node.dlog.loop import MS, SECOND, Later, Loop
 from node.limits import MIB
 from wal import SyncPolicy
+from wal.quantiles import quantile
 
 Row = dict[str, Any]
 CLIENTS: Final = 4
@@ -78,7 +79,7 @@ class _Trial:
             "skew_ms": self._skew_ms,
             "committed": done,
             **rates,
-            "p50_ms": median(self._times_ms),
+            "p50_ms": quantile(self._times_ms, 0.5),
         }
 
     async def _work(self, client: int, shared: Map) -> None:

@@ -27,6 +27,7 @@ from node.config import ENGINES
 from node.kv.history import GRACE_MS
 from node.kv.model import Compact, Put, ReadSummary, Select
 from node.raft.types import NodeId
+from wal.quantiles import quantile
 
 VALUE_BYTES: Final = 100
 BULK: Final = 1_000
@@ -152,7 +153,7 @@ def _many_keys(engine: str, settings: Settings) -> dict[str, float | None]:
         "rebuild_s": rebuild_s,
         "first_scan_per_s": scans[0],
         "scan_per_s": median(scans[1:]),
-        "compaction_p99_ms": 1e3 * sorted(waits)[len(waits) * 99 // 100],
+        "compaction_p99_ms": quantile((1e3 * seconds for seconds in waits), 0.99),
         "compaction_max_ms": 1e3 * max(waits),
     }
 

@@ -22,20 +22,20 @@ time between two acknowledged writes: what a client notices. With `--peers`, etc
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, fields
 from pathlib import Path
-from statistics import quantiles
 from typing import Any, Final, Protocol
 
 from cluster.bench.children import ChildError
 from cluster.bench.failover.ours import OurSide
 from cluster.bench.failover.peers import EtcdSide, find_etcd
 from cluster.bench.failover.writer import Outage
-from cluster.bench.report import BenchReport, Ratio, commit, limit, machine, median
+from cluster.bench.report import BenchReport, Ratio, commit, limit, machine
 from cluster.system.exits import MissingExtraError, UnfitEnvironmentError
 from cluster.view.tables import aligned
 from wal.extras import install_hint
+from wal.quantiles import quantile
 
 CASES: Final = ("kill", "freeze", "stall", "transfer")
 _LIMITS: Final = (
@@ -103,19 +103,12 @@ def _measure(settings: Settings, say: Say) -> dict[tuple[str, str], list[Outage]
     return samples
 
 
-def quantile(values: Iterable[float], fraction: float) -> float | None:
-    """Return a quantile by linear interpolation; None without values."""
-    known = list(values)
-    if len(known) < 2:
-        return known[0] if known else None
-    return quantiles(known, n=100, method="inclusive")[round(fraction * 100) - 1]
-
-
 def row(case: str, name: str, taken: Sequence[Outage]) -> dict[str, Any]:
     """Return one row: the medians of all parts, and the tail of the whole."""
     values: dict[str, Any] = {"case": case, "who": name, "rounds": len(taken)}
     for part in PARTS:
-        middle = median(getattr(outage, part) for outage in taken)
+        reported = (getattr(outage, part) for outage in taken)
+        middle = quantile((ms for ms in reported if ms is not None), 0.5)
         values[part] = None if middle is None else round(middle, 1)
     for fraction in (0.9, 0.99):
         slow = quantile([outage.total_ms for outage in taken], fraction)

@@ -18,6 +18,7 @@ from typing import Final, Literal
 from wal import Log, LogIdentity, OpenOptions, OsFilesystem, Record, batch_record
 from wal.frame import frame_size
 from wal.policy import SyncPolicy, policy_of_text
+from wal.quantiles import quantile
 
 Giving = Literal["each", "together", "periods"]
 """each: every record is a separate append, and after a batch of them the caller waits. together: a batch
@@ -176,8 +177,7 @@ def run(directory: Path, variant: Variant, shape: Shape, payloads: Sequence[byte
         after = calls.writes, calls.syncs, calls.others
         writes, syncs, others = (b - a for a, b in zip(before, after, strict=True))
         missing = tuple(each.capability for each in log.stats().missing)
-    waits.sort()
-    middle = waits[len(waits) // 2] * 1e6
+    middle = (quantile(waits, 0.5) or 0.0) * 1e6
     return Sample(seconds, shape.records, writes, syncs, others, middle, missing)
 
 

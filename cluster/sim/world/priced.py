@@ -7,7 +7,6 @@ and takes no time. There are no faults and no snapshots.
 
 from __future__ import annotations
 
-import statistics
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
@@ -24,6 +23,7 @@ from node.lanes.client_wire import WriteRequest, decode_request
 from node.raft.messages import Append, Message
 from node.raft.types import Batch, NodeId
 from wal import SyncPolicy
+from wal.quantiles import quantile
 
 BULKS: Final = 4
 """Outstanding bulks: as many as a client has requests in flight."""
@@ -134,7 +134,7 @@ class PricedWorld(World):
             self._pass_time()
         spans = self._spans[BULKS : BULKS + BULKS_MEASURED]
         seconds = (spans[-1][1] - self._spans[BULKS - 1][1]) / SECOND
-        latency = statistics.median(end - begin for begin, end in spans)
+        latency = quantile((end - begin for begin, end in spans), 0.5) or 0
         return Speed(
             len(spans) * len(self._puts) / seconds, latency / MS, self.elections - elections
         )

@@ -6,7 +6,7 @@ import threading
 
 import pytest
 
-from cluster.bench.failover.run import quantile, ratios, row
+from cluster.bench.failover.run import ratios, row
 from cluster.bench.failover.writer import Outage, Writer
 
 
@@ -55,8 +55,15 @@ def test_a_row_has_the_medians_and_the_tail():
     taken = [Outage(total, total, 1.0, 2.0, 3.0) for total in (10.0, 20.0, 90.0)]
     found = row("kill", "ours", taken)
     assert (found["total_ms"], found["detection_ms"], found["rounds"]) == (20.0, 1.0, 3)
-    assert 20.0 < found["total_p90_ms"] < 90.0
+    assert found["total_p90_ms"] == 90.0
     assert row("kill", "etcd", [Outage(5.0, 5.0)])["election_ms"] is None
+
+
+def test_the_row_and_the_limit_show_the_same_p50():
+    taken = [Outage(total, total) for total in (10.0, 20.0, 30.0, 90.0)]
+    limit = ratios({("kill", "ours"): taken}, busy=False)[0]
+    assert (limit.name, limit.value) == ("sigkill_p50_ms", 20.0)
+    assert row("kill", "ours", taken)["total_ms"] == 20.0
 
 
 def test_a_missed_limit_proves_nothing_on_a_busy_machine():
@@ -65,9 +72,3 @@ def test_a_missed_limit_proves_nothing_on_a_busy_machine():
     assert {ratio.holds for ratio in ratios(slow, busy=True)} == {None}
     fast = {place: [Outage(40.0, 40.0)] * 3 for place in slow}
     assert {ratio.holds for ratio in ratios(fast, busy=True)} == {True}
-
-
-def test_quantiles_of_few_values():
-    assert quantile([], 0.9) is None
-    assert quantile([7.0], 0.9) == 7.0
-    assert quantile([0.0, 100.0], 0.5) == 50.0

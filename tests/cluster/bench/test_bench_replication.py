@@ -32,11 +32,13 @@ from cluster.bench.replication.run import (
 )
 from cluster.bench.report import BenchReport
 from cluster.client.types import ClientConfig
+from cluster.load.run import LatencyHistogram
 from cluster.system.exits import CommandError, Exit
 from dashboard.cli.bench import BENCHES
 from dashboard.cli.main import main
 from node.kv.commands import put
 from node.limits import REPLIES_PER_SESSION_MAX
+from wal.quantiles import quantile
 
 PACKAGES = {"cluster", "node", "wal", "dashboard"}
 
@@ -252,6 +254,19 @@ def test_quantiles_are_of_the_counted_values():
     assert bare_pipe.quantile(counts, 0.99) == 20
     assert bare_pipe.quantile(counts, 1.0) == 30
     assert bare_pipe.quantile(Counter(), 0.5) == 0
+
+
+def test_the_bare_pipe_and_the_load_define_their_percentiles_as_the_project_does():
+    """The bare pipe imports nothing of the project, so it has a copy of the definition."""
+    counts, histogram = Counter[int](), LatencyHistogram()
+    for step in range(1, 201):
+        latency_ns = round(1e6 * 1.05**step)
+        counts[latency_ns] += 1
+        histogram.add(latency_ns)
+        for fraction in (0.5, 0.99):
+            expected = quantile(counts.elements(), fraction)
+            assert bare_pipe.quantile(counts, fraction) == expected
+            assert histogram.quantile_ms(fraction) == pytest.approx(expected / 1e6, rel=0.011)
 
 
 @pytest.mark.parametrize("value_bytes", [0, 1 << 10, 1 << 20, 4 << 20])
