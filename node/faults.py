@@ -30,7 +30,7 @@ from node.console import say
 from wal import Log
 from wal.errors import position_text
 from wal.faults.draws import Stream
-from wal.faults.faults import OPERATIONS, POINTS, Deed, Fault, FaultBoard, FaultReport
+from wal.faults.faults import OPERATIONS, POINTS, Deed, DiskFault, FaultBoard, FaultReport
 from wal.faults.filesystem import FaultFilesystem, flip_bit
 from wal.faults.power_loss import Moment, WriteBackFilesystem
 from wal.filesystem import TunableFilesystem
@@ -103,12 +103,12 @@ class FaultRequest:
         """Return a number that was given, or the default."""
         return int(self.values.get(name, default))
 
-    def standing(self) -> Fault:
+    def standing(self) -> DiskFault:
         """Return the fault to activate. Without a duration, some kinds strike only once."""
         kind: Any = self.kind
         once = kind in ("fail", "short", "at") and not self.values.keys() & {"for_ms", "odds"}
         words: dict[str, Any] = {n: self.values[n] for n in WORDS if n in self.values}
-        return Fault(
+        return DiskFault(
             kind,
             self.number("for_ms", FOR_MS),
             times=self.number("times", int(once)),
@@ -222,7 +222,7 @@ class DiskFaults:
                 lines = [self._set(request.standing())]
         return {"lines": lines, "faults": [_encoded(each) for each in self._board.reports()]}
 
-    def _set(self, fault: Fault) -> str:
+    def _set(self, fault: DiskFault) -> str:
         try:
             self._board.set(fault)
         except ValueError as error:

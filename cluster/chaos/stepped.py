@@ -10,7 +10,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterator, Sequence
 
 from cluster.faults.actions import ACTIONS_BY_NAME, ActionResult
-from cluster.faults.fault import MS, Fault, with_peers
+from cluster.faults.fault import MS, ActiveFault, with_peers
 from cluster.system.exits import OperationFailedError
 from cluster.view.frames import ClusterFrame, FaultTruth
 from cluster.view.selectors import select
@@ -21,7 +21,7 @@ class SteppedSystem(ABC):
     """A `cluster.chaos.player.System`. For one thread."""
 
     def __init__(self) -> None:
-        self._faults: list[Fault] = []
+        self._faults: list[ActiveFault] = []
         self._courses: dict[int, Iterator[None]] = {}
 
     @abstractmethod
@@ -33,7 +33,7 @@ class SteppedSystem(ABC):
         """Return the state of all nodes, with the `standing` faults."""
 
     @abstractmethod
-    def _course(self, fault: Fault) -> Iterator[None]:
+    def _course(self, fault: ActiveFault) -> Iterator[None]:
         """Return the course of a fault. Raises `UsageError` if the system has no such fault."""
 
     def act(
@@ -48,7 +48,9 @@ class SteppedSystem(ABC):
             raise OperationFailedError(f"{verb} does not apply to {selector} now")
         if action.counts:
             given = with_peers(options, frame, seed)
-            fault = Fault(len(self._faults) + 1, action, nodes, given, seed or 0, now, now // MS)
+            fault = ActiveFault(
+                len(self._faults) + 1, action, nodes, given, seed or 0, now, now // MS
+            )
             self._courses[fault.number] = self._course(fault)
             self._faults.append(fault)
         else:
@@ -78,17 +80,17 @@ class SteppedSystem(ABC):
         """Return the faults that have not ended."""
         return tuple(fault.truth((), self.now_ns()) for fault in self._standing())
 
-    def _standing(self) -> list[Fault]:
+    def _standing(self) -> list[ActiveFault]:
         return [self._faults[number - 1] for number in self._courses]
 
     def _rules(self, members: Sequence[int]) -> list[Rule]:
         faults = [fault for fault in self._standing() if not self._is_over(fault)]
         return [rule for fault in faults for rule in fault.rules(members)]
 
-    def _is_over(self, fault: Fault) -> bool:
+    def _is_over(self, fault: ActiveFault) -> bool:
         return self.now_ns() >= fault.until_ns
 
-    def _hold(self, fault: Fault, ms: int | None = None) -> Iterator[None]:
+    def _hold(self, fault: ActiveFault, ms: int | None = None) -> Iterator[None]:
         """Wait until a fault is over, or for some time."""
         until = None if ms is None else self.now_ns() + ms * MS
         while not self._is_over(fault) and (until is None or self.now_ns() <= until):

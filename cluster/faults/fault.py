@@ -23,7 +23,7 @@ MS: Final = 1_000_000
 
 
 @dataclass(slots=True)
-class Fault:
+class ActiveFault:
     """A verb on some nodes, from `from_ns` until `until_ns` (monotonic)."""
 
     number: int

@@ -6,7 +6,7 @@ from typing import Final
 
 from cluster.chaos.scenario import Scenario, Shape, Step
 from cluster.sim.world.plan import MS, SECOND, Plan
-from cluster.sim.world.schedule import Fault, FaultKind
+from cluster.sim.world.schedule import FaultKind, ScheduledFault
 
 _COMMANDS: Final = {
     FaultKind.CRASH: "node kill {victims}",
@@ -54,7 +54,7 @@ def scenario_of(plan: Plan) -> Scenario:
     )
 
 
-def _command(fault: Fault) -> str:
+def _command(fault: ScheduledFault) -> str:
     victims = "random" if fault.victims == "one" else fault.victims
     values = {"amount": max(1, fault.amount), "percent": max(1, fault.amount // 10)}
     line = _COMMANDS[fault.kind].format(victims=victims, **values)

@@ -20,7 +20,7 @@ from cluster.sim.campaigns.judges import WorldResult
 from cluster.sim.checks.coverage import Coverage
 from cluster.sim.world.node import CLUSTER_ID, SimNode
 from cluster.sim.world.plan import MS, Plan
-from cluster.sim.world.schedule import Fault
+from cluster.sim.world.schedule import ScheduledFault
 from cluster.sim.world.world import World
 from cluster.view.frames import (
     Cause,
@@ -85,7 +85,7 @@ class RecordedWorld(World):
         )
         self._frame()
 
-    def fault_began(self, fault: Fault, victims: tuple[NodeId, ...]) -> None:
+    def fault_began(self, fault: ScheduledFault, victims: tuple[NodeId, ...]) -> None:
         """See `World`."""
         super().fault_began(fault, victims)
         names = ", ".join(f"n{node}" for node in victims)

@@ -22,16 +22,15 @@ from cluster.chaos.scenario import Scenario, Traffic
 from cluster.chaos.stepped import SteppedSystem
 from cluster.check.formats.exports import export_history
 from cluster.check.verdict import Finding, Verdict
-from cluster.faults.fault import Fault
+from cluster.faults.fault import ActiveFault
 from cluster.sim.campaigns.campaign import SeedFailure, outcome_of
 from cluster.sim.campaigns.history import history_of
 from cluster.sim.checks.oracle import Op
 from cluster.sim.record import Life, frame_of_node
-from cluster.sim.world import schedule
 from cluster.sim.world.network import LinkProfile, Network
 from cluster.sim.world.node import CLUSTER_ID, SimNode
 from cluster.sim.world.plan import MS, SECOND, Plan, draw_plan
-from cluster.sim.world.schedule import FaultKind
+from cluster.sim.world.schedule import FaultKind, ScheduledFault
 from cluster.sim.world.world import World
 from cluster.system.exits import CommandError, Exit
 from cluster.view.frames import ClusterFrame
@@ -177,7 +176,7 @@ class _SimulatedSystem(SteppedSystem):
             0, now // MS, CLUSTER_ID.hex(), "simulated", 0, groups, nodes, faults=self.standing()
         )
 
-    def _course(self, fault: Fault) -> Iterator[None]:
+    def _course(self, fault: ActiveFault) -> Iterator[None]:
         courses = dict.fromkeys(_KINDS, self._of_its_kind) | {
             "net": self._ruled, "clock": self._ruled, "storm": self._storm, "lead": self._storm,
             "restart": self._repeated, "crashloop": self._repeated, "throttle": self._repeated,
@@ -188,13 +187,13 @@ class _SimulatedSystem(SteppedSystem):
             raise CommandError(Exit.USAGE, "the simulator does not have this fault")
         return course(fault)
 
-    def _nodes(self, fault: Fault) -> list[SimNode]:
+    def _nodes(self, fault: ActiveFault) -> list[SimNode]:
         return [node for node in self._world.present() if node.node in fault.nodes]
 
-    def _own(self, kind: FaultKind, amount: int = 0) -> schedule.Fault:
-        return schedule.Fault(next(self._numbers), self.now_ns(), kind, "", 0, amount)
+    def _own(self, kind: FaultKind, amount: int = 0) -> ScheduledFault:
+        return ScheduledFault(next(self._numbers), self.now_ns(), kind, "", 0, amount)
 
-    def _of_its_kind(self, fault: Fault) -> Iterator[None]:
+    def _of_its_kind(self, fault: ActiveFault) -> Iterator[None]:
         kind, nodes, world = _KINDS[fault.verb.name], self._nodes(fault), self._world
         if kind is FaultKind.SYNC_ERROR and fault.given.get("on") == "write":
             kind = FaultKind.WRITE_ERROR
@@ -221,7 +220,7 @@ class _SimulatedSystem(SteppedSystem):
             fault.notes.append("the damage stays, so the node is replaced")
             yield from self._change(fault, hit, len(hit))
 
-    def _repeated(self, fault: Fault) -> Iterator[None]:
+    def _repeated(self, fault: ActiveFault) -> Iterator[None]:
         share = fault.option("share")
         kind, down_ms = (FaultKind.PAUSE, 100 - share) if share else (FaultKind.CRASH, 200)
         while not self._is_over(fault):
@@ -234,7 +233,7 @@ class _SimulatedSystem(SteppedSystem):
                 return
             yield from self._hold(fault, share or fault.option("every_ms"))
 
-    def _ruled(self, fault: Fault) -> Iterator[None]:
+    def _ruled(self, fault: ActiveFault) -> Iterator[None]:
         self._publish()
         for _ in self._hold(fault):
             yield
@@ -261,7 +260,7 @@ class _SimulatedSystem(SteppedSystem):
                 node.clock.jump(rules.now_ns() - before)
                 node.clock_changed()
 
-    def _storm(self, fault: Fault) -> Iterator[None]:
+    def _storm(self, fault: ActiveFault) -> Iterator[None]:
         world, draws = self._world, Stream(fault.seed, "storm")
         while not self._is_over(fault):
             heir = NodeId(
@@ -275,10 +274,10 @@ class _SimulatedSystem(SteppedSystem):
             if fault.verb.name == "lead" and world.leader() == heir:
                 return
 
-    def _remove(self, fault: Fault) -> Iterator[None]:
+    def _remove(self, fault: ActiveFault) -> Iterator[None]:
         return self._change(fault, fault.nodes, len(fault.nodes) * (fault.verb.name == "replace"))
 
-    def _churn(self, fault: Fault) -> Iterator[None]:
+    def _churn(self, fault: ActiveFault) -> Iterator[None]:
         operator, draws, new = (
             self._world.operator,
             Stream(fault.seed, "churn"),
@@ -292,7 +291,7 @@ class _SimulatedSystem(SteppedSystem):
             yield from self._change(fault, movable[: max(0, len(operator.wish) - size)], 0)
             yield from self._hold(fault, fault.option("every_ms"))
 
-    def _change(self, fault: Fault, leaving: Sequence[int], new: int) -> Iterator[None]:
+    def _change(self, fault: ActiveFault, leaving: Sequence[int], new: int) -> Iterator[None]:
         operator = self._world.operator
         if operator.change(self._own(FaultKind.MEMBERS, new), [NodeId(node) for node in leaving]):
             while not operator.settled:

@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Final
 
 from cluster.faults.actions import Action
-from cluster.faults.fault import Fault
+from cluster.faults.fault import ActiveFault
 from cluster.supervisor.members import Members
 from cluster.supervisor.operations import Operation, Operations, Wanted, together
 from cluster.system.exits import CommandError, OperationFailedError, UnfitEnvironmentError
@@ -34,7 +34,7 @@ ENDED_MAX: Final = 500
 
 
 @dataclass(slots=True)
-class Running(Fault):
+class Running(ActiveFault):
     """A fault, and how far its course is."""
 
     stands: bool = False

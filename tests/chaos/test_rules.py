@@ -6,7 +6,7 @@ import pytest
 
 from cluster.chaos.scenario import parse_command
 from cluster.faults.actions import ACTIONS
-from cluster.faults.fault import MS, Fault, nodes_in
+from cluster.faults.fault import MS, ActiveFault, nodes_in
 from cluster.system.exits import CommandError
 from node.fault_rules import COUNTED_MAX, FaultRules, Rule, read_rules, write_rules
 from node.lanes.faulty import HELD_BYTES_MAX, FaultyLinks
@@ -19,7 +19,7 @@ FIVE = (1, 2, 3, 4, 5)
 def rules_of(line: str, members=FIVE, number: int = 1) -> list[Rule]:
     verb, selector, options = parse_command(line)
     nodes = members if selector == "all" else nodes_in(selector)
-    return Fault(number, verb, nodes, options, 7, 0, 0).rules(members)
+    return ActiveFault(number, verb, nodes, options, 7, 0, 0).rules(members)
 
 
 def reached(line: str, members=FIVE) -> dict[int, set[int]]:

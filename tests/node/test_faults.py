@@ -13,7 +13,7 @@ import pytest
 from node.config import NodeConfig
 from node.faults import FIELDS, FOR_MS, DiskFaults, FaultError, decode_fault
 from wal import Log, LogIdentity, OpenOptions, OsFilesystem, SyncPolicy, batch_record
-from wal.faults.faults import FAULTS_MAX, Fault
+from wal.faults.faults import FAULTS_MAX, DiskFault
 
 
 @pytest.fixture
@@ -69,8 +69,10 @@ def test_what_makes_no_sense_is_refused_with_what_would(args: dict[str, Any], wo
 
 
 def test_a_missing_option_has_a_default() -> None:
-    assert decode_fault({"kind": "slow"}).standing() == Fault("slow", FOR_MS, delay_ms=100)
-    assert decode_fault({"kind": "fail"}).standing() == Fault("fail", FOR_MS, times=1, delay_ms=100)
+    assert decode_fault({"kind": "slow"}).standing() == DiskFault("slow", FOR_MS, delay_ms=100)
+    assert decode_fault({"kind": "fail"}).standing() == DiskFault(
+        "fail", FOR_MS, times=1, delay_ms=100
+    )
     lasting = decode_fault({"kind": "fail", "for_ms": 5}).standing()
     assert (lasting.times, lasting.for_ms) == (0, 5)
 

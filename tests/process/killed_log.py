@@ -17,7 +17,7 @@ from collections import deque
 
 from tests.wal.support import IDENTITY, SMALL, batch
 from wal import AppendHandle, Log, OpenOptions, OsFilesystem
-from wal.faults.faults import Fault, FaultBoard
+from wal.faults.faults import DiskFault, FaultBoard
 from wal.faults.filesystem import FaultFilesystem
 from wal.faults.power_loss import WriteBackFilesystem
 from wal.policy import policy_of_text
@@ -30,7 +30,7 @@ def main(directory: str, policy: str, *options: str) -> None:
     """Append for ever."""
     cache = WriteBackFilesystem(OsFilesystem())
     board = FaultBoard(time.monotonic_ns, lambda text: os.kill(os.getpid(), signal.SIGKILL))
-    board.set(Fault("slow", 600_000, delay_ms=2))
+    board.set(DiskFault("slow", 600_000, delay_ms=2))
     log, found = Log.open(
         FaultFilesystem(cache, board),
         directory,

@@ -27,7 +27,7 @@ from pathlib import Path
 
 from tests.wal.support import batch, open_log, spans
 from wal import CorruptLogError, Log, OsFilesystem, Recovered
-from wal.faults.faults import DiskOperation, Fault, FaultBoard
+from wal.faults.faults import DiskFault, DiskOperation, FaultBoard
 from wal.faults.filesystem import FaultFilesystem
 from wal.filesystem import _OsFile
 
@@ -77,7 +77,7 @@ class Camera(FaultBoard):
 
     def __init__(self, place: Path, owed: Owed, device: str) -> None:
         super().__init__(time.monotonic_ns, lambda text: None)
-        self.set(Fault("at", 1 << 40, point="nowhere"))  # so that it is asked at all
+        self.set(DiskFault("at", 1 << 40, point="nowhere"))  # so that it is asked at all
         self._place = place
         self._owed = owed
         self._device = device

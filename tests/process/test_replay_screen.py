@@ -15,7 +15,7 @@ from cluster.recording.reader import Recording
 from cluster.recording.schema import PAGE_BYTES, RECORDING_FILE
 from cluster.sim.world.plan import draw_plan
 from cluster.sim.world.plan_file import encode_plan
-from cluster.sim.world.schedule import Fault, FaultKind
+from cluster.sim.world.schedule import FaultKind, ScheduledFault
 from cluster.spec import ClusterSpec
 from dashboard.presenter.screen import compose, screen_text
 from dashboard.presenter.view import PAGES, Page, Size
@@ -172,7 +172,7 @@ def test_what_is_no_recording_is_refused_in_words(recorded, home):
 
 @pytest.mark.long("dashboard")
 def test_a_simulated_run_is_watched_with_its_time_to_walk_about_in(home):
-    crash = Fault(0, 2_000_000_000, FaultKind.CRASH, "leader", 900_000_000)
+    crash = ScheduledFault(0, 2_000_000_000, FaultKind.CRASH, "leader", 900_000_000)
     schedule = home / "schedule.json"
     schedule.write_text(encode_plan(replace(draw_plan(3), faults=(crash,))))
     terminal = Terminal([*RAFTDECK, "sim", "watch", str(schedule)])

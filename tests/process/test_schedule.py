@@ -11,7 +11,7 @@ from cluster.chaos.run import run_scenario
 from cluster.chaos.scenario import check
 from cluster.sim.real import scenario_of
 from cluster.sim.world.plan import draw_plan
-from cluster.sim.world.schedule import Fault, FaultKind
+from cluster.sim.world.schedule import FaultKind, ScheduledFault
 
 MS = 1_000_000
 
@@ -19,9 +19,9 @@ MS = 1_000_000
 @pytest.mark.long("faults")
 def test_the_faults_of_a_schedule_are_carried_out_and_nothing_is_lost(home: Path) -> None:
     faults = (
-        Fault(0, 500 * MS, FaultKind.CRASH, "leader", 600 * MS),
-        Fault(1, 700 * MS, FaultKind.CUT, "one", 100 * MS),
-        Fault(2, 1_500 * MS, FaultKind.PAUSE, "one", 300 * MS),
+        ScheduledFault(0, 500 * MS, FaultKind.CRASH, "leader", 600 * MS),
+        ScheduledFault(1, 700 * MS, FaultKind.CUT, "one", 100 * MS),
+        ScheduledFault(2, 1_500 * MS, FaultKind.PAUSE, "one", 300 * MS),
     )
     plan = replace(draw_plan(1), nodes=3, faults=faults, safety_ns=3_000 * MS)
     found = run_scenario(scenario_of(plan), 1, home)

@@ -15,7 +15,7 @@ from cluster.sim.world.disk import SimDisk
 from cluster.sim.world.node import SimNode
 from cluster.sim.world.plan import MS, SECOND, Plan, draw_plan
 from cluster.sim.world.plan_file import decode_plan, encode_plan
-from cluster.sim.world.schedule import DAMAGE, LIVES, Fault, FaultKind
+from cluster.sim.world.schedule import DAMAGE, LIVES, FaultKind, ScheduledFault
 from cluster.sim.world.world import World
 from cluster.view.frames import ProcessState
 from node.raft.types import NodeId
@@ -31,7 +31,7 @@ QUIET = replace(draw_plan(1, "lite"), faults=(), codec=False, leases=False)
 def plan_with(*faults: tuple[FaultKind, int, int, int], nodes: int = 5) -> Plan:
     """A quiet plan with faults of (kind, at ms, for ms, amount), each on one node."""
     listed = tuple(
-        Fault(number, at * MS, kind, "one", lasts * MS, amount)
+        ScheduledFault(number, at * MS, kind, "one", lasts * MS, amount)
         for number, (kind, at, lasts, amount) in enumerate(faults)
     )
     return replace(QUIET, nodes=nodes, faults=listed)

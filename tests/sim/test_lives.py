@@ -14,7 +14,7 @@ from cluster.sim.checks.coverage import Coverage, Mark
 from cluster.sim.checks.oracle import OracleError
 from cluster.sim.world.plan import MS, PROFILES, SECOND, draw_plan
 from cluster.sim.world.plan_file import decode_plan, encode_plan
-from cluster.sim.world.schedule import LIVES, Fault, FaultKind
+from cluster.sim.world.schedule import LIVES, FaultKind, ScheduledFault
 from cluster.sim.world.world import World
 from node.kv import ids
 
@@ -24,7 +24,7 @@ QUIET = replace(
     draw_plan(1), nodes=3, faults=(), leases=False, safety_ns=3 * SECOND, virtual_ns_min=0,
     heartbeat_ms=50, election_ms_min=150, election_ms_max=300, operations=12, operations_min=0,
 )  # fmt: skip
-RESTORE = Fault(0, SECOND, FaultKind.RESTORE, "all", SECOND)
+RESTORE = ScheduledFault(0, SECOND, FaultKind.RESTORE, "all", SECOND)
 
 
 def run(*faults, **changes):
@@ -41,7 +41,7 @@ def starts(world):
 
 def test_held_frames_arrive_after_the_restart_of_their_receiver_and_of_their_sender(monkeypatch):
     monkeypatch.setattr("cluster.sim.world.lives._SET_BACK_PERMILLE", 0)
-    world, marks = run(Fault(1, SECOND, FaultKind.HOLD, "one", 900 * MS, 400))
+    world, marks = run(ScheduledFault(1, SECOND, FaultKind.HOLD, "one", 900 * MS, 400))
     assert not marks[Mark.LOWER_LIFE], "else its peers ignore the victim for a second"
     assert marks[Mark.HELD_TO] > 0
     assert marks[Mark.HELD_FROM] > 0
@@ -50,7 +50,7 @@ def test_held_frames_arrive_after_the_restart_of_their_receiver_and_of_their_sen
 
 
 def test_a_reset_breaks_connections_and_kills_no_process():
-    world, marks = run(Fault(0, SECOND, FaultKind.RESET, "leader", 400 * MS))
+    world, marks = run(ScheduledFault(0, SECOND, FaultKind.RESET, "leader", 400 * MS))
     assert marks[Mark.RESET] == 2
     assert marks[Mark.DEPOSED] > 0
     assert starts(world) == [1, 1, 1]
@@ -58,7 +58,7 @@ def test_a_reset_breaks_connections_and_kills_no_process():
 
 @pytest.mark.parametrize("back_ms", [0, 60_000])
 def test_a_node_rejoins_after_its_wall_clock_went_back(back_ms):
-    world, marks = run(Fault(0, SECOND, FaultKind.WALL_CLOCK, "one", 50 * MS, back_ms))
+    world, marks = run(ScheduledFault(0, SECOND, FaultKind.WALL_CLOCK, "one", 50 * MS, back_ms))
     assert marks[Mark.LOWER_LIFE] == 1
     assert starts(world) == [1, 1, 2]
 
@@ -89,7 +89,7 @@ def test_a_put_that_was_never_stored_is_found_on_both_sides_of_a_restore(when):
 
 
 def test_a_restore_is_left_out_if_the_members_have_changed_since_the_copy():
-    world, marks = run(RESTORE, Fault(1, 1500 * MS, FaultKind.MEMBERS, "none", 0, 1))
+    world, marks = run(RESTORE, ScheduledFault(1, 1500 * MS, FaultKind.MEMBERS, "none", 0, 1))
     assert not marks[Mark.RESTORED]
     assert "restores nothing" in world.trace.text()
 
@@ -127,7 +127,7 @@ def test_every_profile_draws_them_after_all_other_faults(profile):
 
 
 def test_a_schedule_keeps_them():
-    faults = tuple(Fault(n, SECOND, kind, "one", MS, 300) for n, kind in enumerate(LIVES))
+    faults = tuple(ScheduledFault(n, SECOND, kind, "one", MS, 300) for n, kind in enumerate(LIVES))
     plan = replace(QUIET, faults=faults, leases=True)
     assert decode_plan(encode_plan(plan)) == plan
 

@@ -10,7 +10,7 @@ from cluster.sim.campaigns.campaign import SeedFailure, outcome_of
 from cluster.sim.checks.coverage import Coverage, Mark
 from cluster.sim.world.atlas import FaultAtlas, Flip
 from cluster.sim.world.plan import MS, SECOND, Plan, draw_plan
-from cluster.sim.world.schedule import LIVES, Fault, FaultKind
+from cluster.sim.world.schedule import LIVES, FaultKind, ScheduledFault
 from cluster.sim.world.world import World
 from node.raft.types import NodeId
 from node.storage.compaction import CompactionPolicy
@@ -20,11 +20,13 @@ SMALL = CompactionPolicy(1_000, 0)
 NODES = [NodeId(number) for number in range(1, 12)]
 
 
-def members(number: int, at_ms: int, victims: str, new: int = 0, runs_on_ms: int = 0) -> Fault:
-    return Fault(number, at_ms * MS, FaultKind.MEMBERS, victims, runs_on_ms * MS, new)
+def members(
+    number: int, at_ms: int, victims: str, new: int = 0, runs_on_ms: int = 0
+) -> ScheduledFault:
+    return ScheduledFault(number, at_ms * MS, FaultKind.MEMBERS, victims, runs_on_ms * MS, new)
 
 
-def ran(*faults: Fault, plan: Plan = QUIET) -> tuple[World, Coverage]:
+def ran(*faults: ScheduledFault, plan: Plan = QUIET) -> tuple[World, Coverage]:
     coverage = Coverage()
     world = World(replace(plan, faults=faults), coverage=coverage)
     outcome = outcome_of(world)
@@ -81,7 +83,7 @@ def test_new_nodes_get_snapshots_without_an_election() -> None:
 @pytest.mark.parametrize("seed", [1, 2, 3, 4])
 def test_a_node_that_returns_with_an_empty_directory_is_refused_and_replaced(seed: int) -> None:
     """It would have no data, and could vote twice (qdrant #1235)."""
-    wiped = Fault(0, 1000 * MS, FaultKind.WIPE, "one", 100 * MS)
+    wiped = ScheduledFault(0, 1000 * MS, FaultKind.WIPE, "one", 100 * MS)
     world, coverage = ran(wiped, members(1, 2000, "lost", 1), plan=replace(QUIET, seed=seed))
     [lost] = world.play.atlas.wiped
     assert coverage.marks[Mark.WIPE_REFUSED] == 1
@@ -92,8 +94,8 @@ def test_a_node_that_returns_with_an_empty_directory_is_refused_and_replaced(see
 @pytest.mark.parametrize("seed", range(1, 9))
 def test_a_snapshot_may_be_ahead_of_the_log_after_a_power_cut(seed: int) -> None:
     """The leader applied what only the others had stored (PySyncObj #197)."""
-    stalled = Fault(0, 2000 * MS, FaultKind.STALL_DISK, "leader", 1000 * MS, 600)
-    power = Fault(1, 2400 * MS, FaultKind.POWER, "all", 100 * MS)
+    stalled = ScheduledFault(0, 2000 * MS, FaultKind.STALL_DISK, "leader", 1000 * MS, 600)
+    power = ScheduledFault(1, 2400 * MS, FaultKind.POWER, "all", 100 * MS)
     ran(stalled, power, plan=replace(QUIET, seed=seed, compaction=SMALL))
 
 
@@ -109,7 +111,7 @@ def test_damage_may_hit_a_minority_of_the_old_and_of_the_new_voters() -> None:
 
 
 def test_a_change_that_would_leave_too_few_good_disks_is_refused() -> None:
-    wiped = Fault(0, 1000 * MS, FaultKind.WIPE, "one", 100 * MS)
+    wiped = ScheduledFault(0, 1000 * MS, FaultKind.WIPE, "one", 100 * MS)
     plan = replace(QUIET, nodes=3, seed=2)
     world, _ = ran(wiped, members(1, 1500, "leader"), plan=plan)
     assert len(world.operator.wish) == 3
@@ -136,7 +138,7 @@ def test_members_change_in_every_profile(profile: str) -> None:
 
 def test_a_change_goes_on_when_leaders_die() -> None:
     deaths = [
-        Fault(number, (1000 + 400 * number) * MS, FaultKind.CRASH, "leader", SECOND)
+        ScheduledFault(number, (1000 + 400 * number) * MS, FaultKind.CRASH, "leader", SECOND)
         for number in range(4)
     ]
     world, _ = ran(*deaths, members(4, 1100, "minority", 2), members(5, 2300, "leader", 1))

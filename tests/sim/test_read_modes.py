@@ -13,16 +13,16 @@ import pytest
 from cluster.sim.campaigns.judges import judge_run
 from cluster.sim.checks.oracle import OracleError
 from cluster.sim.world.plan import MS, SECOND, Plan, draw_plan
-from cluster.sim.world.schedule import Fault, FaultKind
+from cluster.sim.world.schedule import FaultKind, ScheduledFault
 from cluster.sim.world.world import World
 
 SEEDS = (1, 2)
-CUT = Fault(0, SECOND, FaultKind.CUT, "leader", 1500 * MS)
-SLOW_CLOCK = Fault(1, SECOND - 1, FaultKind.CLOCK_RATE, "leader", 1500 * MS, 100)
+CUT = ScheduledFault(0, SECOND, FaultKind.CUT, "leader", 1500 * MS)
+SLOW_CLOCK = ScheduledFault(1, SECOND - 1, FaultKind.CLOCK_RATE, "leader", 1500 * MS, 100)
 """The leader's clock runs at a tenth of the rate of the others. A lease allows for a tenth less."""
 
 
-def plan_with(seed: int, reads: tuple[str, ...], *faults: Fault) -> Plan:
+def plan_with(seed: int, reads: tuple[str, ...], *faults: ScheduledFault) -> Plan:
     plan = draw_plan(seed)
     return replace(
         plan, reads=reads, faults=faults, safety_ns=3 * SECOND, pace_ns=20 * MS, operations=120

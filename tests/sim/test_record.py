@@ -10,7 +10,7 @@ from cluster.sim.campaigns.campaign import SeedFailure, run_seed
 from cluster.sim.record import record_run
 from cluster.sim.world.plan import draw_plan
 from cluster.sim.world.plan_file import encode_plan
-from cluster.sim.world.schedule import Fault, FaultKind
+from cluster.sim.world.schedule import FaultKind, ScheduledFault
 from cluster.view.frames import ProcessState
 from cluster.view.signs import ending
 from cluster.view.tables import status_table
@@ -21,7 +21,7 @@ MS = 1_000_000
 
 
 def test_a_run_is_recorded_with_its_faults_and_leaders(tmp_path: Path) -> None:
-    crash = Fault(0, 2_000 * MS, FaultKind.CRASH, "leader", 700 * MS)
+    crash = ScheduledFault(0, 2_000 * MS, FaultKind.CRASH, "leader", 700 * MS)
     plan = replace(draw_plan(3), faults=(crash,))
     outcome = record_run(plan, tmp_path / "run")
     assert not isinstance(outcome, SeedFailure), outcome
@@ -59,7 +59,7 @@ def test_a_run_is_recorded_with_its_faults_and_leaders(tmp_path: Path) -> None:
 def test_a_node_that_stays_out_is_shown_without_an_exit_code_that_it_does_not_have(
     tmp_path: Path,
 ) -> None:
-    wipe = Fault(0, 2_000 * MS, FaultKind.WIPE, "leader", 700 * MS)
+    wipe = ScheduledFault(0, 2_000 * MS, FaultKind.WIPE, "leader", 700 * MS)
     outcome = record_run(replace(draw_plan(3), faults=(wipe,)), tmp_path / "run")
     assert not isinstance(outcome, SeedFailure), outcome
     with Recording.open(tmp_path / "run") as recording:

@@ -15,7 +15,7 @@ import pytest
 
 from tests.wal.disks import Disk, Killed, fails
 from wal import OsFilesystem
-from wal.faults.faults import DiskOperation, Fault, FaultBoard
+from wal.faults.faults import DiskFault, DiskOperation, FaultBoard
 from wal.faults.filesystem import FaultFilesystem
 from wal.faults.power_cut import SECTOR_BYTES
 from wal.faults.power_loss import Moment, WriteBackFilesystem
@@ -48,7 +48,7 @@ class Busy:
     @contextmanager
     def during(self, operation: DiskOperation, work: Callable[[], Any]) -> Iterator[None]:
         """Let another thread do `work`, and be in the middle of that operation of the disk."""
-        self._below.set(Fault("stall", 600_000, on=operation))
+        self._below.set(DiskFault("stall", 600_000, on=operation))
         thread = threading.Thread(target=work, daemon=True)
         thread.start()
         try:
@@ -157,6 +157,6 @@ def test_a_fault_that_is_set_in_the_middle_of_a_sync_strikes_at_its_end(busy: Bu
 
     directory = Path(busy.root).name
     with busy.during("sync", sync):
-        busy.board.set(Fault("at", 600_000, times=1, point=f"{directory}.sync.after"))
+        busy.board.set(DiskFault("at", 600_000, times=1, point=f"{directory}.sync.after"))
     [report] = busy.board.reports()
     assert report.bites == 1

@@ -17,7 +17,7 @@ import pytest
 from tests.wal.support import DIRECTORY, POLICIES, lie
 from tests.wal.test_crash_model import Lives, LostError
 from wal import AppendHandle, CorruptLogError, Record
-from wal.faults.faults import OPERATIONS, Fault, FaultBoard
+from wal.faults.faults import OPERATIONS, DiskFault, FaultBoard
 from wal.faults.filesystem import FaultFilesystem
 from wal.faults.power_cut import PowerCut
 
@@ -64,7 +64,7 @@ class CrashAtAPoint(Lives):
         point = f"{DIRECTORY[1:]}.{self.cell.point}"
         odds = self.rng.choice([100, 50, 20])
         seed = self.rng.randrange(1 << 30)
-        self.board.set(Fault("at", 1, odds=odds, seed=seed, point=point, effect="kill"))
+        self.board.set(DiskFault("at", 1, odds=odds, seed=seed, point=point, effect="kill"))
         assert any(self._live() for _ in range(LIVES_MAX)), "the point is never reached"
         assert self.board.bites == 1
         self.board.heal()

@@ -13,7 +13,7 @@ import pytest
 from tests.wal.disks import Killed, Rig, fails
 from tests.wal.support import batch, open_log, spans
 from wal import CorruptLogError, OsFilesystem
-from wal.faults.faults import FAULTS_MAX, POINTS, Fault, FaultBoard
+from wal.faults.faults import FAULTS_MAX, POINTS, DiskFault, FaultBoard
 from wal.faults.filesystem import FaultFilesystem, flip_bit
 from wal.filesystem import FileMode
 
@@ -48,7 +48,7 @@ def test_without_a_fault_everything_passes_through(rig: Rig) -> None:
 
 def test_an_eio_bites_once_says_so_and_is_over(rig: Rig) -> None:
     file = rig.fs.open(rig.path("a"), create=True)
-    rig.board.set(Fault("fail", 1000, on="write", times=1))
+    rig.board.set(DiskFault("fail", 1000, on="write", times=1))
     with fails(errno.EIO):
         file.pwritev([b"x"], 0)
     assert file.size() == 0
@@ -66,7 +66,7 @@ def test_an_eio_bites_once_says_so_and_is_over(rig: Rig) -> None:
 def test_an_eio_bites_the_operation_it_is_for_and_no_other(rig: Rig, operation: str) -> None:
     board, fs = rig.board, rig.fs
     file = fs.open(rig.path("a"), create=True)
-    board.set(Fault("fail", 1000, on=operation))  # type: ignore[arg-type]  # parametrized
+    board.set(DiskFault("fail", 1000, on=operation))  # type: ignore[arg-type]  # parametrized
     steps = {
         "create": lambda: fs.open(rig.path("b"), create=True).close(),
         "write": lambda: file.pwritev([b"x"], 0),
@@ -87,7 +87,7 @@ def test_an_eio_bites_the_operation_it_is_for_and_no_other(rig: Rig, operation: 
 
 def test_a_fault_expires_by_itself(rig: Rig) -> None:
     file = rig.fs.open(rig.path("a"), create=True)
-    rig.board.set(Fault("fail", 100, on="sync"))
+    rig.board.set(DiskFault("fail", 100, on="sync"))
     rig.pass_ms(99)
     with fails(errno.EIO):
         file.datasync()
@@ -97,7 +97,7 @@ def test_a_fault_expires_by_itself(rig: Rig) -> None:
 
 
 def test_a_fault_that_never_bit_is_reported_so(rig: Rig) -> None:
-    rig.board.set(Fault("fail", 100, on="sync"))
+    rig.board.set(DiskFault("fail", 100, on="sync"))
     [report] = rig.board.heal()
     assert (report.bites, report.bit_ago_ms) == (0, -1)
 
@@ -105,7 +105,7 @@ def test_a_fault_that_never_bit_is_reported_so(rig: Rig) -> None:
 def test_a_full_disk_takes_its_quota_a_prefix_and_no_file(rig: Rig) -> None:
     file = rig.fs.open(rig.path("a"), create=True)
     file.zero_fill(0, 8192)
-    rig.board.set(Fault("full", 1000, quota=8192))
+    rig.board.set(DiskFault("full", 1000, quota=8192))
     file.pwritev([b"x" * 8192], 0)
     file.pwritev([b"y" * 4096], 8192)
     with fails(errno.ENOSPC):
@@ -125,7 +125,7 @@ def test_space_returns_to_a_full_disk_by_unlink_and_truncate(rig: Rig) -> None:
     file.pwritev([bytes(4096)], 0)
     other = rig.fs.open(rig.path("b"), create=True)
     other.pwritev([bytes(4096)], 0)
-    rig.board.set(Fault("full", 1000))
+    rig.board.set(DiskFault("full", 1000))
     with fails(errno.ENOSPC):
         file.pwritev([bytes(4096)], 4096)
     other.truncate(0)
@@ -140,7 +140,7 @@ def test_a_write_behind_a_hole_takes_only_its_own_space_of_a_full_disk(rig: Rig)
     """With less than no space left, the disk refused even to overwrite."""
     file = rig.fs.open(rig.path("a"), create=True)
     file.pwritev([bytes(4096)], 0)
-    rig.board.set(Fault("full", 1000))
+    rig.board.set(DiskFault("full", 1000))
     with fails(errno.ENOSPC):
         file.pwritev([b"x"], 100_000)
     file.pwritev([b"over"], 0)
@@ -151,7 +151,7 @@ def test_a_short_write_stores_a_drawn_part(rig: Rig, tmp_path: Path) -> None:
 
     def stored(seed: int, name: str) -> int:
         file = rig.fs.open(rig.path(name), create=True)
-        rig.board.set(Fault("short", 1000, times=1, seed=seed))
+        rig.board.set(DiskFault("short", 1000, times=1, seed=seed))
         with fails(errno.ENOSPC):
             file.pwritev([data[:1000], data[1000:]], 0)
         assert file.pread(1 << 20, 0) == data[: file.size()]
@@ -167,7 +167,7 @@ def test_odds_are_drawn_by_the_seed(rig: Rig) -> None:
     file = rig.fs.open(rig.path("a"), create=True)
 
     def pattern(seed: int) -> list[bool]:
-        rig.board.set(Fault("fail", 1000, on="write", odds=50, seed=seed))
+        rig.board.set(DiskFault("fail", 1000, on="write", odds=50, seed=seed))
         bitten = []
         for _ in range(64):
             try:
@@ -192,11 +192,11 @@ def real_board(root: Path) -> tuple[FaultFilesystem, FaultBoard]:
 def test_a_write_that_syncs_meets_the_faults_of_syncs_too(rig: Rig) -> None:
     rig.fs.open(rig.path("a"), create=True).close()
     file = rig.fs.open_tuned(rig.path("a"), FileMode(dsync=True))
-    rig.board.set(Fault("fail", 1000, on="sync", times=1))
+    rig.board.set(DiskFault("fail", 1000, on="sync", times=1))
     with fails(errno.EIO):
         file.pwritev([b"x"], 0)
     assert file.size() == 0
-    rig.board.set(Fault("at", 1000, point="wal.sync.after", effect="kill", times=1))
+    rig.board.set(DiskFault("at", 1000, point="wal.sync.after", effect="kill", times=1))
     with pytest.raises(Killed):
         file.pwritev([b"x"], 0)
     assert file.size() == 1
@@ -207,7 +207,7 @@ def test_a_slow_sync_takes_that_much_longer(tmp_path: Path) -> None:
 
     fs, board = real_board(tmp_path)
     file = fs.open(str(tmp_path / "a"), create=True)
-    board.set(Fault("slow", 60_000, delay_ms=30, times=1))
+    board.set(DiskFault("slow", 60_000, delay_ms=30, times=1))
     began = time.monotonic()
     file.datasync()
     assert time.monotonic() - began >= 0.03
@@ -217,7 +217,7 @@ def test_a_slow_sync_takes_that_much_longer(tmp_path: Path) -> None:
 def test_a_stall_ends_when_it_is_healed(tmp_path: Path) -> None:
     fs, board = real_board(tmp_path)
     file = fs.open(str(tmp_path / "a"), create=True)
-    board.set(Fault("stall", 60_000))
+    board.set(DiskFault("stall", 60_000))
     done = threading.Event()
 
     def work() -> None:
@@ -238,7 +238,7 @@ def test_a_stall_ends_when_it_is_healed(tmp_path: Path) -> None:
 def test_a_stall_ends_by_itself(tmp_path: Path) -> None:
     fs, board = real_board(tmp_path)
     file = fs.open(str(tmp_path / "a"), create=True)
-    board.set(Fault("stall", 30))
+    board.set(DiskFault("stall", 30))
     file.datasync()
     file.datasync()
     assert board.bites == 1
@@ -247,15 +247,15 @@ def test_a_stall_ends_by_itself(tmp_path: Path) -> None:
 
 def test_faults_are_bounded(rig: Rig) -> None:
     for _ in range(FAULTS_MAX):
-        rig.board.set(Fault("stall", 1000))
+        rig.board.set(DiskFault("stall", 1000))
     with pytest.raises(ValueError, match="heal them first"):
-        rig.board.set(Fault("stall", 1000))
+        rig.board.set(DiskFault("stall", 1000))
 
 
 @pytest.mark.parametrize("point", [p for p in POINTS if p.startswith("wal.")])
 def test_every_point_is_met_and_named(rig: Rig, point: str) -> None:
     board, fs = rig.board, rig.fs
-    board.set(Fault("at", 1000, point=point, effect="kill", times=1))
+    board.set(DiskFault("at", 1000, point=point, effect="kill", times=1))
 
     def meet_all() -> None:
         file = fs.open(rig.path("a"), create=True)
@@ -272,18 +272,18 @@ def test_every_point_is_met_and_named(rig: Rig, point: str) -> None:
 
 
 def test_before_and_after_a_point_differ(rig: Rig) -> None:
-    rig.board.set(Fault("at", 1000, point="wal.create.before", effect="error", times=1))
+    rig.board.set(DiskFault("at", 1000, point="wal.create.before", effect="error", times=1))
     with fails(errno.EIO):
         rig.fs.open(rig.path("a"), create=True)
     assert not rig.fs.exists(rig.path("a"))
-    rig.board.set(Fault("at", 1000, point="wal.create.after", effect="error", times=1))
+    rig.board.set(DiskFault("at", 1000, point="wal.create.after", effect="error", times=1))
     with fails(errno.EIO):
         rig.fs.open(rig.path("a"), create=True)
     assert rig.fs.exists(rig.path("a"))
 
 
 def test_a_point_of_another_directory_is_not_met(rig: Rig) -> None:
-    rig.board.set(Fault("at", 1000, point="snap.create.before", effect="error"))
+    rig.board.set(DiskFault("at", 1000, point="snap.create.before", effect="error"))
     rig.fs.open(rig.path("a"), create=True)
     assert rig.board.bites == 0
 
@@ -323,7 +323,7 @@ def test_a_full_disk_gives_two_threads_its_space_only_once() -> None:
     try:
         for _ in range(50):
             board = FaultBoard(lambda: 0, lambda _: None)
-            board.set(Fault("full", 1000, quota=64 * 4096))
+            board.set(DiskFault("full", 1000, quota=64 * 4096))
 
             def take(board: FaultBoard = board) -> None:
                 granted.append(sum(board.room("x", 4096, 4096) for _ in range(64)))

@@ -14,7 +14,7 @@ from tests.wal.disks import Killed, Rig, fails
 from tests.wal.support import IDENTITY, SMALL, batch, open_log, options, spans
 from wal import CorruptLogError, Log, OsFilesystem, PoisonedLogError, recover
 from wal.faults.draws import Stream
-from wal.faults.faults import Fault
+from wal.faults.faults import DiskFault
 from wal.faults.power_cut import SECTOR_BYTES
 from wal.filesystem import FileMode
 
@@ -122,7 +122,7 @@ def test_after_a_failed_sync_the_next_one_succeeds_and_lies(wary: Rig) -> None:
     file = wary.fs.open(wary.path("a"), create=True)
     wary.fs.sync_dir(wary.wal)
     file.pwritev([b"aaaa"], 0)
-    wary.board.set(Fault("fail", 1000, times=1))
+    wary.board.set(DiskFault("fail", 1000, times=1))
     with fails(errno.EIO):
         file.datasync()
     file.pwritev([b"bb"], 1)
@@ -194,7 +194,7 @@ def test_a_log_keeps_what_it_acknowledged_and_loses_what_it_did_not(wary: Rig) -
     log, _ = open_log(wary.fs, wary.wal)
     for index in range(1, 30):
         log.append([batch(index, size=3000)])
-    wary.board.set(Fault("at", 1000, point="wal.sync.before", effect="kill"))
+    wary.board.set(DiskFault("at", 1000, point="wal.sync.before", effect="kill"))
     with pytest.raises(Killed):
         log.append([batch(30)])
     found = recover(OsFilesystem(), wary.wal, IDENTITY)
@@ -215,7 +215,7 @@ def test_a_log_without_syncs_loses_what_it_acknowledged(wary: Rig) -> None:
 def test_a_failed_sync_poisons_a_log_for_good(wary: Rig) -> None:
     log, _ = open_log(wary.fs, wary.wal)
     log.append([batch(1)])
-    wary.board.set(Fault("fail", 1000, times=1))
+    wary.board.set(DiskFault("fail", 1000, times=1))
     with pytest.raises(PoisonedLogError):
         log.append([batch(2)]).wait()
     with pytest.raises(PoisonedLogError):
@@ -241,7 +241,7 @@ def test_a_log_outlives_torn_cuts_one_after_another(tmp_path: Path, seed: int) -
             log.append([batch(given, size=draws.between(1, 9000))])
             acknowledged = given
         point = ("wal.sync.before", "wal.dir-sync.before", "wal.write.after")[life % 3]
-        rig.board.set(Fault("at", 1000, point=point, effect="kill"))
+        rig.board.set(DiskFault("at", 1000, point=point, effect="kill"))
         with contextlib.suppress(Killed):
             for _ in range(12):
                 given += 1
@@ -256,7 +256,7 @@ def test_a_log_outlives_torn_cuts_one_after_another(tmp_path: Path, seed: int) -
 def test_a_lying_disk_keeps_a_stopped_log_unless_the_power_fails_first(wary, is_written_back):
     log, _ = Log.open(wary.fs, wary.wal, IDENTITY, options(SMALL))
     log.flush().wait()
-    wary.board.set(Fault("lie", 60_000))
+    wary.board.set(DiskFault("lie", 60_000))
     assert log.seal_and_close()
     assert wary.board.has_lied
     if is_written_back:

@@ -52,7 +52,7 @@ _BLOCK: Final = 4096
 
 
 @dataclass(frozen=True, slots=True)
-class Fault:
+class DiskFault:
     """One fault. Times in ms, sizes in bytes. Each kind ignores the fields that it does not use."""
 
     kind: FaultKind
@@ -99,7 +99,7 @@ class Fault:
 class FaultReport(msgspec.Struct, frozen=True):
     """The state of a fault: the proof that it took effect, or that it did not."""
 
-    fault: Fault
+    fault: DiskFault
     bites: int
     bit_ago_ms: int
     """Time since it last struck; -1: never."""
@@ -113,7 +113,7 @@ class FaultReport(msgspec.Struct, frozen=True):
 class _Standing:
     """A fault, and what it has done so far."""
 
-    fault: Fault
+    fault: DiskFault
     until_ns: int
     left: int
     """full: bytes by which files may still grow."""
@@ -158,7 +158,7 @@ class FaultBoard:
 
     # ---- setting and looking ---------------------------------------------------------------
 
-    def set(self, fault: Fault) -> None:
+    def set(self, fault: DiskFault) -> None:
         """Activate a fault. ValueError if there are too many already."""
         with self._changed:
             self._sweep()

@@ -16,7 +16,7 @@ from cluster.sim.campaigns.campaign import SeedFailure, outcome_of
 from cluster.sim.world.network import LinkProfile
 from cluster.sim.world.node import Assemble
 from cluster.sim.world.plan import MS, Plan
-from cluster.sim.world.schedule import Fault
+from cluster.sim.world.schedule import ScheduledFault
 from cluster.sim.world.world import World
 from node.assembly import assemble
 from node.storage.compaction import CompactionPolicy
@@ -120,7 +120,7 @@ class _Shrinker:
         self.tries(replace(self.plan, virtual_ns_min=0, operations_min=0))
 
     def _faults(self) -> None:
-        def fails(faults: Sequence[Fault]) -> bool:
+        def fails(faults: Sequence[ScheduledFault]) -> bool:
             return self.tries(replace(self.plan, faults=tuple(faults)))
 
         minimal(self.plan.faults, fails)

@@ -15,7 +15,7 @@ from typing import Final, Protocol
 from cluster.sim.world.atlas import FaultAtlas, turn_bits
 from cluster.sim.world.node import SimNode
 from cluster.sim.world.plan import Plan
-from cluster.sim.world.schedule import Fault, FaultKind
+from cluster.sim.world.schedule import FaultKind, ScheduledFault
 from node.raft.types import NodeId
 from wal.faults.draws import Stream
 
@@ -52,7 +52,7 @@ class DamagePlay:
         self._world = world
         self.atlas = FaultAtlas([tuple(world.nodes)])
 
-    def spare(self, fault: Fault, victims: Sequence[NodeId]) -> tuple[NodeId, ...]:
+    def spare(self, fault: ScheduledFault, victims: Sequence[NodeId]) -> tuple[NodeId, ...]:
         """Return the victims that may be damaged. For a swap it is a pair, or none."""
         atlas = self.atlas
         if fault.kind is FaultKind.SHORT_WRITE:
@@ -65,7 +65,7 @@ class DamagePlay:
                 admitted.append(victim)
         return tuple(admitted)
 
-    def _pair(self, fault: Fault, victims: Sequence[NodeId]) -> tuple[NodeId, ...]:
+    def _pair(self, fault: ScheduledFault, victims: Sequence[NodeId]) -> tuple[NodeId, ...]:
         present = [node.node for node in self._world.nodes.values() if not node.retired]
         others = Stream(self._world.plan.seed, "swap", fault.number).shuffled(present)
         ordered = dict.fromkeys([*victims[:1], *others])
@@ -74,18 +74,18 @@ class DamagePlay:
 
     # ---- what happens to a disk ----------------------------------------------------------
 
-    def shorten(self, fault: Fault, node: NodeId) -> None:
+    def shorten(self, fault: ScheduledFault, node: NodeId) -> None:
         """Let the next write of a node store only a part."""
         stream = Stream(self._world.plan.seed, "short", fault.number, node)
         code = errno.EIO if fault.amount else errno.ENOSPC
         self._world.nodes[node].disk.short = stream, code
 
-    def moment_of_rot(self, fault: Fault, node: NodeId) -> RotMoment:
+    def moment_of_rot(self, fault: ScheduledFault, node: NodeId) -> RotMoment:
         """Draw what a node does when its bits flip. Each moment tests another check of the product."""
         stream = Stream(self._world.plan.seed, "rot moment", fault.number, node)
         return stream.pick(tuple(RotMoment))
 
-    def rot(self, fault: Fault, node: NodeId) -> None:
+    def rot(self, fault: ScheduledFault, node: NodeId) -> None:
         """Flip bits on a node's disk."""
         stream = Stream(self._world.plan.seed, "rot", fault.number, node)
         disk = self._world.nodes[node].disk
@@ -95,7 +95,7 @@ class DamagePlay:
         for flip in flips:
             self._world.note(f"node {node}: a bit turns over in {flip.path}, byte {flip.offset}")
 
-    def wipe(self, fault: Fault, node: NodeId) -> None:
+    def wipe(self, fault: ScheduledFault, node: NodeId) -> None:
         """Empty the directory of a stopped node. With an amount, its small files stay."""
         disk = self._world.nodes[node].disk
         disk.wipe()
@@ -103,7 +103,7 @@ class DamagePlay:
             disk.kept.clear()
         self.atlas.wiped.add(node)
 
-    def swap(self, fault: Fault, pair: Sequence[NodeId]) -> None:
+    def swap(self, fault: ScheduledFault, pair: Sequence[NodeId]) -> None:
         """Swap the directories of two stopped nodes. The second call swaps them back."""
         one, other = (self._world.nodes[node].disk for node in pair)
         one.exchange(other)

@@ -14,7 +14,7 @@ from cluster.sim.world.damage import DamagedWorld, DamagePlay, RotMoment
 from cluster.sim.world.heap import EventHeap
 from cluster.sim.world.network import Network
 from cluster.sim.world.plan import MS
-from cluster.sim.world.schedule import CLOCKS, DAMAGE, DEATHS, LIVES, Fault, FaultKind
+from cluster.sim.world.schedule import CLOCKS, DAMAGE, DEATHS, LIVES, FaultKind, ScheduledFault
 from node.raft.types import NodeId
 from wal.faults.draws import Stream
 
@@ -44,16 +44,16 @@ class FaultyWorld(DamagedWorld, Protocol):
     def connection_lost(self, node: NodeId) -> None:
         """Let all peers and clients notice that a node's process has died."""
 
-    def fault_began(self, fault: Fault, victims: tuple[NodeId, ...]) -> None:
+    def fault_began(self, fault: ScheduledFault, victims: tuple[NodeId, ...]) -> None:
         """Called when a fault begins."""
 
     def sometimes(self, mark: Mark) -> None:
         """Note that a situation was reached."""
 
-    def change_members(self, fault: Fault, victims: Sequence[NodeId]) -> bool:
+    def change_members(self, fault: ScheduledFault, victims: Sequence[NodeId]) -> bool:
         """Let the operator remove and add nodes. False if the atlas does not allow it."""
 
-    def begin_life_fault(self, fault: Fault, victims: tuple[NodeId, ...]) -> None:
+    def begin_life_fault(self, fault: ScheduledFault, victims: tuple[NodeId, ...]) -> None:
         """Begin a fault of `LIVES`."""
 
 
@@ -70,7 +70,7 @@ class FaultPlay:
         self._paused: defaultdict[NodeId, set[int]] = defaultdict(set)
         self._restarts = Stream(world.plan.seed, "restarts")
         self._damage = DamagePlay(world)
-        self._swaps: dict[int, tuple[Fault, tuple[NodeId, ...]]] = {}
+        self._swaps: dict[int, tuple[ScheduledFault, tuple[NodeId, ...]]] = {}
         self._exits = 0
         self._healed = False
 
@@ -79,13 +79,13 @@ class FaultPlay:
         """What was damaged so far, and what may still be damaged."""
         return self._damage.atlas
 
-    def schedule(self, faults: Sequence[Fault]) -> None:
+    def schedule(self, faults: Sequence[ScheduledFault]) -> None:
         """Put the faults on the heap."""
         for fault in faults:
             self._world.heap.at(fault.at_ns, self._begin, fault)
 
     def strike(
-        self, fault: Fault, victims: tuple[NodeId, ...]
+        self, fault: ScheduledFault, victims: tuple[NodeId, ...]
     ) -> tuple[tuple[NodeId, ...], Callable[[], object]]:
         """Begin a fault now, without a set end. Return the nodes that it hits, and what ends it."""
         if fault.kind in DAMAGE:
@@ -131,7 +131,7 @@ class FaultPlay:
 
     # ---- one fault -----------------------------------------------------------------------
 
-    def _begin(self, fault: Fault) -> None:
+    def _begin(self, fault: ScheduledFault) -> None:
         if self._healed:
             return
         victims = self._victims(fault)
@@ -153,7 +153,7 @@ class FaultPlay:
             return
         self.hit(fault, victims)
 
-    def _await_write(self, fault: Fault, victims: tuple[NodeId, ...]) -> None:
+    def _await_write(self, fault: ScheduledFault, victims: tuple[NodeId, ...]) -> None:
         """Strike in the middle of the next write of the first victim, or after a while."""
         fired = False
 
@@ -166,12 +166,12 @@ class FaultPlay:
         self._world.nodes[victims[0]].trap = fire
         self._world.heap.after(_TRAP_NS, fire)
 
-    def hit(self, fault: Fault, victims: tuple[NodeId, ...]) -> None:
+    def hit(self, fault: ScheduledFault, victims: tuple[NodeId, ...]) -> None:
         """Begin a fault now, for its duration."""
         heap = self._world.heap
         self._apply(fault, victims, partial(heap.at, heap.now + fault.duration_ns))
 
-    def _apply(self, fault: Fault, victims: tuple[NodeId, ...], at_end: _AtEnd) -> None:
+    def _apply(self, fault: ScheduledFault, victims: tuple[NodeId, ...], at_end: _AtEnd) -> None:
         self._world.fault_began(fault, victims)
         if fault.kind in DEATHS:
             for node in victims:
@@ -204,7 +204,7 @@ class FaultPlay:
                 self._change_disk(node, fault, 1)
                 at_end(self._end_disk, node, fault)
 
-    def _hurt(self, fault: Fault, victims: tuple[NodeId, ...], at_end: _AtEnd) -> None:
+    def _hurt(self, fault: ScheduledFault, victims: tuple[NodeId, ...], at_end: _AtEnd) -> None:
         """Remove the stored data, or a part of it."""
         damage = self._damage
         if fault.kind is FaultKind.SWAP:
@@ -227,7 +227,7 @@ class FaultPlay:
                 damage.shorten(fault, node)
                 at_end(self._end_short, node)
 
-    def _rot(self, fault: Fault, node: NodeId, at_end: _AtEnd) -> None:
+    def _rot(self, fault: ScheduledFault, node: NodeId, at_end: _AtEnd) -> None:
         moment = self._damage.moment_of_rot(fault, node)
         if moment is not RotMoment.RUNNING:
             self.kill(node, fault)
@@ -252,7 +252,7 @@ class FaultPlay:
             self._world.nodes[node].out = ""
             self.revive(node, fault.number)
 
-    def _victims(self, fault: Fault) -> tuple[NodeId, ...]:
+    def _victims(self, fault: ScheduledFault) -> tuple[NodeId, ...]:
         """Return the nodes that have the role of the victims now."""
         world = self._world
         nodes = [node.node for node in world.nodes.values() if not node.retired]
@@ -274,7 +274,7 @@ class FaultPlay:
             case _:
                 return tuple(nodes)
 
-    def kill(self, node: NodeId, fault: Fault) -> None:
+    def kill(self, node: NodeId, fault: ScheduledFault) -> None:
         """End a node's process. It stays down until `revive` is called for this fault."""
         victim = self._world.nodes[node]
         was_up = victim.up
@@ -323,7 +323,7 @@ class FaultPlay:
         if not self._paused[node] and self._world.nodes[node].paused:
             self._world.nodes[node].resume()
 
-    def _links(self, fault: Fault, victims: Sequence[NodeId]) -> list[tuple[int, int]]:
+    def _links(self, fault: ScheduledFault, victims: Sequence[NodeId]) -> list[tuple[int, int]]:
         """Return the directed links that a partition of this shape cuts."""
         links: list[tuple[int, int]] = []
         if fault.kind in (FaultKind.BRIDGE, FaultKind.RING):
@@ -352,7 +352,9 @@ class FaultPlay:
             for link in links:
                 self._world.network.link(*link).cuts -= 1
 
-    def _change_links(self, fault: Fault, links: Sequence[tuple[int, int]], sign: int) -> None:
+    def _change_links(
+        self, fault: ScheduledFault, links: Sequence[tuple[int, int]], sign: int
+    ) -> None:
         for ends in links:
             link = self._world.network.link(*ends)
             if fault.kind is FaultKind.LOSS:
@@ -362,11 +364,11 @@ class FaultPlay:
             else:
                 link.extra_delay += sign * fault.amount * MS
 
-    def _end_links(self, fault: Fault, links: Sequence[tuple[int, int]]) -> None:
+    def _end_links(self, fault: ScheduledFault, links: Sequence[tuple[int, int]]) -> None:
         if not self._healed:
             self._change_links(fault, links, -1)
 
-    def _change_disk(self, node: NodeId, fault: Fault, sign: int) -> None:
+    def _change_disk(self, node: NodeId, fault: ScheduledFault, sign: int) -> None:
         victim = self._world.nodes[node]
         if fault.kind in (FaultKind.SLOW_DISK, FaultKind.STALL_DISK):
             victim.times.slow += sign * fault.amount * MS
@@ -377,11 +379,11 @@ class FaultPlay:
         else:
             victim.disk.full = sign > 0
 
-    def _end_disk(self, node: NodeId, fault: Fault) -> None:
+    def _end_disk(self, node: NodeId, fault: ScheduledFault) -> None:
         if not self._healed:
             self._change_disk(node, fault, -1)
 
-    def _change_clock(self, node: NodeId, fault: Fault) -> None:
+    def _change_clock(self, node: NodeId, fault: ScheduledFault) -> None:
         victim = self._world.nodes[node]
         if fault.kind is FaultKind.CLOCK_RATE:
             victim.clock.run_at(fault.amount)
@@ -389,7 +391,7 @@ class FaultPlay:
             victim.clock.jump(fault.amount * MS)
         victim.clock_changed()
 
-    def _end_clock(self, node: NodeId, fault: Fault) -> None:
+    def _end_clock(self, node: NodeId, fault: ScheduledFault) -> None:
         if not self._healed and fault.kind is FaultKind.CLOCK_RATE:
             self._world.nodes[node].clock.run_at(1000)
             self._world.nodes[node].clock_changed()

@@ -23,7 +23,7 @@ from cluster.sim.world.members import Operator
 from cluster.sim.world.node import SimNode
 from cluster.sim.world.plan import MS
 from cluster.sim.world.probe import Probe
-from cluster.sim.world.schedule import Fault, FaultKind
+from cluster.sim.world.schedule import FaultKind, ScheduledFault
 from node.raft.messages import Bulk, Message
 from node.raft.types import NodeId
 from wal.faults.draws import Stream
@@ -66,7 +66,7 @@ class _Hold:
     an old answer arrives while a new question is open.
     """
 
-    def __init__(self, world: RestorableWorld, fault: Fault, victim: NodeId) -> None:
+    def __init__(self, world: RestorableWorld, fault: ScheduledFault, victim: NodeId) -> None:
         self._world = world
         self._victim = victim
         self._permille = fault.amount
@@ -123,7 +123,7 @@ class LifePlay:
             self._release(hold)
         self._healed = True
 
-    def begin(self, fault: Fault, victims: tuple[NodeId, ...]) -> None:
+    def begin(self, fault: ScheduledFault, victims: tuple[NodeId, ...]) -> None:
         """Begin a fault. It ends by itself."""
         if fault.kind is FaultKind.RESTORE:
             self._copy(fault, victims)
@@ -144,7 +144,7 @@ class LifePlay:
 
     # ---- one node ------------------------------------------------------------------------
 
-    def _hold(self, fault: Fault, node: NodeId) -> None:
+    def _hold(self, fault: ScheduledFault, node: NodeId) -> None:
         hold = _Hold(self._world, fault, node)
         self._holds.append(hold)
         self._probe(node, FOLLOWER, fault.duration_ns)
@@ -158,7 +158,7 @@ class LifePlay:
             self._holds.remove(hold)
             hold.release()
 
-    def _reset(self, fault: Fault, node: NodeId) -> None:
+    def _reset(self, fault: ScheduledFault, node: NodeId) -> None:
         """Break all connections of a node. Both ends notice it, and connect again at the end."""
         world = self._world
         world.play.hit(fault, (node,))
@@ -177,7 +177,7 @@ class LifePlay:
 
     # ---- the whole cluster ---------------------------------------------------------------
 
-    def _copy(self, fault: Fault, victims: tuple[NodeId, ...]) -> None:
+    def _copy(self, fault: ScheduledFault, victims: tuple[NodeId, ...]) -> None:
         """Stop all nodes, copy their disks, and start them again."""
         world, layout = self._world, self._layout()
         if layout is None or self._has_copy or world.log is not None:
@@ -249,7 +249,7 @@ class LifePlay:
 
     # ---- small parts ---------------------------------------------------------------------
 
-    def _restart(self, fault: Fault, node: NodeId) -> None:
+    def _restart(self, fault: ScheduledFault, node: NodeId) -> None:
         self._world.play.kill(node, fault)
         self._world.play.revive(node, fault.number)
 

@@ -21,7 +21,7 @@ from cluster.sim.world.atlas import FaultAtlas
 from cluster.sim.world.heap import EventHeap
 from cluster.sim.world.node import SimNode
 from cluster.sim.world.plan import MS, Plan
-from cluster.sim.world.schedule import Fault
+from cluster.sim.world.schedule import ScheduledFault
 from cluster.view.voters import groups_with
 from node.raft.types import GroupId, NodeId
 from node.status.status import group_row
@@ -69,7 +69,7 @@ class Operator:
         """The latest voters that all groups had."""
         self._linger_ns = 0
 
-    def change(self, fault: Fault, victims: Sequence[NodeId]) -> bool:
+    def change(self, fault: ScheduledFault, victims: Sequence[NodeId]) -> bool:
         """Remove `victims` and add `fault.amount` nodes. False if that would leave too few good disks."""
         self._linger_ns = fault.duration_ns
         return self._replace(victims, fault.amount)

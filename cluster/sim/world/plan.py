@@ -12,8 +12,8 @@ from cluster.sim.world.schedule import (
     ALL_KINDS,
     CLOCKS,
     LIVES,
-    Fault,
     FaultKind,
+    ScheduledFault,
     draw_faults,
     draw_lives,
 )
@@ -71,7 +71,7 @@ class Plan:
     election_ms_max: int
     links: LinkProfile
     policy: SyncPolicy
-    faults: tuple[Fault, ...]
+    faults: tuple[ScheduledFault, ...]
     disk: DiskTimes = field(default_factory=DiskTimes)
     compaction: CompactionPolicy = field(default_factory=CompactionPolicy)
     compression: Codec = Codec.NONE
@@ -265,7 +265,9 @@ def _draw_dlog(seed: int) -> Plan:
     faults = list(draw_faults(seed, safety_ns, kinds))
     if draw_replication(seed, nodes).w > 1 and stream.chance(300):
         kind = stream.pick((FaultKind.WIPE, FaultKind.MEMBERS))
-        faults.append(Fault(len(faults), stream.between(SECOND, safety_ns), kind, "leader", MS, 1))
+        faults.append(
+            ScheduledFault(len(faults), stream.between(SECOND, safety_ns), kind, "leader", MS, 1)
+        )
     return replace(
         _draw_swarm(seed),
         nodes=nodes,

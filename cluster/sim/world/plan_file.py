@@ -17,7 +17,7 @@ from typing import Any, Final
 from cluster.sim.world.driver import DiskTimes
 from cluster.sim.world.network import LinkProfile
 from cluster.sim.world.plan import Plan
-from cluster.sim.world.schedule import Fault, FaultKind
+from cluster.sim.world.schedule import FaultKind, ScheduledFault
 from node.formats import NewerFormatError, check_format
 from node.storage.compaction import CompactionPolicy
 from wal import SyncPolicy
@@ -79,15 +79,15 @@ def _check_schema(schema: object) -> None:
         raise ScheduleError(f"no schedule: its schema must be {SCHEMA}")
 
 
-def _fault(document: object, number: int) -> Fault:
+def _fault(document: object, number: int) -> ScheduledFault:
     where = f"plan.faults[{number}]"
-    values = _known(Fault, document, where)
+    values = _known(ScheduledFault, document, where)
     try:
         values["kind"] = FaultKind(values.get("kind"))
     except ValueError:
         kinds = ", ".join(kind.value for kind in FaultKind)
         raise ScheduleError(f"{where}.kind: {values.get('kind')!r}; known are: {kinds}") from None
-    fault: Fault = _built(Fault, values, where)
+    fault: ScheduledFault = _built(ScheduledFault, values, where)
     return fault
 
 

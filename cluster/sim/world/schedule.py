@@ -157,7 +157,7 @@ _IN_WORDS = {
 
 
 @dataclass(frozen=True, slots=True)
-class Fault:
+class ScheduledFault:
     """One fault. `victims`: leader, one, minority, majority, all; `number` names its streams.
 
     For MEMBERS also: none, and lost (nodes that can't start, because their data is damaged).
@@ -186,7 +186,7 @@ def draw_faults(
     kinds: Collection[FaultKind] = ALL_KINDS,
     counts: tuple[int, int] = (FAULTS_MIN, FAULTS_MAX),
     rare: Sequence[int] = RARE_COUNTS,
-) -> tuple[Fault, ...]:
+) -> tuple[ScheduledFault, ...]:
     """Draw the faults of a seed, in the order of their times.
 
     Single faults of the given kinds, sometimes a story of several faults in a row. Then damage to stored
@@ -218,12 +218,12 @@ def draw_faults(
 
 def draw_lives(
     seed: int, first: int, until_ns: int, election_ns: int, kinds: Sequence[FaultKind] = LIVES
-) -> list[Fault]:
+) -> list[ScheduledFault]:
     """Draw faults of `LIVES`, with the numbers from `first` on. A long run gets a draw every 6 seconds.
 
     `election_ns` is the longest election timeout. All steps of a fault fit in before `until_ns`.
     """
-    faults: list[Fault] = []
+    faults: list[ScheduledFault] = []
     for kind in kinds:
         for turn in range(max(1, until_ns // (6000 * _MS))):
             stream = Stream(seed, "lives", kind.value, turn)
@@ -233,7 +233,9 @@ def draw_lives(
             duration = min(duration, until_ns // 2)
             latest = until_ns - duration - 100 * _MS
             at_ns = stream.between(min(election_ns, latest), latest)
-            faults.append(Fault(first + len(faults), at_ns, kind, victims, duration, amount))
+            faults.append(
+                ScheduledFault(first + len(faults), at_ns, kind, victims, duration, amount)
+            )
     return faults
 
 
@@ -253,7 +255,7 @@ def _draw_life(stream: Stream, kind: FaultKind, election_ns: int) -> tuple[str, 
             return stream.pick(("one", "leader")), stream.between(1, 400) * _MS, back_ms
 
 
-def _draw_story(stream: Stream, number: int, until_ns: int) -> list[Fault]:
+def _draw_story(stream: Stream, number: int, until_ns: int) -> list[ScheduledFault]:
     """Draw faults whose order matters. Single faults rarely have the same effect."""
     start = stream.between(300 * _MS, max(301 * _MS, until_ns - 2000 * _MS))
     death = stream.pick((FaultKind.CRASH, FaultKind.POWER))
@@ -262,8 +264,8 @@ def _draw_story(stream: Stream, number: int, until_ns: int) -> list[Fault]:
             cut = stream.between(250, 650) * _MS
             end = start + cut - stream.between(0, 40) * _MS
             return [
-                Fault(number, start, FaultKind.CUT, "leader", cut),
-                Fault(
+                ScheduledFault(number, start, FaultKind.CUT, "leader", cut),
+                ScheduledFault(
                     number + 1,
                     end,
                     death,
@@ -276,14 +278,16 @@ def _draw_story(stream: Stream, number: int, until_ns: int) -> list[Fault]:
             deaths = []
             for step in range(stream.between(3, 6)):
                 lasts = stream.between(100, 700) * _MS
-                deaths.append(Fault(number + step, start, death, "leader", lasts, stream.below(2)))
+                deaths.append(
+                    ScheduledFault(number + step, start, death, "leader", lasts, stream.below(2))
+                )
                 start += stream.between(180, 450) * _MS
             return deaths
         case 2:  # a swizzle: one link after the other fails, and they return in another order
             starts = sorted(stream.between(0, 600) for _ in range(4))
             ends = stream.shuffled([700 + 150 * step for step in range(4)])
             return [
-                Fault(
+                ScheduledFault(
                     number + step,
                     start + begins * _MS,
                     stream.pick((FaultKind.CUT, FaultKind.CUT_OUT, FaultKind.CUT_IN)),
@@ -296,12 +300,16 @@ def _draw_story(stream: Stream, number: int, until_ns: int) -> list[Fault]:
             gap = stream.between(100, 800) * _MS
             first, second = (stream.between(1, 100) * _MS for _ in range(2))
             return [
-                Fault(number, start, FaultKind.POWER, "all", first, stream.below(2)),
-                Fault(number + 1, start + gap, FaultKind.POWER, "all", second, stream.below(2)),
+                ScheduledFault(number, start, FaultKind.POWER, "all", first, stream.below(2)),
+                ScheduledFault(
+                    number + 1, start + gap, FaultKind.POWER, "all", second, stream.below(2)
+                ),
             ]
 
 
-def _draw_damage(seed: int, number: int, until_ns: int, kinds: Sequence[FaultKind]) -> Fault:
+def _draw_damage(
+    seed: int, number: int, until_ns: int, kinds: Sequence[FaultKind]
+) -> ScheduledFault:
     stream = Stream(seed, "damage", number)
     kind = stream.pick(kinds)
     victims = stream.pick(("leader", "one", "one", "minority"))
@@ -310,18 +318,20 @@ def _draw_damage(seed: int, number: int, until_ns: int, kinds: Sequence[FaultKin
     amount = int(stream.chance(300))
     if kind is FaultKind.ROT:
         amount = stream.between(1, ROT_BITS_MAX)
-    return Fault(number, at_ns, kind, victims, duration * _MS, amount)
+    return ScheduledFault(number, at_ns, kind, victims, duration * _MS, amount)
 
 
-def _draw_members(seed: int, number: int, until_ns: int) -> Fault:
+def _draw_members(seed: int, number: int, until_ns: int) -> ScheduledFault:
     stream = Stream(seed, "members", number)
     victims, new = stream.pick(_CHANGES)
     at_ns = stream.between(300 * _MS, until_ns)
     runs_on = stream.pick((0, stream.between(100, 3000)))
-    return Fault(number, at_ns, FaultKind.MEMBERS, victims, runs_on * _MS, new)
+    return ScheduledFault(number, at_ns, FaultKind.MEMBERS, victims, runs_on * _MS, new)
 
 
-def _draw_fault(seed: int, number: int, until_ns: int, kinds: Sequence[FaultKind]) -> Fault:
+def _draw_fault(
+    seed: int, number: int, until_ns: int, kinds: Sequence[FaultKind]
+) -> ScheduledFault:
     stream = Stream(seed, "fault", number)
     kind = stream.pick(kinds)
     victims = stream.pick(_VICTIMS)
@@ -338,4 +348,4 @@ def _draw_fault(seed: int, number: int, until_ns: int, kinds: Sequence[FaultKind
     amount = stream.between(low, high)
     if kind in DEATHS:
         amount = int(stream.chance(MID_WRITE_PERMILLE))
-    return Fault(number, at_ns, kind, victims, duration * _MS, amount)
+    return ScheduledFault(number, at_ns, kind, victims, duration * _MS, amount)

@@ -27,7 +27,7 @@ from cluster.sim.world.network import Network
 from cluster.sim.world.node import Assemble, SimNode
 from cluster.sim.world.plan import MS, Plan
 from cluster.sim.world.probe import Probe
-from cluster.sim.world.schedule import LIVES, Fault
+from cluster.sim.world.schedule import LIVES, ScheduledFault
 from cluster.sim.world.seals import SealWatch
 from cluster.sim.world.trace import Trace
 from cluster.sim.world.transactions import TransactionUsers
@@ -252,11 +252,11 @@ class World:
         if self.log is not None:
             self.heap.after(delay, self.log.node_lost, node)
 
-    def change_members(self, fault: Fault, victims: Sequence[NodeId]) -> bool:
+    def change_members(self, fault: ScheduledFault, victims: Sequence[NodeId]) -> bool:
         """See `FaultyWorld`."""
         return self.operator.change(fault, victims)
 
-    def begin_life_fault(self, fault: Fault, victims: tuple[NodeId, ...]) -> None:
+    def begin_life_fault(self, fault: ScheduledFault, victims: tuple[NodeId, ...]) -> None:
         """See `FaultyWorld`."""
         self._lives.begin(fault, victims)
 
@@ -283,7 +283,7 @@ class World:
         if self.cover is not None:
             self.cover.coverage.sometimes(mark)
 
-    def fault_began(self, fault: Fault, victims: tuple[NodeId, ...]) -> None:
+    def fault_began(self, fault: ScheduledFault, victims: tuple[NodeId, ...]) -> None:
         """Called when a fault begins."""
         self.note(f"fault {fault} hits {list(victims)}")
         if self.cover is not None:
