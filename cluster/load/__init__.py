@@ -1,1 +1,1 @@
-"""Load for a cluster: what is written, how fast, and the history of it."""
+"""Load for a cluster: what is written, how fast, its history, and a probe of availability."""

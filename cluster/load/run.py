@@ -1,10 +1,12 @@
-"""`Load` writes and reads through a client, and measures it. Every load of the project is one.
+"""`Load` writes and reads through a client, and measures it. It is the load generator for throughput.
 
 A **closed loop** keeps a fixed number of operations outstanding. The next operation follows an answer,
 so a cluster that stalls is not buried. An **open loop** (`LoadPlan.rate`) submits each operation when
 it is due, even if earlier ones are not answered yet. Its latencies count from that moment, so a stall
 shows in every operation that it delays. At most `outstanding` operations wait for an answer. Others
 that are due wait for room, and are submitted as soon as there is some.
+
+`cluster.load.probe` measures availability instead, with one write at a time.
 
 Threads. `run` belongs to the caller's thread. It submits the first operations, and in an open loop
 those that become due. Answers arrive on the client's thread, which submits the next operations at once:

@@ -9,8 +9,6 @@ import shlex
 import signal
 import subprocess
 import sys
-import threading
-import time
 from collections.abc import Generator, Iterator
 from pathlib import Path
 from typing import Annotated, Final
@@ -18,8 +16,7 @@ from typing import Annotated, Final
 from msgspec import Meta, Struct
 from msgspec.structs import asdict
 
-from cluster.client.api import Client
-from cluster.client.types import ClientError
+from cluster.load.probe import KeyProbe
 from cluster.local import LocalCluster, end_cluster_of
 from cluster.spec import ClusterSpec
 from cluster.supervisor.processes import module_environment
@@ -37,9 +34,6 @@ COLUMNS: Final = 78
 """The width of a command's tables. They must also fit on a slide."""
 DISK_BYTES: Final = 1 << 30
 """Six nodes with two segments of 64 MiB each fit. A bench in a lesson checks its own need."""
-KEYS: Final = 1_000
-PAUSE_S: Final = 0.01
-"""The writer reuses its keys and pauses after each write, so that a lesson can stay open for hours."""
 
 
 class Shape(Struct, frozen=True, forbid_unknown_fields=True):
@@ -50,60 +44,6 @@ class Shape(Struct, frozen=True, forbid_unknown_fields=True):
     power_loss: bool = False
     election_ms_min: int = 300
     election_ms_max: int = 600
-
-
-class Writer(Closing):
-    """One client that writes all the time, from a thread of its own. It repeats a write until it succeeds."""
-
-    def __init__(self, client: Client) -> None:
-        self.acked = 0
-        self._client = client
-        self._changed = threading.Condition()
-        self._closing = threading.Event()
-        self._longest_s = 0.0
-        self._thread = threading.Thread(target=self._write, name="writer", daemon=True)
-        self._thread.start()
-
-    def close(self) -> None:
-        """Stop writing."""
-        self._closing.set()
-        self._thread.join()
-
-    def wait(self, seconds: float) -> bool:
-        """Wait until a write that begins after this call is acknowledged. False if the time is over."""
-        with self._changed:
-            wanted = self.acked + 2
-            return self._changed.wait_for(lambda: self.acked >= wanted, seconds)
-
-    def take_longest_s(self) -> float:
-        """Return the longest time that a write took since the last call."""
-        with self._changed:
-            longest_s, self._longest_s = self._longest_s, 0.0
-        return longest_s
-
-    def count_lost(self) -> tuple[int, int]:
-        """Read every key back. Return how many miss their last acknowledged value, and how many there are."""
-        acked, lost = self.acked, 0
-        numbers = range(max(0, acked - KEYS), acked)
-        for number in numbers:
-            item = self._client.get(_key(number), PATIENCE_S).item
-            lost += item is None or not item.value.isdigit() or int(item.value) < number
-        return lost, len(numbers)
-
-    def _write(self) -> None:
-        began = 0.0
-        while not self._closing.wait(PAUSE_S):
-            began = began or time.monotonic()
-            with contextlib.suppress(ClientError):  # there is no leader now; try again
-                self._client.put(_key(self.acked), b"%d" % self.acked, 1.0)
-                with self._changed:
-                    self._longest_s = max(self._longest_s, time.monotonic() - began)
-                    self.acked, began = self.acked + 1, 0.0
-                    self._changed.notify_all()
-
-
-def _key(number: int) -> bytes:
-    return b"writer/%d" % (number % KEYS)
 
 
 class Lab(Closing):
@@ -123,7 +63,7 @@ class Lab(Closing):
                 self.cluster = opening.enter_context(LocalCluster.launch(spec))
                 self.cluster.wait_ready(PATIENCE_S)
                 client = opening.enter_context(self.cluster.client())
-                self.writer = opening.enter_context(Writer(client))
+                self.writer = opening.enter_context(KeyProbe(client))
             self._open = opening.pop_all()
 
     def close(self) -> None:

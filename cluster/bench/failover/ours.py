@@ -14,8 +14,9 @@ from typing import Any, Final
 import zmq
 
 from cluster.bench.children import ChildError
-from cluster.bench.failover.writer import Outage, Writer
+from cluster.bench.failover.writer import Outage
 from cluster.client.types import ClientError
+from cluster.load.probe import Probe
 from cluster.local import READY_TIMEOUT_S, LocalCluster
 from cluster.spec import ClusterSpec
 from cluster.supervisor.status_view import StatusView
@@ -52,8 +53,8 @@ class OurSide(Closing):
             self._pool = AdminPool(context, endpoints)
             stack.callback(self._pool.close)
             self._client = stack.enter_context(self._cluster.client())
-            self._writer = Writer(self._put)
-            stack.callback(self._writer.close)
+            self._probe = Probe(self._put)
+            stack.callback(self._probe.close)
             self._stack = stack.pop_all()
 
     def close(self) -> None:
@@ -70,8 +71,8 @@ class OurSide(Closing):
     def measure(self, case: str) -> Outage | None:
         """See `cluster.bench.failover.run.Side`."""
         self._wait_well()
-        self._writer.forget()
-        self._writer.first_after(time.monotonic())
+        self._probe.forget()
+        self._probe.first_after(time.monotonic())
         frame = self._cluster.frame()
         leader = frame.leader()
         if leader is None:
@@ -127,8 +128,8 @@ class OurSide(Closing):
                     continue
                 noticed_s = started_s + state.lost_at_ns / 1e9
                 led_s = started_s + state.led_at_ns / 1e9
-                acked_s = self._writer.first_after(led_s)
-                gap = self._writer.longest_gap(began_s, acked_s)
+                acked_s = self._probe.first_after(led_s)
+                gap = self._probe.longest_gap(began_s, acked_s)
                 return Outage(
                     total_ms=(acked_s - began_s) * 1e3,
                     gap_ms=(gap[1] - gap[0]) * 1e3,

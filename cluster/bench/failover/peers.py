@@ -21,7 +21,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from cluster.bench.children import ChildError
-from cluster.bench.failover.writer import Outage, Writer
+from cluster.bench.failover.writer import Outage
+from cluster.load.probe import Probe
 from cluster.system.closing import Closing
 
 MEMBERS: Final = 3
@@ -83,8 +84,8 @@ class EtcdSide(Closing):
             for member in range(MEMBERS):
                 self._start(member)
             self._wait_well()
-            self._writer = Writer(self._put)
-            stack.callback(self._writer.close)
+            self._probe = Probe(self._put)
+            stack.callback(self._probe.close)
             self._stack = stack.pop_all()
 
     def close(self) -> None:
@@ -160,8 +161,8 @@ class EtcdSide(Closing):
         if case == "stall":
             return None
         self._wait_well()
-        self._writer.forget()
-        self._writer.first_after(time.monotonic())
+        self._probe.forget()
+        self._probe.first_after(time.monotonic())
         found = self._leader()
         if found is None:
             raise ChildError("etcd lost its leader without an event of the bench")
@@ -183,8 +184,8 @@ class EtcdSide(Closing):
             elif case == "freeze":
                 os.kill(process.pid, signal.SIGCONT)
         # etcd does not say when its leader was elected. So the end of the longest gap counts.
-        last_s = self._writer.first_after(time.monotonic())
-        lost_s, resumed_s = self._writer.longest_gap(began_s, last_s)
+        last_s = self._probe.first_after(time.monotonic())
+        lost_s, resumed_s = self._probe.longest_gap(began_s, last_s)
         return Outage(total_ms=(resumed_s - began_s) * 1e3, gap_ms=(resumed_s - lost_s) * 1e3)
 
     def _transfer(self, leader: int) -> None:

@@ -15,6 +15,7 @@ from typing import Final
 
 from cluster.client.api import Client
 from cluster.client.types import ClientError, DefiniteError, GetResult
+from cluster.load.probe import AckTimes
 from cluster.load.run import Load, LoadPlan
 from cluster.load.workload import Item, Workload, WorkloadError
 from node.kv.outcomes import Outcome
@@ -97,7 +98,7 @@ class Acknowledged:
     value_bytes: int = 0
 
 
-class Writer:
+class Writer(AckTimes):
     """Writes a plan in the background, and then small puts until it is told to finish.
 
     So each fault of a tour happens during writes, however long the tour takes. `acknowledged` is
@@ -106,52 +107,18 @@ class Writer:
 
     def __init__(self, client: Client, plan: Plan) -> None:
         """Write with `client`, which the caller closes."""
+        super().__init__()
         self.plan = plan
         self.acknowledged = Acknowledged()
         self.error: WorkloadError | ClientError | None = None
-        self.done = False
-        """Whether it has ended, because it was told to, or because its input failed."""
         rate = plan.items / plan.seconds if plan.seconds else None
         self._input = self._load(client, plan.workload, rate, plan.items)
         self._small_puts = self._load(client, _small_puts(), MORE_PER_S)
-        self._changed = threading.Condition()
-        self._ack_times: list[tuple[float, float]] = []
-        """(acknowledged at, submitted at) of every acknowledged put, in the order of the
-        acknowledgements."""
         self._thread = threading.Thread(target=self._work, name="writer", daemon=True)
 
     def start(self) -> None:
         """Begin writing."""
         self._thread.start()
-
-    @property
-    def acked(self) -> int:
-        """Puts acknowledged so far."""
-        return len(self.acknowledged.digests)
-
-    def wait_for_ack_after(self, moment: float, timeout_s: float) -> float | None:
-        """Return when a put *submitted after* `moment` was acknowledged (monotonic s), or None.
-
-        Earlier puts do not count, because the old leader may have answered them.
-        """
-        deadline = time.monotonic() + timeout_s
-        place = 0
-        with self._changed:
-            while True:
-                for acked_at, submitted in self._ack_times[place:]:
-                    if submitted > moment:
-                        return acked_at
-                place = len(self._ack_times)
-                left = deadline - time.monotonic()
-                if left <= 0 or self.done:
-                    return None
-                self._changed.wait(left)
-
-    def wait_for_acks(self, count: int, timeout_s: float) -> bool:
-        """Wait until `count` puts are acknowledged. False if that takes too long."""
-        with self._changed:
-            self._changed.wait_for(lambda: self.acked >= count or self.done, timeout_s)
-            return self.acked >= count
 
     def finish(self, timeout_s: float) -> bool:
         """Stop submitting, and wait for the answers. False if some are missing in the end."""
@@ -175,9 +142,7 @@ class Writer:
         except (WorkloadError, ClientError) as error:
             self.error = error
         finally:
-            with self._changed:
-                self.done = True
-                self._changed.notify_all()
+            self._end()
 
     # ---- called by the loads (`cluster.load.run.Observer`) -----------------------------------
 
@@ -201,7 +166,6 @@ class Writer:
             else:
                 found.digests[item.key] = digest
                 found.value_bytes += len(item.value)
-                self._ack_times.append((time.monotonic(), submitted_at))
-            self._changed.notify_all()
+                self._record(submitted_at)
         if found.value_bytes > self.plan.value_bytes:
             self._input.stop()

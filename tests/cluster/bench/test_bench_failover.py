@@ -1,54 +1,9 @@
-"""The parts of `bench failover` that need no cluster: the writer's times, the rows and the limits."""
+"""The parts of `bench failover` that need no cluster: the rows and the limits."""
 
 from __future__ import annotations
 
-import threading
-
-import pytest
-
 from cluster.bench.failover.run import ratios, row
-from cluster.bench.failover.writer import Outage, Writer
-
-
-@pytest.fixture
-def stepped():
-    """A writer whose puts succeed or fail one by one, as the test says."""
-    wanted, done = threading.Semaphore(0), threading.Semaphore(0)
-    answers: list[bool] = []
-    over = threading.Event()
-
-    def put(_: int) -> bool:
-        if over.is_set():
-            return False
-        done.release()
-        wanted.acquire()
-        return answers.pop(0) if answers else False
-
-    writer = Writer(put)
-
-    def step(*, acked: bool) -> None:
-        done.acquire()
-        answers.append(acked)
-        wanted.release()
-
-    yield writer, step
-    over.set()
-    wanted.release()
-    writer.close()
-
-
-def test_only_acknowledged_writes_count(stepped):
-    writer, step = stepped
-    step(acked=True)
-    first = writer.first_after(0.0)
-    step(acked=False)
-    step(acked=True)
-    second = writer.first_after(first)
-    step(acked=True)
-    third = writer.first_after(second)
-    assert first < second < third
-    assert writer.longest_gap(first, second) == (first, second)
-    assert writer.longest_gap(first, third) in ((first, second), (second, third))
+from cluster.bench.failover.writer import Outage
 
 
 def test_a_row_has_the_medians_and_the_tail():
