@@ -6,28 +6,21 @@ import math
 import textwrap
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from html import escape
+from itertools import takewhile
 from typing import Final
 
 from cluster.bench.report import BenchReport
-from cluster.check.linearizable.picture import STYLE
+from cluster.view.page import Element, element, render
 from cluster.view.signs import UNKNOWN
 from cluster.view.tables import aligned
 
 TEXT_COLUMNS: Final = 100
-KEY_COLUMNS: Final = ("NODES", "CASE", "WHO", "VALUE", "COST")
-"""These columns stand first, and name a row. Each part of a wide table repeats them."""
-ROWS_OPEN_MAX: Final = 40
-"""A longer table is folded in HTML."""
+KEY_COLUMNS: Final = (
+    "NODES", "CASE", "WHO", "VALUE", "COST", "SCENARIO", "SYSTEM", "PROFILE", "INPUT", "BATCH KIB", "CODEC",
+)  # fmt: skip
+"""At the start of a table, these columns identify a row. Each part of a wide table repeats them."""
 _LEFT, _RIGHT, _HEIGHT = 58, 345, 150
 _COLOURS: Final = ("#2b7bd6", "#e07b1f", "#1f9e89", "#a050c8", "#8a9097", "#d0455a")
-_STYLE: Final = """
-h2 { font-size: 1.05rem; margin: 1.5rem 0 .4rem; } h3 { font-size: .85rem; margin: 0; }
-.charts { display: grid; grid-template-columns: repeat(auto-fill, minmax(20rem, 1fr)); gap: 1rem; }
-.charts p { grid-column: 1 / -1; margin: 0; } .key { border: 0; } summary { cursor: pointer; }
-polyline { fill: none; stroke-width: 2; stroke-linejoin: round; } svg { font-size: 11px; }
-td, th { white-space: nowrap; font-size: .85rem; } .number { text-align: right; }
-"""
 
 Curve = Mapping[int, float]
 """Values by their place on the horizontal axis."""
@@ -45,6 +38,11 @@ class Chart:
     def places(self) -> list[int]:
         """The numbers on the horizontal axis. They are drawn at equal distances."""
         return sorted({place for curve in self.curves.values() for place in curve})
+
+    @property
+    def colours(self) -> dict[str, str]:
+        """The colour of each curve."""
+        return dict(zip(self.curves, _COLOURS, strict=False))
 
     @property
     def has_zero(self) -> bool:
@@ -116,7 +114,8 @@ def _text_tables(section: Section, width: int) -> Iterator[str]:
         cells = [[figure(row[place]) for place in places] for row in section.rows]
         return aligned([section.columns[place] for place in places], cells, section.numeric)
 
-    keys = [place for place, name in enumerate(section.columns) if name in KEY_COLUMNS]
+    names = takewhile(lambda name: name in KEY_COLUMNS, section.columns)
+    keys = [place for place, _ in enumerate(names)]
     shown = keys
     for place in range(len(keys), len(section.columns)):
         if shown != keys and max(map(len, table([*shown, place]).splitlines())) > width:
@@ -142,69 +141,34 @@ def as_html(report: BenchReport, sections: Sequence[Section]) -> str:
     facts = {"commit": report.commit, **report.machine}
     machine = [(name.replace("_", " "), str(value)) for name, value in facts.items()]
     ordered.append(Section("Where this was measured", (), ("NAME", "VALUE"), machine))
-    body = "\n".join(part for section in ordered for part in _section(section))
-    return f"""<!doctype html>
-<html lang="en"><head><meta charset="utf-8"><title>raftdeck bench {report.bench}</title>
-<meta name="viewport" content="width=device-width, initial-scale=1">
-<style>{STYLE}{_STYLE}</style></head><body>
-<h1>raftdeck bench {report.bench}</h1>
-{body}
-</body></html>
-"""
+    return render(
+        "bench.html",
+        title=f"raftdeck bench {report.bench}",
+        sections=ordered,
+        figure=figure,
+        draw=_draw,
+        view_box=f"0 -10 {_RIGHT + 5} {_HEIGHT + 36}",
+    )
 
 
-def _section(section: Section) -> Iterator[str]:
-    yield f"<h2>{escape(section.title)}</h2>"
-    yield from (f"<p>{escape(text)}</p>" for text in section.paragraphs)
-    if section.charts:
-        legend = "".join(
-            f'<span class="key" style="background:{colour}"></span>{escape(name)}'
-            for name, colour in zip(section.charts[0].curves, _COLOURS, strict=False)
-        )
-        charts = "".join(map(_chart, section.charts))
-        yield f'<div class="card charts"><p class="soft">{legend}</p>{charts}</div>'
-    if section.rows:
-        yield f'<div class="card">{_table(section)}</div>'
-
-
-def _table(section: Section) -> str:
-    styles = [' class="number"' * (name in section.numeric) for name in section.columns]
-
-    def line(tag: str, row: Sequence[str | float | None]) -> str:
-        cells = zip(styles, row, strict=True)
-        start = '<tr class="bad">' if "missed" in row else "<tr>"
-        return start + "".join(f"<{tag}{style}>{escape(figure(x))}</{tag}>" for style, x in cells)
-
-    lines = [line("th", section.columns), *(line("td", row) for row in section.rows)]
-    table = f"<table>{''.join(lines)}</table>"
-    if len(section.rows) > ROWS_OPEN_MAX:
-        return f"<details><summary>{len(section.rows)} rows</summary>{table}</details>"
-    return table
-
-
-def _chart(chart: Chart) -> str:
+def _draw(chart: Chart) -> Iterator[Element]:
     step = (_RIGHT - _LEFT) / len(chart.places)
     x = {place: round(_LEFT + (n + 0.5) * step) for n, place in enumerate(chart.places)}
 
     def y(value: float) -> float:
         return round(_HEIGHT * (1 - chart.share(value)), 1)
 
-    def label(text: object, left: float, top: float, anchor: str = "end") -> str:
-        return f'<text class="soft" text-anchor="{anchor}" x="{left}" y="{top + 4}">{text}</text>'
-
-    shapes = [label(chart.axis, _LEFT - 6, _HEIGHT + 16)]
-    shapes += [label(place, left, _HEIGHT + 16, "middle") for place, left in x.items()]
+    yield element("text", "soft end", chart.axis, x=_LEFT - 6, y=_HEIGHT + 20)
+    for place, left in x.items():
+        yield element("text", "soft middle", str(place), x=left, y=_HEIGHT + 20)
     for power in chart.decades:
-        shapes.append(f'<path class="lane" d="M{_LEFT} {y(10**power)}H{_RIGHT}"/>')
-        is_zero = chart.has_zero and power == chart.decades[0]
-        shapes.append(label("0" if is_zero else decade_text(power), _LEFT - 6, y(10**power)))
-    for (name, curve), colour in zip(chart.curves.items(), _COLOURS, strict=False):
-        points = " ".join(f"{x[place]},{y(value)}" for place, value in sorted(curve.items()))
-        shapes.append(f'<polyline stroke="{colour}" points="{points}"/>')
-        shapes += [
-            f'<circle fill="{colour}" cx="{x[place]}" cy="{y(value)}" r="3">'
-            f"<title>{escape(name)}: {figure(value)}</title></circle>"
-            for place, value in curve.items()
-        ]
-    box = f"0 -10 {_RIGHT + 5} {_HEIGHT + 36}"
-    return f'<div><h3>{escape(chart.title)}</h3><svg viewBox="{box}">{"".join(shapes)}</svg></div>'
+        text = "0" if chart.has_zero and power == chart.decades[0] else decade_text(power)
+        yield element("path", "lane", d=f"M{_LEFT} {y(10**power)}H{_RIGHT}")
+        yield element("text", "soft end", text, x=_LEFT - 6, y=y(10**power) + 4)
+    for name, colour in chart.colours.items():
+        curve = sorted(chart.curves[name].items())
+        points = " ".join(f"{x[place]},{y(value)}" for place, value in curve)
+        yield element("polyline", stroke=colour, points=points)
+        for place, value in curve:
+            tooltip = f"{name}: {figure(value)}"
+            yield element("circle", tooltip=tooltip, fill=colour, cx=x[place], cy=y(value), r=3)

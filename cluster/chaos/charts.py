@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from html import escape
+from dataclasses import dataclass
 from itertools import groupby
 from typing import Final
 
@@ -13,6 +13,7 @@ from cluster.chaos.judges import Result, is_change
 from cluster.check.history import Status
 from cluster.faults.actions import ACTIONS_BY_NAME
 from cluster.view.frames import FaultTruth
+from cluster.view.page import Element, element
 from wal.quantiles import quantile
 
 WIDTH: Final = 1_140
@@ -29,6 +30,14 @@ Points = Sequence[tuple[float, float | None]]
 """Seconds and value. None interrupts the line."""
 
 
+@dataclass(frozen=True, slots=True)
+class Drawing:
+    """The content of one SVG chart."""
+
+    elements: Sequence[Element]
+    view_box: str
+
+
 class Charts:
     """Draws one run."""
 
@@ -39,15 +48,15 @@ class Charts:
         self._buckets = max(1, min(BUCKETS_MAX, int(self._seconds / 0.2)))
         self._bucket_s = self._seconds / self._buckets
 
-    def timeline(self) -> str:
+    def timeline(self) -> Drawing:
         """Draw the faults, the state of each node, and when writes succeeded."""
-        shapes: list[str] = []
+        shapes: list[Element] = []
         spans = [(*self._span(fault), fault) for fault in self._evidence.faults.values()]
         lanes = _lanes((begin, end) for begin, end, _ in spans)
         for lane, (begin, end, fault) in zip(lanes, spans, strict=True):
             style = f"{_group(fault)} fault" + ("" if fault.strikes else " idle")
             shapes.append(self._bar(begin, end, lane, style, f"{fault.text}: {fault.proof}"))
-            shapes.append(self._caption(begin, end, lane, " ".join(fault.text.split()[1:3])))
+            shapes.extend(self._caption(begin, end, lane, " ".join(fault.text.split()[1:3])))
         top = max(lanes, default=0) + 1.4
         shapes += [_label("faults", 0), *self._nodes(top)]
         top += max((len(sample.states) for sample in self._evidence.samples), default=0) + 0.4
@@ -60,11 +69,11 @@ class Charts:
                 shapes.append(
                     self._bar(begin, end, top, "gap", f"no write for {end - begin:.2f} s")
                 )
-                shapes.append(self._caption(begin, end, top, f"{end - begin:.1f} s"))
+                shapes.extend(self._caption(begin, end, top, f"{end - begin:.1f} s"))
             top += 1
         return self._svg(shapes, round(top * LANE))
 
-    def latency(self) -> str:
+    def latency(self) -> Drawing:
         """Draw the median and the slowest acknowledged write, at the time at which they began."""
         found = self._bucketed(
             (op.call_ns / 1e9, (op.ret_ns - op.call_ns) / 1e6)
@@ -80,7 +89,7 @@ class Charts:
             lambda ms: (math.log10(max(ms, 0.1)) + 1) / 5,
         )
 
-    def rate(self) -> str:
+    def rate(self) -> Drawing:
         """Draw the operations per second, by how they ended."""
         lines = {}
         for style, status in (
@@ -93,7 +102,7 @@ class Charts:
             lines[style] = [(at, len(all_) / self._bucket_s) for at, all_ in found]
         return self._linear(lines, "/s")
 
-    def resource(self, name: str, unit: str) -> str:
+    def resource(self, name: str, unit: str) -> Drawing:
         """Draw a field of the samples: for the node that has most, and for the supervisor."""
         lines = {}
         for style, letter in (("first", "n"), ("second", "s")):
@@ -108,7 +117,7 @@ class Charts:
 
     # --- parts --------------------------------------------------------------------------
 
-    def _nodes(self, top: float) -> Iterator[str]:
+    def _nodes(self, top: float) -> Iterator[Element]:
         """Draw a lane per node. A new node takes the lane of one that has left."""
         samples = self._evidence.samples
         lives: dict[int, list[tuple[float, float, str]]] = defaultdict(list)
@@ -123,7 +132,7 @@ class Charts:
                 parts = list(run)
                 yield self._bar(parts[0][0], parts[-1][1], top + lane, state, f"n{node}")
             if lane in lanes[:place]:
-                yield self._caption(life[0][0], life[-1][1], top + lane, f"n{node}")
+                yield from self._caption(life[0][0], life[-1][1], top + lane, f"n{node}")
             else:
                 yield _label(f"n{node}", top + lane)
 
@@ -133,7 +142,7 @@ class Charts:
             found[int(at / self._bucket_s)].append(value)
         return [((n + 0.5) * self._bucket_s, found[n]) for n in range(self._buckets)]
 
-    def _linear(self, lines: Mapping[str, Points], unit: str) -> str:
+    def _linear(self, lines: Mapping[str, Points], unit: str) -> Drawing:
         highest = max([1, *(value or 0 for points in lines.values() for _, value in points)])
         step = _round_step(highest / 4)
         ticks = {n * step: f"{n * step:,g}{unit}" for n in range(int(highest / step) + 2)}
@@ -144,36 +153,33 @@ class Charts:
         lines: Mapping[str, Points],
         ticks: Mapping[float, str],
         share: Callable[[float], float],
-    ) -> str:
+    ) -> Drawing:
         def y(value: float) -> float:
             return round(HEIGHT * (1 - min(1, share(value))), 1)
 
         shapes, faults = [], self._evidence.faults.values()
         for fault in faults if len(faults) <= BANDS_MAX else ():
             begin, end = map(self._x, self._span(fault))
-            shapes.append(
-                f'<rect class="{_group(fault)} band" x="{begin}" width="{max(2, end - begin):.1f}"'
-                f' height="{HEIGHT}"><title>{escape(fault.text)}</title></rect>'
-            )
+            size = {"x": begin, "width": max(2, end - begin), "height": HEIGHT}
+            shapes.append(element("rect", f"{_group(fault)} band", "", tooltip=fault.text, **size))
         for value, text in ticks.items():
-            shapes.append(f'<path class="lane" d="M{LEFT} {y(value)}H{RIGHT}"/>')
+            shapes.append(element("path", "lane", d=f"M{LEFT} {y(value)}H{RIGHT}"))
             shapes.append(_label(text, (y(value) - 9) / LANE))
         for style, points in lines.items():
             runs = (run for known, run in groupby(points, lambda p: p[1] is not None) if known)
             path = "".join(
                 "M" + "L".join(f"{self._x(at)} {y(v or 0)}" for at, v in run) + "h0" for run in runs
             )
-            shapes.append(f'<path class="{style} line" d="{path}"/>')
+            shapes.append(element("path", f"{style} line", d=path))
         return self._svg(shapes, HEIGHT)
 
-    def _svg(self, shapes: Sequence[str], height: int) -> str:
+    def _svg(self, shapes: Sequence[Element], height: int) -> Drawing:
         step = _round_step(self._seconds / 12)
         axis = [
-            f'<text class="soft" text-anchor="middle" x="{self._x(n * step)}" y="{height + 20}">'
-            f"{n * step:g} s</text>"
+            element("text", "soft middle", f"{n * step:g} s", x=self._x(n * step), y=height + 20)
             for n in range(int(self._seconds / step) + 1)
         ]
-        return f'<svg viewBox="0 -8 {WIDTH} {height + 30}">{"".join([*shapes, *axis])}</svg>'
+        return Drawing([*shapes, *axis], f"0 -8 {WIDTH} {height + 30}")
 
     def _span(self, fault: FaultTruth) -> tuple[float, float]:
         at, ended = self._evidence.at, fault.ended_unix_ms
@@ -182,27 +188,25 @@ class Charts:
     def _x(self, seconds: float) -> float:
         return round(LEFT + (RIGHT - LEFT) * min(1, max(0, seconds / self._seconds)), 1)
 
-    def _bar(self, begin: float, end: float, lane: float, style: str, title: str) -> str:
+    def _bar(self, begin: float, end: float, lane: float, style: str, title: str) -> Element:
         width = max(self._x(end) - self._x(begin), 1.5 if "fault" in style else 0)
-        return (
-            f'<rect class="{escape(style)}" x="{self._x(begin)}" y="{lane * LANE:g}" width="{width:.1f}"'
-            f' height="{LANE - 3}"><title>{escape(title)}</title></rect>'
-        )
+        x, y = self._x(begin), lane * LANE
+        return element("rect", style, tooltip=title, x=x, y=y, width=width, height=LANE - 3)
 
-    def _caption(self, begin: float, end: float, lane: float, text: str) -> str:
+    def _caption(self, begin: float, end: float, lane: float, text: str) -> Iterator[Element]:
         """Write as many words into a bar as fit."""
         while text and len(text) * _LETTER + 6 > self._x(end) - self._x(begin):
             text = text.rpartition(" ")[0]
-        place = f'x="{self._x(begin) + 4:.1f}" y="{lane * LANE + 13:g}"'
-        return f'<text class="inside" {place}>{escape(text)}</text>' if text else ""
+        if text:
+            yield element("text", "inside", text, x=self._x(begin) + 4, y=lane * LANE + 13)
 
 
 def _group(fault: FaultTruth) -> str:
     return ACTIONS_BY_NAME[fault.action].group
 
 
-def _label(text: str, lane: float) -> str:
-    return f'<text class="soft" text-anchor="end" x="{LEFT - 8}" y="{lane * LANE + 13:g}">{text}</text>'
+def _label(text: str, lane: float) -> Element:
+    return element("text", "soft end", text, x=LEFT - 8, y=lane * LANE + 13)
 
 
 def _lanes(spans: Iterable[tuple[float, float]]) -> list[int]:
