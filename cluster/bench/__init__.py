@@ -1,5 +1,5 @@
 """Benchmarks. Each result includes its command, its machine, and what it was compared with.
 
-`registry` lists the benchmarks, and `report` has the parts that all of them use. `bare_pipe` shows how fast
-replication could be without Raft. `driver` is the process that loads our own cluster.
+Each bench is a module or a package. It returns a `report.BenchReport`, and presents it as `page.Section`s.
+`children` starts the processes that benches measure.
 """

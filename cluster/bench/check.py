@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
+from cluster.bench.page import Section
 from cluster.bench.report import BenchReport, Ratio, commit, limit, machine
 from cluster.check.budget import Budget
 from cluster.check.formats.detect import read_history
@@ -25,7 +26,6 @@ from cluster.check.linearizable.methods import Method
 from cluster.check.sample import SampleSpec, sample_history
 from cluster.check.verdict import Verdict
 from cluster.system.text import read_text
-from cluster.view.tables import aligned
 
 _LIMITS_S: Final = {"witness": 10.0, "wgl": 60.0}
 _LABELLED_LIMIT_S: Final = 10.0
@@ -122,15 +122,7 @@ def _labelled(directory: Path) -> tuple[dict[str, Any], list[Ratio]]:
     ]
 
 
-def table(report: BenchReport) -> str:
-    """Return the results as text."""
-    rows = [
-        [
-            str(row["what"]),
-            f"{row['seconds']:.2f}",
-            f"{row['per_s']:,}" if "per_s" in row else "–",
-            str(row["load"]),
-        ]
-        for row in report.rows
-    ]
-    return aligned(["WHAT", "SECONDS", "PER S", "LOAD"], rows, frozenset({"SECONDS", "PER S"}))
+def sections(report: BenchReport) -> list[Section]:
+    """Return the results for people."""
+    rows = [(row["what"], row["seconds"], row.get("per_s"), row["load"]) for row in report.rows]
+    return [Section("Time to judge a history", (), ("CASE", "SECONDS", "PER S", "LOAD"), rows)]

@@ -12,12 +12,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
+from cluster.bench.page import Section
 from cluster.bench.report import BenchReport, Ratio, commit, judge, machine, median
 from cluster.sim.campaigns.campaign import Campaign, run_campaign, run_seed
 from cluster.sim.campaigns.parallel import Task, run_task
 from cluster.sim.world.plan import Profile
 from cluster.supervisor.hosts.connection import RayPool, pool_on
-from cluster.view.tables import aligned
 
 LITE_GOAL: Final = 300.0
 PROFILES: Final[tuple[Profile, ...]] = ("lite", "swarm")
@@ -116,11 +116,8 @@ _COLUMNS: Final = (
 )
 
 
-def table(report: BenchReport) -> str:
-    """Return the results as text."""
-    head = ("PROFILE", *(name for name, _ in _COLUMNS))
-    cells = [
-        [str(row["profile"]), *(f"{row[key]:,.1f}".removesuffix(".0") for _, key in _COLUMNS)]
-        for row in report.rows
-    ]
-    return aligned(head, cells, frozenset(head) - {"PROFILE"})
+def sections(report: BenchReport) -> list[Section]:
+    """Return the results for people."""
+    columns = ("PROFILE", *(name for name, _ in _COLUMNS))
+    rows = [(row["profile"], *(row[key] for _, key in _COLUMNS)) for row in report.rows]
+    return [Section("Simulated clusters per core", (), columns, rows)]

@@ -107,7 +107,7 @@ BENCHES: Final[Mapping[str, LazyVerb]] = {
         "Write and read CWal files as CWal's own benchmark does.",
     ),
 }
-"""The benches there are. A new one is one line here and one command below."""
+"""All benches. A new one needs an entry here and a command."""
 
 data_option: Final = click.option(
     "--data",
@@ -319,14 +319,14 @@ def dashboard_command(quick: bool, data: Path | None, *, as_json: bool) -> int:
     The cluster runs at half load and at full load. The terminal has 120 × 36 cells. A second part
     compares the work of the nodes with five open dashboards and with none.
     """
-    from cluster.bench.dashboard.run import Settings, dashboard, table
+    from cluster.bench.dashboard.run import Settings, dashboard, sections
 
     with scratch(data) as directory:
         settings = Settings(directory)
         if quick:
             settings = Settings(directory, full_s=3.0, window_s=8.0, keys=40, rounds=3, round_s=4.0)
         report = dashboard(settings, note)
-    return _conclude(report, table(report), as_json=as_json)
+    return conclude_page(report, sections(report), None, as_json=as_json)
 
 
 @verb(
@@ -350,11 +350,11 @@ def failover_command(rounds: int, peers: bool, data: Path | None, *, as_json: bo
     first commit. Limits: half of the kills 60 ms; 90 % of the kills 150 ms, of the freezes 500 ms, and
     of the planned transfers 50 ms.
     """
-    from cluster.bench.failover.run import Settings, failover, table
+    from cluster.bench.failover.run import Settings, failover, sections
 
     with scratch(data) as directory:
         report = failover(Settings(directory, rounds, peers), note)
-    return _conclude(report, table(report), as_json=as_json)
+    return conclude_page(report, sections(report), None, as_json=as_json)
 
 
 @verb("peers", example="raftdeck bench peers --chaos\nraftdeck bench peers --chaos cloudflare-link")
@@ -377,7 +377,7 @@ def peers_command(
 
     This takes ten minutes, and needs the extra `peers`.
     """
-    from cluster.bench.peers.chaos import SCENARIOS, compare, table
+    from cluster.bench.peers.chaos import SCENARIOS, compare, sections
 
     if not chaos or not set(names) <= set(SCENARIOS):
         raise CommandError(Exit.USAGE, f"give --chaos, and none or some of: {', '.join(SCENARIOS)}")
@@ -385,7 +385,7 @@ def peers_command(
         report = compare(names or SCENARIOS, first, out, note)
     except OSError as error:
         raise CommandError(Exit.UNFIT, str(error)) from None
-    return _conclude(report, table(report), as_json=as_json)
+    return conclude_page(report, sections(report), None, as_json=as_json)
 
 
 @verb("sim", example="raftdeck bench sim --quick")
@@ -399,11 +399,11 @@ def sim_command(quick: bool, on: str, *, rounds: int | None, as_json: bool) -> i
     Each cluster has five nodes, runs for eight virtual seconds, and gets at least 60 operations and
     3 faults. Goal: 300 clusters per minute and core.
     """
-    from cluster.bench.sim import Settings, sim, table
+    from cluster.bench.sim import Settings, sections, sim
 
     settings = Settings(100, 3) if quick else Settings()
     report = sim(replace(settings, on=on, rounds=rounds or settings.rounds), note)
-    return _conclude(report, table(report), as_json=as_json)
+    return conclude_page(report, sections(report), None, as_json=as_json)
 
 
 def _policies(
@@ -489,14 +489,14 @@ def compression_command(
     Writes batches of 64 KiB and 1 MiB to a log. Goals: the input shrinks to half its size, noise does
     not grow, and noise takes at most a quarter of the time that the input takes.
     """
-    from cluster.bench.wal.compression import Settings, compression, table
+    from cluster.bench.wal.compression import Settings, compression, sections
 
     with scratch(data) as directory:
         settings = Settings(directory, source)
         if quick:
             settings = Settings(directory, source, rounds=3, megabytes=8)
         report = compression(settings, note)
-    return _conclude(report, table(report), as_json=as_json)
+    return conclude_page(report, sections(report), None, as_json=as_json)
 
 
 @verb("cwal", example="raftdeck bench cwal --quick")
@@ -509,18 +509,18 @@ def cwal_command(quick: bool, data: Path | None, *, as_json: bool) -> int:
     Writes 1,000 entries of 1,000 bytes. Goal: asynchronous appends take a tenth of the time of
     appends that are synced one by one.
     """
-    from cluster.bench.wal.cwal import Settings, cwal, table
+    from cluster.bench.wal.cwal import Settings, cwal, sections
 
     with scratch(data) as directory:
         settings = Settings(directory, 3, 16) if quick else Settings(directory)
         report = cwal(settings, note)
-    return _conclude(report, table(report), as_json=as_json)
+    return conclude_page(report, sections(report), None, as_json=as_json)
 
 
 def conclude_page(
     report: BenchReport, sections: Sequence[Section], html: Path | None, *, as_json: bool
 ) -> int:
-    """Print a report, and then write it as HTML; return the exit code."""
+    """Print a report, and write it as HTML if a file is given; return the exit code."""
     from cluster.bench.page import as_html, as_text
 
     code = _conclude(

@@ -286,7 +286,7 @@ def _export(history: History, kind: str, path: Path, model: str, budget: Budget)
 
 
 def _draw(path: Path, file: Path, judgement: Judgement, budget: Budget) -> str | None:
-    """Draw the failure. It stays one where no time or memory is left for the picture."""
+    """Draw the failure. The verdict stands even if no time or memory is left for the picture."""
     from cluster.check.budget import OutOfBudgetError
     from cluster.check.linearizable.picture import draw
 
@@ -343,8 +343,9 @@ def check_bench_command(quick: bool, operations: int, labelled: Path | None, as_
     Goals: 10 s by the committed order, 60 s by search, and the verdict that each labelled history
     has, within 10 s.
     """
-    from cluster.bench.check import Settings, check_bench, table
+    from cluster.bench.check import Settings, check_bench, sections
     from cluster.check.history import HistoryError
+    from dashboard.cli.bench import conclude_page
 
     settings = Settings(operations, rounds=1 if quick else 5, labelled=labelled)
     try:
@@ -353,11 +354,4 @@ def check_bench_command(quick: bool, operations: int, labelled: Path | None, as_
         raise CommandError(Exit.USAGE, f"{labelled}: {error}") from None
     except OSError as error:
         raise CommandError(Exit.UNFIT, f"{error.filename}: {error.strerror}") from None
-    if as_json:
-        print_json(report.document())
-    else:
-        click.echo(table(report))
-        for line in report.ratio_lines():
-            click.echo(line)
-        note(report.machine_line())
-    return int(report.exit_code)
+    return conclude_page(report, sections(report), None, as_json=as_json)

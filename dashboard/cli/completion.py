@@ -1,4 +1,4 @@
-"""`raftdeck completion`: prints click's script for a shell. `dashboard.cli.offers` has the names."""
+"""`raftdeck completion`: prints click's script for a shell. `completers` has the names it offers."""
 
 from __future__ import annotations
 

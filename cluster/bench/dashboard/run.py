@@ -20,11 +20,11 @@ from typing import Any, Final
 
 from cluster.bench.children import ChildError
 from cluster.bench.dashboard.screens import Screen, pump, shut
+from cluster.bench.page import Section
 from cluster.bench.replication.driver import PacedPlan
 from cluster.bench.report import BenchReport, Ratio, commit, limit, machine, median
 from cluster.bench.stage import Reading, Stage
 from cluster.system.exits import UnfitEnvironmentError
-from cluster.view.tables import aligned
 from wal.quantiles import quantile
 
 NODES: Final = 11
@@ -296,25 +296,26 @@ def ratios(rows: Sequence[Mapping[str, Any]]) -> list[Ratio]:
 
 
 _COLUMNS: Final = (
-    "CASE", "OPS/S", "CPU OF A CORE", "KB/S", "ECHO P50 MS", "P99 MS", "RSS MB", "THEN", "NOTE",
+    "CASE", "OPS/S", "CPU OF A CORE", "KB/S", "ECHO P50 MS", "P99 MS", "RSS MB", "AT END", "NOTE",
 )  # fmt: skip
 _SHOWN: Final = (
-    ("ops_per_s", 0), ("cpu_of_one_core", 3), ("kB_per_s", 1), ("key_echo_p50_ms", 1),
-    ("key_echo_p99_ms", 1), ("rss_mb_start", 1), ("rss_mb_end", 1),
+    "ops_per_s", "cpu_of_one_core", "kB_per_s", "key_echo_p50_ms", "key_echo_p99_ms",
+    "rss_mb_start", "rss_mb_end",
 )  # fmt: skip
-_COSTS: Final = ("NODES, PER PUT", "FRAMES", "BYTES", "CPU µS")
 
 
-def table(report: BenchReport) -> str:
-    """Return the results as two tables: the dashboard's own values, and the nodes'."""
+def sections(report: BenchReport) -> list[Section]:
+    """Return the results for people."""
     own, nodes = [], []
     for row in report.rows:
         if row["case"] != "five_dashboards":
-            cells = ["–" if row[k] is None else f"{row[k]:,.{digits}f}" for k, digits in _SHOWN]
-            own.append([row["case"].replace("_", " "), *cells, row["note"] or ""])
+            own.append(
+                [row["case"].replace("_", " "), *(row[k] for k in _SHOWN), row["note"] or ""]
+            )
             continue
         for who, text in (("without", "no dashboard"), ("with", f"{row['dashboards']} dashboards")):
-            side = row[who]
-            nodes.append([text, *(f"{side[k]:,.3f}" for k in ("frames", "bytes", "cpu_us"))])
-    first = aligned(_COLUMNS, own, frozenset(_COLUMNS) - {"CASE", "NOTE"})
-    return f"{first}\n\n{aligned(_COSTS, nodes, frozenset(_COSTS[1:]))}"
+            nodes.append([text, *(row[who][k] for k in ("frames", "bytes", "cpu_us"))])
+    return [
+        Section("Cost of the dashboard", (), _COLUMNS, own),
+        Section("Work of the nodes, per put", (), ("CASE", "FRAMES", "BYTES", "CPU µS"), nodes),
+    ]

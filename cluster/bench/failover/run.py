@@ -31,9 +31,9 @@ from cluster.bench.children import ChildError
 from cluster.bench.failover.ours import OurSide
 from cluster.bench.failover.peers import EtcdSide, find_etcd
 from cluster.bench.failover.writer import Outage
+from cluster.bench.page import Section
 from cluster.bench.report import BenchReport, Ratio, commit, limit, machine
 from cluster.system.exits import MissingExtraError, UnfitEnvironmentError
-from cluster.view.tables import aligned
 from wal.extras import install_hint
 from wal.quantiles import quantile
 
@@ -141,12 +141,8 @@ _COLUMNS: Final = (
 )
 
 
-def table(report: BenchReport) -> str:
-    """Return the results as text. All times are in ms; the parts are medians."""
-    head = ("MS", "WHO", *(name for name, _ in _COLUMNS))
-    cells = [
-        [each["case"], each["who"]]
-        + ["–" if each[key] is None else f"{each[key]:.1f}" for _, key in _COLUMNS]
-        for each in report.rows
-    ]
-    return aligned(head, cells, frozenset(head) - {"MS", "WHO"})
+def sections(report: BenchReport) -> list[Section]:
+    """Return the results for people."""
+    columns = ("CASE", "WHO", *(name for name, _ in _COLUMNS))
+    rows = [(row["case"], row["who"], *(row[key] for _, key in _COLUMNS)) for row in report.rows]
+    return [Section("Time until the next write, in ms; its parts are medians", (), columns, rows)]

@@ -17,6 +17,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from cluster.bench.failover.peers import Command, etcd_command
+from cluster.bench.page import Section
 from cluster.bench.peers.members import Gateway, Members
 from cluster.bench.peers.speed import require_peers, syncobj_command
 from cluster.bench.report import BenchReport, commit, machine
@@ -29,7 +30,7 @@ from cluster.chaos.run import RECOVERY_S, TICK_S, run_scenario
 from cluster.chaos.scenario import Scenario, Shape, Traffic, load
 from cluster.check.verdict import Finding, Verdict
 from cluster.system.exits import UnfitEnvironmentError
-from cluster.view.tables import aligned, headline
+from cluster.view.tables import headline
 
 SCENARIOS: Final = (
     "power-cut-all", "power-cut-partition", "restart-all-skewed", "pause-leader-read",
@@ -101,17 +102,17 @@ def run_on(
     return conclude(directory)
 
 
-def table(report: BenchReport) -> str:
-    """Return one line for each run."""
-    columns = ("SCENARIO", "SYSTEM", "HISTORY", "AVAILABLE", "LONGEST GAP", "NOT PASSED")
+def sections(report: BenchReport) -> list[Section]:
+    """Return the results for people."""
+    columns = ("SCENARIO", "SYSTEM", "HISTORY", "AVAILABLE %", "LONGEST GAP S", "NOT PASSED")
     rows = [
         [
-            row["scenario"], row["system"], row["history"], f"{row['availability']:.0%}",
-            f"{row['longest_gap_s']:.1f} s" if row["longest_gap_s"] else "none", ", ".join(row["not_passed"]),
+            row["scenario"], row["system"], row["history"], 100 * row["availability"],
+            row["longest_gap_s"], ", ".join(row["not_passed"]),
         ]
         for row in report.rows
     ]  # fmt: skip
-    return aligned(columns, rows, frozenset(columns[3:5]))
+    return [Section("The same faults on each system", (), columns, rows)]
 
 
 def _row(result: Result) -> dict[str, Any]:

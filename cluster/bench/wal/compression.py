@@ -18,9 +18,9 @@ from pathlib import Path
 from struct import pack
 from typing import Any, Final
 
+from cluster.bench.page import Section
 from cluster.bench.report import BenchReport, Ratio, commit, judge, limit, machine, median
 from cluster.system.exits import UsageError
-from cluster.view.tables import aligned
 from node.kv.commands import encode, put
 from node.lanes.codec import build_batch
 from node.raft.types import Batch, GroupId, Index, Term
@@ -229,25 +229,25 @@ def _ratios(rows: Sequence[dict[str, Any]], text: str) -> list[Ratio]:
 
 
 _COLUMNS: Final = (
-    "INPUT", "BATCH KIB", "CODEC", "STORED", "LEFT PLAIN", "COMPRESS MS/MB", "RESTORE MS/MB",
+    "INPUT", "BATCH KIB", "CODEC", "STORED %", "LEFT PLAIN %", "COMPRESS MS/MB", "RESTORE MS/MB",
     "CPU MS/MB", "MB/S",
 )  # fmt: skip
 
 
-def table(report: BenchReport) -> str:
-    """Return the results as text: shares of the plain bytes, and ms per plain MB."""
-    lines = [
+def sections(report: BenchReport) -> list[Section]:
+    """Return the results for people."""
+    rows = [
         [
             row["input"],
-            str(row["batch_kib"]),
+            row["batch_kib"],
             row["codec"],
-            f"{row['stored']:.0%}",
-            f"{row['skipped_share']:.0%}",
-            f"{row['compress_ms_per_mb']:.2f}",
-            f"{row['restore_ms_per_mb']:.2f}",
-            f"{row['cpu_ms_per_mb']:.2f}",
-            f"{row['mb_per_s']:,.0f}",
+            100 * row["stored"],
+            100 * row["skipped_share"],
+            row["compress_ms_per_mb"],
+            row["restore_ms_per_mb"],
+            row["cpu_ms_per_mb"],
+            row["mb_per_s"],
         ]
         for row in report.rows
     ]
-    return aligned(_COLUMNS, lines, frozenset(_COLUMNS) - {"INPUT", "CODEC"})
+    return [Section("Size and time, relative to the uncompressed bytes", (), _COLUMNS, rows)]

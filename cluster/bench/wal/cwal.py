@@ -19,8 +19,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
+from cluster.bench.page import Section
 from cluster.bench.report import BenchReport, Ratio, commit, judge, machine, median, quotient
-from cluster.view.tables import aligned
 from wal import OsFilesystem
 from wal.cwal.format import CwalStop
 from wal.cwal.reader import MappedReader, MirrorReader, read_file
@@ -180,24 +180,9 @@ def _ratios(rows: Sequence[dict[str, Any]]) -> list[Ratio]:
     ]
 
 
-_COLUMNS: Final = ("", "µs/ENTRY", "SYNCS", "MB/S", "CLAIMED µs/ENTRY")
-
-
-def table(report: BenchReport) -> str:
-    """Return the results as text."""
-
-    def cell(row: Any, name: str, form: str) -> str:
-        value = row.get(name)
-        return "–" if value is None else format(value, form)
-
-    lines = [
-        [
-            row["what"],
-            cell(row, "us_per_entry", ",.1f"),
-            cell(row, "syncs", ","),
-            cell(row, "mb_per_s", ","),
-            cell(row, "seed4_us_per_entry", ",.1f"),
-        ]
-        for row in report.rows
-    ]
-    return aligned(_COLUMNS, lines, frozenset(_COLUMNS) - {""})
+def sections(report: BenchReport) -> list[Section]:
+    """Return the results for people."""
+    columns = ("CASE", "µs/ENTRY", "SYNCS", "MB/S", "CLAIMED µs/ENTRY")
+    keys = ("what", "us_per_entry", "syncs", "mb_per_s", "seed4_us_per_entry")
+    rows = [[row.get(key) for key in keys] for row in report.rows]
+    return [Section("Writing and reading CWal files", (), columns, rows)]

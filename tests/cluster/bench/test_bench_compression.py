@@ -5,7 +5,8 @@ import sys
 
 import pytest
 
-from cluster.bench.wal.compression import NOISE, Settings, compression, table
+from cluster.bench.page import as_text
+from cluster.bench.wal.compression import NOISE, Settings, compression, sections
 from cluster.system.exits import CommandError, Exit
 from dashboard.cli.bench import compression_command
 from tests.wal.support import ROOT
@@ -39,7 +40,7 @@ def test_text_shrinks_noise_does_not_and_nothing_is_left_behind(tmp_path):
     assert len(said) == 2
     document = json.loads(json.dumps(report.document()))
     assert document["bench"] == "compression"
-    assert "LEFT PLAIN" in table(report)
+    assert "LEFT PLAIN" in as_text(sections(report))
 
 
 def test_without_a_package_its_rows_are_missing_and_the_goals_cannot_be_judged(

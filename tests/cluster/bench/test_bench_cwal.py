@@ -2,7 +2,8 @@
 
 import json
 
-from cluster.bench.wal.cwal import VARIANTS, Settings, cwal, table
+from cluster.bench.page import as_text
+from cluster.bench.wal.cwal import VARIANTS, Settings, cwal, sections
 from dashboard.cli.bench import cwal_command
 
 ENTRIES = 60
@@ -21,7 +22,7 @@ def test_every_variant_is_measured_and_nothing_is_left_behind(tmp_path, monkeypa
     assert all(row["us_per_entry"] > 0 for row in report.rows)
     assert list(tmp_path.iterdir()) == []
     assert json.loads(json.dumps(report.document()))["bench"] == "cwal"
-    assert "CLAIMED" in table(report)
+    assert "CLAIMED" in as_text(sections(report))
     names = {ratio.name: ratio.value for ratio in report.ratios}
     assert names["sync_cost_claimed"] == 36.7114, "not 35 %: 3,571 % more"
 

@@ -14,9 +14,10 @@ from cluster.bench.dashboard.run import (
     per_operation,
     quantile,
     ratios,
-    table,
+    sections,
 )
 from cluster.bench.dashboard.screens import Marker
+from cluster.bench.page import as_text
 from cluster.bench.replication.driver import PacedPlan, load_plan
 from cluster.bench.report import BenchReport, limit
 from cluster.bench.stage import Reading, busy_seconds
@@ -102,7 +103,7 @@ def test_every_limit_is_in_the_document():
     assert all(set(each) == {"name", "value", "goal", "holds"} for each in document["ratios"])
     assert report.exit_code == Exit.FAILED
     assert report.ratio_lines()[0].endswith("0.08  goal ≤ 0.20: holds")
-    assert "5 dashboards" in table(report)
+    assert "5 dashboards" in as_text(sections(report))
 
 
 def test_beside_other_work_a_missed_time_proves_nothing_but_bytes_count():
