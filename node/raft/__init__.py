@@ -2,6 +2,7 @@
 
 Start with `core` (all roles) and `ready` (what the caller must do).
 
+* `roles`: the table of roles and their transitions
 * `leader`: what the leader sends to each follower, and when
 * `follower`: how a follower checks new entries against its log
 * `election`: timeouts, and who may get a vote

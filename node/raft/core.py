@@ -13,9 +13,9 @@ leader's own log. Three rules make it safe:
   commits only entries of its own term by counting (Raft §5.4.2).
 * A follower commits only entries that it has checked against the log of the *current* leader.
 
-The core has three layers. `voter.Voter` elects, `follower.Follower` keeps a log like the leader's,
-and `Core` leads. A leader has a time for the next heartbeat and a quorum check (CheckQuorum, thesis
-§6.2).
+`roles` has the table of roles and their transitions. The code has three layers: `voter.Voter` elects and
+carries out every change of role, `follower.Follower` keeps a log like the leader's, and `Core` leads.
+A leader has a time for the next heartbeat and a quorum check (CheckQuorum, thesis §6.2).
 
 `Core` has the state of every role. A leader also has a `Leadership`, and a candidate has a `Tally`
 of its votes. Both exist only as long as the role. `quiescence` explains idle groups.
@@ -156,11 +156,7 @@ class Core(Follower):
         if self.leadership is not None:
             self._tick_leader(self.leadership, now)
         elif now >= self._election.at:
-            if self.role is Role.CANDIDATE and not self._hard_state_is_durable():
-                # Our own vote is not durable yet, so no vote request has left: keep this campaign.
-                self._reset_election_timer(now)
-            else:
-                self._become_pre_candidate(now)
+            self._on_election_timeout(now)
 
     def extend_election_timer(self, now: int, lateness: int) -> None:
         """Extend the timer by `lateness` ns, because this process was late, not the other nodes.
@@ -230,9 +226,7 @@ class Core(Follower):
         assert self.leadership is not None
         self.wake(now)
         self._step_down(Reason.REQUEST, now, 0)
-        if self.membership.may_vote(self.config.node):
-            self.elections_started += 1
-            self._become_candidate(now, transfer=True)
+        self._take_over(Reason.REQUEST, now)
 
     def read(self, context: ReadContext, max_age_ns: int = 0) -> None:
         """Request a read of a state that is at most `max_age_ns` old; 0: a linearizable read.
@@ -277,7 +271,7 @@ class Core(Follower):
                 if self._sticky(now) and not message.transfer:
                     return
         if message.term > self.term:
-            self._become_follower(message.term, now)
+            self._on_later_term(message.term, now)
         if message.term < self.term:
             self._answer_stale(message)
         else:
@@ -308,16 +302,8 @@ class Core(Follower):
                 self._count_vote(message.sender, now, granted=False)
             case SnapshotOffer():
                 self._on_offer(message, now)
-            case TimeoutNow() if self._may_take_over(message):
-                # The leader transfers its leadership to us (thesis §3.10), so no PreVote is needed.
-                self.elections_started += 1
-                self._lose_leader(reason_of(message.reason), now)
-                self._become_candidate(now, transfer=True)
-
-    def _may_take_over(self, message: Message) -> bool:
-        """Tell whether our leader may hand its leadership to us."""
-        votes = self.membership.may_vote(self.config.node)
-        return votes and self.role is Role.FOLLOWER and self.leader == message.sender
+            case TimeoutNow() if self.role is Role.FOLLOWER and self.leader == message.sender:
+                self._take_over(reason_of(message.reason), now)
 
     def persisted(self, token: PersistToken, now: int) -> None:
         """Handle the news that the storage request `token`, and all before it, are durable."""
@@ -353,7 +339,7 @@ class Core(Follower):
         leads = self.leadership is not None
         assert leads == (self.role is Role.LEADER) == (self.leader == self.config.node)
 
-    # ---- changes of role: see `voter` ------------------------------------------------------
+    # ---- what a leader adds to `Voter` and `Follower` --------------------------------------
 
     def _resign(self) -> None:
         if self.leadership is None:
@@ -364,13 +350,9 @@ class Core(Follower):
         self._verified = NO_INDEX
 
     def _lead(self, now: int) -> None:
-        assert self.role is Role.CANDIDATE
         assert self._hard_state_is_durable(), "the own vote is durable first"
         assert self.vote == self.config.node, "a leader has voted for itself"
         assert self.log.last_term < self.term, "a term has one leader, and that one leads it once"
-        self.role = Role.LEADER
-        self.leader = self.config.node
-        self.leaders_seen += 1
         self.leadership = Leadership(
             self.config,
             self.term,
@@ -496,11 +478,6 @@ class Core(Follower):
         self._preferred_at = now + self.config.transfer_ns
         return self.transfer(preferred, Reason.PREFERENCE, now) is None
 
-    def _step_down(self, reason: Reason, now: int, after_ns: int) -> None:
-        """Give the leadership up without a successor."""
-        self._lose_leader(reason, now, after_ns)
-        self._become_follower(self.term, now)
-
     def _send_heartbeats(self, leadership: Leadership, now: int, *, quiesce: bool = False) -> None:
         limit = leadership.releasable(min(self.commit, self.durable_index))
         self.release_limit = max(self.release_limit, limit)
@@ -535,10 +512,8 @@ class Core(Follower):
             self.leadership.offer.withdraw()
             self.leadership.heartbeat_at = now
             self.leadership.quorum_check.arm(now + self.timeouts.high)
-            return
-        self._heard_at = self._heard_of(self.leader)
-        self._reset_election_timer(self._heard_at)  # as if the timer had run all the time
-        self._election.at = max(now, self._election.at)
+        else:
+            self._resume_election_timer(now)
 
     def judge_quiescence(self, now: int) -> None:
         """Check that a quiescent group still hears its leader's node, or a leader a quorum of nodes."""

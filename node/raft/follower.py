@@ -12,6 +12,7 @@ import msgspec
 from node.raft.log_view import LogView
 from node.raft.membership import Memberships
 from node.raft.messages import Append, AppendReply, Heartbeat, HeartbeatReply, SnapshotOffer
+from node.raft.roles import Event
 from node.raft.types import (
     NO_INDEX,
     NO_NODE,
@@ -186,12 +187,8 @@ class Follower(Voter):
         super()._enter_term(term, vote)
         self._verified = NO_INDEX
 
-    def _follow(self, leader: NodeId, now: int) -> None:
-        assert self.role is not Role.LEADER, "two leaders in one term"
-        self._change_role(Role.FOLLOWER, now, leader)
-
     def _on_append(self, message: Append, now: int) -> None:
-        self._follow(message.sender, now)
+        self._change_role(Event.LEADER_HEARD, now, message.sender)
         outcome = judge_append(self.log, self.commit, message)
         if outcome is None:
             return
@@ -213,7 +210,7 @@ class Follower(Voter):
 
     def _on_offer(self, message: SnapshotOffer, now: int) -> None:
         """Take a snapshot that the leader offers, unless we have all its entries already."""
-        self._follow(message.sender, now)
+        self._change_role(Event.LEADER_HEARD, now, message.sender)
         index = message.index
         if index > self.commit and not self.log.matches(index, message.last_term):
             self._outbox.offer = message
@@ -223,7 +220,7 @@ class Follower(Voter):
         self._outbox.acknowledge(AppendReply(*head, True, index, NO_INDEX, NO_TERM))
 
     def _on_heartbeat(self, message: Heartbeat, now: int) -> None:
-        self._follow(message.sender, now)
+        self._change_role(Event.LEADER_HEARD, now, message.sender)
         self._commit_up_to(min(message.commit, self._verified))
         self.release_limit = Index(max(self.release_limit, min(message.release, self.commit)))
         if message.lease:

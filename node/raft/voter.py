@@ -1,8 +1,8 @@
 """The part of Raft that elects: terms, votes, campaigns and the election timer (Raft §5.2).
 
-`follower.Follower` adds the log. Elections use PreVote (thesis §9.6) and leader stickiness
-(thesis §4.2.3): a node asks first whether it would win, and no node votes while it hears a leader.
-So a node that was cut off cannot depose a working leader when it returns.
+`roles` has the table of role changes, and this file carries them out. Elections use PreVote (thesis §9.6)
+and leader stickiness (thesis §4.2.3): a node asks first whether it would win, and no node votes while it
+hears a leader. So a node that was cut off cannot depose a working leader when it returns.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ from node.raft.membership import Memberships
 from node.raft.messages import PreVote, PreVoteReply, Vote, VoteReply
 from node.raft.quorum import Tally, VoteResult
 from node.raft.ready import Outbox
+from node.raft.roles import TRANSITIONS, Event
 from node.raft.types import (
     NEVER,
     NO_NODE,
@@ -84,11 +85,11 @@ class Voter(ABC):
 
     @abstractmethod
     def _lead(self, now: int) -> None:
-        """Called when a campaign was won."""
+        """Set up the leader's state. Called when the node has become the leader."""
 
     @abstractmethod
     def _resign(self) -> None:
-        """Called when a node becomes a follower, also if it did not lead."""
+        """Drop the leader's state. Called when the node is about to leave that role."""
 
     @property
     def membership(self) -> Membership:
@@ -113,8 +114,6 @@ class Voter(ABC):
         """
         self._promised_until = now + self.config.election_ns_min
 
-    # ---- changes of role -----------------------------------------------------------------
-
     def forget_leader(self, now: int, spread_ns: int) -> None:
         """Forget a leader whose connection broke, and campaign within `spread_ns` (etcd ForgetLeader).
 
@@ -130,9 +129,14 @@ class Voter(ABC):
         self._election.at = at if self.quiescent else min(self._election.at, at)
         self.quiescent = False
 
-    def _change_role(self, role: Role, now: int, leader: NodeId = NO_NODE) -> None:
-        """Become a follower or candidate. A leader must resign before."""
-        assert role is Role.FOLLOWER or leader == NO_NODE, "a candidate has no leader"
+    # ---- changes of role: see `roles` ------------------------------------------------------
+
+    def _change_role(self, event: Event, now: int, leader: NodeId = NO_NODE) -> None:
+        """Take the role that `TRANSITIONS` gives for `event`. No other code changes the role."""
+        before, role = TRANSITIONS[event]
+        assert self.role in before, f"a {self.role.value} has no transition for this: {event}"
+        if self.role is Role.LEADER:
+            self._resign()
         if leader == NO_NODE:
             self._lose_leader(Reason.LATER_TERM, now)  # unless the caller has noted a better reason
         elif leader != self.leader:
@@ -140,9 +144,77 @@ class Voter(ABC):
         self.role = role
         self.leader = leader
         self.quiescent = False
+        self._tally = None
+        if role is Role.LEADER:
+            self._lead(now)
+            return
+        if role is not Role.FOLLOWER:
+            assert leader == NO_NODE, "a candidate has no leader"
+            self._tally = Tally(self.membership)
         self._heard_at = now
-        self._tally = None if role is Role.FOLLOWER else Tally(self.membership)
         self._reset_election_timer(now)
+
+    def _on_later_term(self, term: Term, now: int) -> None:
+        """Enter a later term, whose leader is not known yet."""
+        self._enter_term(term, NO_NODE)
+        self._change_role(Event.LATER_TERM, now)
+
+    def _step_down(self, reason: Reason, now: int, after_ns: int) -> None:
+        """Give the leadership up without a successor."""
+        self._lose_leader(reason, now, after_ns)
+        self._change_role(Event.STEP_DOWN, now)
+
+    def _take_over(self, reason: Reason, now: int) -> None:
+        """Campaign at the leader's wish, if we are a voter. This needs no PreVote (thesis §3.10)."""
+        if self.membership.may_vote(self.config.node):
+            self.elections_started += 1
+            self._lose_leader(reason, now)
+            self._become_candidate(Event.TAKE_OVER, now)
+
+    def _on_election_timeout(self, now: int) -> None:
+        if self.role is Role.CANDIDATE and not self._hard_state_is_durable():
+            # Our own vote is not durable yet, so no vote request has left: keep this campaign.
+            self._reset_election_timer(now)
+        else:
+            self._become_pre_candidate(now)
+
+    def _become_pre_candidate(self, now: int) -> None:
+        if not self.memberships.may_campaign(self.config.node):
+            self._reset_election_timer(now)  # a learner, or removed: it waits to be told more
+            return
+        assert now >= self._promised_until, "a node does not campaign against a lease"
+        self.elections_started += 1
+        self._lose_leader(Reason.SILENCE, now)
+        self._change_role(Event.ELECTION_TIMEOUT, now)
+        self._count_vote(self.config.node, now, granted=True)
+        if self.role is not Role.PRE_CANDIDATE:
+            return  # there are no other voters, so we have already won
+        log = self.log
+        for peer in self._peers:
+            head = (self.config.group, self.config.node, peer, Term(self.term + 1))
+            self._outbox.send_now.append(PreVote(*head, log.last_index, log.last_term))
+
+    def _become_candidate(self, event: Event, now: int) -> None:
+        """Enter a new term. Our own vote counts when it is durable (see `Core.persisted`)."""
+        self._enter_term(Term(self.term + 1), self.config.node)
+        self._change_role(event, now)
+        log, transfer = self.log, event is Event.TAKE_OVER
+        for peer in self._peers:
+            vote = Vote(*self._head(peer), log.last_index, log.last_term, transfer)
+            self._outbox.send_after_sync.append(vote)
+
+    def _count_vote(self, voter: NodeId, now: int, *, granted: bool) -> None:
+        """Count an answer to our campaign, and act if it decides the campaign."""
+        assert self._tally is not None, "only a campaign has votes"
+        result = self._tally.record(voter, granted=granted)
+        if result is VoteResult.LOST:
+            self._change_role(Event.CAMPAIGN_LOST, now)
+        elif result is VoteResult.WON and self.role is Role.PRE_CANDIDATE:
+            self._become_candidate(Event.PRE_VOTE_WON, now)
+        elif result is VoteResult.WON and self._hard_state_is_durable():
+            self._change_role(Event.VOTE_WON, now, self.config.node)
+
+    # ---- terms, leaders and votes ----------------------------------------------------------
 
     def _lose_leader(self, reason: Reason, now: int, after_ns: int | None = None) -> None:
         """Forget the leader, if there is one, and note why. By default, `after_ns` is its silence."""
@@ -159,52 +231,6 @@ class Voter(ABC):
         self.term = term
         self.vote = vote
         self._outbox.new_hard_state = True
-
-    def _become_follower(self, term: Term, now: int) -> None:
-        """Step down, or enter a later term whose leader is not known yet."""
-        if term != self.term:
-            self._enter_term(term, NO_NODE)
-        self._resign()
-        self._change_role(Role.FOLLOWER, now)
-
-    def _become_pre_candidate(self, now: int) -> None:
-        if not self.memberships.may_campaign(self.config.node):
-            self._reset_election_timer(now)  # a learner, or removed: it waits to be told more
-            return
-        assert now >= self._promised_until, "a node does not campaign against a lease"
-        self.elections_started += 1
-        self._lose_leader(Reason.SILENCE, now)
-        self._change_role(Role.PRE_CANDIDATE, now)
-        self._count_vote(self.config.node, now, granted=True)
-        if self.role is not Role.PRE_CANDIDATE:
-            return  # there are no other voters, so we have already won
-        log = self.log
-        for peer in self._peers:
-            head = (self.config.group, self.config.node, peer, Term(self.term + 1))
-            self._outbox.send_now.append(PreVote(*head, log.last_index, log.last_term))
-
-    def _become_candidate(self, now: int, *, transfer: bool = False) -> None:
-        """Enter a new term. Our own vote counts when it is durable (see `Core.persisted`)."""
-        self._enter_term(Term(self.term + 1), self.config.node)
-        self._change_role(Role.CANDIDATE, now)
-        log = self.log
-        for peer in self._peers:
-            vote = Vote(*self._head(peer), log.last_index, log.last_term, transfer)
-            self._outbox.send_after_sync.append(vote)
-
-    # ---- campaigns and votes -------------------------------------------------------------
-
-    def _count_vote(self, voter: NodeId, now: int, *, granted: bool) -> None:
-        """Count an answer to our campaign, and act if it decides the campaign."""
-        assert self._tally is not None, "only a campaign has votes"
-        result = self._tally.record(voter, granted=granted)
-        if result is VoteResult.LOST:
-            self._become_follower(self.term, now)
-        elif result is VoteResult.WON and self.role is Role.PRE_CANDIDATE:
-            self._become_candidate(now)
-        elif result is VoteResult.WON and self._hard_state_is_durable():
-            self._tally = None
-            self._lead(now)
 
     def _sticky(self, now: int) -> bool:
         """Tell whether a live leader is known or may exist. Then its followers do not vote for others."""
@@ -261,6 +287,12 @@ class Voter(ABC):
     def _head(self, to: NodeId) -> tuple[GroupId, NodeId, NodeId, Term]:
         """Return the fields that every message starts with."""
         return self.config.group, self.config.node, to, self.term
+
+    def _resume_election_timer(self, now: int) -> None:
+        """Set the timer after a quiescence, as if it had run since the leader's node was last heard."""
+        self._heard_at = self._heard_of(self.leader)
+        self._reset_election_timer(self._heard_at)
+        self._election.at = max(now, self._election.at)
 
     def _reset_election_timer(self, start: int) -> None:
         self._draws += 1

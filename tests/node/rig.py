@@ -15,6 +15,7 @@ from node.kv.commands import encode, encode_open_session, put
 from node.lanes.client_wire import Consistency, ReadRequest, Reply, WriteRequest, decode_reply
 from node.lanes.codec import Sender, build_batch, decode_peer_frame, encode_bulk, encode_control
 from node.raft.messages import Append, Message, SnapshotPart
+from node.raft.roles import Event
 from node.raft.types import HOLD_BYTES_MAX, Batch, Buffer, GroupId, Index, NodeId, Role, Term
 from node.runtime import GroupRuntime
 from node.storage.compaction import CompactionPolicy
@@ -271,7 +272,7 @@ class Cluster:
             other.clock.now = now
             for group in other.multi.groups.values():
                 if other is not node:
-                    group.core._become_follower(group.core.term, now)
+                    group.core._change_role(Event.LATER_TERM, now)
         node.turn()
         self.settle()
         assert node.core.role is Role.LEADER, f"{number} was not elected"

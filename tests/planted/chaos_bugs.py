@@ -19,15 +19,26 @@ from node.raft.core import Core
 from node.raft.leader import Leadership
 from node.raft.membership import Memberships
 from node.raft.ready import ReadGrant
-from node.raft.types import ReadContext
+from node.raft.roles import TRANSITIONS, Event
+from node.raft.types import ReadContext, Role
 from tests.planted import damage_bugs, dlog_bugs, raft_bugs
 from wal.checksum import crc32c
 from wal.recovery import _Recovery, refuse_torn
 
 
-def no_pre_vote() -> AbstractContextManager[object]:
+@contextmanager
+def no_pre_vote() -> Iterator[None]:
     """A node that hears no leader begins a new term at once (thesis §9.6)."""
-    return patch.object(Core, "_become_pre_candidate", Core._become_candidate)
+    timeout = Event.ELECTION_TIMEOUT
+
+    def planted(self: Core, now: int) -> None:
+        self._become_candidate(timeout, now)
+
+    with (
+        patch.dict(TRANSITIONS, {timeout: TRANSITIONS[timeout]._replace(after=Role.CANDIDATE)}),
+        patch.object(Core, "_become_pre_candidate", planted),
+    ):
+        yield
 
 
 def leader_reads_without_a_quorum() -> AbstractContextManager[object]:

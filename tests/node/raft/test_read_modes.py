@@ -288,7 +288,7 @@ def test_a_voter_that_learns_a_later_term_keeps_its_promise():
     core = cluster.core(2)
     lease_read(cluster, 1)
     cluster.settle()
-    core._become_follower(type(core.term)(core.term + 1), cluster.now)
+    core._on_later_term(type(core.term)(core.term + 1), cluster.now)
     assert core._sticky(cluster.now + core.config.election_ns_min - 60 * MS)
     assert not core._sticky(cluster.now + core.config.election_ns_min)
     assert core.commit >= Index(1)

@@ -1,0 +1,67 @@
+"""The table of role changes is what the core does, and what the page on Raft shows."""
+
+from __future__ import annotations
+
+import ast
+import re
+from pathlib import Path
+
+import pytest
+
+import node.raft
+from node.raft.roles import TRANSITIONS, Event
+from node.raft.types import NO_NODE, Role
+from node.raft.voter import Voter
+from tests.node.raft.kit import Cluster
+from tests.node.raft.test_transcripts import PAGE, SCENARIOS, perform
+
+EDGES = {
+    (role, event, after) for event, (before, after) in TRANSITIONS.items() for role in before
+}  # fmt: skip
+
+
+def test_the_page_on_raft_shows_the_table():
+    def name(role):
+        return role.value.replace("_", "-")
+
+    section = PAGE.read_text(encoding="utf-8").split("\n## Roles\n")[1].split("\n## ")[0]
+    assert re.findall(r"(?m)^\| .*", section)[1:] == [
+        f"| {', '.join(map(name, before))} | {event} | {name(after)} |"
+        for event, (before, after) in TRANSITIONS.items()
+    ]
+
+
+def test_only_one_method_changes_the_role():
+    setters = [
+        f"{path.stem}.{function.name}"
+        for path in Path(node.raft.__file__).parent.glob("*.py")
+        for function in ast.walk(ast.parse(path.read_text(encoding="utf-8")))
+        if isinstance(function, ast.FunctionDef)
+        for each in ast.walk(function)
+        if isinstance(each, ast.Attribute) and each.attr == "role"
+        if isinstance(each.ctx, ast.Store)
+    ]
+    assert setters == ["voter.__init__", "voter._change_role"]
+
+
+def test_the_scenarios_take_every_transition_of_the_table_and_no_other(monkeypatch):
+    taken, change_role = set(), Voter._change_role
+
+    def recording(self, event, now, leader=NO_NODE):
+        before = self.role
+        change_role(self, event, now, leader)
+        taken.add((before, event, self.role))
+
+    monkeypatch.setattr(Voter, "_change_role", recording)
+    for path in SCENARIOS:
+        if path.stem not in ("clients", "disk"):
+            perform(path.read_text(encoding="utf-8"))
+    assert taken == EDGES
+
+
+def test_a_leader_that_hears_another_leader_of_its_term_fails_an_assertion():
+    cluster = Cluster(3)
+    cluster.elect(1)
+    with pytest.raises(AssertionError, match="a leader has no transition for this: it hears"):
+        cluster.core(1)._change_role(Event.LEADER_HEARD, cluster.now, 2)
+    assert cluster.core(1).role is Role.LEADER
