@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from cluster.bench.failover.peers import find_etcd
 from cluster.bench.paper import run as paper
+from cluster.bench.peers.etcd import find_etcd
 from cluster.bench.replication.contestants import BareSide, Case, OurSide
 from cluster.bench.replication.run import Settings, replication
 from cluster.system.exits import Exit

@@ -22,7 +22,7 @@ from aetcd.rpc import rpc_pb2 as pb
 from aetcd.rpc import rpc_pb2_grpc as stubs
 
 from cluster import ClusterSpec, LocalCluster, Store
-from cluster.bench.failover.peers import find_etcd
+from cluster.bench.peers.etcd import find_etcd
 from cluster.bench.peers.speed import require_etcd
 from cluster.check.recorder import HistoryRecorder
 from cluster.system.exits import CommandError

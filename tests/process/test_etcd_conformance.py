@@ -16,7 +16,7 @@ from aetcd.rpc import rpc_pb2 as pb
 from aetcd.rpc import rpc_pb2_grpc as stubs
 
 from cluster import ClusterSpec, LocalCluster
-from cluster.bench.failover.peers import find_etcd
+from cluster.bench.peers.etcd import find_etcd
 from cluster.bench.peers.speed import EtcdSide, require_etcd
 from node.config import ENGINES
 

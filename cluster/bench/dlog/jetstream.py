@@ -15,7 +15,7 @@ from typing import Any
 
 from cluster.bench.children import ChildError
 from cluster.bench.dlog.stage import PATIENCE_S, VALUE
-from cluster.bench.failover.peers import free_ports
+from cluster.bench.peers.members import free_ports
 from node.lifeline import die_with_parent
 
 

@@ -14,7 +14,7 @@ from typing import Any, Final
 import zmq
 
 from cluster.bench.children import ChildError
-from cluster.bench.failover.writer import Outage
+from cluster.bench.failover.outage import Outage
 from cluster.client.types import ClientError
 from cluster.load.probe import Probe
 from cluster.local import READY_TIMEOUT_S, LocalCluster

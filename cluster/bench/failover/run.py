@@ -29,9 +29,10 @@ from typing import Any, Final, Protocol
 
 from cluster.bench.children import ChildError
 from cluster.bench.failover.ours import OurSide
-from cluster.bench.failover.peers import EtcdSide, find_etcd
-from cluster.bench.failover.writer import Outage
+from cluster.bench.failover.outage import Outage
+from cluster.bench.failover.peers import EtcdSide
 from cluster.bench.page import Section
+from cluster.bench.peers.etcd import find_etcd
 from cluster.bench.report import BenchReport, Ratio, commit, limit, machine
 from cluster.system.exits import MissingExtraError, UnfitEnvironmentError
 from wal.extras import install_hint

@@ -16,9 +16,10 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from cluster.bench.failover.peers import Command, etcd_command
 from cluster.bench.page import Section
-from cluster.bench.peers.members import Gateway, Members
+from cluster.bench.peers.etcd import etcd_command
+from cluster.bench.peers.gateway import Gateway
+from cluster.bench.peers.members import Command, Members
 from cluster.bench.peers.speed import require_peers, syncobj_command
 from cluster.bench.report import BenchReport, commit, machine
 from cluster.chaos.clients import Clients

@@ -1,4 +1,4 @@
-"""The processes of another product, as a system for scenarios, and a client of their HTTP gateway."""
+"""The processes of another product. Every bench starts etcd and PySyncObj here."""
 
 from __future__ import annotations
 
@@ -7,88 +7,55 @@ import glob
 import http.client
 import os
 import re
+import shutil
 import signal
+import socket
 import subprocess
 import time
-from base64 import b64decode, b64encode
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
-from cluster.bench.failover.peers import Command, free_ports, post
+from cluster.bench.children import ANSWER_TIMEOUT_S, ChildError
+from cluster.bench.peers.gateway import TIMEOUT_S, post
 from cluster.bench.peers.proxy import HOST, Proxy
 from cluster.chaos.stepped import SteppedSystem
-from cluster.client.types import (
-    DefiniteError,
-    GetResult,
-    IndefiniteError,
-    KeyValue,
-    Range,
-    RangeResult,
-)
-from cluster.faults.fault import MS, Fault
+from cluster.faults.fault import MS, ActiveFault
 from cluster.supervisor.processes import module_environment
 from cluster.system.closing import Closing
 from cluster.view.frames import ClusterFrame, NodeFrame, ProcessState, ProcessTruth
 from node.fault_rules import Rule
-from node.kv.commands import Operation, OutcomeCode
-from node.kv.outcomes import Outcome
 from node.status.metrics import GroupSnapshot, NodeSnapshot
 
-TIMEOUT_S: Final = 1.0
-"""After this time a client gives up, and asks another member next."""
+T = TypeVar("T")
+
+LOOK_S: Final = 0.02
+
+Command = Callable[[Path, int, int, int, Sequence[int]], list[str]]
+"""Returns the command of a member, for: its directory, its number from 0, its port for clients, its port for
+peers, and the ports at which peers reach each member."""
 
 
-@dataclass(slots=True)
-class Gateway:
-    """A `Store` of the members at `ports`. It never repeats a write, because they have no sessions."""
+def free_ports(count: int) -> list[int]:
+    """Return ports of this machine that nobody uses now."""
+    with contextlib.ExitStack() as stack:
+        found = []
+        for _ in range(count):
+            listener = stack.enter_context(socket.socket())
+            listener.bind(("127.0.0.1", 0))
+            found.append(int(listener.getsockname()[1]))
+        return found
 
-    ports: Sequence[int]
-    _target: int = 0
 
-    def ask(self, path: str, **fields: bytes) -> dict[str, Any]:
-        """Send a request. Raises `ClientError`."""
-        target = self._target
-        body = {name: b64encode(value).decode() for name, value in fields.items()}
-        with contextlib.closing(
-            http.client.HTTPConnection(HOST, self.ports[target], TIMEOUT_S)
-        ) as link:
-            try:
-                link.connect()
-            except OSError as error:
-                self._target = (target + 1) % len(self.ports)
-                raise DefiniteError(f"not connected: {error}") from None
-            answer = post(link, f"/v3/{path}", body)
-        if answer is None:
-            self._target = (target + 1) % len(self.ports)
-            raise IndefiniteError("no answer")
-        return answer
-
-    def put(self, key: bytes, value: bytes) -> Outcome:
-        """Set a key."""
-        return Outcome(
-            OutcomeCode.OK, int(self.ask("kv/put", key=key, value=value)["header"]["revision"])
-        )
-
-    def get(self, key: bytes) -> GetResult:
-        """Read a key."""
-        found = self.range(Range(key, key + b"\0"))
-        return GetResult(found.revisions[0], next(iter(found.items), None))
-
-    def range(self, query: Range) -> RangeResult:
-        """Read several keys."""
-        answer = self.ask("kv/range", key=query.start, range_end=query.end)
-        items = tuple(
-            KeyValue(b64decode(item["key"]), b64decode(item["value"]), 0, 0, int(item["version"]))
-            for item in answer.get("kvs", ())
-        )
-        return RangeResult((int(answer["header"]["revision"]),), items, more=False)
-
-    def batch(self, operations: Sequence[Operation]) -> Outcome:
-        """Refuse: the compared workloads need no transactions."""
-        raise DefiniteError("this client has no transactions")
+def wait_until(look: Callable[[], T | None], trouble: str) -> T:
+    """Poll until `look` returns a true value, and return it. Raises `ChildError(trouble)` after a minute."""
+    deadline = time.monotonic() + ANSWER_TIMEOUT_S
+    while not (found := look()):
+        if time.monotonic() > deadline:
+            raise ChildError(trouble)
+        time.sleep(LOOK_S)
+    return found
 
 
 class Members(SteppedSystem, Closing):
@@ -121,8 +88,8 @@ class Members(SteppedSystem, Closing):
                     Proxy(outer[n], inner[n], self._owner, partial(self._is_cut, n + 1)).close
                 )
             for node in self._commands:
-                self._start(node)
-                opening.callback(self._kill, node)
+                self.start(node)
+                opening.callback(self.kill, node)
             self._open = opening.pop_all()
 
     def close(self) -> None:
@@ -138,15 +105,21 @@ class Members(SteppedSystem, Closing):
         nodes = tuple(self._part(node) for node in self._commands)
         return ClusterFrame(0, self.now_ns() // MS, "", "peer", 0, 1, nodes, faults=self.standing())
 
+    def ask(
+        self, node: int, path: str, body: dict[str, Any], timeout_s: float = TIMEOUT_S / 4
+    ) -> dict[str, Any] | None:
+        """Send a request to a member; None if it failed or took too long."""
+        link = http.client.HTTPConnection(HOST, self.ports[node - 1], timeout_s)
+        with contextlib.closing(link):
+            return post(link, path, body)
+
     def _part(self, node: int) -> NodeFrame:
         if self._states[node].alive and self._processes[node].poll() is not None:
             self._states[node] = ProcessState.CRASHED
         process = ProcessTruth(self._states[node], "user", 0, 1)
         if process.state is not ProcessState.RUNNING:
             return NodeFrame(node, process)
-        link = http.client.HTTPConnection(HOST, self.ports[node - 1], TIMEOUT_S / 4)
-        with contextlib.closing(link):
-            status = post(link, "/v3/maintenance/status", {})
+        status = self.ask(node, "/v3/maintenance/status", {})
         if status is None:
             return NodeFrame(node, process)
         self.version, self._names[status["header"]["member_id"]] = status["version"], node
@@ -155,13 +128,13 @@ class Members(SteppedSystem, Closing):
         group = GroupSnapshot(0, role, term, 0, leader, 0, 0, 0, 0, 0)
         return NodeFrame(node, process, NodeSnapshot(node, 0, 0, 0, (group,)), 0)
 
-    def _course(self, fault: Fault) -> Iterator[None]:
+    def _course(self, fault: ActiveFault) -> Iterator[None]:
         if fault.verb.group == "net":
             self._cuts = self._rules(list(self._commands))
             yield from self._hold(fault)
             self._cuts = self._rules(list(self._commands))
             return
-        strike, repair = {"kill": (self._kill, self._start), "pause": (self._freeze, self._thaw)}[
+        strike, repair = {"kill": (self.kill, self.start), "pause": (self.freeze, self.thaw)}[
             fault.verb.name
         ]
         for node in fault.nodes:
@@ -171,23 +144,27 @@ class Members(SteppedSystem, Closing):
         for node in fault.nodes:
             repair(node)
 
-    def _start(self, node: int) -> None:
+    def start(self, node: int) -> None:
+        """Start a member that is not running. Members count from 1."""
         with (self._logs / f"n{node}.log").open("ab") as log:
             self._processes[node] = subprocess.Popen(
                 self._commands[node], stdout=log, stderr=log, env=module_environment()
             )
         self._states[node] = ProcessState.RUNNING
 
-    def _kill(self, node: int) -> None:
+    def kill(self, node: int) -> None:
+        """Send SIGKILL, and wait for the end of the process."""
         self._processes[node].kill()
         self._processes[node].wait()
         self._states[node] = ProcessState.KILLED
 
-    def _freeze(self, node: int) -> None:
+    def freeze(self, node: int) -> None:
+        """Send SIGSTOP."""
         self._processes[node].send_signal(signal.SIGSTOP)
         self._states[node] = ProcessState.FROZEN
 
-    def _thaw(self, node: int) -> None:
+    def thaw(self, node: int) -> None:
+        """Send SIGCONT."""
         self._processes[node].send_signal(signal.SIGCONT)
         self._states[node] = ProcessState.RUNNING
 
@@ -214,3 +191,30 @@ class Members(SteppedSystem, Closing):
                 1  # a stream has no messages to count
             )
         return bool(cuts)
+
+
+class PeerSide(Closing):
+    """One side of a comparison: three members that reach each other directly."""
+
+    def __init__(self, command: Command, directory: Path) -> None:
+        """Start them, and wait for a leader. Their files are in `directory` until `close`."""
+        self._name = directory.name
+        directory.mkdir(parents=True)
+        with contextlib.ExitStack() as stack:
+            stack.callback(shutil.rmtree, directory, ignore_errors=True)
+            self.members = stack.enter_context(Members(command, 3, directory, proxies=False))
+            self._leader()
+            self._stack = stack.pop_all()
+
+    def close(self) -> None:
+        """End its processes, and remove its files."""
+        self._stack.close()
+
+    def _leader(self) -> int:
+        return wait_until(lambda: self.members.frame().leader(), f"{self._name} has no leader")
+
+    def _ask(self, node: int, path: str, **body: float) -> dict[str, Any]:
+        answer = self.members.ask(node, path, body, ANSWER_TIMEOUT_S + body.get("seconds", 0))
+        if answer is None:
+            raise ChildError(f"{self._name}: member {node} does not answer")
+        return answer

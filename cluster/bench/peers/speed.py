@@ -2,29 +2,23 @@
 
 from __future__ import annotations
 
-import contextlib
-import http.client
-import shutil
 import subprocess
 import sys
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Final
 
-from cluster.bench.children import ANSWER_TIMEOUT_S, ChildError
-from cluster.bench.failover.peers import Command, etcd_command, find_etcd, post
-from cluster.bench.peers.members import Members
+from cluster.bench.peers.etcd import etcd_command, find_etcd
+from cluster.bench.peers.members import PeerSide, wait_until
 from cluster.bench.peers.proxy import HOST
 from cluster.bench.replication.contestants import Case, Sample
 from cluster.spec import require_extra
-from cluster.system.closing import Closing
 from cluster.system.exits import MissingExtraError
 from wal.extras import install_hint
 
-T = TypeVar("T")
-
-LOOK_S: Final = 0.1
+DRAIN_S: Final = 0.3
+"""A server that has applied no put for so long has no more requests."""
 ETCD_PUT_BYTES: Final = 256 + 1_024
 ETCD_CLIENTS: Final = 1_000
 """Key and value, and the clients, of `etcdctl check perf --load=xl`. It sends at most 15,000 puts a second."""
@@ -57,7 +51,7 @@ def check_perf(endpoint: str, puts: Callable[[], int], seconds: float) -> float:
     warm = puts() + 3 * ETCD_CLIENTS
     with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as tool:
         try:
-            _wait(lambda: puts() >= warm, f"`etcdctl check perf` writes nothing to {endpoint}")
+            wait_until(lambda: puts() >= warm, f"`etcdctl check perf` writes nothing to {endpoint}")
             first, began = puts(), time.monotonic()
             time.sleep(seconds)
             rate = (puts() - first) / (time.monotonic() - began)
@@ -65,17 +59,8 @@ def check_perf(endpoint: str, puts: Callable[[], int], seconds: float) -> float:
             tool.kill()
     last = 0
     while last != (last := puts()):  # the server still has requests
-        time.sleep(3 * LOOK_S)
+        time.sleep(DRAIN_S)
     return rate
-
-
-def _wait(look: Callable[[], T | None], trouble: str) -> T:
-    deadline = time.monotonic() + ANSWER_TIMEOUT_S
-    while not (found := look()):
-        if time.monotonic() > deadline:
-            raise ChildError(trouble)
-        time.sleep(LOOK_S)
-    return found
 
 
 def syncobj_command(
@@ -87,36 +72,7 @@ def syncobj_command(
     return [*module, str(directory), str(client), *(f"{HOST}:{port}" for port in ports)]
 
 
-class _Side(Closing):
-    """Three members that reach each other directly."""
-
-    def __init__(self, command: Command, directory: Path) -> None:
-        self._name = directory.name
-        directory.mkdir(parents=True)
-        with contextlib.ExitStack() as stack:
-            stack.callback(shutil.rmtree, directory, ignore_errors=True)
-            self.members = stack.enter_context(Members(command, 3, directory, proxies=False))
-            self._leader_port()
-            self._stack = stack.pop_all()
-
-    def close(self) -> None:
-        """End its processes, and remove its files."""
-        self._stack.close()
-
-    def _leader_port(self) -> int:
-        leader = _wait(lambda: self.members.frame().leader(), f"{self._name} has no leader")
-        return self.members.ports[leader - 1]
-
-    def _ask(self, port: int, path: str, **body: float) -> dict[str, Any]:
-        timeout_s = ANSWER_TIMEOUT_S + body.get("seconds", 0)
-        with contextlib.closing(http.client.HTTPConnection(HOST, port, timeout_s)) as link:
-            answer = post(link, path, body)
-        if answer is None:
-            raise ChildError(f"{self._name}: its leader does not answer")
-        return answer
-
-
-class EtcdSide(_Side):
+class EtcdSide(PeerSide):
     """etcd, loaded by its own tool."""
 
     def __init__(self, directory: Path) -> None:
@@ -124,16 +80,16 @@ class EtcdSide(_Side):
 
     def measure(self, seconds: float) -> Sample:
         """Count puts by the revision."""
-        port = self._leader_port()
+        leader = self._leader()
 
         def revision() -> int:
-            return int(self._ask(port, "/v3/maintenance/status")["header"]["revision"])
+            return int(self._ask(leader, "/v3/maintenance/status")["header"]["revision"])
 
-        rate = check_perf(f"{HOST}:{port}", revision, seconds)
+        rate = check_perf(f"{HOST}:{self.members.ports[leader - 1]}", revision, seconds)
         return Sample(rate, rate * ETCD_PUT_BYTES / 1e6)
 
 
-class SyncObjSide(_Side):
+class SyncObjSide(PeerSide):
     """PySyncObj. It is a library, so the load runs inside its leader. It never syncs its journal."""
 
     def __init__(self, directory: Path) -> None:
@@ -142,7 +98,7 @@ class SyncObjSide(_Side):
     def measure(self, case: Case, seconds: float) -> Sample:
         """Drive a case for about `seconds`."""
         rate = self._ask(
-            self._leader_port(), "/load",
+            self._leader(), "/load",
             seconds=seconds, outstanding=case.outstanding, value_bytes=case.value_bytes, keys=case.keys,
         )["ops_per_s"]  # fmt: skip
         return Sample(rate, rate * case.value_bytes / 1e6)

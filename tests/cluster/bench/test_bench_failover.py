@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from cluster.bench.failover.outage import Outage
 from cluster.bench.failover.run import ratios, row
-from cluster.bench.failover.writer import Outage
 
 
 def test_a_row_has_the_medians_and_the_tail():

@@ -1,0 +1,92 @@
+"""A client of etcd's HTTP gateway. The members of PySyncObj answer the same requests."""
+
+from __future__ import annotations
+
+import contextlib
+import http.client
+import json
+from base64 import b64decode, b64encode
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any, Final
+
+from cluster.bench.peers.proxy import HOST
+from cluster.client.types import (
+    DefiniteError,
+    GetResult,
+    IndefiniteError,
+    KeyValue,
+    Range,
+    RangeResult,
+)
+from node.kv.commands import Operation, OutcomeCode
+from node.kv.outcomes import Outcome
+
+TIMEOUT_S: Final = 1.0
+"""After this time a client gives up, and asks another member next."""
+
+
+def post(
+    connection: http.client.HTTPConnection, path: str, body: dict[str, Any]
+) -> dict[str, Any] | None:
+    """Send a request; None if it failed or took too long."""
+    try:
+        connection.request("POST", path, json.dumps(body))
+        response = connection.getresponse()
+        content = response.read()
+    except (OSError, http.client.HTTPException):
+        return None
+    if response.status != 200:
+        return None
+    document: dict[str, Any] = json.loads(content)
+    return document
+
+
+@dataclass(slots=True)
+class Gateway:
+    """A `Store` of the members at `ports`. It never repeats a write, because they have no sessions."""
+
+    ports: Sequence[int]
+    _target: int = 0
+
+    def ask(self, path: str, **fields: bytes) -> dict[str, Any]:
+        """Send a request. Raises `ClientError`."""
+        target = self._target
+        body = {name: b64encode(value).decode() for name, value in fields.items()}
+        with contextlib.closing(
+            http.client.HTTPConnection(HOST, self.ports[target], TIMEOUT_S)
+        ) as link:
+            try:
+                link.connect()
+            except OSError as error:
+                self._target = (target + 1) % len(self.ports)
+                raise DefiniteError(f"not connected: {error}") from None
+            answer = post(link, f"/v3/{path}", body)
+        if answer is None:
+            self._target = (target + 1) % len(self.ports)
+            raise IndefiniteError("no answer")
+        return answer
+
+    def put(self, key: bytes, value: bytes) -> Outcome:
+        """Set a key."""
+        return Outcome(
+            OutcomeCode.OK, int(self.ask("kv/put", key=key, value=value)["header"]["revision"])
+        )
+
+    def get(self, key: bytes) -> GetResult:
+        """Read a key."""
+        found = self.range(Range(key, key + b"\0"))
+        return GetResult(found.revisions[0], next(iter(found.items), None))
+
+    def range(self, query: Range) -> RangeResult:
+        """Read several keys."""
+        answer = self.ask("kv/range", key=query.start, range_end=query.end)
+        items = tuple(
+            KeyValue(b64decode(item["key"]), b64decode(item["value"]), 0, 0, int(item["version"]))
+            for item in answer.get("kvs", ())
+        )
+        return RangeResult((int(answer["header"]["revision"]),), items, more=False)
+
+    def batch(self, operations: Sequence[Operation]) -> Outcome:
+        """Refuse: the compared workloads need no transactions."""
+        raise DefiniteError("this client has no transactions")
