@@ -8,13 +8,14 @@ from functools import partial
 
 import msgspec
 
+from node.compression import BatchCompression
 from node.dlog.service import Dlog, DlogPorts
 from node.engines.directory import EngineDirectory
 from node.kv.commands import encode_noop
 from node.kv.machine import KeyValueMachine
 from node.lanes.codec import batch_builder
 from node.multiraft import MultiRaft
-from node.ports import Clock, LogStore, ReplySink, StoredGroup, Transport
+from node.ports import Clock, LogStore, ReplySink, SnapshotError, StoredGroup, Transport
 from node.raft.core import Core
 from node.raft.log_view import LogView
 from node.raft.types import (
@@ -30,8 +31,7 @@ from node.raft.types import (
 )
 from node.runtime import GroupRuntime
 from node.storage.compaction import CompactionPolicy, CompactionPorts, Compactor
-from node.storage.compression import BatchCompression
-from node.storage.snapshots import SnapshotError, SnapshotStore
+from node.storage.snapshots import SnapshotStore
 from node.storage.transfer import PIECE_BYTES, SnapshotTransfer
 from wal.compression import Codec
 

@@ -28,7 +28,8 @@ from typing import Protocol
 import msgspec
 from msgspec.structs import replace
 
-from node.lanes.client_wire import DlogRequest, Request, WriteRequest
+from node.compression import BatchCompression
+from node.lanes.client_wire import DlogRequest, Request, RequestError, WriteRequest
 from node.limits import LATE_MESSAGES_MAX, LATE_TURN_NS
 from node.ports import Clock, GroupWrite, LogStore, Transport
 from node.pulse import Pulse, leads_quiescent
@@ -45,7 +46,6 @@ from node.raft.ready import PersistToken
 from node.raft.types import Batch, BatchMeta, Buffer, GroupId, Membership, NodeId
 from node.runtime import GroupRuntime
 from node.storage.compaction import Compactor
-from node.storage.compression import BatchCompression
 from node.storage.transfer import SnapshotTransfer
 from wal.compression import Codec
 
@@ -69,10 +69,6 @@ class _Stored(msgspec.Struct, frozen=True):
     tokens: tuple[tuple[GroupId, PersistToken], ...]
     messages: deque[Message]
     """Limited to the newest, because a disk may stall for hours while every heartbeat needs an answer."""
-
-
-class RequestError(ValueError):
-    """A client's request is malformed, or has no receiver."""
 
 
 class Service(Protocol):

@@ -25,6 +25,7 @@ from node.raft.types import (
     Membership,
     Term,
 )
+from wal.errors import CorruptLogError
 from wal.filesystem import ReadFile
 
 
@@ -226,6 +227,19 @@ class SnapshotDone(msgspec.Struct, frozen=True):
     group: GroupId
     place: LogStart
     error: Exception | None
+
+
+class SnapshotError(CorruptLogError):
+    """A snapshot that the log needs is missing or damaged, so the node cannot start."""
+
+    def __init__(self, path: str, reason: str) -> None:
+        """Take the file and what is wrong with it."""
+        super().__init__(path, 0, reason)
+        text = (
+            f"{path}: {reason}; the log before it is released, so that this node cannot rebuild"
+            " its state and stays out: restore the file"
+        )
+        self.args = (text,)
 
 
 class Loaded(msgspec.Struct, frozen=True):

@@ -12,6 +12,7 @@ from collections.abc import Iterator, Sequence
 
 import msgspec
 
+from node.compression import BatchCompression
 from node.kv.commands import (
     Operation,
     encode,
@@ -39,14 +40,12 @@ from node.limits import (
     QUEUED_BYTES_MAX,
     READS_PENDING_MAX,
 )
-from node.ports import Loaded, LogStore, ReplySink, StateMachine
+from node.ports import Loaded, LogStore, ReplySink, SnapshotError, StateMachine
 from node.raft.cause import Reason
 from node.raft.core import Core
 from node.raft.ready import ReadGrant
 from node.raft.transfer import TransferRefusal
 from node.raft.types import NO_NODE, Buffer, GroupId, Index, NodeId, ReadContext, Role, Term
-from node.storage.compression import BatchCompression
-from node.storage.snapshots import SnapshotError
 from wal.compression import Codec
 
 _NS_PER_MS = 1_000_000

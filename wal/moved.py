@@ -123,6 +123,8 @@ MOVED: Final[dict[str, str]] = {
     "dashboard.widgets.canvas": "dashboard.screen.canvas",
     "node.codec": "node.lanes.codec",
     "node.status.metrics:GroupSnapshot.resting": "node.status.metrics:GroupSnapshot.quiescent",
+    "node.status.metrics:QuantileWindow": "wal.quantiles",
+    "node.storage.compression": "node.compression",
     "wal.__main__": "dashboard.compat",
     "wal.cwal.writer:CwalHandle.settle": "wal.cwal.writer:CwalHandle.complete",
     "wal.cwal_reader": "wal.cwal.reader",

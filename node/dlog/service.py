@@ -30,8 +30,9 @@ from node.formats import NewerFormatError
 from node.kv import commands
 from node.kv.machine import KeyValueMachine
 from node.kv.model import TO_THE_END
+from node.lanes.client_wire import RequestError
 from node.limits import MIB
-from node.multiraft import MultiRaft, RequestError
+from node.multiraft import MultiRaft
 from node.ports import LogStore, ReplySink, Transport
 from node.raft.messages import Parcel
 from node.raft.types import FOREVER, Buffer, GroupId, NodeId, Role, Term

@@ -119,6 +119,10 @@ _REPLY_HEADER: Final = msgspec.msgpack.Decoder(
 _pack: Final = msgspec.msgpack.encode
 
 
+class RequestError(ValueError):
+    """A client's request is malformed, or has no receiver."""
+
+
 class WireError(ValueError):
     """A frame that is malformed or over a limit.
 

@@ -3,20 +3,29 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import Protocol
 
 import zmq
 
 from node.lanes.client_wire import (
     ReplyOrigin,
+    Request,
+    RequestError,
     Status,
     WireError,
     decode_request,
     encode_refusal,
 )
 from node.limits import DRAIN_FRAMES_MAX, REQUESTS_BYTES_PER_TURN_MAX
-from node.multiraft import MultiRaft, RequestError
 from node.raft.types import Buffer, GroupId
 from node.sockets import Socket, receive_parts, send_parts
+
+
+class RequestSink(Protocol):
+    """Where the lane delivers requests: the groups of the node (`node.multiraft`)."""
+
+    def take_request(self, request: Request) -> None:
+        """Take a decoded request. Raises RequestError."""
 
 
 class ClientLane:
@@ -42,7 +51,7 @@ class ClientLane:
         """How often the socket was used to send, also without success: see `node.waiter`."""
         return self.frames_out + self.dropped
 
-    def receive(self, node: MultiRaft) -> None:
+    def receive(self, node: RequestSink) -> None:
         """Receive waiting requests, up to a limit of bytes and requests, and pass them to the groups."""
         budget = REQUESTS_BYTES_PER_TURN_MAX
         for _ in range(DRAIN_FRAMES_MAX):
@@ -72,7 +81,7 @@ class ClientLane:
         self.frames_out += 1
         self.bytes_out += size
 
-    def _take(self, node: MultiRaft, client: bytes, parts: Sequence[Buffer]) -> None:
+    def _take(self, node: RequestSink, client: bytes, parts: Sequence[Buffer]) -> None:
         try:
             request = decode_request(parts, client)
         except WireError as error:

@@ -34,6 +34,7 @@ import msgpack
 import msgspec
 from msgspec.structs import fields, replace
 
+from node.compression import BatchCompression
 from node.kv.commands import encode_membership, encode_noop, holds_membership, membership_in
 from node.limits import (
     BATCH_BODY_BYTES_MAX,
@@ -56,7 +57,6 @@ from node.raft.types import (
     NodeId,
     Term,
 )
-from node.storage.compression import BatchCompression
 from wal.checksum import crc32c
 from wal.compression import codec_of, decompress
 from wal.errors import WalError

@@ -8,15 +8,12 @@ on the wire, frozen dataclasses on both sides of it. A test holds the two to eac
 
 from __future__ import annotations
 
-from bisect import bisect_left, insort
-from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, fields
 from operator import attrgetter
 from typing import Any, Final, Literal
 
 from node.dlog.status import DlogSnapshot
-from wal.quantiles import nearest_rank
 
 MetricKind = Literal["counter", "gauge"]
 Section = Literal["node", "group", "peer", "link", "wal", "lane", "traffic", "compression", "map"]
@@ -473,36 +470,3 @@ class Counters:
             for lane in lanes
         )
         return TrafficSnapshot(lanes=parts, **own)
-
-
-class QuantileWindow:
-    """Exact quantiles of the last `size` values: a ring buffer and a sorted copy.
-
-    An insertion costs a binary search and a shift of at most `size` pointers (about 1 µs for the
-    default). So it may be called once per turn or per fsync.
-    """
-
-    __slots__ = ("_ring", "_sorted")
-
-    def __init__(self, size: int = 512) -> None:
-        assert size > 0
-        self._ring: deque[int] = deque(maxlen=size)
-        self._sorted: list[int] = []
-
-    def __len__(self) -> int:
-        """Return the number of values."""
-        return len(self._ring)
-
-    def add(self, value: int) -> None:
-        """Add a value. If the window is full, the oldest one is removed."""
-        if len(self._ring) == self._ring.maxlen:
-            oldest = self._ring[0]
-            del self._sorted[bisect_left(self._sorted, oldest)]
-        self._ring.append(value)
-        insort(self._sorted, value)
-
-    def quantile(self, fraction: float) -> int:
-        """Return the value at `fraction` (0 to 1) of the sorted values (nearest rank); 0 without values."""
-        if not self._sorted:
-            return 0
-        return self._sorted[nearest_rank(len(self._sorted), fraction) - 1]

@@ -7,6 +7,7 @@ from typing import Final, cast
 
 import msgspec
 
+from node.compression import BatchCompression
 from node.config import NodeConfig
 from node.dlog.service import Dlog
 from node.faults import DiskState
@@ -29,7 +30,6 @@ from node.status.metrics import (
     TrafficSnapshot,
     WalSnapshot,
 )
-from node.storage.compression import BatchCompression
 from node.storage.store import WalStore
 from wal import Recovered
 

@@ -39,10 +39,10 @@ import msgspec
 
 from node.kv.commands import pack_membership, unpack_membership
 from node.limits import SNAPSHOT_CHUNK_BYTES_MAX
-from node.ports import Loaded, SnapshotDone
+from node.ports import Loaded, SnapshotDone, SnapshotError
 from node.raft.types import GroupId, Index, LogStart, Membership, Term
 from node.storage.reserve import RESERVE_FILE, SnapshotReserve
-from wal import CorruptLogError, Filesystem, LogIdentity, OtherFormatError, SegmentIO
+from wal import Filesystem, LogIdentity, OtherFormatError, SegmentIO
 from wal.checksum import crc32c
 from wal.filesystem import ReadFile
 from wal.operations import Operation, Rename, Sync, SyncDir, Truncate, Unlink, Write
@@ -63,19 +63,6 @@ SYNC_BYTES: Final = 4 << 20
 """A snapshot is synced after so many bytes, so that the log never waits long behind it."""
 
 Done = Callable[[Exception | None], None]
-
-
-class SnapshotError(CorruptLogError):
-    """A snapshot that the log needs is missing or damaged, so the node cannot start."""
-
-    def __init__(self, path: str, reason: str) -> None:
-        """Take the file and what is wrong with it."""
-        super().__init__(path, 0, reason)
-        text = (
-            f"{path}: {reason}; the log before it is released, so that this node cannot rebuild"
-            " its state and stays out: restore the file"
-        )
-        self.args = (text,)
 
 
 class OperationRunner(Protocol):

@@ -10,11 +10,11 @@ import pytest
 from msgspec import structs
 
 from node.assembly import Member, Ports, assemble
+from node.compression import BatchCompression
 from node.lanes.codec import WireError, build_batch, decode_batch
 from node.limits import BATCH_BODY_BYTES_MAX, BATCH_ENTRIES_MAX
 from node.raft.types import GroupId, Index, Term
 from node.status.status import _compression
-from node.storage.compression import BatchCompression
 from tests.node.rig import (
     GROUP,
     SESSION,

@@ -16,13 +16,12 @@ from node.status.metrics import (
     MapSnapshot,
     NodeSnapshot,
     PeerSnapshot,
-    QuantileWindow,
     TrafficSnapshot,
     WalSnapshot,
     metric,
     samples,
 )
-from wal.quantiles import quantile
+from wal.quantiles import QuantileWindow, quantile
 
 SECTIONS = {
     "node": NodeSnapshot,

@@ -11,11 +11,11 @@ from unittest.mock import patch
 
 import pytest
 
+from node.ports import SnapshotError
 from node.raft.types import GroupId, Index, LogStart, Membership, NodeId, Term
 from node.storage.snapshots import (
     SYNC_BYTES,
     OperationThread,
-    SnapshotError,
     SnapshotStore,
     SnapshotWriter,
 )

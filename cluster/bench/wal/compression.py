@@ -21,10 +21,10 @@ from typing import Any, Final
 from cluster.bench.page import Section
 from cluster.bench.report import BenchReport, Ratio, commit, judge, limit, machine, median
 from cluster.system.exits import UsageError
+from node.compression import BatchCompression
 from node.kv.commands import encode, put
 from node.lanes.codec import build_batch
 from node.raft.types import Batch, GroupId, Index, Term
-from node.storage.compression import BatchCompression
 from wal import Log, LogIdentity, OpenOptions, OsFilesystem, Record, SyncPolicy
 from wal.compression import CODECS, Codec, MissingCodecError, require
 

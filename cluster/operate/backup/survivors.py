@@ -33,18 +33,18 @@ from cluster.spec import load_spec, require_extra
 from cluster.system.closing import Closing
 from cluster.system.exits import OperationFailedError, UnfitEnvironmentError, UsageError
 from cluster.system.paths import DATA_LOCK_FILE, FileLock, Holder, holder_of_data, how_to_end
+from node.compression import BatchCompression
 from node.config import DISK_ENGINES
 from node.console import say
 from node.engines.directory import EngineDirectory
 from node.exits import StartError
 from node.kv.machine import KeyValueMachine
-from node.ports import Loaded
+from node.ports import Loaded, SnapshotError
 from node.raft.quorum import is_quorum
 from node.raft.types import Index, LogStart, Membership, NodeId, Term
 from node.storage.compaction import CHUNK_BYTES
-from node.storage.compression import BatchCompression
 from node.storage.guard import read_end
-from node.storage.snapshots import SNAPSHOT_DIRECTORY, SnapshotError, open_snapshot
+from node.storage.snapshots import SNAPSHOT_DIRECTORY, open_snapshot
 from node.storage.store import batch_of_record, hard_state_of
 from wal import BatchRef, GroupLog, LogIdentity, LostLogError, OsFilesystem, Recovered, WalError
 from wal.compression import Codec
