@@ -1,31 +1,42 @@
-"""Our two additions to SQL. They follow the name of a log, and become a table with a name of its own.
+"""Our two additions to SQL. Each follows the name of a log, and is rewritten to a table of its own.
 
-orders AS OF '2026-12-24 18:00'        the records that were appended until then
-orders AS OF OFFSET 100                in each partition, those up to that offset
-orders MATCHING 'pizza -"no cheese"'   those whose values match a full-text query
+    orders AS OF '2026-12-24 18:00'        the records that were appended until then
+    orders AS OF OFFSET 100                in each partition, those up to that offset
+    orders MATCHING 'pizza -"no cheese"'   those whose values match a full-text query
+
+sqlglot only finds the tokens (ADR 28). The rest of the query reaches the engine as it was written.
 """
 
 from __future__ import annotations
 
-import re
+from collections import deque
 from collections.abc import Collection
 from datetime import UTC, datetime
-from typing import Final, NamedTuple
+from itertools import islice
+from typing import Any, Final, NamedTuple
+
+from sqlglot import Dialect, Token, TokenError, TokenType
+from sqlglot.dialects.postgres import Postgres
 
 from cluster.dlog.errors import LogError
 
-_STRING: Final = r"'(?:[^']|'')*'"
-_CLAUSE: Final = rf"\s+AS\s+OF\s+(?:OFFSET\s+(?P<offset>\d{{1,18}})\b|(?P<time>{_STRING}))|\s+MATCHING\s+(?P<words>{_STRING})"
-_ANY_CLAUSE: Final = re.sub(r"\(\?P<\w+>", "(?:", _CLAUSE)
-_TOKENS: Final = re.compile(
-    rf"""{_STRING}|--[^\n]*|/\*.*?\*/|(?P<name>"[^"]+"|\w+)(?P<clauses>(?:{_ANY_CLAUSE})*)""",
-    re.I | re.S,
-)
-_ALIAS: Final = re.compile(
-    r"""\s+(?!(?:WHERE|GROUP|ORDER|LIMIT|OFFSET|HAVING|QUALIFY|WINDOW|UNION|EXCEPT|INTERSECT|JOIN|INNER|LEFT|RIGHT
-    |FULL|CROSS|NATURAL|ON|USING)\b)["\w]""",
-    re.I | re.X,
-)
+_NUMBERS: Final = (TokenType.NUMBER, TokenType.HEX_STRING, TokenType.BIT_STRING)
+_NAMES: Final = (TokenType.VAR, TokenType.IDENTIFIER, *_NUMBERS)
+_NOT_ALIASES: Final = (
+    "WHERE", "GROUP", "ORDER", "LIMIT", "OFFSET", "HAVING", "QUALIFY", "WINDOW", "UNION", "EXCEPT",
+    "INTERSECT", "JOIN", "INNER", "LEFT", "RIGHT", "FULL", "CROSS", "NATURAL", "ON", "USING",
+)  # fmt: skip
+_OFFSET_DIGITS_MAX: Final = 18
+
+
+class _DataFusion(Dialect):
+    """PostgreSQL's strings and comments, plus backticks. It has no keywords: any word may name a log."""
+
+    IDENTIFIERS_CAN_START_WITH_DIGIT = True
+
+    class Tokenizer(Postgres.Tokenizer):
+        IDENTIFIERS = ['"', "`"]  # noqa: RUF012 - sqlglot declares them as class variables
+        KEYWORDS = {}  # noqa: RUF012
 
 
 class Use(NamedTuple):
@@ -39,39 +50,65 @@ class Use(NamedTuple):
 
 def uses_in(query: str, logs: Collection[str]) -> tuple[str, dict[str, Use]]:
     """Return the query without our clauses, and the tables that it may need. Raises `LogError`."""
+    try:
+        tokens = deque(_DataFusion().tokenize(query))
+    except TokenError:
+        return query, {}  # the engine reports the open quote or comment, with its line and column
     tables: dict[str, Use] = {}
-
-    def take(match: re.Match[str]) -> str:
-        token = match["name"] or ""
-        name = token.strip('"') if token.startswith('"') else token.lower()
-        if not match["clauses"]:
-            if name in logs:
-                tables[name] = Use(name)
-            return match[0]
-        if name not in logs:
+    rewritten, copied = "", 0
+    while tokens:
+        token = tokens.popleft()
+        if token.token_type not in _NAMES:
+            continue
+        is_quoted = token.token_type is TokenType.IDENTIFIER
+        name = token.text if is_quoted else query[token.start : token.end + 1].lower()
+        clauses, end = _take_clauses(name, tokens)
+        if clauses and name not in logs:
             raise LogError(
                 f"there is no log {name!r}; AS OF and MATCHING follow its name, before any alias"
             )
-        own = f"{name}@{len(tables)}"
-        tables[own] = _use(name, match["clauses"])
-        return f'"{own}"' if _ALIAS.match(query, match.end()) else f'"{own}" AS "{name}"'
+        if clauses:
+            table = f"{name}@{len(tables)}"
+            tables[table] = Use(name, **clauses)
+            has_alias = (
+                tokens and tokens[0].token_type in _NAMES and _word(tokens[0]) not in _NOT_ALIASES
+            )
+            rewritten += query[copied : token.start] + f'"{table}"'
+            rewritten += "" if has_alias else f' AS "{name}"'
+            rewritten += " " if query.startswith('"', end) else ""  # "" would be an escaped quote
+            copied = end
+        elif name in logs:
+            tables[name] = Use(name)
+    return rewritten + query[copied:], tables
 
-    return _TOKENS.sub(take, query), tables
+
+def _take_clauses(log: str, tokens: deque[Token]) -> tuple[dict[str, Any], int]:
+    """Remove the leading clauses. Return them as fields of `Use`, and where they end in the query."""
+    clauses: dict[str, Any] = {}
+    end = 0
+    while True:
+        value: object
+        match [_word(token) or token for token in islice(tokens, 4)]:
+            case ["AS", "OF", "OFFSET", Token(token_type=TokenType.NUMBER, text=text)] if (
+                text.isdecimal() and len(text) <= _OFFSET_DIGITS_MAX
+            ):
+                field, value, length = "offset", int(text), 4
+            case ["AS", "OF", Token(token_type=TokenType.STRING, text=text), *_]:
+                field, value, length = "until", moment_of(text), 3
+            case ["MATCHING", Token(token_type=TokenType.STRING, text=text), *_]:
+                field, value, length = "words", text, 2
+            case _:
+                return clauses, end
+        if field in clauses:
+            raise LogError(f"{log} has the same clause twice; join them into one")
+        clauses[field] = value
+        for _ in range(length):
+            end = tokens.popleft().end + 1
 
 
-def _use(log: str, clauses: str) -> Use:
-    use = Use(log)
-    found = list(re.finditer(_CLAUSE, clauses, re.I))
-    if len({clause.lastgroup for clause in found}) < len(found):
-        raise LogError(f"{log} has the same clause twice; join them into one")
-    for clause in found:
-        if clause["offset"]:
-            use = use._replace(offset=int(clause["offset"]))
-        elif clause["time"]:
-            use = use._replace(until=moment_of(clause["time"][1:-1]))
-        else:
-            use = use._replace(words=clause["words"][1:-1].replace("''", "'"))
-    return use
+def _word(token: Token) -> str:
+    """Return an unquoted word in capitals, and "" for any other token."""
+    return token.text.upper() if token.token_type is TokenType.VAR else ""
 
 
 def moment_of(text: str) -> datetime:

@@ -15,6 +15,7 @@ from cluster.analytics import rows
 from cluster.analytics.catalog import Columns, View
 from cluster.analytics.clauses import Use, moment_of, uses_in
 from cluster.analytics.windows import Operator, Result, State
+from cluster.dlog.errors import LogError
 from dashboard.presenter.sql import chart_lines
 from node.dlog.records import Batch, Head, Origin, Record, Totals, pack
 
@@ -97,6 +98,72 @@ def test_a_flaw_hides_no_other_field_and_is_counted(value, warning):
 def test_our_clauses_become_tables(query, rewritten, uses):
     text, tables = uses_in(query, ["log", "other", "a-B"])
     assert (text, [*tables.values()]) == (rewritten or query, uses)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "$$ log AS OF OFFSET 1 $$",
+        "$tag$ it's $$ log $tag$",
+        r"E'it\'s log MATCHING ''x'''",
+        r"'ends with \'",
+        "/* outer /* inner */ log AS OF OFFSET 1 */ 1",
+        "1 AS `log MATCHING 'x'`",
+        "1 AS `it's`",
+        '1 AS "the ""log"""',
+        "1 AS log$1",
+    ],
+)
+def test_strings_comments_and_quoted_names_are_not_rewritten(text):
+    query = f"SELECT {text} FROM other MATCHING 'x'"
+    assert uses_in(query, ["log", "other"]) == (
+        f'SELECT {text} FROM "other@0" AS "other"',
+        {"other@0": Use("other", words="x")},
+    )
+
+
+@pytest.mark.parametrize(
+    ("table", "rewritten"),
+    [
+        ("log /* then */ AS -- it's old\n OF OFFSET /**/ 7", '"log@0" AS "log"'),
+        ("log AS OF OFFSET 7 /* alias */ x", '"log@0" /* alias */ x'),
+        ("log AS OF OFFSET 7 -- no alias\nORDER BY 1", '"log@0" AS "log" -- no alias\nORDER BY 1'),
+        ("log AS OF OFFSET 7 `x`", '"log@0" `x`'),
+        ('log AS OF OFFSET 7 "where"', '"log@0" "where"'),
+        ('"log"AS OF OFFSET 7"x"', '"log@0" "x"'),
+        ("`a-B` AS OF OFFSET 7", '"a-B@0" AS "a-B"'),
+        ("2026_q1 AS OF OFFSET 7", '"2026_q1@0" AS "2026_q1"'),
+        ("0x1f AS OF OFFSET 7", '"0x1f@0" AS "0x1f"'),
+        ("Show AS OF OFFSET 7;", '"show@0" AS "show";'),
+    ],
+)
+def test_a_clause_is_found_among_comments_and_quotes(table, rewritten):
+    text, tables = uses_in(
+        f"EXPLAIN SELECT * FROM {table}", ["log", "a-B", "2026_q1", "0x1f", "show"]
+    )
+    assert text == f"EXPLAIN SELECT * FROM {rewritten}"
+    assert [use.offset for use in tables.values()] == [7]
+
+
+@pytest.mark.parametrize(
+    "query",
+    ["SELECT 'open", "SELECT 1 /* open", "SELECT 1 AS of", "FROM log AS OF OFFSET 1.5", "log AS OF", ""],
+)  # fmt: skip
+def test_what_is_not_a_clause_is_left_to_the_engine(query):
+    assert uses_in(query, ["log"])[0] == query
+
+
+@pytest.mark.parametrize(
+    ("query", "error"),
+    [
+        ("FROM log x MATCHING 'a'", "there is no log 'x'"),
+        ("FROM log MATCHING 'a' AS OF OFFSET 0 MATCHING ''", "the same clause twice"),
+        ("FROM log AS OF 'noon'", "give a time"),
+    ],
+)
+def test_a_wrong_clause_is_refused(query, error):
+    with pytest.raises(LogError, match=error):
+        uses_in(query, ["log"])
 
 
 def test_a_chart_has_a_bar_for_each_positive_number():
