@@ -43,7 +43,7 @@ from node.kv.commands import (
 )
 from node.kv.model import TO_THE_END, ReadEvents, ReadPage, Result, pack, unpack_read, unpack_write
 from node.kv.outcomes import Outcome, Outcomes
-from node.kv.reads import Watchers, answer_read
+from node.kv.reads import Watchers, answer_read, read_page
 from node.kv.records import HEAD, ITEMS, LEASES, SESSIONS, Encoded, numbered, whole_table
 from node.kv.sessions import Session, SessionBounds, SessionTable
 from node.kv.state import State, Steps
@@ -54,7 +54,6 @@ from node.limits import (
     ITEM_BYTES,
     KEY_BYTES_MAX,
     RANGE_ITEMS_MAX,
-    RANGE_REPLY_BYTES_MAX,
     READ_REPLY_BYTES_TARGET,
     RESULT_BYTES_MAX,
     RESULT_BYTES_MIN,
@@ -79,7 +78,6 @@ _STALE: Final = int(OutcomeCode.STALE)
 _BAD_OPERATION: Final = int(OutcomeCode.BAD_OPERATION)
 _BATCH_ABORTED: Final = int(OutcomeCode.BATCH_ABORTED)
 
-_AFTER_ITEMS: Final = bytes([ITEMS[0] + 1])
 TICK_MS: Final = 500
 """While there are leases, the leader writes the time so often. A new leader gives them at most so much more."""
 WRITTEN_AT_ONCE_MAX: Final = BATCH_ENTRIES_MAX * 5 // 4
@@ -469,17 +467,12 @@ class KeyValueMachine:
         )
 
     def _range(self, start: bytes, end: bytes, limit: int) -> tuple[list[object], int]:
-        bound = min(limit or RANGE_ITEMS_MAX, RANGE_ITEMS_MAX)
-        items: list[tuple[bytes, Buffer, int, int, int]] = []
-        size = 0
-        for _, item in self.state.engine.scan(ITEMS + start, ITEMS + end if end else _AFTER_ITEMS):
-            size += len(item.key) + len(item.value)
-            if len(items) == bound or (items and size > RANGE_REPLY_BYTES_MAX):
-                return [self.revision, items, True], size + ITEM_BYTES * len(items)
-            items.append(
-                (item.key, item.value, item.create_revision, item.mod_revision, item.version)
-            )
-        return [self.revision, items, False], size + ITEM_BYTES * len(items)
+        # Here only an empty `end` means "no bound". No key is below the byte that is TO_THE_END.
+        rows = iter(()) if end == TO_THE_END else self.state.rows(start, end or TO_THE_END)
+        found, next_key = read_page(rows, min(limit or RANGE_ITEMS_MAX, RANGE_ITEMS_MAX))
+        items = [(x.key, x.value, x.create_revision, x.mod_revision, x.version) for x in found]
+        size = sum(ITEM_BYTES + len(x.key) + len(x.value) for x in found)
+        return [self.revision, items, bool(next_key)], size
 
     # --- comparison of replicas -------------------------------------------------------
 

@@ -1,4 +1,4 @@
-"""Answers the queries of etcd's model. No query changes the state."""
+"""Answers the queries of etcd's model, and cuts every range into pages. No query changes the state."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ from node.kv.model import (
     without_value,
 )
 from node.kv.records import ITEMS, Encoded
-from node.kv.state import State
+from node.kv.state import Rows, State
 from node.limits import RANGE_REPLY_BYTES_MAX
 
 LOOKED_AT_MAX: Final = 4_096
-"""Keys or events that one query looks at. At 1 to 4 µs each, they take less than a late turn."""
+"""Keys or events that one query looks at. At 1 to 4 µs each, they do not delay the main loop."""
 READERS_MAX: Final = 4_096
 """Clients whose watchers are counted: more than a node accepts."""
 _COUNTED_NS: Final = 1_000_000_000
@@ -69,20 +69,30 @@ def answer_read(state: State, query: Read) -> Result:
         return Result(state.revision, refused=error.why, oldest=error.oldest)
 
 
+def read_page(rows: Rows, rows_max: int) -> tuple[list[Item], bytes]:
+    """Return the items among the first `rows_max` rows, and the first key of the next page (or b"").
+
+    The items have at most `RANGE_REPLY_BYTES_MAX` bytes, unless the first one is larger.
+    """
+    items: list[Item] = []
+    size = 0
+    for looked_at, (name, item) in enumerate(rows):
+        if item is not None:
+            size += len(item.key) + len(item.value)
+        if looked_at == rows_max or (items and size > RANGE_REPLY_BYTES_MAX):
+            return items, name[len(ITEMS) :]
+        if item is not None:
+            items.append(item)
+    return items, b""
+
+
 def _page(state: State, query: ReadPage) -> Result:
     state.require(query.revision, state.history.oldest if query.is_first else 0)
-    items: list[Item] = []
-    count = size = 0
-    for looked_at, (name, item) in enumerate(state.rows(query.key, query.end, query.revision)):
-        if looked_at == LOOKED_AT_MAX or size > RANGE_REPLY_BYTES_MAX:
-            return Result(state.revision, items, count, next_key=name[len(ITEMS) :])
-        if item is None:
-            continue
-        if count < query.wanted:
-            items.append(without_value(item) if query.keys_only else item)
-        count += 1
-        size += len(item.key) + len(item.value)
-    return Result(state.revision, items, count)
+    found, next_key = read_page(state.rows(query.key, query.end, query.revision), LOOKED_AT_MAX)
+    items = found[: max(0, query.wanted)]
+    if query.keys_only:
+        items = list(map(without_value, items))
+    return Result(state.revision, items, len(found), next_key=next_key)
 
 
 def _events(state: State, query: ReadEvents) -> Result:

@@ -231,6 +231,7 @@ def test_a_range_is_ordered_half_open_and_bounded():
     assert keys(b"b", b"", 2) == (b"bc", True)
     assert keys(b"c", b"", 2) == (b"cd", False)
     assert keys(b"d", b"a", 0) == (b"", False)
+    assert keys(b"", b"\0", 0) == (b"", False), "only in etcd's model is this end no bound"
     replica.one(commands.delete(b"b"))
     replica.one(commands.put(b"bb", b""))
     assert replica.query([2, b"a", b"c", 0])[1] == [
