@@ -1,11 +1,12 @@
-"""Puts long answers together from short queries, so that no range and no watch can stop a node.
+"""Assembles long results from short queries, so that no range and no watch can block a node.
 
-There is no I/O here. Each function is a generator that yields queries and is sent their results.
+There is no I/O here. A `Dialogue` is a generator that yields queries and is sent their results.
+`read_all` runs it with the transport of the caller: a thread, asyncio, or the distributed log's loop.
 """
 
 from __future__ import annotations
 
-from collections.abc import Generator
+from collections.abc import Awaitable, Callable, Generator
 from typing import Final
 
 from msgspec.structs import replace
@@ -28,11 +29,23 @@ ALL: Final = 1 << 62
 SELECTED_BYTES_MAX: Final = 1 << 30
 """The items of one answer are all in memory, and a message of protobuf has at most 2 GiB."""
 POLL_S: Final = 0.02
-"""Pause of a watch that has seen all events. One question costs a node about 0.1 ms."""
+"""Pause of a watch that has seen all events. One query costs a node about 0.1 ms."""
+
+
+async def read_all(request: Select | Read, ask: Callable[[Read], Awaitable[Result]]) -> Result:
+    """Return the complete result of a request. `ask` sends one query. Raises `RefusedError`."""
+    queries = dialogue(request)
+    try:
+        query = next(queries)
+        while True:
+            query = queries.send((await ask(query)).accepted())
+    except StopIteration as end:
+        result: Result = end.value
+        return result
 
 
 def dialogue(request: Select | Read) -> Dialogue:
-    """Return the complete answer to a request. Raises `RefusedError`."""
+    """Yield the queries for a request, and return its complete result. Raises `RefusedError`."""
     if isinstance(request, Select):
         return (yield from _select(request))
     if isinstance(request, ReadEvents):

@@ -1,9 +1,11 @@
 """etcd's model for Python programs, without gRPC. It works with every cluster of one group.
 
-store = Store(cluster.client())
-store.do(Txn([Compare(b"key", "version", "=", 0)], [Put(b"key", b"first")]))
-with store.lock(b"printer") as held:
-store.do(Txn([held.guard], [Put(b"pages", b"7")]))
+To create a key, and to write under a lock:
+
+    store = Store(cluster.client())
+    store.do(Txn([Compare(b"key", "version", "=", 0)], [Put(b"key", b"first")]))
+    with store.lock(b"printer") as held:
+        store.do(Txn([held.guard], [Put(b"pages", b"7")]))
 """
 
 from __future__ import annotations
@@ -17,7 +19,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
 from cluster.client.api import Client
-from cluster.client.paging import POLL_S, dialogue
+from cluster.client.paging import POLL_S, read_all
 from cluster.client.types import (
     FOLLOWER,
     LINEARIZABLE,
@@ -74,7 +76,7 @@ class Held:
 class Store:
     """Any thread may use it. The fields mean what they mean in the methods of `Client`.
 
-    The methods raise `RefusedError` if the cluster says no, and `ClientError` if it does not answer.
+    The methods raise `RefusedError` if the cluster refuses a request, and `ClientError` if it does not answer.
     """
 
     client: Client
@@ -84,19 +86,18 @@ class Store:
 
     def do(self, request: Write | Read) -> Result:
         """Send a request of `node.kv.model`. A retry never applies it twice."""
-        submit = self.client.submit
         if not isinstance(request, Select | Read):
-            outcome = submit(commands.request(request), self.timeout).result()
-            return result_of(outcome)
-        queries = dialogue(request)
+            return result_of(self.client.submit(commands.request(request), self.timeout).result())
         try:
-            query = next(queries)
-            while True:
-                answer = submit(ModelQuery(pack(query)), self.timeout, self.node, self.mode)
-                query = queries.send(unpack_result(answer.result()).accepted())
+            read_all(request, self._ask).send(None)
         except StopIteration as end:
             result: Result = end.value
             return result
+        raise AssertionError("`_ask` blocks the thread, so the coroutine is never suspended")
+
+    async def _ask(self, query: Read) -> Result:
+        answer = self.client.submit(ModelQuery(pack(query)), self.timeout, self.node, self.mode)
+        return unpack_result(answer.result())
 
     def watch(self, key: bytes, end: bytes = b"", revision: int = 0) -> Iterator[Result]:
         """Return an endless iterator of results, with all `events` from a revision on (0: from now).
@@ -138,10 +139,10 @@ class Store:
         granted, ending = self.do(Grant(ttl_s)), threading.Event()
 
         def renew() -> None:
-            patient = Store(self.client, granted.ttl_s * 2 / 3)
+            renewing = Store(self.client, granted.ttl_s * 2 / 3)
             try:
                 while not ending.wait(granted.ttl_s / 3):
-                    patient.do(KeepAlive(granted.lease))
+                    renewing.do(KeepAlive(granted.lease))
             except (RefusedError, ClientError):
                 if not ending.is_set():
                     lost()

@@ -14,6 +14,7 @@ from typing import Final, NewType
 import msgspec
 
 from node.kv.commands import check_bytes
+from node.kv.model import KeyValue as KeyValue  # noqa: PLC0414 - users import it from here
 from node.kv.outcomes import Outcome
 from node.lanes.client_wire import Consistency, Status
 from node.limits import (
@@ -209,16 +210,6 @@ def prefix_end(prefix: bytes) -> bytes:
 def key_after(key: bytes) -> bytes:
     """Return the first key after `key`; empty if there is none."""
     return key + b"\0" if len(key) < KEY_BYTES_MAX else prefix_end(key)
-
-
-class KeyValue(msgspec.Struct, frozen=True):
-    """A key and its value at the time of the read."""
-
-    key: bytes
-    value: bytes
-    create_revision: int
-    mod_revision: int
-    version: int
 
 
 class GetResult(msgspec.Struct, frozen=True):

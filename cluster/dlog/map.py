@@ -7,16 +7,9 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from cluster.client.paging import dialogue
-from cluster.client.types import (
-    ClientError,
-    DefiniteError,
-    Get,
-    KeyValue,
-    ModelQuery,
-    Range,
-    prefix_end,
-)
+from cluster.client.paging import read_all
+from cluster.client.store import with_prefix
+from cluster.client.types import ClientError, DefiniteError, Get, KeyValue, ModelQuery, Range
 from cluster.dlog.errors import LogError
 from node.dlog.loop import Later, Loop
 from node.formats import NewerFormatError, check_json_format
@@ -24,9 +17,10 @@ from node.kv import commands
 from node.kv.commands import Operation, OutcomeCode
 from node.kv.model import (
     OPERATIONS_MAX,
-    TO_THE_END,
     Compare,
+    Read,
     RefusedError,
+    Result,
     Select,
     Step,
     Txn,
@@ -85,23 +79,16 @@ class Map:
 
         All pages are read at one revision. It needs a client of one group.
         """
-        queries = dialogue(Select(prefix or b"\0", prefix_end(prefix) or TO_THE_END))
         try:
-            query = next(queries)
-            while True:
-                answer = await self.do(ModelQuery(pack(query)))
-                query = queries.send(unpack_result(answer).accepted())
-        except StopIteration as end:
-            return {
-                x.key[len(prefix) :]: KeyValue(
-                    x.key, x.value, x.create_revision, x.mod_revision, x.version
-                )
-                for x in end.value.items
-            }
+            found = await read_all(Select(*with_prefix(prefix)), self._ask)
+            return {item.key[len(prefix) :]: item for item in found.items}
         except RefusedError as error:
             if error.why is not Why.COMPACTED:
                 raise DefiniteError(f"the replicated map refuses the read: {error}") from None
         return await self.below(prefix)  # its revision was compacted between two pages
+
+    async def _ask(self, query: Read) -> Result:
+        return unpack_result(await self.do(ModelQuery(pack(query))))
 
     async def swap(self, key: bytes, old: KeyValue | None, value: bytes) -> bool:
         """Set a key if it still has the value that was read."""

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from cluster.client.store import Store
     from cluster.client.types import KeyValue, ReadMode
     from cluster.local import LocalCluster
-    from node.kv.model import Item, Select
+    from node.kv.model import Select
     from node.kv.outcomes import Outcome
     from node.raft.types import NodeId
 
@@ -409,11 +409,8 @@ def _past(
 ) -> list[KeyValue]:
     from dataclasses import replace
 
-    from cluster.client.types import KeyValue
-
     with store_of(cluster, timeout, "nothing was read") as store:
-        items = replace(store, mode=mode, node=node).do(request).items
-    return [KeyValue(x.key, x.value, x.create_revision, x.mod_revision, x.version) for x in items]
+        return list(replace(store, mode=mode, node=node).do(request).items)
 
 
 def _print_outcome(operation: str, key: bytes, outcome: Outcome, *, as_json: bool) -> None:
@@ -429,7 +426,7 @@ def _print_outcome(operation: str, key: bytes, outcome: Outcome, *, as_json: boo
         note(code.lower())
 
 
-def item_json(item: KeyValue | Item) -> dict[str, Any]:
+def item_json(item: KeyValue) -> dict[str, Any]:
     """Return an item for JSON."""
     return (
         _bytes("key", item.key)

@@ -71,14 +71,19 @@ class Value(msgspec.Struct, frozen=True, array_like=True, gc=False, forbid_unkno
     """Encoded as a msgpack array: its tag, then its fields."""
 
 
-class Item(Value, frozen=True, tag=1):
-    """One version of a key. Version 0 says that the key was deleted at `mod_revision`."""
+class KeyValue(msgspec.Struct, frozen=True, gc=False):
+    """A key and its value at the time of the read."""
 
     key: bytes
     value: bytes
     create_revision: int
     mod_revision: int
     version: int
+
+
+class Item(Value, KeyValue, frozen=True, tag=1):
+    """A `KeyValue` with its lease, as a node stores it. Version 0: the key was deleted at `mod_revision`."""
+
     lease: int = 0
 
 
@@ -179,7 +184,7 @@ class KeepAlive(Value, frozen=True, tag=8):
 
 
 class TimeToLive(Value, frozen=True, tag=9):
-    """Ask for the time and the keys of a lease. It goes through the log, where time is told."""
+    """Ask for the time and the keys of a lease. It goes through the log, which carries the time."""
 
     lease: _Int64
     keys: bool = False

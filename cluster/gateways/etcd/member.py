@@ -10,7 +10,7 @@ import asyncio
 from typing import Final
 
 from cluster.client.api import TIMEOUT_S, AsyncClient
-from cluster.client.paging import dialogue
+from cluster.client.paging import read_all
 from cluster.client.types import FOLLOWER, LOCAL, ModelQuery, ReadMode
 from cluster.gateways.etcd.messages import Fields
 from cluster.view.frames import ClusterFrame, ProcessState
@@ -29,7 +29,7 @@ class Member:
         self.node = NodeId(node)
         self.frame = frame
         self.revision = 0
-        """The highest revision that this port has told. While there is a leader, no later answer is older."""
+        """The highest revision that this port has reported. While there is a leader, no later answer is older."""
         self.wrote = asyncio.Event()
         """Wakes the watches of this port."""
         self._client = client
@@ -78,24 +78,17 @@ class Member:
         """Read from the node: linearizably, or with `LOCAL` from what it has applied."""
         if mode is FOLLOWER:
             await self._leader()
-        queries = dialogue(request)
-        try:
-            query = next(queries)
-            while True:
-                query = queries.send(await self._ask(query, mode))
-        except StopIteration as end:
-            result: Result = end.value
-            return result
+        return await read_all(request, lambda query: self._ask(query, mode))
 
     async def _leader(self) -> None:
         if not self._has_leader.is_set():
             await asyncio.wait_for(self._has_leader.wait(), TIMEOUT_S)
 
     async def _ask(self, query: Read, mode: ReadMode) -> Result:
-        told = self.revision
+        reported = self.revision
         result = unpack_result(
             await self._client.submit(ModelQuery(pack(query)), None, self.node, mode)
         )
-        if result.revision < told and mode is LOCAL and self._has_leader.is_set():
+        if result.revision < reported and mode is LOCAL and self._has_leader.is_set():
             return await self._ask(query, FOLLOWER)  # the node has not applied our own write yet
-        return result.accepted()
+        return result
