@@ -20,7 +20,7 @@ from cluster.client.types import ClientError, DefiniteError
 from cluster.dlog.admin import TIMEOUT_S, Admin
 from cluster.dlog.changes import partition_of
 from cluster.dlog.errors import LogError
-from cluster.dlog.writer import BATCH_BYTES, RECORD_OVERHEAD_BYTES, Chunk, Position, Writer
+from cluster.dlog.writer import BATCH_BYTES, RECORD_OVERHEAD_BYTES, Chunk, LogWriter, Position
 from cluster.system.closing import Closing
 from node.dlog.catalog import LogSpec
 from node.dlog.loop import Later
@@ -103,7 +103,7 @@ class Producer(Closing):
             self._admin.close()
             raise
         # The id only has to be unique among the 1,024 producers that a partition knows.
-        self.writer = Writer(self._admin.session.router, spec, idempotent * secrets.randbits(62))
+        self.writer = LogWriter(self._admin.session.router, spec, idempotent * secrets.randbits(62))
         self._room = buffer_bytes
         self._changed = threading.Condition()
         self._gathering: dict[int | None, _Delivery] = {}

@@ -87,7 +87,7 @@ class _Batch(msgspec.Struct):
     """Attempts that were not definitely refused."""
 
 
-class Writer:
+class LogWriter:
     """Writes to one log. `producer` is a unique number; with 0, a retry may write a batch twice."""
 
     def __init__(self, router: Router, log: LogSpec, producer: int) -> None:
@@ -152,7 +152,7 @@ class Writer:
 
 
 class _Lane:
-    def __init__(self, writer: Writer, number: int) -> None:
+    def __init__(self, writer: LogWriter, number: int) -> None:
         self.is_busy = False
         self._writer, self._router, self._loop = writer, writer.router, writer.router.loop
         self._number, self._id = number, writer.log.partitions[number].id

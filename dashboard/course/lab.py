@@ -36,7 +36,7 @@ DISK_BYTES: Final = 1 << 30
 """Six nodes with two segments of 64 MiB each fit. A bench in a lesson checks its own need."""
 
 
-class Shape(Struct, frozen=True, forbid_unknown_fields=True):
+class LessonCluster(Struct, frozen=True, forbid_unknown_fields=True):
     """The `[cluster]` of a lesson. The timeouts are long, so that a busy laptop causes no elections of its own."""
 
     nodes: Annotated[int, Meta(ge=1, le=NODES_MAX)] = 5
@@ -49,7 +49,7 @@ class Shape(Struct, frozen=True, forbid_unknown_fields=True):
 class Lab(Closing):
     """For one thread; only `interrupt` may come from another one. The cluster ends with this process."""
 
-    def __init__(self, directory: Path, shape: Shape | None = None) -> None:
+    def __init__(self, directory: Path, shape: LessonCluster | None = None) -> None:
         """Start the cluster, if there is a `shape`. Raises `CommandError`."""
         self.directory = directory
         self.name = f"lesson-{secrets.token_hex(2)}"

@@ -23,7 +23,7 @@ from msgspec import Meta, Struct
 from cluster.system.exits import CommandError, Exit
 from cluster.system.text import printable, read_toml
 from dashboard.course.experiments import check_call
-from dashboard.course.lab import Shape
+from dashboard.course.lab import LessonCluster
 from node.config import ENGINES
 
 LESSONS: Final = Path(__file__).parent / "lessons"
@@ -77,7 +77,7 @@ class Lesson(Struct, frozen=True, forbid_unknown_fields=True):
     name: str = ""
     minutes: Annotated[int, Meta(ge=1)] = 3
     needs: tuple[str, ...] = ()
-    cluster: Shape | None = None
+    cluster: LessonCluster | None = None
 
 
 def number_of(text: str) -> float | None:

@@ -14,7 +14,7 @@ import pytest
 from cluster.system.exits import CommandError, Exit
 from cluster.system.paths import list_runs
 from dashboard.cli.main import main
-from dashboard.course.lab import Lab, Shape
+from dashboard.course.lab import Lab, LessonCluster
 from dashboard.course.lesson import Lesson, Step, course, load
 from dashboard.course.player import play
 from dashboard.course.terminal import Learner
@@ -187,7 +187,7 @@ def test_a_cluster_that_the_learner_starts_ends_with_the_lesson(tmp_path: Path) 
 
 @pytest.mark.long("manual")
 def test_a_lost_key_of_the_writer_fails_the_lesson(tmp_path: Path) -> None:
-    lesson = Lesson("T", "P", "E", (Step(do=("kv del writer/0",)),), cluster=Shape(nodes=1))
+    lesson = Lesson("T", "P", "E", (Step(do=("kv del writer/0",)),), cluster=LessonCluster(nodes=1))
     with Lab(tmp_path, lesson.cluster) as lab:
         assert lab.writer.wait(30)
         with pytest.raises(CommandError, match=r"1 of \d+ keys do not have their last"):

@@ -43,7 +43,7 @@ from wal.segment import LogIdentity, SegmentCheckpoint, decode_checkpoint
 from wal.tools.excerpt import records_of, write_log
 from wal.tools.survey import Snapshot, recovered
 
-Shape = Literal["records", "entries"]
+LogContent = Literal["records", "entries"]
 
 FOREIGN: Final = b"cwal"
 """Configuration of group 0 in a log that was made from a foreign file."""
@@ -61,7 +61,7 @@ GATHERED_BYTES: Final = 1 << 20
 class Conversion:
     """What was converted. `left_out` is what followed the last valid entry of a CWal file."""
 
-    shape: Shape
+    shape: LogContent
     entries: int
     bytes: int
     sha256: str
@@ -145,7 +145,7 @@ def to_cwal(fs: Filesystem, directory: str, target: str, group: int | None = Non
     found = recovered(fs, directory)
     if found.identity is None:
         raise CwalError(f"{directory}: an empty log; there is nothing to convert")
-    shape: Shape = "entries" if group is not None or is_foreign(found) else "records"
+    shape: LogContent = "entries" if group is not None or is_foreign(found) else "records"
     if group is not None and group not in found.groups:
         known = ", ".join(map(str, sorted(found.groups))) or "none"
         raise CwalError(f"{directory}: no group {group} in this log; there are: {known}")
@@ -213,7 +213,7 @@ def from_cwal(
     with _Source(fs, paths, progress) as source:
         first = next(source.entries(CwalStop()), None)
     identity = None if first is None else _identity_in(first.data)
-    shape: Shape = "entries" if identity is None else "records"
+    shape: LogContent = "entries" if identity is None else "records"
     if not salvage:
         _check_whole(fs, paths)
     partial = _partial(fs, target)
@@ -345,7 +345,7 @@ def _batches(datas: Iterator[Buffer]) -> Iterator[Record]:
         yield batch_record(0, 1, base, part)
 
 
-def _check_log(fs: Filesystem, directory: str, shape: Shape, meant: _Tally) -> None:
+def _check_log(fs: Filesystem, directory: str, shape: LogContent, meant: _Tally) -> None:
     """Read a log back. CwalError unless it has the expected entries."""
     found, back = recovered(fs, directory), _Tally()
     items: Iterator[Any] = (

@@ -32,7 +32,7 @@ _SWEEPS: Final = 2_000
 
 
 @dataclass(frozen=True, slots=True)
-class Shape:
+class LoadCase:
     """A load. `batch`: puts in a request."""
 
     nodes: int
@@ -56,12 +56,12 @@ class Shape:
         return (2 + self.nodes * per_node) * (KEY_BYTES + self.value_bytes)
 
 
-def cost_of(weights: Sequence[float], shape: Shape) -> float:
+def cost_of(weights: Sequence[float], shape: LoadCase) -> float:
     """Return the cost of one put."""
     return float(sum(map(mul, weights, shape.terms)))
 
 
-def fit(points: Sequence[tuple[Shape, float]], places: Sequence[int]) -> list[float]:
+def fit(points: Sequence[tuple[LoadCase, float]], places: Sequence[int]) -> list[float]:
     """Return a weight for each term, from measured costs above 0. Those outside of `places` stay 0.
 
     This is least squares by coordinate descent: each step makes one weight best for the others.

@@ -17,7 +17,7 @@ from cluster.bench.page import Chart, Section
 from cluster.bench.replication.contestants import Say, size_text
 from cluster.bench.replication.run import Row
 from cluster.bench.report import BenchReport, judge, median
-from cluster.bench.scale.model import COSTS, TERMS, Shape, cost_of, fit
+from cluster.bench.scale.model import COSTS, TERMS, LoadCase, cost_of, fit
 from cluster.sim.world.priced import Price, PricedWorld, Prices
 from cluster.sim.world.world import LivenessError
 from cluster.system.exits import UsageError
@@ -67,7 +67,7 @@ class _Measured(msgspec.Struct):
     value_bytes: _Count
     ours: _Side
 
-    def point(self, cost: str) -> tuple[Shape, float]:
+    def point(self, cost: str) -> tuple[LoadCase, float]:
         """Return the load, and what one put cost; 0 if there is no such cost."""
         ours = self.ours
         per_second = {
@@ -77,7 +77,7 @@ class _Measured(msgspec.Struct):
             "written_bytes": ours.wal_mb_per_s * 1e6,
             "messages": (ours.messages_per_op or 0) * ours.ops_per_s,
         }
-        return Shape(self.nodes, self.batch, self.value_bytes), per_second[cost] / ours.ops_per_s
+        return LoadCase(self.nodes, self.batch, self.value_bytes), per_second[cost] / ours.ops_per_s
 
 
 class _Document(msgspec.Struct):
@@ -100,7 +100,7 @@ def scale(path: Path, hosts: Hosts, nodes: Sequence[int], say: Say) -> BenchRepo
     model = {row["cost"]: list(row["weights"].values()) for row in costs}
     rows = [{"section": "assumed"} | asdict(hosts), *costs]
     for size, batch in BATCHES.items():
-        for shape in (Shape(count, batch, size) for count in nodes):
+        for shape in (LoadCase(count, batch, size) for count in nodes):
             rows.append(
                 predicted(model, hosts, shape) | {"simulated": _simulated(model, hosts, shape, say)}
             )
@@ -127,7 +127,7 @@ def _fitted(matrix: Sequence[_Measured]) -> Iterator[Row]:
         }  # fmt: skip
 
 
-def predicted(model: Model, hosts: Hosts, shape: Shape) -> Row:
+def predicted(model: Model, hosts: Hosts, shape: LoadCase) -> Row:
     """Return the costs of a put, and the speed that the busiest part of real hosts allows."""
     costs = {name: cost_of(weights, shape) for name, weights in model.items()}
     if shape.nodes == 1:
@@ -142,7 +142,7 @@ def predicted(model: Model, hosts: Hosts, shape: Shape) -> Row:
     return {"section": "predicted"} | asdict(shape) | costs | rest
 
 
-def _simulated(model: Model, hosts: Hosts, shape: Shape, say: Say) -> Row:
+def _simulated(model: Model, hosts: Hosts, shape: LoadCase, say: Say) -> Row:
     def price(per_batch_us: float, per_put_us: float, per_kib_us: float) -> Price:
         return Price(per_batch_us * 1e3, per_put_us * 1e3, per_kib_us * 1e3 / KIB)
 

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from cluster.bench.report import median
-from cluster.bench.wal.variants import Shape, Turns
+from cluster.bench.wal.variants import Turns, WriteCase
 
 Peer = Callable[[Path, Sequence[bytes], int], float]
 """Write records into a new directory, with this many per commit. Return the seconds of the writing."""
@@ -80,7 +80,7 @@ PEERS: Final[Mapping[str, tuple[str, Peer]]] = {
 
 
 def peers(
-    directory: Path, turns: Turns, shape: Shape, ours: Peer, say: Callable[[str], None]
+    directory: Path, turns: Turns, shape: WriteCase, ours: Peer, say: Callable[[str], None]
 ) -> list[dict[str, Any]]:
     """Measure our log and every other installed one.
 

@@ -18,7 +18,7 @@ from typing import Any, Final
 
 from cluster.bench.report import median
 from cluster.bench.wal import bare as wal_bare
-from cluster.bench.wal.variants import IDENTITY, Shape, Turns, fresh_log
+from cluster.bench.wal.variants import IDENTITY, Turns, WriteCase, fresh_log
 from wal import Log, OsFilesystem, Record, RecordHeader, SyncPolicy, batch_record, recover
 from wal.frame import FramePrefix, frame_head, padding_for
 from wal.policy import Prepare
@@ -172,7 +172,7 @@ def append_cost(directory: Path, turns: Turns) -> dict[str, Any]:
     records, as in a node with many groups. The log is buffered, because a sync takes the same CPU time
     for any data, and clears the caches.
     """
-    shape = Shape(20_000, 100, 100)
+    shape = WriteCase(20_000, 100, 100)
     payloads = shape.payloads()
     costs: dict[str, list[float]] = {"entry": [], "frame": []}
     policy = SyncPolicy(segment_bytes=16 << 20, driver="inline", commit="buffered")

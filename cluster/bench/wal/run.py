@@ -30,16 +30,16 @@ from cluster.bench.wal.variants import (
     NAIVE,
     VARIANTS,
     Sample,
-    Shape,
     Turns,
     Variant,
+    WriteCase,
     run,
 )
 from cluster.system.exits import UnfitEnvironmentError
 
 Say = Callable[[str], None]
 
-CASE: Final = Shape(1_000, 1 << 10, 100)
+CASE: Final = WriteCase(1_000, 1 << 10, 100)
 """From the BookKeeper workshop: 1,000 records, batches of 100. The workshop does not name their size."""
 NODE: Final = "as a node does"
 BARE_NAIVE: Final = "bare loop, naive"
@@ -70,17 +70,17 @@ class Settings:
         return Turns(rounds or self.rounds, seconds if self.quick else seconds * 20)
 
     @property
-    def alone(self) -> Shape:
+    def alone(self) -> WriteCase:
         """The records with which the optimisations are compared one by one."""
-        return Shape(300, CASE.record_bytes, CASE.batch) if self.quick else CASE
+        return WriteCase(300, CASE.record_bytes, CASE.batch) if self.quick else CASE
 
     @property
-    def shapes(self) -> tuple[Shape, ...]:
+    def shapes(self) -> tuple[WriteCase, ...]:
         """Record sizes and batch sizes."""
         sizes, batches = (
             ((100, 1 << 14), (10,)) if self.quick else ((100, 1 << 10, 1 << 14), (1, 10, 100))
         )
-        return tuple(Shape(200, size, batch) for size in sizes for batch in batches)
+        return tuple(WriteCase(200, size, batch) for size in sizes for batch in batches)
 
     @property
     def recovered_bytes(self) -> int:
@@ -126,7 +126,7 @@ def wal(settings: Settings, say: Say) -> BenchReport:
     if settings.scanned_bytes:
         rows.append(wal_raw.scan(directory, settings.scanned_bytes, say))
     if settings.with_peers:
-        shape = Shape(200, CASE.record_bytes, CASE.batch) if settings.quick else CASE
+        shape = WriteCase(200, CASE.record_bytes, CASE.batch) if settings.quick else CASE
         rows += peers(directory, settings.turns(4), shape, _as_peer, say)
     others = company.cores()
     if others > OTHERS_MAX:
@@ -211,7 +211,7 @@ def _shapes(settings: Settings, say: Say) -> list[dict[str, Any]]:
 
 
 def _in_turn(
-    settings: Settings, turns: Turns, variants: Sequence[Variant], shape: Shape
+    settings: Settings, turns: Turns, variants: Sequence[Variant], shape: WriteCase
 ) -> dict[str, list[Sample]]:
     payloads = shape.payloads()
     samples: dict[str, list[Sample]] = {variant.name: [] for variant in variants}
@@ -228,7 +228,7 @@ def _seed4(settings: Settings, say: Say) -> list[dict[str, Any]]:
     taken: list[list[float]] = [[] for _ in SEED4]
     for _ in settings.turns(6):
         for samples, claim in zip(taken, SEED4, strict=True):
-            shape = Shape(records, 1_000, min(claim.batch, records))
+            shape = WriteCase(records, 1_000, min(claim.batch, records))
             sample = run(settings.directory / "log", claim.variant, shape, shape.payloads())
             samples.append(sample.seconds * 1e3 * 1_000 / records)
     rows = seed4_rows([median(samples) or 0.0 for samples in taken])
@@ -240,11 +240,11 @@ def _seed4(settings: Settings, say: Say) -> list[dict[str, Any]]:
 
 
 def _as_peer(directory: Path, records: Sequence[bytes], batch: int) -> float:
-    shape = Shape(len(records), len(records[0]), batch)
+    shape = WriteCase(len(records), len(records[0]), batch)
     return run(directory / "log", _BY_NAME[ALL_TOGETHER], shape, records).seconds
 
 
-def _row(section: str, name: str, shape: Shape, samples: Sequence[Sample]) -> dict[str, Any]:
+def _row(section: str, name: str, shape: WriteCase, samples: Sequence[Sample]) -> dict[str, Any]:
     """Return the medians of some samples.
 
     Counts are those of the last round. They are equal in all rounds, unless a group waited.

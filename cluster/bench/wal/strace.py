@@ -18,12 +18,12 @@ from cluster.bench.wal.variants import (
     NAIVE,
     SEGMENT_BYTES,
     VARIANTS,
-    Shape,
+    WriteCase,
     fresh_log,
     write_all,
 )
 
-SHAPE: Final = Shape(1_000, 1 << 10, 100)
+SHAPE: Final = WriteCase(1_000, 1 << 10, 100)
 _TIMEOUT_S: Final = 120
 _CALL: Final = re.compile(r"\b(\w+)\(\d+<[^>]*/(?:\d{8}\.wal|spare-\d+\.free)>")
 """A call on an open segment, or on a spare one that is being prepared, as `strace -y` shows it."""

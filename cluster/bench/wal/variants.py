@@ -59,7 +59,7 @@ class Turns:
 
 
 @dataclass(frozen=True, slots=True)
-class Shape:
+class WriteCase:
     """What is written: the number and size of the records, `batch` of them at a time."""
 
     records: int
@@ -80,7 +80,7 @@ class Variant:
     policy: str
     giving: Giving = "each"
 
-    def policy_for(self, shape: Shape) -> SyncPolicy:
+    def policy_for(self, shape: WriteCase) -> SyncPolicy:
         """Return the policy for a shape."""
         size = frame_size(shape.record_bytes + 4) * shape.batch
         text = self.policy.format(batch=max(1, shape.batch), bytes=size)
@@ -165,7 +165,7 @@ def fresh_log(directory: Path, policy: SyncPolicy) -> Iterator[tuple[Log, OsFile
         shutil.rmtree(directory, ignore_errors=True)
 
 
-def run(directory: Path, variant: Variant, shape: Shape, payloads: Sequence[bytes]) -> Sample:
+def run(directory: Path, variant: Variant, shape: WriteCase, payloads: Sequence[bytes]) -> Sample:
     """Write the payloads once, in a new log in `directory`."""
     policy = variant.policy_for(shape)
     with fresh_log(directory, policy) as (log, fs, index):
@@ -182,7 +182,7 @@ def run(directory: Path, variant: Variant, shape: Shape, payloads: Sequence[byte
 
 
 def write_all(
-    log: Log, variant: Variant, shape: Shape, payloads: Sequence[bytes], index: int
+    log: Log, variant: Variant, shape: WriteCase, payloads: Sequence[bytes], index: int
 ) -> list[float]:
     """Write the payloads as a variant does. Return the waiting time for each batch (s)."""
     write = {"each": _each, "together": _together, "periods": _periods}[variant.giving]

@@ -1,6 +1,6 @@
 """The users of a distributed log in a simulated world: producers, consumers and an operator.
 
-They run the real `Writer` and `Reader`. `cluster.check.log` judges what they saw. Two promises are checked
+They run the real `LogWriter` and `Reader`. `cluster.check.log` judges what they saw. Two promises are checked
 here, because no client can see them: a released batch has W durable copies, and at the end it has N.
 """
 
@@ -18,7 +18,7 @@ from cluster.dlog.errors import TrimmedError
 from cluster.dlog.reader import Entry, Reader, entries_of
 from cluster.dlog.router import Router
 from cluster.dlog.transactions import Transactions
-from cluster.dlog.writer import BATCH_BYTES, Chunk, Position, Writer
+from cluster.dlog.writer import BATCH_BYTES, Chunk, LogWriter, Position
 from cluster.sim.world.node import CLUSTER_ID, NodeWorld, SimNode
 from cluster.sim.world.plan import draw_replication
 from node.dlog import messages
@@ -152,7 +152,7 @@ class LogUsers:
     async def _produce(self, number: int) -> None:
         plan, loop = self._plan, self._loop
         self._busy.add(f"producer {number}")
-        writer, pending = Writer(self._router(), self._log, number), []
+        writer, pending = LogWriter(self._router(), self._log, number), []
         for operation in range(1, plan.operations + 1):
             stream = Stream(plan.seed, "producer", number, operation)
             await loop.sleep(stream.below(plan.pace_ns))
@@ -165,7 +165,7 @@ class LogUsers:
             await loop.sleep(100 * MS)
         self._busy.remove(f"producer {number}")
 
-    def _write(self, writer: Writer, stream: Stream) -> Later[Chunk]:
+    def _write(self, writer: LogWriter, stream: Stream) -> Later[Chunk]:
         writes: list[Write] = []
         for _ in range(stream.between(1, 3)):
             value = (b"%d" % len(self.history.writes)).ljust(stream.pick(self._plan.value_bytes))

@@ -19,7 +19,7 @@ from cluster.dlog.map import Map
 from cluster.dlog.percolator.timestamps import SOURCES, Timestamps
 from cluster.dlog.percolator.transaction import Transaction
 from cluster.dlog.transactions import Holder, Transactions
-from cluster.dlog.writer import Position, Writer
+from cluster.dlog.writer import LogWriter, Position
 from cluster.sim.world.dlog import LogUsers, LogWorld
 from cluster.sim.world.map import ADDRESS, MapClient
 from node.dlog.loop import MS, SECOND, Later
@@ -88,7 +88,7 @@ class TransactionUsers(LogUsers):
 
     async def _produce(self, number: int) -> None:
         self._busy.add(f"producer {number}")
-        writers: list[Writer] = []
+        writers: list[LogWriter] = []
         for operation in count(1):
             stream = Stream(self._plan.seed, "producer", number, operation)
             await self._loop.sleep(stream.below(self._plan.pace_ns))
@@ -101,14 +101,14 @@ class TransactionUsers(LogUsers):
                 break
         self._busy.remove(f"producer {number}")
 
-    async def _transact(self, number: int, writers: list[Writer], stream: Stream) -> None:
+    async def _transact(self, number: int, writers: list[LogWriter], stream: Stream) -> None:
         """Run one transaction. `writers` is empty if the producer must start first."""
         transactions = self._transactions
         assert transactions is not None
         if not writers:
             expire_ms = 10_000 if self._healed.done else stream.pick((200, 1_000))
             producer, epoch = await transactions.start(f"producer {number}", expire_ms)
-            writers.append(Writer(self._router(), self._log, producer))
+            writers.append(LogWriter(self._router(), self._log, producer))
             writers[0].epoch = epoch
         writer, writes = writers[0], []
         holder = Holder(writer.producer, writer.epoch)

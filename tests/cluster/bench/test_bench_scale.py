@@ -8,13 +8,13 @@ from pathlib import Path
 import pytest
 
 from cluster.bench.page import as_text
-from cluster.bench.scale.model import Shape, cost_of, fit
+from cluster.bench.scale.model import LoadCase, cost_of, fit
 from cluster.bench.scale.run import Hosts, scale, sections
 from cluster.sim.world.priced import Price, PricedWorld, Prices
 from cluster.system.exits import CommandError
 
 LEADER = [300, 2, 1.5, 120, 0.25]
-SHAPES = [Shape(*x) for x in product((1, 3, 5), (1, 16, 250), (100, 1 << 10, 1 << 20))]
+SHAPES = [LoadCase(*x) for x in product((1, 3, 5), (1, 16, 250), (100, 1 << 10, 1 << 20))]
 FREE = Price(0, 0, 0)
 FAST = Prices(FREE, FREE, FREE, network_bytes_per_s=1e12, one_way_ns=1_000, sync_ns=1_000)
 

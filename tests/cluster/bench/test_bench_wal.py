@@ -21,12 +21,12 @@ from cluster.bench.wal.claims import SEED3, SEED4, seed3_rows, seed4_rows
 from cluster.bench.wal.peers import PEERS, peers
 from cluster.bench.wal.run import Settings, ratios
 from cluster.bench.wal.strace import counted
-from cluster.bench.wal.variants import ALL_TOGETHER, NAIVE, VARIANTS, Shape, Turns, Variant, run
+from cluster.bench.wal.variants import ALL_TOGETHER, NAIVE, VARIANTS, Turns, Variant, WriteCase, run
 from cluster.system.exits import Exit
 from dashboard.cli.main import main
 from wal import SyncPolicy
 
-SMALL = Shape(40, 100, 10)
+SMALL = WriteCase(40, 100, 10)
 BY_NAME = {variant.name: variant for variant in VARIANTS}
 QUIET = 1.1
 BUSY = 9.0
@@ -71,7 +71,7 @@ def test_a_flush_after_each_period_is_a_sync(tmp_path: Path) -> None:
 @pytest.mark.parametrize("variant", VARIANTS, ids=lambda variant: variant.name)
 def test_every_variant_is_a_policy_that_can_be_made(variant: Variant) -> None:
     for batch in (1, 10, 1000):
-        assert isinstance(variant.policy_for(Shape(10, 1 << 14, batch)), SyncPolicy)
+        assert isinstance(variant.policy_for(WriteCase(10, 1 << 14, batch)), SyncPolicy)
 
 
 def test_variants_have_names_of_their_own() -> None:
