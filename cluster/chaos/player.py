@@ -1,35 +1,50 @@
-"""Plays the steps of a scenario on a system: real nodes, simulated ones, or another product.
+"""What the steps of a scenario do.
 
-`play` is a generator that yields while it waits. So real time and the simulator's time can both drive it.
-If a step takes long, the later ones move by that time. So a slow machine plays the same story.
+The keys of a step take effect in this order:
+
+    at       wait until the step is due; a late step delays the following ones by as much
+    say      announce the step
+    do       run the command, and retry it while the cluster refuses it (during an election)
+    expect   wait for a write, for a fault to strike, or for a condition on the cluster
+
+`raftdeck test` uses `Player` on real nodes, in the simulator and on other products. The demo (`demo.tour`)
+and the stories (`stage`) subclass it to write and report in their own way. The player yields while it waits,
+so that both real and simulated time can drive it.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterator
 from dataclasses import dataclass, field
-from typing import Final, Protocol
+from typing import TYPE_CHECKING, Final, Protocol
 
 from cluster.chaos.evidence import Evidence
-from cluster.chaos.scenario import Step, parse_command
+from cluster.chaos.scenario import Command, Step, parse_command
 from cluster.check.verdict import Finding, Verdict
 from cluster.faults.actions import ActionResult
 from cluster.faults.fault import names_of
+from cluster.faults.options import Options
 from cluster.system.exits import CommandError, NoClusterError, UsageError
 from cluster.system.text import printable
 from cluster.view.conditions import parse_conditions
-from cluster.view.frames import ClusterFrame
+from cluster.view.frames import ClusterFrame, ProcessState
 from node.faults import FOR_MS_MAX
 from wal.faults.draws import Stream
 
+if TYPE_CHECKING:
+    from cluster.local import LocalCluster
+
 PATIENCE_S: Final = 20.0
-"""How long a step waits for what it expects, or for a leader to strike. It is no measure of speed."""
+"""Timeout for the command of a step, and for what the step expects."""
 SILENCE_S: Final = 1.0
 """How long "no writes" watches."""
 _OPTIONAL_S: Final = 2.0
 """How long an optional step is tried."""
 _LATE_S: Final = 0.2
-"""A step that is later than this moves the following ones."""
+"""A step that is later than this delays the following ones."""
+
+Problem = tuple[Verdict, str]
+"""Why a step did not succeed."""
 
 
 class System(Protocol):
@@ -46,105 +61,101 @@ class System(Protocol):
 
 @dataclass(slots=True)
 class Player:
-    """One play. It adds what it says and finds to `evidence`. Times are seconds since the run began."""
+    """Plays a scenario once, and adds the results to `evidence`. Times are seconds since the run began."""
 
     system: System
     evidence: Evidence
     now: Callable[[], float]
-    newest_write: Callable[[], float]
-    """When the newest acknowledged write began."""
-    tell: Callable[[str], None]
+    newest_write: Callable[[], float] = lambda: 0.0
+    """When the newest acknowledged write began. Unused if a subclass overrides `_wait_for_write`."""
+    tell: Callable[[str], None] = lambda _: None
     _names: dict[str, str] = field(default_factory=dict)
     _fault: int = 0
+    _delay: float = 0.0
 
     def play(self) -> Iterator[None]:
-        """Do all steps, and wait for the end. The first step that does not hold ends the play."""
-        scenario, late = self.evidence.scenario, 0.0
+        """Play all steps, and wait for the end of the scenario. Stops at the first step that fails."""
+        scenario = self.evidence.scenario
         steps = scenario.steps_of(self.evidence.seed)
         for number, step in enumerate(steps, 1):
-            while self.now() < step.at + late:
-                yield
+            yield from self._wait_until_due(step.at, number)
             if not step.optional:
-                late = max(late, self.now() - step.at - _LATE_S)
-            elif self.now() > scenario.seconds + late + PATIENCE_S:
+                self._delay = max(self._delay, self.now() - step.at - _LATE_S)
+            elif self.now() > scenario.seconds + self._delay + PATIENCE_S:
                 self.evidence.left_out.append(step.do)
                 continue
-            problem = yield from self._step(step, number)
+            problem = yield from self.play_step(step, number)
             if problem is not None:
                 self.evidence.found.append(
                     Finding("steps", problem[0], f"step {number}: {problem[1]}")
                 )
                 return
-        yield from self._until(lambda: self.now() >= scenario.seconds + late, scenario.seconds)
+        yield from self._wait_until_due(scenario.seconds, len(steps) + 1)
         reason = f"{len(steps) - len(self.evidence.left_out)} of {len(steps)} steps were played as expected"
         self.evidence.found.append(Finding("steps", Verdict.PASS, reason))
 
-    def _step(self, step: Step, number: int) -> Generator[None, None, tuple[Verdict, str] | None]:
-        """Do one step. Return what went wrong, if anything did."""
-        self._say(step.title)
-        self._say(step.say)
-        deadline = self.now() + (_OPTIONAL_S if step.optional else PATIENCE_S)
-        while step.do:
-            try:
-                self._do(step, number)
-                break
-            except CommandError as error:
-                if isinstance(error, NoClusterError):
-                    raise
-                is_hopeless = isinstance(error, UsageError) or self.now() > deadline
-                if is_hopeless and step.optional:
-                    self.evidence.left_out.append(step.do)
-                    self._say(f"  left out: {step.do}: {error}")
-                    return None
-                if is_hopeless:
-                    return Verdict.UNKNOWN, f"`{step.do}` could not be done: {error}"
-            yield from self._until(lambda: False, 0.1)  # an election may be under way
+    def play_step(self, step: Step, number: int) -> Generator[None, None, Problem | None]:
+        """Play one step now. Return what went wrong, if anything did."""
+        for text in filter(None, (step.title, step.say)):
+            self._announce(text)
+        if step.do and (error := (yield from self._do_with_retries(step, number))):
+            return self._give_up(step, error)
         if step.expect and (problem := (yield from self._expect(step.expect))):
             return Verdict.UNKNOWN if step.expect == "strike" else Verdict.FAIL, problem
         return None
 
+    def _do_with_retries(
+        self, step: Step, number: int
+    ) -> Generator[None, None, CommandError | None]:
+        """Run the command until it succeeds. Return the last error if it never does."""
+        deadline = self.now() + (_OPTIONAL_S if step.optional else PATIENCE_S)
+        while True:
+            try:
+                self._do(step, number)
+            except NoClusterError:
+                raise
+            except CommandError as error:
+                if isinstance(error, UsageError) or self.now() > deadline:
+                    return error
+            else:
+                return None
+            yield from self._until(lambda: False, 0.1)
+
     def _do(self, step: Step, number: int) -> None:
-        verb, selector, given = parse_command(step.do)
-        shown = {**given, **({"peer": self._named(str(given["peer"]))} if "peer" in given else {})}
-        options = dict(shown)
-        if "for_ms" in verb.options:  # it must also end if this program dies
-            scenario = self.evidence.scenario
-            left_s = max(1, scenario.seconds - step.at)
-            if verb.word != "swizzle":  # its duration sets its pace
-                left_s += PATIENCE_S * (1 + sum(bool(one.expect) for one in scenario.step))
-            options.setdefault("for_ms", min(FOR_MS_MAX, round(1000 * left_s)))
+        verb, selector, options = parse_command(step.do)
+        if "peer" in options:
+            options = {**options, "peer": self._named(str(options["peer"]))}
+        duration = self._default_duration(step) if "for_ms" in verb.options else {}
         seed = Stream(self.evidence.seed, "step", number).below(1 << 32)
-        result = self.system.act(verb.name, self._named(selector), seed=seed, **options)
-        self._names[step.name] = names = names_of(result.nodes)
+        result = self.system.act(verb.name, self._named(selector), seed=seed, **duration | options)
+        self._names[step.name] = names_of(result.nodes)
         self._fault = result.fault or self._fault
         if step.optional and result.fault:
             self.evidence.optional.append(result.fault)
-        self._say(
-            f"  {verb.line(selector, shown)}"
-            + ("" if selector in (names, "all") else f"  ({names})")
-        )
+        self._report(Command(verb, selector, options), result)
 
     def _named(self, selector: str) -> str:
         return ",".join(self._names.get(term, term) for term in selector.split(","))
 
     def _expect(self, what: str) -> Generator[None, None, str]:
-        """Wait for something. Return what is wrong; nothing if it held."""
-        began, late = self.now(), f"not within {PATIENCE_S:.0f} s"
+        """Wait for something. Return what is wrong, or an empty string."""
         if what == "no writes":
-            wrote = yield from self._until(lambda: self.newest_write() > began, SILENCE_S)
+            wrote = yield from self._wait_for_write(SILENCE_S)
             return "a write was acknowledged, but none was expected" if wrote else ""
         if what == "writes":
-            wrote = yield from self._until(lambda: self.newest_write() > began)
+            wrote = yield from self._wait_for_write(PATIENCE_S)
             return "" if wrote else f"no write was acknowledged within {PATIENCE_S:.0f} s"
         if what == "strike":
             struck = yield from self._until(self._has_struck)
             return "" if struck else f"the fault did not strike within {PATIENCE_S:.0f} s"
         conditions = parse_conditions(what)
         held = yield from self._until(lambda: conditions(self.system.frame()))
-        return "" if held else f"{late}: {conditions.missing(self.system.frame())}"
+        if held:
+            return ""
+        return f"not within {PATIENCE_S:.0f} s: {conditions.missing(self.system.frame())}"
 
     def _has_struck(self) -> bool:
-        """Tell whether the last fault has struck, or is over. The judges find one that never did."""
+        """Tell whether the last fault has struck, or is over. A later check finds one that never did."""
         return all(one.strikes for one in self.system.frame().faults if one.number == self._fault)
 
     def _until(
@@ -157,7 +168,53 @@ class Player:
             yield
         return True
 
-    def _say(self, text: str) -> None:
+    # ---- what the demo and the stories override ----------------------------------------------
+
+    def _wait_until_due(self, at: float, number: int) -> Iterator[None]:
+        """Wait for the time of a step. The end of the scenario has the number after the last step."""
+        while self.now() < at + self._delay:
+            yield
+
+    def _default_duration(self, step: Step) -> Options:
+        """Return the `--for` of a fault that has none, so that it ends even if this program dies."""
+        scenario = self.evidence.scenario
+        left_s = max(1, scenario.seconds - step.at)
+        if parse_command(step.do).verb.word != "swizzle":  # its duration sets its pace
+            left_s += PATIENCE_S * (1 + sum(bool(one.expect) for one in scenario.step))
+        return {"for_ms": min(FOR_MS_MAX, round(1000 * left_s))}
+
+    def _wait_for_write(self, seconds: float) -> Generator[None, None, bool]:
+        """Tell whether a write that begins from now on is acknowledged in time."""
+        began = self.now()
+        return (yield from self._until(lambda: self.newest_write() > began, seconds))
+
+    def _give_up(self, step: Step, error: CommandError) -> Problem | None:
+        """Handle a command that could not be run."""
+        if not step.optional:
+            return Verdict.UNKNOWN, f"`{step.do}` could not be done: {error}"
+        self.evidence.left_out.append(step.do)
+        self._announce(f"  left out: {step.do}: {error}")
+        return None
+
+    def _report(self, command: Command, result: ActionResult) -> None:
+        """Show a command that has taken effect."""
+        verb, selector, options = command
+        names = names_of(result.nodes)
+        nodes = "" if selector in (names, "all") else f"  ({names})"
+        self._announce(f"  {verb.line(selector, options)}{nodes}")
+
+    def _announce(self, text: str) -> None:
         if text := printable(text, keep="\n\t"):
             self.evidence.story.append((round(self.now(), 3), text))
             self.tell(f"{self.now():6.1f} s  {text}")
+
+
+def heal_all(cluster: LocalCluster, condition: str, timeout_s: float) -> None:
+    """End all faults, start the nodes that are down, and wait for a condition. Raises `CommandError`."""
+    cluster.node.heal("all")
+    states = [part.process.state for part in cluster.frame().nodes]
+    if ProcessState.FROZEN in states:
+        cluster.node.resume("frozen")
+    if not all(state.alive for state in states):
+        cluster.node.start("down")
+    cluster.wait_for(condition, timeout_s)

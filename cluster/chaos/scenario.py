@@ -9,7 +9,7 @@
     expect = "writes"
 
 `do` is a command of `raftdeck`. docs/how-to/chaos.md explains every key. A file is checked completely before anything
-runs. It is data: it cannot run code.
+runs. It is data: it cannot run code. `cluster.chaos.player` plays the steps.
 """
 
 from __future__ import annotations
@@ -284,14 +284,14 @@ def check(scenario: Scenario) -> None:
         try:
             if 0 < step.at < latest or step.at > scenario.seconds:
                 raise _wrong(f"at = {step.at:g} is not between {latest:g} and {scenario.seconds:g}")
-            _check_step(step, known)
+            check_step(step, known)
         except CommandError as error:
             raise _wrong(f"step {number}: {error}") from None
         latest = max(latest, step.at)
         known += [step.name] if step.name else []
     for line in scenario.mix:
         try:
-            _check_step(Step(do=line), ())
+            check_step(Step(do=line), ())
         except CommandError as error:
             raise _wrong(f"mix {line!r}: {error}") from None
 
@@ -310,7 +310,8 @@ def warnings(scenario: Scenario) -> list[str]:
     return found
 
 
-def _check_step(step: Step, known: Collection[str]) -> None:
+def check_step(step: Step, known: Collection[str]) -> None:
+    """Check one step. `known` are the names of earlier steps. Raises `CommandError` (usage)."""
     if step.do:
         _, selector, options = parse_command(step.do)
         for term in f"{selector},{options.get('peer', 'all')}".split(","):

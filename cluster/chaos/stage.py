@@ -1,9 +1,10 @@
-"""For a presenter's script that runs beside the dashboard (scripts/chaos/).
+"""Plays a story of scripts/chaos/: the steps of a scenario, with Python between them, for an audience.
 
-with Stage.open(__doc__) as stage:
-stage.say("The leader dies.")
-stage.cluster.node.kill("leader", seconds=60)
-stage.write()
+Example:
+    with Stage.open(__doc__) as stage:
+        stage.say("The leader dies.")
+        stage.step(do="node kill leader", expect="writes")
+        stage.show(stage.cluster.faults()[-1])
 """
 
 from __future__ import annotations
@@ -16,30 +17,46 @@ import sys
 import tempfile
 import textwrap
 import time
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from pathlib import Path
 from typing import Final, Self
 
+from cluster.chaos.evidence import Evidence
+from cluster.chaos.player import Player
+from cluster.chaos.scenario import Command, Scenario, Step, check_step
 from cluster.client.api import Client
 from cluster.client.types import ClientError
+from cluster.faults.actions import ActionResult
+from cluster.faults.options import Options
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
-from cluster.system.exits import CommandError, Exit, OperationFailedError, UsageError
+from cluster.system.exits import (
+    CommandError,
+    Exit,
+    OperationFailedError,
+    UsageError,
+    WaitTimeoutError,
+)
 from cluster.system.text import printable
 from cluster.view.tables import headline
 
 PATIENCE_S: Final = 30.0
 FAULT_S: Final = 600
 """Time to explain a fault. It ends after this time even if the script is killed."""
+_POLL_S: Final = 0.05
 
 
-class Stage:
+class Stage(Player):
     """A cluster and an audience. It remembers its acknowledged writes, and reads them back at the end."""
 
     def __init__(self, cluster: LocalCluster, client: Client, *, waits: bool) -> None:
+        super().__init__(cluster, Evidence(Scenario("story"), secrets.randbits(32)), time.monotonic)
         self.cluster = cluster
         self.client = client
+        self.result = ActionResult("", "", (), {})
+        """The nodes and notes of the latest command."""
         self._waits = waits
+        self._steps = 0
         self._acked: list[bytes] = []
 
     @classmethod
@@ -75,6 +92,23 @@ class Stage:
         except (KeyboardInterrupt, EOFError):
             sys.exit(int(Exit.INTERRUPTED))
 
+    def step(self, *, do: str = "", name: str = "", expect: str = "") -> None:
+        """Play one step, with these keys of a scenario's `[[step]]`. Raises `CommandError`."""
+        step = Step(do=do, name=name, expect=expect)
+        check_step(step, self._names.keys() - {""})
+        self._steps += 1
+        playing = self.play_step(step, self._steps)
+        try:
+            while True:
+                next(playing)
+                time.sleep(_POLL_S)
+        except StopIteration as end:
+            if end.value is not None:
+                error = WaitTimeoutError if "=" in expect else OperationFailedError
+                raise error(end.value[1]) from None
+        if "=" in expect:
+            self.show(headline(self.cluster.frame()))
+
     def say(self, text: str) -> None:
         """Announce the next step, wait for the presenter, and mark the step in the dashboard's events."""
         shown = textwrap.fill(printable(text, keep="\n\t"), 80)
@@ -90,12 +124,12 @@ class Stage:
 
     def wait(self, condition: str) -> None:
         """Wait for a condition of `status --wait`, and show the cluster."""
-        self.show(headline(self.cluster.wait_for(condition, PATIENCE_S)))
+        self.step(expect=condition)
 
-    def write(self) -> None:
+    def write(self, *, timeout_s: float = PATIENCE_S) -> None:
         """Write a key, and show how long that took."""
         key, began = f"story/{secrets.token_hex(8)}".encode(), time.monotonic()
-        self.client.put(key, key, PATIENCE_S)
+        self.client.put(key, key, timeout_s)
         self._acked.append(key)
         self.show(f"a write was acknowledged after {(time.monotonic() - began) * 1000:.0f} ms")
 
@@ -116,6 +150,24 @@ class Stage:
             if self.client.get(key, PATIENCE_S).item is None:
                 raise OperationFailedError(f"the acknowledged write {key.decode()} is lost")
         sys.stdout.write(f"\nThe end. All {len(self._acked)} acknowledged writes are there.\n")
+
+    def _default_duration(self, step: Step) -> Options:
+        return {"for_ms": FAULT_S * 1000}
+
+    def _give_up(self, step: Step, error: CommandError) -> None:
+        raise error
+
+    def _report(self, command: Command, result: ActionResult) -> None:
+        self.result = result
+
+    def _wait_for_write(self, seconds: float) -> Generator[None, None, bool]:
+        yield
+        try:
+            self.write(timeout_s=seconds)
+        except ClientError as error:
+            self.show(f"refused: {error}")
+            return False
+        return True
 
 
 @contextlib.contextmanager

@@ -18,10 +18,10 @@ from dashboard.cli.support import json_option, note, print_json, verb
 
 if TYPE_CHECKING:
     from cluster.chaos.demo.report import Report
-    from cluster.chaos.demo.writer import Plan, Writer
+    from cluster.chaos.demo.writer import Plan
     from cluster.local import LocalCluster
     from cluster.spec import ClusterSpec
-    from dashboard.screen.tour_player import TourPlayer
+    from dashboard.screen.live_tour import LiveTour
 
 SIGNALLED: Final = 128
 """Exit codes above it: a person ended the demo by a signal."""
@@ -211,26 +211,19 @@ def _run(spec: ClusterSpec, plan: Plan, seconds: float) -> Report:
 def _work(cluster: LocalCluster, plan: Plan, seconds: float, screen: Screen) -> Report:
     """Write, tour, heal, read back."""
     from cluster.chaos.demo.run import Run
-    from cluster.chaos.demo.tour import steps_for
 
     run = Run(cluster, plan, screen.say)
     writer = run.writer
     try:
-        run.start()
-        for _ in run.tour.run(steps_for(cluster.spec.nodes), run.started, seconds):
-            _show(writer, screen)
-        end = run.started + seconds
-        while time.monotonic() < end and not writer.done:
-            _show(writer, screen)
+        for _ in run.play(seconds):
+            if writer.done:  # its input has failed, which `finish` reports
+                break
+            screen.progress(writer.acked, writer.plan.items)
+            time.sleep(LOOK_S)
         return run.finish()
     finally:
         screen.clear()
         run.close()
-
-
-def _show(writer: Writer, screen: Screen) -> None:
-    screen.progress(writer.acked, writer.plan.items)
-    time.sleep(LOOK_S)
 
 
 # ---- on a terminal: the tour on the dashboard -----------------------------------------------
@@ -254,38 +247,38 @@ def _on_screen(
     from cluster.local import LocalCluster
     from dashboard.cli.dash import look_of, run_app, wall_clock_ms
     from dashboard.screen.controller import Controller
+    from dashboard.screen.live_tour import LiveTour
     from dashboard.screen.runner import LiveRunner
-    from dashboard.screen.tour_player import TourPlayer
     from dashboard.sources.live import LiveSource
 
     note(f"starting {spec.nodes} nodes; data: {spec.data_dir}")
     with LocalCluster.launch(spec) as cluster:
         cluster.wait_ready()
         frames, runner = LiveSource(cluster.run_dir), LiveRunner(cluster.run_dir)
-        player = TourPlayer(cluster.run_dir, plan, seconds)
+        tour = LiveTour(cluster.run_dir, plan, seconds)
         try:
-            player.start()
+            tour.start()
             data = f"the data stays in {spec.data_dir}" if keep else "their data is removed"
             question = f"its {spec.nodes} nodes end; {data}"
             controller = Controller(
-                frames, wall_clock_ms, runner=runner, tour=player, leave_question=question
+                frames, wall_clock_ms, runner=runner, tour=tour, leave_question=question
             )
             look = look_of(ascii_only=ascii_only, light=light, hz=None, data_dir=spec.data_dir)
             code = run_app(controller, look)
         finally:
-            player.stop()
+            tour.stop()
             frames.close()
             runner.close()
-    return code or _tell(player)
+    return code or _tell(tour)
 
 
-def _tell(player: TourPlayer) -> int:
+def _tell(tour: LiveTour) -> int:
     """Say on the plain terminal how it went."""
-    report = player.report
-    if player.error is not None:
-        raise player.error
+    report = tour.report
+    if tour.error is not None:
+        raise tour.error
     if report is None:
-        note(f"left before the end: {player.acked:,} puts acknowledged, not read back")
+        note(f"left before the end: {tour.acked:,} puts acknowledged, not read back")
         return int(Exit.HELD)
     for line in report.lines():
         click.echo(line)

@@ -7,6 +7,7 @@ from collections.abc import Generator, Iterator
 from dataclasses import dataclass
 from typing import Final, Literal, Protocol
 
+from cluster.chaos.player import heal_all
 from cluster.client.types import ClientError
 from cluster.system.exits import CommandError, Exit
 from dashboard.course.experiments import call
@@ -144,12 +145,8 @@ def _filtered(
 
 def _read_back(lab: Lab, audience: Audience) -> None:
     """End all faults, and check that the cluster has what it acknowledged to the lab's writer."""
-    cluster = lab.cluster
     audience.progress("ending all faults, and reading back …")
-    cluster.node.heal("all")
-    if not all(part.process.state.alive for part in cluster.frame().nodes):
-        cluster.node.start("down")
-    cluster.wait_for("healthy=all", PATIENCE_S)
+    heal_all(lab.cluster, "healthy=all", PATIENCE_S)
     lost, keys = lab.writer.count_lost()
     if lost:
         raise CommandError(

@@ -1,4 +1,4 @@
-"""What the controller needs to know about a tour (`tour_player.py`) or a lesson (`slide_show.py`)."""
+"""What the controller needs to know about a tour (`live_tour.py`) or a lesson (`slide_show.py`)."""
 
 from __future__ import annotations
 

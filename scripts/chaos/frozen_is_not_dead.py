@@ -1,27 +1,25 @@
 #!/usr/bin/env python3
 """Frozen is not dead: a leader sleeps, is replaced, and wakes up with old beliefs."""
 
-from cluster.chaos.stage import FAULT_S, Stage
+from cluster.chaos.stage import Stage
 from cluster.client.types import LINEARIZABLE
 from node.raft.types import NodeId
 
 with Stage.open(__doc__) as stage:
-    cluster = stage.cluster
     stage.client.put(b"story/colour", b"red")
 
     stage.say("The colour is red. The leader gets SIGSTOP, like a long garbage collection.")
-    (old,) = cluster.node.pause("leader", seconds=FAULT_S).nodes
-    stage.write()
+    stage.step(do="node pause leader", name="old", expect="writes")
+    (old,) = stage.result.nodes
 
     stage.say("The new leader sets the colour to green. The old one wakes up, and hears nobody.")
     stage.client.put(b"story/colour", b"green")
-    cluster.net.isolate(old, seconds=FAULT_S)
-    cluster.node.resume(old)
+    stage.step(do="net isolate old")
+    stage.step(do="node resume old")
 
     stage.say("We ask the old leader. It may answer only if a majority confirms that it leads.")
     with stage.refused():
         stage.client.get(b"story/colour", 1, mode=LINEARIZABLE, node=NodeId(old))
 
     stage.say("The network heals. The old leader follows the new one.")
-    cluster.net.heal("all")
-    stage.wait("caughtup=all")
+    stage.step(do="net heal all", expect="caughtup=all")

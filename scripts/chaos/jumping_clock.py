@@ -1,27 +1,25 @@
 #!/usr/bin/env python3
 """The clock that jumps: Raft does not trust clocks, but a lease does."""
 
-from cluster.chaos.stage import FAULT_S, Stage
+from cluster.chaos.stage import Stage
 from cluster.client.types import LEASE, LINEARIZABLE
 from node.raft.types import NodeId
 
 with Stage.open(__doc__) as stage:
-    cluster = stage.cluster
     stage.client.put(b"story/colour", b"red")
 
     stage.say("A follower's clock jumps a minute ahead. Its timeout is over, but the leader stays.")
-    stage.wait("healthy=all")
-    cluster.clock.jump("follower", by="1m", seconds=1)
-    stage.write()
-    stage.wait("healthy=all")
+    stage.step(expect="healthy=all")
+    stage.step(do="clock jump follower --by 1m --for 1s", expect="writes")
+    stage.step(expect="healthy=all")
 
     stage.say(
         "The colour is red. The leader's clock stops, so its lease never ends. We cut it off."
     )
-    (old,) = cluster.clock.drift("leader", speed=0, seconds=FAULT_S).nodes
+    stage.step(do="clock drift leader --speed 0", name="old")
+    (old,) = stage.result.nodes
     stage.client.get(b"story/colour")
-    cluster.net.isolate(old, seconds=FAULT_S)
-    stage.write()
+    stage.step(do="net isolate old", expect="writes")
 
     stage.say("The new leader sets the colour to green. We read from the old one, by its lease.")
     stage.client.put(b"story/colour", b"green")

@@ -3,26 +3,26 @@
 
 import time
 
-from cluster.chaos.stage import FAULT_S, Stage
+from cluster.chaos.stage import Stage
 
 with Stage.open(__doc__, power_loss=True) as stage:
-    cluster = stage.cluster
-
     stage.say("A follower's disk answers every fsync at once, and stores nothing. All looks well.")
-    (liar,) = cluster.disk.lie("follower", seconds=FAULT_S).nodes
+    stage.step(do="disk lie follower", name="liar")
     for _ in range(3):
-        stage.write()
-    stage.wait("caughtup=all")
+        stage.step(expect="writes")
+    stage.step(expect="caughtup=all")
     time.sleep(1.5)  # an idle node notes within a second where its log ends
-    stage.show(cluster.faults()[-1])
+    stage.show(stage.cluster.faults()[-1])
 
     stage.say("Its power fails. Entries that it has acknowledged are gone.")
-    stage.show(*cluster.disk.powercut(liar).notes)
+    stage.step(do="disk powercut liar")
+    stage.show(*stage.result.notes)
 
     stage.say("The node has noted elsewhere how long its log was. So it refuses to start.")
     with stage.refused():
-        cluster.node.start(liar)
+        stage.cluster.node.start(stage.result.nodes)  # not a step, which would be retried
 
     stage.say("A new node takes its place. The honest disks have everything.")
-    stage.show(*cluster.node.replace(liar).notes)
-    stage.write()
+    stage.step(do="node replace liar")
+    stage.show(*stage.result.notes)
+    stage.step(expect="writes")

@@ -15,7 +15,7 @@ import pytest
 
 from cluster.chaos.demo.collect import NodeTotals
 from cluster.chaos.demo.report import Report
-from cluster.chaos.demo.tour import Fault, Step, Tour, steps_for
+from cluster.chaos.demo.tour import Tour, TourEvent, load_tour
 from cluster.chaos.demo.verify import Findings, View, verify
 from cluster.chaos.demo.writer import (
     BYTES_TARGET,
@@ -26,10 +26,12 @@ from cluster.chaos.demo.writer import (
     Writer,
     plan_rounds,
 )
+from cluster.chaos.scenario import Scenario, Step
 from cluster.client.api import Client
 from cluster.client.types import KeyValue, RangeResult
 from cluster.faults.actions import ActionResult
 from cluster.load.workload import Workload, synthetic
+from cluster.system.exits import OperationFailedError, UsageError
 from cluster.view.frames import ClusterFrame, NodeFrame, ProcessState, ProcessTruth
 from tests.cluster.fake_client import FakeClient
 
@@ -62,15 +64,15 @@ def test_a_short_demo_writes_no_faster_than_a_long_one(items: int, value_bytes: 
 
 @pytest.mark.parametrize("nodes", range(1, 16))
 def test_the_tour_keeps_a_majority_and_restores_all_nodes(nodes: int) -> None:
-    steps = steps_for(nodes)
-    assert [step.share for step in steps] == sorted(step.share for step in steps)
-    downs = [step for step in steps if step.action == "kill"]
-    ups = [step for step in steps if step.action == "start"]
+    steps = load_tour(nodes).step
+    assert [step.at for step in steps] == sorted(step.at for step in steps)
+    downs = [step for step in steps if step.do.startswith("node kill")]
+    ups = [step for step in steps if step.do.startswith("node start")]
     assert len(downs) == len(ups)
     for down, up in zip(downs, ups, strict=True):
-        assert down.share <= up.share
-    assert any(step.selector == "leader" for step in downs)
-    assert ("minority" in {step.selector for step in downs}) == (nodes >= 3)
+        assert down.at <= up.at
+    assert any(step.do == "node kill leader" for step in downs)
+    assert any(step.do == "node kill minority" for step in downs) == (nodes >= 3)
 
 
 class PagedClient:
@@ -128,13 +130,13 @@ def test_a_put_without_an_answer_may_be_there_or_not() -> None:
     assert findings_for([*GOOD, *items((b"maybe", b"other"))]).phantoms == {b"maybe"}
 
 
-def report(found: Findings, *faults: Fault) -> Report:
+def report(found: Findings, *faults: TourEvent) -> Report:
     plan = Plan(workload(3, 3), 1, 10.0)
     totals = (NodeTotals(1, 2, 10, 30, 5_000_000),)
     return Report(plan, 2, 10.0, ACKED, faults, found, totals, {1: 1, 2: 2}, Path("/data"))
 
 
-KILL = Fault("kill", "n1", (1,), 1.5, "n1 killed (signal 9)", 43.0)
+KILL = TourEvent("kill", "n1", (1,), 1.5, "n1 killed (signal 9)", 43.0)
 
 
 def test_a_clean_run_passes_and_its_document_has_the_fields_of_the_schema() -> None:
@@ -171,15 +173,18 @@ class Bench:
 
     acked = 41
 
-    def __init__(self, frames: list[ClusterFrame]) -> None:
-        self.frames = frames
-        self.selectors: list[str] = []
+    def __init__(self, *refusals: Exception, writes=(True,)) -> None:
+        self.refusals = list(refusals)
+        self.writes = iter(writes)
+        self.commands: list[tuple[str, str, dict]] = []
         self.moment = self.dead_at = 0.0
         self.marks: list[tuple[str, str, str]] = []
         self.step = ""
 
-    def act(self, verb: str, selector: str) -> ActionResult:
-        self.selectors.append(selector)
+    def act(self, verb: str, selector: str, *, seed: int, **options) -> ActionResult:
+        self.commands.append((verb, selector, options))
+        if self.refusals:
+            raise self.refusals.pop()
         threading.Event().wait(0.02)
         self.dead_at = time.monotonic()
         return ActionResult(verb, selector, (2,), {"n2": "killed"})
@@ -197,50 +202,68 @@ class Bench:
         truth = ProcessTruth(ProcessState.KILLED, "user", 0, 1, signal=9)
         return ClusterFrame(1, 0, "", "", 0, 1, (NodeFrame(2, truth),))
 
-    def wait_for(self, condition: Any, timeout_s: float, what: str) -> ClusterFrame:
-        return next(frame for frame in self.frames if condition(frame))
-
     def wait_for_ack_after(self, moment: float, timeout_s: float) -> float | None:
         self.moment = moment
-        return moment + 0.121
+        return moment + 0.121 if next(self.writes) else None
 
 
-@pytest.fixture
-def two_nodes(make_frame, make_node) -> list[ClusterFrame]:
-    """An election under way, and what comes of it: n2 leads."""
-    nodes = [make_node(1, leader=2), make_node(2, role="leader", leader=2)]
-    return [make_frame(make_node(1, leader=0), make_node(2, leader=0)), make_frame(*nodes)]
+KILL_LEADER = Scenario("T", step=(Step(say="why", do="node kill leader", expect="writes"),))
 
 
-def test_a_write_that_the_dying_leader_acked_is_not_the_next_write(two_nodes) -> None:
-    bench: Any = Bench(two_nodes)
+def played(bench: Any, scenario: Scenario, say=print, countdown=None) -> Tour:
+    tour = Tour(bench, bench, say, scenario.lasting(0), countdown)
+    list(tour.play())
+    return tour
+
+
+def test_a_write_that_the_dying_leader_acked_is_not_the_next_write() -> None:
+    bench = Bench()
     said: list[str] = []
-    tour = Tour(bench, bench, said.append)
-    tour.do(Step(0.1, "kill", "leader", "why"), time.monotonic(), "1/6")
+    tour = played(bench, KILL_LEADER, said.append)
     assert bench.moment >= bench.dead_at
     [fault] = tour.faults
     assert fault.next_write_ms == pytest.approx(121)
     assert bench.marks == [
-        ("1/6 kill leader", "kill n2: measured", "next write acked in 121 ms · 41 acked")
+        ("1/1 kill leader", "kill n2: measured", "next write acked in 121 ms · 41 acked")
     ]
     assert said[-1] == "  n2 killed, says the kernel; next write acked in 121 ms"
 
 
-@pytest.mark.parametrize(("selector", "node"), [("leader", "n2"), ("follower", "n1")])
-def test_a_step_waits_for_the_end_of_an_election(two_nodes, selector: str, node: str) -> None:
-    bench: Any = Bench(two_nodes)
-    Tour(bench, bench, print).do(Step(0.1, "pause", selector, "why"), time.monotonic(), "1/6")
-    assert bench.selectors == [node]
+def test_a_step_waits_for_the_end_of_an_election() -> None:
+    bench = Bench(OperationFailedError("no node leads group 0 at present"))
+    assert len(played(bench, KILL_LEADER).faults) == 1
+    assert bench.commands == [("kill", "leader", {})] * 2, "the kill must not end by itself"
 
 
-def test_a_kill_that_leaves_no_majority_is_measured_to_the_write_after_the_restart(
-    two_nodes,
-) -> None:
+def test_a_command_that_cannot_work_ends_the_tour_with_its_error() -> None:
+    with pytest.raises(UsageError, match="no node"):
+        played(Bench(UsageError("no node 'n9'")), KILL_LEADER)
+
+
+def test_the_tour_goes_on_after_a_missing_write_and_resumes_only_its_own_node() -> None:
+    bench = Bench(writes=[False, *[True] * 5])
+    tour = played(bench, load_tour(5))
+    assert [event.next_write_ms is None for event in tour.faults] == [True, *[False] * 5]
+    assert bench.commands[3] == ("resume", "n2", {})
+
+
+def test_a_presenter_gets_each_caption_with_the_time_since_the_step_before() -> None:
+    bench: Any = Bench(writes=[False, True])
+    asked = []
+    list(Tour(bench, bench, print, load_tour(2), lambda *given: asked.append(given)).play())
+    assert [(text.partition(":")[0], seconds) for text, seconds in asked] == [
+        ("step 1/2", 10), ("step 2/2", 0), ("the end", 15),
+    ]  # fmt: skip
+
+
+def test_a_write_without_a_majority_ends_the_tour() -> None:
+    with pytest.raises(OperationFailedError, match="none was expected"):
+        played(Bench(), load_tour(2))
+
+
+def test_a_kill_that_leaves_no_majority_is_measured_to_the_write_after_the_restart() -> None:
     """A tour of one or two nodes waited 20 s for a write that could not come: always unknown."""
-    bench: Any = Bench(two_nodes)
-    tour = Tour(bench, bench, print)
-    for _ in tour.run(steps_for(2), time.monotonic(), 0.0):
-        pass
+    tour = played(Bench(writes=[False, True]), load_tour(2))
     kill, start = tour.faults
     assert start.next_write_ms == pytest.approx(121)
     assert kill.next_write_ms is not None
@@ -249,8 +272,8 @@ def test_a_kill_that_leaves_no_majority_is_measured_to_the_write_after_the_resta
 
 @pytest.mark.parametrize("nodes", [1, 3, 5, 11, 15])
 def test_a_caption_fits_a_small_screen(nodes: int) -> None:
-    for step in steps_for(nodes):
-        assert len(f" in 10 s: step 1/6: {step.caption}") <= 80
+    for step in load_tour(nodes).step:
+        assert len(f" in 10 s: step 1/6: {step.say}") <= 80
 
 
 def test_a_writer_goes_on_after_its_input_until_it_is_told_to_finish() -> None:

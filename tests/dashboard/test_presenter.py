@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from cluster.chaos.demo.tour import steps_for
+from cluster.chaos.demo.tour import load_tour, step_label
 from cluster.faults.actions import ACTIONS
 from cluster.view.frames import FaultTruth
 from cluster.view.signs import ASCII, UNKNOWN
@@ -254,7 +254,7 @@ def test_a_cut_text_shows_that_it_was_cut():
 
 @pytest.mark.parametrize("width", [80, 120])
 def test_the_name_of_every_step_of_the_tour_is_read_whole(width):
-    steps = [f"{n}/6 {step.action} {step.selector}" for n, step in enumerate(steps_for(5), 1)]
+    steps = [step_label(step, n, 6) for n, step in enumerate(load_tour(5).step, 1)]
     picture = picture_of(frames_of("healthy", 5))
     events = [replace(EVENTS[2], sequence=n, step=step) for n, step in enumerate(steps, 1)]
     rows = event_rows(replace(picture, events=events), view_of("healthy"), Size(width, 8))

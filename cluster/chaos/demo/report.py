@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from cluster.chaos.demo.collect import NodeTotals
-from cluster.chaos.demo.tour import Fault
+from cluster.chaos.demo.tour import TourEvent
 from cluster.chaos.demo.verify import EXAMPLES_MAX, Findings
 from cluster.chaos.demo.writer import Acknowledged, Plan
 from cluster.check.verdict import Verdict, worst
@@ -35,7 +35,7 @@ class Report:
     seconds: float
     """From the first put to the last answer."""
     acknowledged: Acknowledged
-    faults: tuple[Fault, ...]
+    faults: tuple[TourEvent, ...]
     findings: Findings
     totals: tuple[NodeTotals, ...]
     leaders: dict[int, int]

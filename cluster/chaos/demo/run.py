@@ -6,14 +6,15 @@ The headless demo and the one on the dashboard differ only in who decides when t
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Final
 
 from cluster.chaos.demo.collect import Collector
 from cluster.chaos.demo.report import Report
-from cluster.chaos.demo.tour import Tour
+from cluster.chaos.demo.tour import Countdown, Tour, TourEvent, load_tour
 from cluster.chaos.demo.verify import verify
 from cluster.chaos.demo.writer import Plan, Writer
+from cluster.chaos.player import heal_all
 from cluster.client.api import Client
 from cluster.local import LocalCluster
 from cluster.system.exits import OperationFailedError, UnavailableError
@@ -21,6 +22,7 @@ from cluster.system.exits import OperationFailedError, UnavailableError
 CLIENT_TIMEOUT_S: Final = 30.0
 DRAIN_TIMEOUT_S: Final = 60.0
 """Maximum wait for the last answers."""
+CATCH_UP_TIMEOUT_S: Final = 60.0
 
 
 class Run:
@@ -35,12 +37,16 @@ class Run:
         self._collector = Collector(cluster.run_dir)
         self._client = Client(cluster.endpoints(), CLIENT_TIMEOUT_S)
         self.writer = Writer(self._client, plan)
-        self.tour = Tour(cluster, self.writer, say)
+        self._faults: list[TourEvent] = []
 
-    def start(self) -> None:
-        """Start the writing and the clock."""
+    def play(self, seconds: float, countdown: Countdown | None = None) -> Iterator[None]:
+        """Start writing, and play the tour in about this time. Yields while it waits."""
+        scenario = load_tour(self.cluster.spec.nodes).lasting(seconds)
+        tour = Tour(self.cluster, self.writer, self._say, scenario, countdown)
+        self._faults = tour.faults
         self.started = time.monotonic()
         self.writer.start()
+        return tour.play()
 
     def finish(self) -> Report:
         """End the writing and all faults, read everything back, and judge.
@@ -55,7 +61,7 @@ class Run:
         if self.writer.error is not None:
             raise OperationFailedError(str(self.writer.error))
         elapsed = time.monotonic() - self.started
-        self.tour.heal()
+        heal_all(self.cluster, "caughtup=all", CATCH_UP_TIMEOUT_S)
         self._collector.take(self.cluster.frame())
         self._say("reading everything back, through the leader and from every replica")
         spec = self.cluster.spec
@@ -70,7 +76,7 @@ class Run:
             nodes=spec.nodes,
             seconds=elapsed,
             acknowledged=self.writer.acknowledged,
-            faults=tuple(self.tour.faults),
+            faults=tuple(self._faults),
             findings=findings,
             totals=tuple(self._collector.totals()),
             leaders=self._collector.leaders(),

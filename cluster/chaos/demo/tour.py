@@ -1,34 +1,37 @@
-"""The steps of the demo: the faults that it causes while it writes.
+"""The demo's tour: plays the scenario `tour.toml`, and measures each step.
 
-The steps are in `tour.toml`, a scenario like any other.
-Each step has its time as a share of the run. A step explains what it does, does it, and checks with the
-kernel that the fault took effect. Then it measures how long the next write takes to be acknowledged.
+After each command, the tour checks the state of the processes with the kernel, and measures the time until
+the next write is acknowledged.
 """
 
 from __future__ import annotations
 
+import secrets
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator, Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
 from cluster.chaos.demo.writer import Writer
-from cluster.chaos.scenario import load, parse_command
+from cluster.chaos.evidence import Evidence
+from cluster.chaos.player import PATIENCE_S, Player, Problem
+from cluster.chaos.scenario import Command, Scenario, Step, load, parse_command
 from cluster.faults.actions import ActionResult
+from cluster.faults.fault import names_of
+from cluster.faults.options import Options
 from cluster.local import LocalCluster
+from cluster.system.exits import CommandError, OperationFailedError
 from cluster.view.frames import ProcessState
 
-ACK_TIMEOUT_S: Final = 20.0
-CATCH_UP_TIMEOUT_S: Final = 60.0
-ELECTION_TIMEOUT_S: Final = 60.0
-
 Say = Callable[[str], None]
+Countdown = Callable[[str, float], None]
+"""Gets the caption of the next step and the seconds until it is due. Returns when the step may begin."""
 
 
 @dataclass(frozen=True, slots=True)
-class Fault:
-    """One event of the tour, as it happened."""
+class TourEvent:
+    """One step of the tour, as it happened."""
 
     kind: str
     target: str
@@ -40,127 +43,100 @@ class Fault:
     """Time from the event to the next acknowledged write; None if there was none in time."""
 
 
-@dataclass(frozen=True, slots=True)
-class Step:
-    """One step: its time as a share of the run, the verb, the nodes, and the text for people."""
-
-    share: float
-    action: str
-    selector: str
-    caption: str
-    halts: bool = False
-    """Whether too few nodes remain for a majority. Then the next write is acknowledged only after the
-    following step."""
+def load_tour(nodes: int) -> Scenario:
+    """Return the tour for a cluster of this size."""
+    return load(Path(__file__).with_name("tour.toml" if nodes > 2 else "tour-small.toml"))
 
 
-def steps_for(nodes: int) -> tuple[Step, ...]:
-    """Return the tour for a cluster of this size. No more than a minority is down at any time."""
-    tour = load(Path(__file__).with_name("tour.toml" if nodes > 2 else "tour-small.toml"))
-    steps = []
-    for step in tour.step:
-        verb, selector, options = parse_command(step.do)
-        assert not any((options, step.name)), "the demo would ignore these"
-        halts = step.expect == "no writes"
-        steps.append(Step(step.at / tour.seconds, verb.name, selector, step.say, halts))
-    return tuple(steps)
+def step_label(step: Step, number: int, count: int) -> str:
+    """Return the name of a step in the cluster's events: "1/6 kill leader"."""
+    verb, selector, _ = parse_command(step.do)
+    return f"{number}/{count} {verb.name} {selector}"
 
 
-class Tour:
-    """Runs the steps on a cluster while a writer writes to it."""
+class Tour(Player):
+    """Plays a scenario while `writer` writes. A missing write is recorded, and does not end the tour."""
 
-    def __init__(self, cluster: LocalCluster, writer: Writer, say: Say) -> None:
-        """`say` prints one line of the event log."""
-        self.faults: list[Fault] = []
+    def __init__(
+        self,
+        cluster: LocalCluster,
+        writer: Writer,
+        say: Say,
+        scenario: Scenario,
+        countdown: Countdown | None = None,
+    ) -> None:
+        """Start the clock. `say` prints one line. `countdown` lets a person decide when a step begins."""
+        started = time.monotonic()
+        evidence = Evidence(scenario, secrets.randbits(32))
+        super().__init__(cluster, evidence, lambda: time.monotonic() - started, tell=say)
+        self.faults: list[TourEvent] = []
         self._cluster = cluster
         self._writer = writer
-        self._say = say
-        self._frozen: tuple[int, ...] = ()
-        self._halted_at: float | None = None
+        self._countdown = countdown
+        self._began_s = 0.0
+        self._acted_at: list[float] = []
+        """For each event, the monotonic time at which its command returned."""
 
-    def run(self, steps: tuple[Step, ...], started: float, seconds: float) -> Iterator[None]:
-        """Do each step when it is due. Yields while it waits, so that the caller can show progress."""
-        for number, step in enumerate(steps, 1):
-            while time.monotonic() < started + step.share * seconds:
-                yield
-            self.do(step, started, f"{number}/{len(steps)}")
-            yield
-
-    def heal(self) -> None:
-        """Resume or start every node that does not run, and wait until all have caught up."""
-        frame = self._cluster.frame()
-        for state, verb in ((ProcessState.FROZEN, "resume"), (None, "start")):
-            nodes = [
-                part.node
-                for part in frame.nodes
-                if part.process.state is state or (state is None and not part.process.state.alive)
-            ]
-            if nodes:
-                self._cluster.act(verb, ",".join(f"n{node}" for node in nodes))
-        nodes_count = len(frame.nodes)
-        self._cluster.wait_for(
-            lambda now: len(now.caught_up()) == nodes_count,
-            CATCH_UP_TIMEOUT_S,
-            "a replica has not caught up",
-        )
-
-    def do(self, step: Step, started: float, place: str) -> None:
-        """Do one step now. Returns when its effect was measured.
-
-        `place` ("2/6") and the verb name it in the events, together with the measured effect.
-        """
-        self._say(step.caption)
-        selector = self._resolved(step)
-        moment = time.monotonic()
-        with self._cluster.as_step(f"{place} {step.action} {step.selector}"):
-            result = self._cluster.act(step.action, selector)
-            if step.action == "pause":
-                self._frozen = result.nodes
-            names = ",".join(f"n{node}" for node in result.nodes)
-            done = time.monotonic()  # earlier writes may have reached the old leader
-            next_write_ms, effect = self._measure(step, done)
-            proof = self._proof(step.action, result)
-            # Only the writer knows which writes were acknowledged.
+    def play_step(self, step: Step, number: int) -> Generator[None, None, Problem | None]:
+        """Play a step, and report its effect. Raises `CommandError`."""
+        self._began_s = self.now()
+        with self._cluster.as_step(step_label(step, number, len(self.evidence.scenario.step))):
+            problem = yield from super().play_step(step, number)
+            event = self.faults[-1]
+            if step.expect == "no writes":
+                if problem is not None:
+                    raise OperationFailedError(problem[1])
+                effect = "no write can be acked until it is back"
+            elif event.next_write_ms is None:
+                effect = f"no new write acked in {PATIENCE_S:.0f} s"
+            else:
+                effect = f"next write acked in {event.next_write_ms:.0f} ms"
             acked = f"{effect} · {self._writer.acked:,} acked"
-            self._cluster.mark(f"{step.action} {names}: measured", acked)
-        self.faults.append(
-            Fault(step.action, names, result.nodes, moment - started, proof, next_write_ms)
-        )
-        seen = f"{names} {_STATES[step.action].value}, says the kernel"
-        self._say(f"  {seen if proof else f'{names}: NOT PROVED'}; {effect}")
+            self._cluster.mark(f"{event.kind} {event.target}: measured", acked)
+        state = f" {_STATES[event.kind].value}, says the kernel" if event.proof else ": NOT PROVED"
+        self.tell(f"  {event.target}{state}; {effect}")
+        return None
 
-    def _measure(self, step: Step, done: float) -> tuple[float | None, str]:
-        """Return how long after `done` the next write was acknowledged (ms), with a text about it."""
-        if step.halts:
-            self._halted_at = done
-            return None, "no write can be acked until it is back"
-        acked_at = self._writer.wait_for_ack_after(done, ACK_TIMEOUT_S)
+    def _wait_until_due(self, at: float, number: int) -> Iterator[None]:
+        if self._countdown is None:
+            yield from super()._wait_until_due(at, number)
+            return
+        steps = self.evidence.scenario.step
+        caption = "the end: heal, read every put back, compare"
+        if number <= len(steps):
+            caption = f"step {number}/{len(steps)}: {steps[number - 1].say}"
+        self._countdown(caption, at - (steps[number - 2].at if number > 1 else 0))
+        yield
+
+    def _default_duration(self, step: Step) -> Options:
+        return {}  # a presenter may pause for any time, and the cluster ends with the demo
+
+    def _give_up(self, step: Step, error: CommandError) -> None:
+        raise error
+
+    def _announce(self, text: str) -> None:
+        self.tell(text)
+
+    def _report(self, command: Command, result: ActionResult) -> None:
+        self._acted_at.append(time.monotonic())  # earlier writes may have reached the old leader
+        kind, names = command.verb.name, names_of(result.nodes)
+        if kind == "pause":
+            self._names["frozen"] = names  # not the nodes that the user has paused
+        proof = self._proof(kind, result)
+        self.faults.append(TourEvent(kind, names, result.nodes, self._began_s, proof, None))
+
+    def _wait_for_write(self, seconds: float) -> Generator[None, None, bool]:
+        """Also record the time to this write, for this step and for one that had stopped all writes."""
+        acked_at = self._writer.wait_for_ack_after(self._acted_at[-1], seconds)
+        yield
         if acked_at is None:
-            return None, f"no new write acked in {ACK_TIMEOUT_S:.0f} s"
-        if self._halted_at is not None:
-            halted_ms = (acked_at - self._halted_at) * 1000
-            self.faults[-1] = replace(self.faults[-1], next_write_ms=halted_ms)
-            self._halted_at = None
-        next_write_ms = (acked_at - done) * 1000
-        return next_write_ms, f"next write acked in {next_write_ms:.0f} ms"
-
-    def _resolved(self, step: Step) -> str:
-        """Replace the selectors for the leader, and the one that only the tour knows, by node names.
-
-        On a busy machine an election may be under way. Then the step waits until it ends.
-        """
-        if step.selector == "frozen":
-            return ",".join(f"n{node}" for node in self._frozen)
-        if step.selector not in ("leader", "follower"):
-            return step.selector
-        frame = self._cluster.wait_for(
-            lambda now: len(now.following()) >= min(2, len(now.nodes)),
-            ELECTION_TIMEOUT_S,
-            "no leader with a follower",
-        )
-        leader = frame.leader()
-        if step.selector == "leader":
-            return f"n{leader}"
-        return f"n{next(node for node in frame.following() if node != leader)}"
+            return False
+        last, steps = len(self.faults) - 1, self.evidence.scenario.step
+        follows_outage = last > 0 and steps[last - 1].expect == "no writes"
+        for index in (last - 1, last) if follows_outage else (last,):
+            next_write_ms = (acked_at - self._acted_at[index]) * 1000
+            self.faults[index] = replace(self.faults[index], next_write_ms=next_write_ms)
+        return True
 
     def _proof(self, action: str, result: ActionResult) -> str:
         """Check the process state of every node that the step names."""

@@ -1,7 +1,7 @@
-"""Plays the demo's tour on the dashboard: it writes, causes faults and heals them in a thread.
+"""Runs the demo in a thread beside the dashboard, and lets a person decide when each step begins.
 
-A person can go to the next step (`n`), pause (`p`), or cause faults by hand, which pauses the tour too. The
-steps, the writer and the checks are those of the headless demo (`cluster.chaos.demo`).
+The person can go to the next step (`n`), pause (`p`), or inject faults by hand, which also pauses the tour.
+Everything else is the headless demo (`cluster.chaos.demo`).
 """
 
 from __future__ import annotations
@@ -13,7 +13,6 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from cluster.chaos.demo.tour import steps_for
 from cluster.chaos.demo.writer import Plan, Writer
 from cluster.system.exits import CommandError
 from dashboard.presenter.view import Verdict
@@ -32,7 +31,7 @@ STRETCH: Final = 3
 writes."""
 
 
-class TourPlayer:
+class LiveTour:
     """Runs one tour.
 
     Its thread works; the screen's thread reads and controls it. See `dashboard.screen.tour.Tour`.
@@ -52,6 +51,7 @@ class TourPlayer:
         self._words = "the cluster is being written to"
         self._verdict: Verdict | None = None
         self._writer: Writer | None = None
+        self._result_s = 0.0
         self._thread = threading.Thread(target=self._work, name="tour", daemon=True)
 
     def start(self) -> None:
@@ -130,45 +130,27 @@ class TourPlayer:
             cluster.close()
 
     def _conduct(self, run: Run) -> None:
-        self._writer = writer = run.writer
-        run.start()
-        steps = steps_for(run.cluster.spec.nodes)
-        before = 0.0
-        for number, step in enumerate(steps, 1):
-            place = f"{number}/{len(steps)}"
-            if not self._await(
-                f"step {place}: {step.caption}", (step.share - before) * self._seconds
-            ):
-                writer.finish(0)
+        self._writer = run.writer
+        for _ in run.play(self._seconds, self._count_down):
+            if self._stopping:
+                run.writer.finish(0)
                 return
-            before = step.share
-            run.tour.do(step, run.started, place)
-            self._pause_for(SHOWN_S)
-        if not self._await(
-            "the end: heal, read every put back, compare", (1 - before) * self._seconds
-        ):
-            writer.finish(0)
-            return
+            time.sleep(LOOK_S)
         self._finish(run)
 
-    def _await(self, words: str, seconds: float) -> bool:
-        """Announce the next step, and wait until it is due. Pauses stop the clock. False: end the tour."""
-        left = max(0.0, seconds)
+    def _count_down(self, words: str, seconds: float) -> None:
+        """Show the last result, announce the next step, and wait until it is due. A pause stops the clock."""
         with self._changed:
-            self._words, self._hurry = words, False
-            while not self._stopping and not self._hurry and (left > 0 or self._paused):
-                self._waiting_s = left
+            self._hurry = False
+            self._changed.wait_for(lambda: self._stopping or self._hurry, self._result_s)
+            self._words, self._hurry, self._result_s = words, False, SHOWN_S
+            while not self._stopping and not self._hurry and (seconds > 0 or self._paused):
+                self._waiting_s = seconds
                 before = time.monotonic()
                 self._changed.wait(LOOK_S)
                 if not self._paused:
-                    left -= time.monotonic() - before
+                    seconds -= time.monotonic() - before
             self._waiting_s = None
-            return not self._stopping
-
-    def _pause_for(self, seconds: float) -> None:
-        with self._changed:
-            self._hurry = False
-            self._changed.wait_for(lambda: self._stopping or self._hurry, seconds)
 
     def _say(self, words: str) -> None:
         with self._changed:

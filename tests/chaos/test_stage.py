@@ -1,0 +1,55 @@
+"""The steps of a story, without processes."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from cluster.chaos.stage import FAULT_S, Stage
+from cluster.faults.actions import ActionResult
+from cluster.system.exits import CommandError, Exit, OperationFailedError
+
+
+class FakeCluster:
+    """Refuses its first command, as during an election, and acknowledges every write."""
+
+    def __init__(self):
+        self.commands = []
+
+    def act(self, verb, selector, *, seed, **options):
+        self.commands.append((verb, selector, options))
+        if len(self.commands) == 1:
+            raise OperationFailedError("no node leads group 0 at present")
+        return ActionResult(verb, selector, (2,), {})
+
+    def put(self, key, value, timeout):
+        pass
+
+
+@pytest.fixture
+def stage():
+    fake: Any = FakeCluster()
+    return Stage(fake, fake, waits=False)
+
+
+def test_a_step_is_retried_names_its_nodes_and_ends_its_fault(stage, capsys):
+    stage.step(do="node pause leader", name="old", expect="writes")
+    stage.step(do="node resume old")
+    pause = ("pause", "leader", {"for_ms": FAULT_S * 1000})
+    assert stage.cluster.commands == [pause, pause, ("resume", "n2", {})]
+    assert capsys.readouterr().out.startswith("  a write was acknowledged after")
+
+
+@pytest.mark.parametrize(
+    ("keys", "text", "code"),
+    [
+        ({"do": "node kill old"}, "no earlier step has this name", Exit.USAGE),
+        ({"expect": "write"}, "there is no 'write'", Exit.USAGE),
+        ({"expect": "no writes"}, "none was expected", Exit.FAILED),
+    ],
+)
+def test_a_step_that_fails_ends_the_story(stage, keys, text, code):
+    with pytest.raises(CommandError, match=text) as raised:
+        stage.step(**keys)
+    assert raised.value.exit_code == code
