@@ -34,8 +34,7 @@ from node.storage.compaction import CompactionPolicy, CompactionPorts, Compactor
 from node.storage.snapshots import SnapshotStore
 from node.storage.transfer import PIECE_BYTES, SnapshotTransfer
 from wal.compression import Codec
-
-_NS_PER_MS = 1_000_000
+from wal.quantities import MS
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,9 +79,9 @@ class Member:
             rank=(place - first) % ranks,
             ranks=ranks,
             preferred=voters[first] if ranks > 1 else NO_NODE,
-            heartbeat_ns=self.heartbeat_ms * _NS_PER_MS,
-            election_ns_min=self.election_ms_min * _NS_PER_MS,
-            election_ns_max=self.election_ms_max * _NS_PER_MS,
+            heartbeat_ns=self.heartbeat_ms * MS,
+            election_ns_min=self.election_ms_min * MS,
+            election_ns_max=self.election_ms_max * MS,
             hold_bytes_max=self.hold_bytes_max,
             life=self.life,
         )

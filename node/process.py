@@ -64,9 +64,8 @@ from node.storage.store import WalStore, stored_groups
 from node.waiter import Waiter
 from wal import Log, LogIdentity, Recovered, SegmentIO
 from wal.compression import CODECS
+from wal.quantities import MS, SECOND
 
-_NS_PER_MS: Final = 1_000_000
-_NS_PER_S: Final = 1_000_000_000
 SNAPSHOT_SEGMENTS: Final = 3
 """Log segments between two snapshots, at least."""
 _WAIT_S_MAX: Final = 1.0
@@ -178,7 +177,7 @@ class NodeProcess:
 
     def _ports(self) -> Ports:
         def wall_ms() -> int:
-            return (time.time_ns() + self._clock.offset_ns) // _NS_PER_MS
+            return (time.time_ns() + self._clock.offset_ns) // MS
 
         dlog = DlogPorts(self._dlog.storage, wall_ms, self._life)
         return Ports(
@@ -539,7 +538,7 @@ def _member(config: NodeConfig, life: int) -> Member:
         compaction=CompactionPolicy(
             SNAPSHOT_SEGMENTS * config.wal.segment_bytes,
             config.retain_bytes or config.wal.segment_bytes,
-            retain_ns=config.retain_s * _NS_PER_S,
+            retain_ns=config.retain_s * SECOND,
             log_states=LOG_STATES,
             log_states_small=LOG_STATES_SMALL,
         ),

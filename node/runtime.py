@@ -47,8 +47,8 @@ from node.raft.ready import ReadGrant
 from node.raft.transfer import TransferRefusal
 from node.raft.types import NO_NODE, Buffer, GroupId, Index, NodeId, ReadContext, Role, Term
 from wal.compression import Codec
+from wal.quantities import MS
 
-_NS_PER_MS = 1_000_000
 _WORDS = {
     Status.BUSY: "too many requests are pending",
     Status.DISK_FULL: "the disk is full; delete keys, or free some space; then the node continues by itself",
@@ -201,7 +201,7 @@ class GroupRuntime:
         if request.consistency is Consistency.LEASE:
             self.core.read_by_lease(context)
         else:
-            self.core.read(context, request.max_age_ms * _NS_PER_MS)
+            self.core.read(context, request.max_age_ms * MS)
 
     def propose_gathered(self, now: int) -> None:
         """Build batches of about BATCH_BYTES_TARGET from the writes of this turn.
@@ -423,7 +423,7 @@ class GroupRuntime:
             self._time_base_ms = self.machine.leader_time_ms
 
     def _leader_time_ms(self, now: int) -> int:
-        elapsed = max(0, now - self._led_since_ns) // _NS_PER_MS
+        elapsed = max(0, now - self._led_since_ns) // MS
         if self.machine.leader_time_ms > self._time_base_ms + elapsed:
             # We have applied later batches of the leaders before us.
             self._time_base_ms, self._led_since_ns, elapsed = self.machine.leader_time_ms, now, 0

@@ -2,6 +2,8 @@
 
 Options, settings, scenarios and log policies all use this parser. The caller names the unit in which it
 wants the value, and a number without a unit already has that one.
+
+In code, times are whole nanoseconds. `MS` and `SECOND` are the units for them: `250 * MS`.
 """
 
 from __future__ import annotations
@@ -15,6 +17,9 @@ from typing import Final, Literal, NamedTuple
 Unit = Literal[
     "s", "ms", "us", "bytes", "KiB", "MiB", "MB", "bytes/s", "MB/s", "count", "count/s", "%"
 ]  # fmt: skip
+
+MS: Final = 1_000_000
+SECOND: Final = 1_000 * MS
 
 TEXT_LENGTH_MAX: Final = 64
 _PART: Final = re.compile(r"([0-9]+(?:_[0-9]+)*(?:\.[0-9]*)?|\.[0-9]+)\s*([^\s0-9.]*)\s*")

@@ -26,12 +26,11 @@ from node.limits import (
     REQUEST_BYTES_MAX,
 )
 from node.raft.types import Buffer, NodeId
-from wal.quantities import read_quantity
+from wal.quantities import MS, read_quantity
 
 Ticket = NewType("Ticket", int)
 """Number of a submitted operation."""
 
-_MS = 1_000_000
 PIPELINED_MIN: Final = 128
 """So many operations take the client as long as a request takes the nodes. With more, both work at once."""
 
@@ -90,16 +89,16 @@ class ClientConfig:
     """Maximum size of a request. A single larger operation is sent alone."""
     request_operations: int = 4_096
     request_queries: int = 256
-    request_timeout_ns: int = 250 * _MS
+    request_timeout_ns: int = 250 * MS
     """Minimum wait for an answer before a request is sent to another node: a little more than an
     election.
 
     The wait grows to 4 × the usual answer time, and doubles with every timeout of the same request.
     So a slow disk or a busy machine is not flooded with copies.
     """
-    request_timeout_ns_max: int = 4_000 * _MS
-    backoff_ns_min: int = 2 * _MS
-    backoff_ns_max: int = 50 * _MS
+    request_timeout_ns_max: int = 4_000 * MS
+    backoff_ns_min: int = 2 * MS
+    backoff_ns_max: int = 50 * MS
     """Maximum wait between two attempts. A new leader is found after this time at the latest."""
     pending_operations_max: int = 1 << 16
     pending_bytes_max: int = 256 << 20

@@ -22,7 +22,6 @@ from cluster.dlog.transactions import Transactions
 from cluster.system.closing import Closing
 from cluster.system.paths import nodes_of
 from node.dlog.catalog import CATALOG_KEY, Catalog, LogSpec
-from node.dlog.loop import MS, SECOND
 from node.dlog.messages import (
     Done,
     EndEpoch,
@@ -40,6 +39,7 @@ from node.dlog.quorums import Replication
 from node.dlog.refusals import Problem
 from node.formats import NewerFormatError
 from node.kv.commands import OutcomeCode
+from wal.quantities import MS, SECOND
 
 R = TypeVar("R", bound=Reply)
 TIMEOUT_S: Final = 10.0

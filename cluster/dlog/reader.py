@@ -30,9 +30,10 @@ from node.dlog.catalog import LogSpec
 from node.dlog.copies import Found, Gap
 from node.dlog.epochs import Epoch
 from node.dlog.host import names
-from node.dlog.loop import MS, patience
+from node.dlog.loop import patience
 from node.dlog.messages import HEADS_MAX, Describe, Failed, Place
 from node.dlog.records import Batch, Head, unpack_records
+from wal.quantities import MS
 
 
 class Entry(msgspec.Struct, frozen=True, gc=False):

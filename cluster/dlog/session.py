@@ -17,12 +17,13 @@ from cluster.client.types import DefiniteError, IndefiniteError
 from cluster.dlog.map import Map, Subject
 from cluster.dlog.router import Router
 from node.dlog import messages
-from node.dlog.loop import MS, Later, Loop
+from node.dlog.loop import Later, Loop
 from node.dlog.messages import Failed, Reply, Request
 from node.dlog.refusals import Problem
 from node.lanes.client_wire import DlogRequest, Refusal, decode_reply, encode_dlog_request
 from node.raft.types import NodeId
 from node.sockets import receive_parts
+from wal.quantities import MS
 
 T = TypeVar("T")
 P = ParamSpec("P")

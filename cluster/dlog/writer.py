@@ -20,13 +20,14 @@ from cluster.client.types import ClientError
 from cluster.dlog.errors import FINAL, error_of
 from cluster.dlog.router import Router
 from node.dlog.catalog import LogSpec
-from node.dlog.loop import MS, SECOND, Later, Signal, patience
+from node.dlog.loop import Later, Signal, patience
 from node.dlog.messages import Append, Done, Failed, Reply
 from node.dlog.producers import BATCHES_KEPT
 from node.dlog.records import RECORDS_MAX, SEQUENCES, Origin, Record, pack
 from node.dlog.refusals import Problem
 from node.limits import MIB
 from wal.checksum import crc32c
+from wal.quantities import MS, SECOND
 
 BATCH_BYTES: Final = MIB
 RECORD_OVERHEAD_BYTES: Final = BATCH_BYTES // RECORDS_MAX

@@ -19,7 +19,7 @@ from cluster.sim.campaigns.campaign import SeedFailure, outcome_of
 from cluster.sim.campaigns.judges import WorldResult
 from cluster.sim.checks.coverage import Coverage
 from cluster.sim.world.node import CLUSTER_ID, SimNode
-from cluster.sim.world.plan import MS, Plan
+from cluster.sim.world.plan import Plan
 from cluster.sim.world.schedule import ScheduledFault
 from cluster.sim.world.world import World
 from cluster.view.frames import (
@@ -35,6 +35,7 @@ from node.raft.messages import Message
 from node.raft.types import GroupId, NodeId, Role
 from node.status.metrics import NodeSnapshot
 from node.status.status import group_row, links, wal_snapshot
+from wal.quantities import MS
 
 RECORDING_BYTES: Final = 64 << 20
 _FRAME_NS: Final = 50 * MS

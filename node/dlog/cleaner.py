@@ -13,11 +13,12 @@ from typing import Final
 from msgspec.structs import replace
 
 from node.dlog.host import Host, Known
-from node.dlog.loop import SECOND, Later
+from node.dlog.loop import Later
 from node.dlog.records import Batch, Origin, pack, unpack_records
 from node.dlog.storage import Storage
 from node.limits import MIB
 from wal.checksum import crc32c
+from wal.quantities import SECOND
 
 KEYS_BYTES_MAX: Final = 64 * MIB
 """Memory of one pass. It compacts the newest keys that fit: about 500,000 short ones."""

@@ -17,6 +17,7 @@ from typing import Any, Final, Generic, TypeVar
 from node.dlog.messages import Failed, Reply, Request
 from node.dlog.refusals import Problem
 from node.raft.types import FOREVER
+from wal.quantities import MS, SECOND
 
 T = TypeVar("T")
 R = TypeVar("R", bound=Reply)
@@ -24,8 +25,6 @@ Task = Coroutine[Any, Any, object]
 Replies = dict[int, Reply]
 """By node, in the order of their arrival."""
 
-MS: Final = 1_000_000
-SECOND: Final = 1_000 * MS
 _SILENT: Final = Failed(Problem.SILENT)
 
 

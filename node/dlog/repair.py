@@ -15,10 +15,11 @@ from node.dlog.copies import Found, Gap
 from node.dlog.copysets import with_substitutes
 from node.dlog.epochs import Epoch
 from node.dlog.host import Host, Known
-from node.dlog.loop import MS, SECOND, Signal
+from node.dlog.loop import Signal
 from node.dlog.messages import Describe
 from node.dlog.refusals import RefusalError
 from node.dlog.storage import Storage
+from wal.quantities import MS, SECOND
 
 _TIMEOUT_NS: Final = 2 * SECOND
 _AGAIN_NS: Final = 5 * SECOND

@@ -24,7 +24,7 @@ from msgspec.structs import replace
 from node.dlog import copies
 from node.dlog.epochs import Checkpoint, Epoch
 from node.dlog.host import Host, Known, names
-from node.dlog.loop import MS, SECOND, Later, only, patience
+from node.dlog.loop import Later, only, patience
 from node.dlog.messages import Append, Done, EndEpoch, Failed, Reply, Search, Store, Total
 from node.dlog.producers import Open, Producers
 from node.dlog.records import PAYLOAD_BYTES_MAX, Head, Totals, unpack_records
@@ -34,6 +34,7 @@ from node.dlog.status import Phase
 from node.limits import MIB
 from node.raft.types import Buffer
 from wal.checksum import crc32c
+from wal.quantities import MS, SECOND
 
 WINDOW_BYTES: Final = 32 * MIB
 """Batches that are not released. This is room for six producers at full speed."""

@@ -19,7 +19,7 @@ from node.dlog.catalog import CATALOG_KEY, Catalog
 from node.dlog.cleaner import clean
 from node.dlog.epochs import PartitionState, pack_state, unpack_state
 from node.dlog.host import Known
-from node.dlog.loop import MS, SECOND, Loop, Signal
+from node.dlog.loop import Loop, Signal
 from node.dlog.records import Nodes
 from node.dlog.refusals import Problem, RefusalError
 from node.dlog.repair import Repair
@@ -37,6 +37,7 @@ from node.ports import LogStore, ReplySink, Transport
 from node.raft.messages import Parcel
 from node.raft.types import FOREVER, Buffer, GroupId, NodeId, Role, Term
 from node.runtime import GroupRuntime
+from wal.quantities import MS, SECOND
 
 TASKS_MAX: Final = 1 << 15
 """With so many coroutines of 2 KB each, the node refuses requests."""

@@ -22,7 +22,7 @@ import msgspec
 
 from node.dlog.copies import READ_BYTES
 from node.dlog.epochs import PartitionState
-from node.dlog.loop import MS, Later
+from node.dlog.loop import Later
 from node.dlog.messages import HEADS_MAX, Batches, Describe, Heads, Read, Seal, Search, Store
 from node.dlog.records import Batch, Head, Nodes, pack, unpack_head
 from node.dlog.refusals import Problem, RefusalError
@@ -30,6 +30,7 @@ from node.limits import MIB
 from node.ports import LogStore
 from wal import AppendHandle, BatchRef, Kind, Log, Record, RecordHeader, Recovered
 from wal.frame import hard_state_record, record_of
+from wal.quantities import MS
 
 QUEUED_BYTES_MAX: Final = 64 * MIB
 """If more waits for the disk, the node refuses batches. It repairs them later."""

@@ -6,12 +6,13 @@ import pytest
 
 from cluster.chaos.scenario import parse_command
 from cluster.faults.actions import ACTIONS
-from cluster.faults.fault import MS, ActiveFault, nodes_in
+from cluster.faults.fault import ActiveFault, nodes_in
 from cluster.system.exits import CommandError
 from node.fault_rules import COUNTED_MAX, FaultRules, Rule, read_rules, write_rules
 from node.lanes.faulty import HELD_BYTES_MAX, FaultyLinks
 from node.raft.messages import NodeBeat
 from node.raft.types import GroupId, NodeId, Term
+from wal.quantities import MS
 
 FIVE = (1, 2, 3, 4, 5)
 

@@ -7,8 +7,9 @@ import pytest
 
 from cluster.sim.campaigns.campaign import Campaign, SeedFailure, run_campaign, run_seed
 from cluster.sim.campaigns.parallel import Task, run_task
-from cluster.sim.world.plan import PROFILES, SECOND, Profile, draw_plan
+from cluster.sim.world.plan import PROFILES, Profile, draw_plan
 from cluster.sim.world.schedule import FaultKind
+from wal.quantities import SECOND
 
 SEEDS = {"lite": 25, "swarm": 25}
 CHUNK = 25

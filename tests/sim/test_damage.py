@@ -13,7 +13,7 @@ from cluster.sim.record import record_run
 from cluster.sim.world.atlas import FaultAtlas, Flip, provable_frames, turn_bits
 from cluster.sim.world.disk import SimDisk
 from cluster.sim.world.node import SimNode
-from cluster.sim.world.plan import MS, SECOND, Plan, draw_plan
+from cluster.sim.world.plan import Plan, draw_plan
 from cluster.sim.world.plan_file import decode_plan, encode_plan
 from cluster.sim.world.schedule import DAMAGE, LIVES, FaultKind, ScheduledFault
 from cluster.sim.world.world import World
@@ -22,6 +22,7 @@ from node.raft.types import NodeId
 from tests.sim.test_disk import content_of, written
 from wal import CorruptLogError, recover
 from wal.faults.draws import Stream
+from wal.quantities import MS, SECOND
 from wal.reader import Stop, read_frames
 from wal.segment import segment_number
 

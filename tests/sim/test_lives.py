@@ -12,11 +12,12 @@ from cluster.sim.campaigns.judges import judge_run
 from cluster.sim.campaigns.parallel import Task, run_task
 from cluster.sim.checks.coverage import Coverage, Mark
 from cluster.sim.checks.oracle import OracleError
-from cluster.sim.world.plan import MS, PROFILES, SECOND, draw_plan
+from cluster.sim.world.plan import PROFILES, draw_plan
 from cluster.sim.world.plan_file import decode_plan, encode_plan
 from cluster.sim.world.schedule import LIVES, FaultKind, ScheduledFault
 from cluster.sim.world.world import World
 from node.kv import ids
+from wal.quantities import MS, SECOND
 
 STORED = Path(__file__).with_name("stored")
 """Files that the simulator of an earlier release has written."""

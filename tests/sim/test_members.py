@@ -9,11 +9,12 @@ import pytest
 from cluster.sim.campaigns.campaign import SeedFailure, outcome_of
 from cluster.sim.checks.coverage import Coverage, Mark
 from cluster.sim.world.atlas import FaultAtlas, Flip
-from cluster.sim.world.plan import MS, SECOND, Plan, draw_plan
+from cluster.sim.world.plan import Plan, draw_plan
 from cluster.sim.world.schedule import LIVES, FaultKind, ScheduledFault
 from cluster.sim.world.world import World
 from node.raft.types import NodeId
 from node.storage.compaction import CompactionPolicy
+from wal.quantities import MS, SECOND
 
 QUIET = replace(draw_plan(1, "lite"), faults=(), codec=False, hold_bytes_max=0)
 SMALL = CompactionPolicy(1_000, 0)

@@ -12,9 +12,10 @@ import pytest
 
 from cluster.sim.campaigns.judges import judge_run
 from cluster.sim.checks.oracle import OracleError
-from cluster.sim.world.plan import MS, SECOND, Plan, draw_plan
+from cluster.sim.world.plan import Plan, draw_plan
 from cluster.sim.world.schedule import FaultKind, ScheduledFault
 from cluster.sim.world.world import World
+from wal.quantities import MS, SECOND
 
 SEEDS = (1, 2)
 CUT = ScheduledFault(0, SECOND, FaultKind.CUT, "leader", 1500 * MS)

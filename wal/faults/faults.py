@@ -23,6 +23,7 @@ from typing import Final, Literal, get_args
 import msgspec
 
 from wal.faults.draws import Stream
+from wal.quantities import MS
 
 DiskOperation = Literal["create", "write", "sync", "truncate", "rename", "unlink", "dir-sync"]
 OPERATIONS: Final[tuple[DiskOperation, ...]] = get_args(DiskOperation)
@@ -47,7 +48,6 @@ FAULTS_MAX: Final = 16
 """How many faults a disk can have at once."""
 REPORTS_MAX: Final = 32
 """How many ended faults are still reported, the newest last."""
-_NS_PER_MS: Final = 1_000_000
 _BLOCK: Final = 4096
 
 
@@ -164,7 +164,7 @@ class FaultBoard:
             self._sweep()
             if len(self._standing) >= FAULTS_MAX:
                 raise ValueError(f"{FAULTS_MAX} disk faults stand already; heal them first")
-            until = self._clock() + fault.for_ms * _NS_PER_MS
+            until = self._clock() + fault.for_ms * MS
             self._standing.append(_Standing(fault, until, fault.quota))
             self.armed = True
 
@@ -203,7 +203,7 @@ class FaultBoard:
             if not self._bite(each, operation, path):
                 continue
             if each.fault.kind == "slow":
-                self._wait(each, self._clock() + each.fault.delay_ms * _NS_PER_MS)
+                self._wait(each, self._clock() + each.fault.delay_ms * MS)
             elif each.fault.kind == "stall":
                 self._wait(each, each.until_ns)
             else:
@@ -319,6 +319,6 @@ class FaultBoard:
 
     def _report(self, each: _Standing) -> FaultReport:
         now = self._clock()
-        ago = -1 if each.bit_ns < 0 else (now - each.bit_ns) // _NS_PER_MS
-        left = 0 if each.over else max(0, each.until_ns - now) // _NS_PER_MS
+        ago = -1 if each.bit_ns < 0 else (now - each.bit_ns) // MS
+        left = 0 if each.over else max(0, each.until_ns - now) // MS
         return FaultReport(each.fault, each.bites, ago, left, each.where)

@@ -34,10 +34,11 @@ from cluster.sim.world.map import MapClient
 from cluster.sim.world.network import LinkProfile
 from cluster.sim.world.plan import Plan
 from cluster.sim.world.world import World
-from node.dlog.loop import MS, SECOND, Later, Loop
+from node.dlog.loop import Later, Loop
 from node.limits import MIB
 from wal import SyncPolicy
 from wal.quantiles import quantile
+from wal.quantities import MS, SECOND
 
 Row = dict[str, Any]
 CLIENTS: Final = 4

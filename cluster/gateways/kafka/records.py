@@ -33,12 +33,12 @@ from cluster.gateways.kafka.wire import (
     encode_skip,
 )
 from node.dlog.catalog import LogSpec
-from node.dlog.loop import MS, SECOND
 from node.dlog.messages import Append, Done, Failed
 from node.dlog.records import PAYLOAD_BYTES_MAX, Batch, Origin, pack
 from node.dlog.refusals import Problem
 from node.limits import MIB
 from wal.checksum import crc32c
+from wal.quantities import MS, SECOND
 
 FETCH_BYTES_MAX: Final = 16 * MIB
 WAIT_S_MAX: Final = 10.0

@@ -17,9 +17,9 @@ from cluster.dlog.errors import LogError
 from cluster.gateways.kafka.wire import CodeError, Fields, by_partition, code_of
 from cluster.system.endpoints import HOST
 from node.dlog.catalog import Catalog, LogSpec
-from node.dlog.loop import SECOND
 from node.dlog.messages import Inspect, Reply, Report
 from node.dlog.quorums import COPIES_MAX
+from wal.quantities import SECOND
 
 _NO_LEADER: Final = errors.LeaderNotAvailableError
 

@@ -21,7 +21,7 @@ from cluster.sim.world.disk import KINDS, Trap
 from cluster.sim.world.driver import DiskTimes
 from cluster.sim.world.network import LinkProfile
 from cluster.sim.world.node import Assemble, SimNode
-from cluster.sim.world.plan import MS, SECOND, Plan
+from cluster.sim.world.plan import Plan
 from cluster.sim.world.world import LivenessError, World
 from node.assembly import assemble
 from node.storage.compaction import CompactionPolicy
@@ -30,6 +30,7 @@ from wal.faults.draws import Stream
 from wal.faults.faults import DiskOperation
 from wal.faults.power_cut import PowerCut
 from wal.policy import Prepare
+from wal.quantities import MS, SECOND
 from wal.tools.survey import recovered, walk
 
 LOG: Final = "wal"

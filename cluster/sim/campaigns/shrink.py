@@ -15,11 +15,12 @@ from typing import Final, TypeVar
 from cluster.sim.campaigns.campaign import SeedFailure, outcome_of
 from cluster.sim.world.network import LinkProfile
 from cluster.sim.world.node import Assemble
-from cluster.sim.world.plan import MS, Plan
+from cluster.sim.world.plan import Plan
 from cluster.sim.world.schedule import ScheduledFault
 from cluster.sim.world.world import World
 from node.assembly import assemble
 from node.storage.compaction import CompactionPolicy
+from wal.quantities import MS
 
 RUNS_MAX: Final = 600
 SECONDS_MAX: Final = 60.0

@@ -9,11 +9,9 @@ from __future__ import annotations
 
 from collections import Counter
 from dataclasses import dataclass, field
-from typing import Final
 
 from cluster.sim.checks.coverage import Mark
-
-_NS_PER_MS: Final = 1_000_000
+from wal.quantities import MS
 
 
 @dataclass(slots=True)
@@ -35,7 +33,7 @@ class Expiry:
 
     def is_early(self, renewal_sent_ns: int) -> bool:
         """Tell whether the holder could still rely on the lease. The log has whole milliseconds."""
-        return self.at_ns - renewal_sent_ns < (1000 * self.ttl_s - 1) * _NS_PER_MS
+        return self.at_ns - renewal_sent_ns < (1000 * self.ttl_s - 1) * MS
 
 
 @dataclass(slots=True)

@@ -21,11 +21,12 @@ from cluster.sim.checks.oracle import Op
 from cluster.sim.world.heap import EventHeap
 from cluster.sim.world.network import Network
 from cluster.sim.world.node import CLUSTER_ID
-from cluster.sim.world.plan import MS, Plan
+from cluster.sim.world.plan import Plan
 from node.kv.commands import Operation
 from node.kv.outcomes import Outcome
 from node.raft.types import NodeId
 from wal.faults.draws import Stream
+from wal.quantities import MS
 
 
 class ClientWorld(Protocol):

@@ -24,7 +24,7 @@ from cluster.sim.world.plan import draw_replication
 from node.dlog import messages
 from node.dlog.catalog import CATALOG_KEY, Catalog, LogSpec
 from node.dlog.copysets import with_substitutes
-from node.dlog.loop import MS, SECOND, Later, Loop
+from node.dlog.loop import Later, Loop
 from node.dlog.messages import Describe, EndEpoch, Failed, Inspect, Place, Report, Trim
 from node.dlog.records import Head, Record
 from node.dlog.refusals import Problem
@@ -33,6 +33,7 @@ from node.kv import commands
 from node.lanes.client_wire import DlogRequest, encode_dlog_request
 from node.raft.types import FOREVER, GroupId, NodeId
 from wal.faults.draws import Stream
+from wal.quantities import MS, SECOND
 
 _ADDRESS: Final = -1
 _ROOT: Final = GroupId(0)

@@ -8,12 +8,12 @@ from typing import Final
 from cluster.client.types import LINEARIZABLE
 from cluster.sim.checks.oracle import Op
 from cluster.sim.world.caller import Caller, ClientWorld
-from cluster.sim.world.plan import MS, SECOND
 from node.kv.commands import request
 from node.kv.model import TTL_S_MIN, Grant, KeepAlive, Put, Revoke, Write, unpack_result
 from node.kv.outcomes import Outcome
 from node.raft.types import NodeId
 from wal.faults.draws import Stream
+from wal.quantities import MS, SECOND
 
 _TIMEOUT_NS: Final = 150 * MS
 _PATIENCE_NS: Final = SECOND

@@ -21,12 +21,12 @@ from cluster.sim.world.dlog import LogUsers
 from cluster.sim.world.faults import FaultPlay, FaultyWorld
 from cluster.sim.world.members import Operator
 from cluster.sim.world.node import SimNode
-from cluster.sim.world.plan import MS
 from cluster.sim.world.probe import Probe
 from cluster.sim.world.schedule import FaultKind, ScheduledFault
 from node.raft.messages import Bulk, Message
 from node.raft.types import NodeId
 from wal.faults.draws import Stream
+from wal.quantities import MS
 
 _WARM_UP_NS: Final = 60 * MS
 """A probe begins so long before a reset, so that a leader has a fresh lease."""

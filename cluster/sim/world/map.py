@@ -10,9 +10,10 @@ from cluster.client.types import Ticket
 from cluster.dlog.map import Map, Subject
 from cluster.sim.world.node import CLUSTER_ID, NodeWorld, SimNode
 from node.dlog.ids import EPOCH_MS
-from node.dlog.loop import MS, SECOND, Later, Loop
+from node.dlog.loop import Later, Loop
 from node.kv.commands import Operation
 from node.raft.types import FOREVER, NodeId
+from wal.quantities import MS, SECOND
 
 ADDRESS: Final = -2
 _TIMEOUT_NS: Final = 2 * SECOND

@@ -20,12 +20,13 @@ from cluster.sim.checks.coverage import Mark
 from cluster.sim.world.atlas import FaultAtlas
 from cluster.sim.world.heap import EventHeap
 from cluster.sim.world.node import SimNode
-from cluster.sim.world.plan import MS, Plan
+from cluster.sim.world.plan import Plan
 from cluster.sim.world.schedule import ScheduledFault
 from cluster.view.voters import groups_with
 from node.raft.types import GroupId, NodeId
 from node.status.status import group_row
 from wal.faults.draws import Stream
+from wal.quantities import MS
 
 VOTERS_MAX: Final = 9
 _REPEAT_NS: Final = 50 * MS

@@ -19,7 +19,7 @@ from cluster.sim.world.disk import SimDisk
 from cluster.sim.world.driver import HeapDriver, HeapOperations, StorageObserver, Unwatched
 from cluster.sim.world.heap import EventHeap
 from cluster.sim.world.network import Network
-from cluster.sim.world.plan import MS, Plan
+from cluster.sim.world.plan import Plan
 from node import identity
 from node.assembly import Member, Ports, assemble
 from node.dlog.directory import DLOG_DIRECTORY
@@ -54,6 +54,7 @@ from wal.driver import OnComplete
 from wal.errors import CorruptLogError, IdentityMismatchError, WalError
 from wal.faults.draws import Stream
 from wal.faults.power_cut import PowerCut
+from wal.quantities import MS
 
 CLUSTER_ID = b"raftdeck-sim-01!"
 LOG_DIRECTORY = "wal"

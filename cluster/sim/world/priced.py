@@ -17,13 +17,14 @@ from cluster.client.types import Ticket
 from cluster.sim.world.driver import DiskTimes
 from cluster.sim.world.network import LinkProfile
 from cluster.sim.world.node import CLUSTER_ID, SimNode
-from cluster.sim.world.plan import MS, SECOND, Plan
+from cluster.sim.world.plan import Plan
 from cluster.sim.world.world import LivenessError, World
 from node.lanes.client_wire import WriteRequest, decode_request
 from node.raft.messages import Append, Message
 from node.raft.types import Batch, NodeId
 from wal import SyncPolicy
 from wal.quantiles import quantile
+from wal.quantities import MS, SECOND
 
 BULKS: Final = 4
 """Outstanding bulks: as many as a client has requests in flight."""

@@ -22,10 +22,11 @@ from cluster.dlog.transactions import Holder, Transactions
 from cluster.dlog.writer import LogWriter, Position
 from cluster.sim.world.dlog import LogUsers, LogWorld
 from cluster.sim.world.map import ADDRESS, MapClient
-from node.dlog.loop import MS, SECOND, Later
+from node.dlog.loop import Later
 from node.dlog.messages import Place
 from node.raft.types import FOREVER
 from wal.faults.draws import Stream
+from wal.quantities import MS, SECOND
 
 _DEATH_PERMILLE: Final = 200
 _LISTS: Final = 3

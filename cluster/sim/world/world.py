@@ -25,7 +25,7 @@ from cluster.sim.world.lives import LifePlay
 from cluster.sim.world.members import Operator
 from cluster.sim.world.network import Network
 from cluster.sim.world.node import Assemble, SimNode
-from cluster.sim.world.plan import MS, Plan
+from cluster.sim.world.plan import Plan
 from cluster.sim.world.probe import Probe
 from cluster.sim.world.schedule import LIVES, ScheduledFault
 from cluster.sim.world.seals import SealWatch
@@ -48,6 +48,7 @@ from node.storage.store import hard_state_of
 from wal import AppendHandle, Kind, Record, RecordHeader
 from wal.faults.draws import Stream
 from wal.frame import body_of_hard_state
+from wal.quantities import MS
 
 FIRST_GROUP = GroupId(0)
 """The group whose leader a fault strikes."""
