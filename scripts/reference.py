@@ -103,15 +103,19 @@ def faults() -> Iterator[str]:
     yield (
         "A fault is a group, a verb and a selector, as in `raftdeck net delay leader --by 80ms`. It also takes"
         " `--seed`, `--cluster` and `--json`. [chaos.md](../how-to/chaos.md) explains how faults behave."
+        " The last column says whether `raftdeck test --simulated` can play the fault, and how it differs."
     )
     for group in dict.fromkeys(action.group for action in ACTIONS):
         yield f"## {group}"
         rows = [
-            (f"`{action.word}`", action.help, _options(action), action.counts)
+            (f"`{action.word}`", action.help, _options(action), action.counts, _simulated(action))
             for action in ACTIONS
             if action.group == group
         ]
-        yield table(["verb", "what it does", "options, with defaults", "its proof counts"], rows)
+        yield table(
+            ["verb", "what it does", "options, with defaults", "its proof counts", "simulated"],
+            rows,
+        )
     yield "## Selectors"
     yield "Commas join several."
     yield table(["selector", "nodes"], ((f"`{name}`", text) for name, text in SELECTORS.items()))
@@ -123,6 +127,13 @@ def faults() -> Iterator[str]:
             for o in OPTIONS.values()
         ),
     )  # fmt: skip
+
+
+def _simulated(action: Action) -> str:
+    sim = action.simulation
+    if sim.impossible:
+        return f"no: {sim.impossible}"
+    return f"yes, but {sim.differs}" if sim.differs else "yes" if action.counts else ""
 
 
 def _options(action: Action) -> str:

@@ -49,7 +49,14 @@ class SteppedSystem(ABC):
         if action.counts:
             given = with_peers(options, frame, seed)
             fault = ActiveFault(
-                len(self._faults) + 1, action, nodes, given, seed or 0, now, now // MS
+                len(self._faults) + 1,
+                action,
+                nodes,
+                given,
+                seed or 0,
+                now,
+                now // MS,
+                now_ns=self.now_ns,
             )
             self._courses[fault.number] = self._course(fault)
             self._faults.append(fault)
@@ -84,14 +91,10 @@ class SteppedSystem(ABC):
         return [self._faults[number - 1] for number in self._courses]
 
     def _rules(self, members: Sequence[int]) -> list[Rule]:
-        faults = [fault for fault in self._standing() if not self._is_over(fault)]
+        faults = [fault for fault in self._standing() if not fault.is_over]
         return [rule for fault in faults for rule in fault.rules(members)]
 
-    def _is_over(self, fault: ActiveFault) -> bool:
-        return self.now_ns() >= fault.until_ns
-
-    def _hold(self, fault: ActiveFault, ms: int | None = None) -> Iterator[None]:
-        """Wait until a fault is over, or for some time."""
-        until = None if ms is None else self.now_ns() + ms * MS
-        while not self._is_over(fault) and (until is None or self.now_ns() <= until):
+    def _hold(self, fault: ActiveFault) -> Iterator[None]:
+        """Wait until a fault is over."""
+        while not fault.is_over:
             yield

@@ -1,7 +1,7 @@
-"""The verbs for nodes and their disks, links, clocks and files, declared once.
+"""The table of faults: every verb for nodes and their disks, links, clocks and files is declared here.
 
 The command line, keys, command palette, help and scenario steps are made from `ACTIONS`, and the supervisor
-accepts exactly these. Programs call `cluster.act(name, selector)`.
+accepts exactly these. Each row also says how the simulator plays it. Programs call `cluster.act(name, selector)`.
 """
 
 from __future__ import annotations
@@ -23,6 +23,27 @@ Group = Literal["node", "disk", "net", "clock", "file"]
 _RUNNING: Final = frozenset({ProcessState.RUNNING})
 _ALIVE: Final = frozenset({ProcessState.RUNNING, ProcessState.FROZEN})
 _ENDED: Final = frozenset({ProcessState.KILLED, ProcessState.STOPPED, ProcessState.CRASHED})
+
+
+@dataclass(frozen=True, slots=True)
+class Simulation:
+    """How a verb maps to the simulator (`test --simulated`), and a schedule's fault to a verb (`sim real`)."""
+
+    kinds: Mapping[str, Options] = field(default_factory=dict, hash=False)
+    """The matching kinds of a schedule (`cluster.sim.world.schedule`), with the options that each implies."""
+    amount: str = ""
+    """The option that corresponds to the `amount` of a scheduled fault."""
+    differs: str = ""
+    """How the simulated fault differs from the real one."""
+    impossible: str = ""
+    """Why the simulator cannot play the verb."""
+
+    def kind_for(self, given: Options) -> str:
+        """Return the kind that fits the options best, or else the first one."""
+        return max(self.kinds, key=lambda kind: len(self.kinds[kind].items() & given.items()))
+
+
+_EXACT: Final = Simulation()
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,6 +69,7 @@ class Action:
     """Its options (`cluster.faults.options`) with their defaults."""
     counts: str = ""
     """What the proof of a fault counts. Empty for a verb that is no fault."""
+    simulation: Simulation = field(default=_EXACT, kw_only=True)
 
     @property
     def word(self) -> str:
@@ -84,6 +106,21 @@ class Action:
         words += [f"{OPTIONS[name].flag} {OPTIONS[name].show(given[name])}" for name in flags]
         return " ".join(words)
 
+    def simulated_differences(self, given: Options) -> list[str]:
+        """Say how the simulator departs from the verb with these options, and which ones it ignores."""
+        sim = self.simulation
+        if sim.impossible:
+            return [f"cannot be simulated: {sim.impossible}"]
+        found = [sim.differs] if sim.differs else []
+        if self.group == "disk" and sim.kinds:  # the other groups apply all their options
+            applied = {**self.options, **sim.kinds[sim.kind_for(given)]}
+            found += [
+                f"{OPTIONS[name].flag} {OPTIONS[name].show(value)} is ignored"
+                for name, value in given.items()
+                if name not in ("for_ms", sim.amount) and value != applied[name]
+            ]
+        return found
+
     @property
     def reversible(self) -> bool:
         """Whether another verb reverses this one."""
@@ -110,9 +147,15 @@ class ActionResult:
         return {"schema": ACTION_SCHEMA} | asdict(self)
 
 
+def _as(kind: str, amount: str = "", *, differs: str = "", **options: int | str) -> Simulation:
+    """Declare that a verb with these options corresponds to one kind of a schedule."""
+    return Simulation({kind: options}, amount, differs)
+
+
 def _disk(
-    fault: str, help: str, options: str = "", *, key: str = "", effect: str = "", asks: bool = False
-) -> Action:
+    fault: str, help: str, options: str = "", *, key: str = "", effect: str = "", asks: bool = False,
+    sim: Simulation = _EXACT,
+) -> Action:  # fmt: skip
     """Declare a verb for disks. Without options it uses the fault's defaults (`node.faults`)."""
     ends = fault in ("powercut", "torn")
     defaults = {"for_ms": FOR_MS, "delay_ms": DELAY_MS, "odds": 100}
@@ -130,11 +173,18 @@ def _disk(
         asks=asks,
         options={"for_ms": None} if ends else own,
         counts="power cuts" if ends else counts,
+        simulation=sim,
     )
 
 
 def _fault(
-    example: str, help: str, counts: str = "", key: str = "", **options: int | None
+    example: str,
+    help: str,
+    counts: str = "",
+    key: str = "",
+    *,
+    sim: Simulation = _EXACT,
+    **options: int | None,
 ) -> Action:
     """Declare a fault that ends by itself. The first two words of the example are its name."""
     words: list[Any] = example.split()
@@ -150,12 +200,15 @@ def _fault(
         key=key,
         options={"for_ms": FOR_MS, **options},
         counts=counts or usual[group],
+        simulation=sim,
     )
 
 
-def _link(example: str, help: str, key: str = "", **options: int) -> Action:
+def _link(
+    example: str, help: str, key: str = "", *, sim: Simulation = _EXACT, **options: int
+) -> Action:
     """Declare a fault that can be limited to some links and some types of messages."""
-    return _fault(example, help, "", key, **options, peer=None, messages=None)
+    return _fault(example, help, "", key, sim=sim, **options, peer=None, messages=None)
 
 
 def _heal(group: Group, help: str, key: str = "") -> Action:
@@ -164,6 +217,11 @@ def _heal(group: Group, help: str, key: str = "") -> Action:
         name, help, f"raftdeck {group} heal all", group, None, frozenset(ProcessState), key
     )
 
+
+_UNCLEAN: Final = "the process is killed, not stopped cleanly"
+_WIPED: Final = _as("wipe", differs="the directory is emptied")
+_FLIPPED: Final = _as("rot", differs="one bit flips in a random file")
+_NO_LIMITS: Final = Simulation(impossible="simulated nodes have no resource limits")
 
 _NODES_AND_DISKS: Final = (
     Action(
@@ -177,6 +235,7 @@ _NODES_AND_DISKS: Final = (
         effect="SIGKILL: gone at once, without a word; its log stays as it is on disk",
         options={"for_ms": None},
         counts="processes killed",
+        simulation=Simulation({"crash": {}, "restore": {}, "wall-clock": {}}),
     ),
     Action(
         "stop",
@@ -189,6 +248,7 @@ _NODES_AND_DISKS: Final = (
         effect="SIGTERM: a clean stop; SIGKILL if it does not end in time",
         options={"for_ms": None},
         counts="processes stopped",
+        simulation=_as("crash", differs=_UNCLEAN),
     ),
     Action(
         "start",
@@ -210,6 +270,7 @@ _NODES_AND_DISKS: Final = (
         key="r",
         effect="SIGTERM, then a new process on the same log",
         counts="processes restarted",
+        simulation=Simulation(differs=_UNCLEAN),
     ),
     Action(
         "pause",
@@ -222,6 +283,7 @@ _NODES_AND_DISKS: Final = (
         effect="SIGSTOP: the process exists and does nothing",
         options={"for_ms": None},
         counts="processes frozen",
+        simulation=_as("pause"),
     ),
     Action(
         "resume",
@@ -276,6 +338,7 @@ _NODES_AND_DISKS: Final = (
         " --by 50ms --for 2s",
         key="s",
         effect="every sync of its log takes 100 ms longer, for 10 s",
+        sim=_as("slow-disk", "delay_ms", on="sync"),
     ),
     _disk(
         "stall",
@@ -283,12 +346,17 @@ _NODES_AND_DISKS: Final = (
         " --for 2s",
         key="l",
         effect="its disk hangs: every sync waits, for 10 s",
+        sim=_as("stall-disk", differs="a sync waits for at most 2 s", on="sync"),
     ),
     _disk(
         "fail",
         "Make a sync (or another operation) fail with EIO.",
         key="f",
         effect="its next sync fails with EIO: the log is poisoned, exit 74",
+        sim=Simulation(
+            {"sync-error": {"on": "sync", "times": 1}, "write-error": {"on": "write", "times": 1}},
+            differs="the node restarts after 100 ms",
+        ),
     ),
     _disk(
         "full",
@@ -296,6 +364,7 @@ _NODES_AND_DISKS: Final = (
         " --bytes 1000000 --for 5s",
         key="u",
         effect="its disk is full: ENOSPC for whatever grows a file, for 10 s",
+        sim=_as("disk-full"),
     ),
     _disk(
         "short",
@@ -303,6 +372,7 @@ _NODES_AND_DISKS: Final = (
         " --seed 7",
         key="h",
         effect="its next write ends half-way with ENOSPC, and is tried again",
+        sim=_as("short-write", differs="only one write is affected", times=1),
     ),
     _disk(
         "flip",
@@ -310,6 +380,7 @@ _NODES_AND_DISKS: Final = (
         " --offset 4711 --bit 3",
         key="b",
         effect="one durable bit of its log flips: a restart refuses the log, exit 65",
+        sim=Simulation(impossible="it must control which data is damaged; use file flip"),
         asks=True,
     ),
     _disk(
@@ -318,6 +389,7 @@ _NODES_AND_DISKS: Final = (
         " --seed 7",
         key="o",
         effect="a random part of the unsynced data reaches the disk, then SIGKILL",
+        sim=_as("power", differs="in some seeds no unsynced data survives"),
     ),
     _disk(
         "powercut",
@@ -325,6 +397,7 @@ _NODES_AND_DISKS: Final = (
         " --seed 7",
         key="c",
         effect="SIGKILL, and unsynced data of its log is lost (needs up --power-loss)",
+        sim=_as("power"),
     ),
     _disk(
         "heal",
@@ -336,55 +409,64 @@ _NODES_AND_DISKS: Final = (
         "at",
         "Kill the node, fail or stall once, at a named point of the write path.",
         " wal.sync.before kill",
+        sim=Simulation(
+            {
+                "power": {"effect": "kill"},
+                "sync-error": {"effect": "error"},
+                "stall-disk": {"effect": "stall"},
+            },
+            differs="the power fails at once, or the next sync fails or stalls",
+        ),
     ),
     _disk(
         "lie",
         "Make syncs report success and store nothing. If the process ends before a true sync, even by a clean stop, its data is lost for good.",
         " --for 2s",
         asks=True,
+        sim=Simulation(impossible="simulated disks never lie"),
     ),
     _disk("show", "Show the disk faults: state, how often each took effect, and where."),
 )
 
 _FURTHER_FAULTS: Final = (
     _fault("node throttle leader --share 10", "Give processes only a small share of the CPU.", "stops", share=20),
-    _fault("node crashloop follower --for 5s", "Kill nodes again and again, soon after each start.", "kills", every_ms=200),
-    _fault("node descriptors follower", "Refuse processes any further file descriptor.", "processes that ran out"),
-    _fault("node memory follower", "Refuse processes any further memory.", "processes that ran out"),
+    _fault("node crashloop follower --for 5s", "Kill nodes again and again, soon after each start.", "kills", every_ms=200, sim=Simulation(differs="a node stays down for 200 ms")),
+    _fault("node descriptors follower", "Refuse processes any further file descriptor.", "processes that ran out", sim=_NO_LIMITS),
+    _fault("node memory follower", "Refuse processes any further memory.", "processes that ran out", sim=_NO_LIMITS),
     _fault("node storm all --every 100ms", "Transfer the leadership among these nodes again and again.", "transfers", every_ms=200),
-    replace(_fault("node churn all --count 2", "Add nodes again and again, and remove as many: selected or new ones.", "nodes added or removed", count=1, every_ms=500), asks=True),
-    _fault("node burst all --for 2s", "Flood the whole cluster with writes that change no key.", "writes"),
+    replace(_fault("node churn all --count 2", "Add nodes again and again, and remove as many: selected or new ones.", "nodes added or removed", count=1, every_ms=500, logs=None, sim=_as("members")), asks=True),
+    _fault("node burst all --for 2s", "Flood the whole cluster with writes that change no key.", "writes", sim=Simulation(impossible="it has only its own clients")),
     _fault("net isolate leader --for 5s", "Cut each node off from all others.", key="i"),
-    _fault("net partition minority", "Split the cluster: these nodes on one side, the rest on the other. A second selector splits the rest again.", peer=None),
+    _fault("net partition minority", "Split the cluster: these nodes on one side, the rest on the other. A second selector splits the rest again.", peer=None, sim=Simulation({"cut": {}, "reset": {}})),
     _link("net cut leader --peer follower", "Cut single links, or single types of messages, both ways."),
-    _link("net mute leader", "Drop what nodes send. They still hear the others."),
-    _link("net deaf leader", "Drop what is sent to nodes. The others still hear them."),
-    _fault("net bridge follower", "Split the other nodes into two halves. Only these nodes reach both."),
-    _fault("net ring all", "Let each node reach another majority. Needs four nodes or more."),
+    _link("net mute leader", "Drop what nodes send. They still hear the others.", sim=_as("cut-out")),
+    _link("net deaf leader", "Drop what is sent to nodes. The others still hear them.", sim=_as("cut-in")),
+    _fault("net bridge follower", "Split the other nodes into two halves. Only these nodes reach both.", sim=_as("bridge")),
+    _fault("net ring all", "Let each node reach another majority. Needs four nodes or more.", sim=_as("ring")),
     _fault("net swizzle majority --for 4s", "Cut nodes off one by one, and let them return in another order."),
     _link("net flap leader --peer follower", "Cut and repair links in turn.", every_ms=400),
     _link("net jam leader --for 2s", "Hold all messages back, and deliver them at once at the end."),
-    _link("net loss all --odds 30", "Drop some messages.", odds=30),
+    _link("net loss all --odds 30", "Drop some messages.", odds=30, sim=_as("loss", "odds")),
     _link("net duplicate all --messages Append,Vote", "Deliver some messages twice.", odds=50),
     _link("net replay all --by 2s", "Deliver some messages again, much later.", odds=20, delay_ms=1_000),
     _link("net reorder all", "Hold some messages back, so that later ones overtake them.", odds=30, delay_ms=20),
     _link("net delay follower --by 80ms", "Delay every message, both ways.", "y", delay_ms=50),
-    _link("net jitter all --by 30ms", "Delay messages by random times. They keep their order.", delay_ms=50),
+    _link("net jitter all --by 30ms", "Delay messages by random times. They keep their order.", delay_ms=50, sim=Simulation({"delay": {}, "hold": {"delay_ms": 500}}, "delay_ms")),
     _link("net bandwidth follower --rate 100000", "Limit the bytes per second.", rate=125_000),
-    _link("net corrupt all --odds 10", "Flip one bit in some messages.", odds=5),
+    _link("net corrupt all --odds 10", "Flip one bit in some messages.", odds=5, sim=_as("corrupt", "odds")),
     _heal("net", "End the network faults that name these nodes."),
-    _fault("clock jump leader --by 30s", "Let clocks jump ahead, once. They stay ahead until the node restarts.", key="a", delay_ms=5_000),
-    _fault("clock drift follower --speed 300", "Let clocks run too fast or too slowly.", speed=200),
+    _fault("clock jump leader --by 30s", "Let clocks jump ahead, once. They stay ahead until the node restarts.", key="a", delay_ms=5_000, sim=_as("clock-jump", "delay_ms")),
+    _fault("clock drift follower --speed 300", "Let clocks run too fast or too slowly.", speed=200, sim=_as("clock-rate", "speed")),
     _fault("clock strobe all --every 400ms", "Let clocks stand still and jump in turn.", every_ms=200),
     _heal("clock", "Let clocks run at the true speed again. They keep their offset."),
-    _fault("file wipe follower", "Empty the directory of a node."),
-    _fault("file rollback follower", "Give a node an older copy of its directory."),
-    _fault("file swap n1,n2", "Give two nodes each other's directory."),
-    _fault("file truncate follower", "Cut off the end of the log."),
-    _fault("file hole follower", "Fill a sector in the middle of the log with zeros."),
-    _fault("file misdirect follower", "Write a sector of the log to a wrong place."),
-    _fault("file flip follower", "Flip one bit in the log."),
-    _fault("file snapshot follower", "Flip one bit in the newest snapshot."),
+    _fault("file wipe follower", "Empty the directory of a node.", sim=_as("wipe")),
+    _fault("file rollback follower", "Give a node an older copy of its directory.", sim=_WIPED),
+    _fault("file swap n1,n2", "Give two nodes each other's directory.", sim=_as("swap")),
+    _fault("file truncate follower", "Cut off the end of the log.", sim=_WIPED),
+    _fault("file hole follower", "Fill a sector in the middle of the log with zeros.", sim=_FLIPPED),
+    _fault("file misdirect follower", "Write a sector of the log to a wrong place.", sim=_FLIPPED),
+    _fault("file flip follower", "Flip one bit in the log.", sim=_as("rot")),
+    _fault("file snapshot follower", "Flip one bit in the newest snapshot.", sim=_FLIPPED),
     _heal("file", "Give nodes their intact files back."),
     _heal("node", "End all faults, of any kind, that name these nodes.", "v"),
 )  # fmt: skip

@@ -1,11 +1,12 @@
-"""One fault while it stands, and the rules that it means for links and clocks. Pure.
+"""One fault while it stands, and the rules that it means for links and clocks.
 
 The supervisor, the simulator and the bench of other systems all use this.
 """
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Sequence
+import time
+from collections.abc import Callable, Hashable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import permutations, product
 from typing import Any, Final, get_args
@@ -41,6 +42,8 @@ class ActiveFault:
     notes: list[str] = field(default_factory=list)
     unnoticed: bool = False
     """Whether a node started from damaged files."""
+    healed: bool = field(default=False, kw_only=True)
+    now_ns: Callable[[], int] = field(default=time.monotonic_ns, kw_only=True)
 
     def __post_init__(self) -> None:
         """Set the end."""
@@ -50,6 +53,18 @@ class ActiveFault:
         """Let the duration count from `now`."""
         if self.option("for_ms"):
             self.until_ns = now + self.option("for_ms") * MS
+
+    @property
+    def is_over(self) -> bool:
+        """Whether it has expired or was healed."""
+        return self.healed or self.now_ns() >= self.until_ns
+
+    def pause(self, seconds: float) -> Iterator[None]:
+        """Wait for some time, but not beyond the end of the fault."""
+        until = self.now_ns() + round(seconds * 1e9)
+        yield
+        while not self.is_over and self.now_ns() <= until:
+            yield
 
     def option(self, name: str) -> int:
         """Return a number that was given, or the verb's default, or 0."""

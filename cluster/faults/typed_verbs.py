@@ -64,7 +64,7 @@ class NodeVerbs(Verbs):
         def storm(self, selector: Selector, *, seconds: Time = ..., every: Time = ..., seed: int | None = None) -> ActionResult:
             """Transfer the leadership among these nodes again and again."""
 
-        def churn(self, selector: Selector, *, seconds: Time = ..., count: int | str = ..., every: Time = ..., seed: int | None = None) -> ActionResult:
+        def churn(self, selector: Selector, *, seconds: Time = ..., count: int | str = ..., every: Time = ..., logs: Literal["protect", "stop"] = ..., seed: int | None = None) -> ActionResult:
             """Add nodes again and again, and remove as many: selected or new ones."""
 
         def burst(self, selector: Selector, *, seconds: Time = ..., seed: int | None = None) -> ActionResult:

@@ -1,13 +1,15 @@
 """Plays a scenario file in the simulator (`raftdeck test --simulated`). The same seed gives the same run.
 
-Links and clocks get the rules of real nodes. Other faults become the simulator's nearest kind, and their
-proof says so. The clients are the simulator's own, because its oracle knows their operations.
+Links and clocks get the rules of real nodes. For other faults, `cluster.faults.actions` names the simulator's
+kind and how it differs. The clients are the simulator's own, because its oracle knows their operations.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+import contextlib
+from collections.abc import Callable, Generator, Iterator, Sequence
 from dataclasses import replace
+from functools import partial
 from itertools import count
 from pathlib import Path
 from typing import Final
@@ -18,11 +20,12 @@ from cluster.chaos.evidence import HISTORY, SAMPLE_S, SIMULATED, Evidence
 from cluster.chaos.judges import Result
 from cluster.chaos.player import PATIENCE_S, Player
 from cluster.chaos.report import conclude
-from cluster.chaos.scenario import Scenario, Traffic
+from cluster.chaos.scenario import Scenario, Traffic, parse_command
 from cluster.chaos.stepped import SteppedSystem
 from cluster.check.formats.exports import export_history
 from cluster.check.verdict import Finding, Verdict
 from cluster.faults.fault import ActiveFault
+from cluster.faults.rounds import churn, storm
 from cluster.sim.campaigns.campaign import SeedFailure, outcome_of
 from cluster.sim.campaigns.history import history_of
 from cluster.sim.checks.oracle import Op
@@ -32,27 +35,17 @@ from cluster.sim.world.node import CLUSTER_ID, SimNode
 from cluster.sim.world.plan import MS, SECOND, Plan, draw_plan
 from cluster.sim.world.schedule import FaultKind, ScheduledFault
 from cluster.sim.world.world import World
-from cluster.system.exits import CommandError, Exit
+from cluster.system.exits import CommandError, OperationFailedError, UsageError
 from cluster.view.frames import ClusterFrame
 from node.fault_rules import FaultRules
 from node.lanes.codec import decode_peer_frame
 from node.lanes.faulty import with_flipped_bit
 from node.raft.types import FOREVER, NodeId
 from node.storage.compaction import CompactionPolicy
-from wal.faults.draws import Stream
 
 TICK_NS: Final = 5 * MS
 RATE: Final = 60
 """About so many operations per second. Each costs a millisecond of real time."""
-_KINDS: Final = {
-    "kill": FaultKind.CRASH, "stop": FaultKind.CRASH, "pause": FaultKind.PAUSE,
-    "disk-powercut": FaultKind.POWER, "disk-torn": FaultKind.POWER, "disk-at": FaultKind.POWER,
-    "disk-slow": FaultKind.SLOW_DISK, "disk-stall": FaultKind.STALL_DISK,
-    "disk-fail": FaultKind.SYNC_ERROR, "disk-full": FaultKind.DISK_FULL,
-    "disk-short": FaultKind.SHORT_WRITE, "file-swap": FaultKind.SWAP, "file-wipe": FaultKind.WIPE,
-    "file-rollback": FaultKind.WIPE, "file-truncate": FaultKind.WIPE, "file-hole": FaultKind.ROT,
-    "file-misdirect": FaultKind.ROT, "file-flip": FaultKind.ROT, "file-snapshot": FaultKind.ROT,
-}  # fmt: skip
 
 
 def simulate_scenario(
@@ -69,6 +62,9 @@ def simulate_scenario(
     else:
         reason = f"Raft's invariants held in {outcome.turns:,} turns, and the healed replicas agree"
         evidence.found.append(Finding("simulator", Verdict.PASS, reason))
+    if found := differences(scenario):
+        reason = "some faults differ from the real ones"
+        evidence.found.append(Finding("simulated faults", Verdict.PASS, reason, found))
     evidence.seconds = evidence.seconds or world.heap.now / SECOND
     evidence.take(world.system.faults())
     with (directory / HISTORY).open("w", encoding="utf-8") as stream:
@@ -76,6 +72,16 @@ def simulate_scenario(
         export_history(history, "jsonl", stream, evidence.model)
     evidence.save(directory)
     return conclude(directory)
+
+
+def differences(scenario: Scenario) -> list[str]:
+    """Return a line for each command that the simulator cannot play, or plays differently."""
+    found = []
+    for line in dict.fromkeys([*(step.do for step in scenario.step if step.do), *scenario.mix]):
+        verb, _, options = parse_command(line)
+        if texts := verb.simulated_differences(options):
+            found.append(f"{line}: {'; '.join(texts)}")
+    return found
 
 
 def _plan_of(scenario: Scenario, seed: int) -> Plan:
@@ -177,15 +183,19 @@ class _SimulatedSystem(SteppedSystem):
         )
 
     def _course(self, fault: ActiveFault) -> Iterator[None]:
-        courses = dict.fromkeys(_KINDS, self._of_its_kind) | {
-            "net": self._ruled, "clock": self._ruled, "storm": self._storm, "lead": self._storm,
+        verb = fault.verb
+        courses = {
+            "net": self._ruled, "clock": self._ruled, "storm": self._storm, "churn": self._churn,
             "restart": self._repeated, "crashloop": self._repeated, "throttle": self._repeated,
-            "remove": self._remove, "replace": self._remove, "churn": self._churn,
+            "remove": self._remove, "replace": self._remove, "lead": self._lead,
         }  # fmt: skip
-        course = courses.get(fault.verb.name) or courses.get(fault.verb.group)
-        if course is None:
-            raise CommandError(Exit.USAGE, "the simulator does not have this fault")
-        return course(fault)
+        course = courses.get(verb.name) or courses.get(verb.group)
+        if course is None and not verb.simulation.kinds:
+            raise UsageError(
+                f"the simulator cannot play {verb.command}: {verb.simulation.impossible}"
+            )
+        fault.notes += verb.simulated_differences(fault.given)
+        return _until_refused(fault, (course or self._of_its_kind)(fault))
 
     def _nodes(self, fault: ActiveFault) -> list[SimNode]:
         return [node for node in self._world.present() if node.node in fault.nodes]
@@ -194,18 +204,12 @@ class _SimulatedSystem(SteppedSystem):
         return ScheduledFault(next(self._numbers), self.now_ns(), kind, "", 0, amount)
 
     def _of_its_kind(self, fault: ActiveFault) -> Iterator[None]:
-        kind, nodes, world = _KINDS[fault.verb.name], self._nodes(fault), self._world
-        if kind is FaultKind.SYNC_ERROR and fault.given.get("on") == "write":
-            kind = FaultKind.WRITE_ERROR
-        if fault.verb.name == "disk-at" and fault.given["effect"] != "kill":
-            kind = (
-                FaultKind.SYNC_ERROR if fault.given["effect"] == "error" else FaultKind.STALL_DISK
-            )
+        kind = FaultKind(fault.verb.simulation.kind_for(fault.given))
+        nodes, world = self._nodes(fault), self._world
         amounts = {FaultKind.STALL_DISK: min(2_000, fault.option("for_ms")), FaultKind.ROT: 1}
         own = self._own(kind, amounts.get(kind, fault.option("delay_ms")))
         hit, repair = world.play.strike(own, tuple(node.node for node in nodes))
         fault.notes.append(f"simulated as {kind.value}")
-        fault.notes += ["the point is ignored"] if "point" in fault.given else []
         fault.notes += ["only a minority can be damaged"] if len(hit) < len(nodes) else []
         is_at_once = fault.verb.group != "disk" or kind is FaultKind.POWER
         fault.struck(len(hit) if is_at_once and len(hit) == len(nodes) else 0)
@@ -218,20 +222,21 @@ class _SimulatedSystem(SteppedSystem):
         repair()
         if hit and kind in (FaultKind.WIPE, FaultKind.ROT):
             fault.notes.append("the damage stays, so the node is replaced")
-            yield from self._change(fault, hit, len(hit))
+            self._change(len(hit), hit)
+            yield from self._until_settled()
 
     def _repeated(self, fault: ActiveFault) -> Iterator[None]:
         share = fault.option("share")
         kind, down_ms = (FaultKind.PAUSE, 100 - share) if share else (FaultKind.CRASH, 200)
-        while not self._is_over(fault):
+        while not fault.is_over:
             nodes = tuple(node.node for node in self._nodes(fault))
             hit, repair = self._world.play.strike(self._own(kind), nodes)
             fault.struck(len(hit))
-            yield from self._hold(fault, down_ms)
+            yield from fault.pause(down_ms / 1000)
             repair()
             if fault.verb.name == "restart":
                 return
-            yield from self._hold(fault, share or fault.option("every_ms"))
+            yield from fault.pause((share or fault.option("every_ms")) / 1000)
 
     def _ruled(self, fault: ActiveFault) -> Iterator[None]:
         self._publish()
@@ -261,42 +266,58 @@ class _SimulatedSystem(SteppedSystem):
                 node.clock_changed()
 
     def _storm(self, fault: ActiveFault) -> Iterator[None]:
-        world, draws = self._world, Stream(fault.seed, "storm")
-        while not self._is_over(fault):
-            heir = NodeId(
-                draws.pick([n for n in fault.nodes if n != world.leader()] or fault.nodes)
-            )
-            for group in world.groups:
-                if (leader := world.leader(group)) not in (None, heir):
-                    world.nodes[NodeId(leader or 0)].transfer(group, heir)
-            yield from self._hold(fault, fault.option("every_ms") or 100)
-            fault.struck(world.leader() == heir)
-            if fault.verb.name == "lead" and world.leader() == heir:
+        return storm(fault, self._fresh_frame, partial(self._transfer, fault))
+
+    def _fresh_frame(self) -> Generator[None, None, ClusterFrame]:
+        yield
+        return self.frame()
+
+    def _lead(self, fault: ActiveFault) -> Iterator[None]:
+        while not fault.is_over and not fault.strikes:
+            with contextlib.suppress(CommandError):  # an election may be under way
+                yield from self._transfer(fault, fault.nodes[0])
+                fault.struck()
+
+    def _transfer(self, fault: ActiveFault, node: int) -> Iterator[None]:
+        world = self._world
+        for group in world.groups:
+            if (leader := world.leader(group)) and leader != node:
+                world.nodes[leader].transfer(group, NodeId(node))
+        for _ in fault.pause(world.plan.election_ms_max / 1000):
+            yield
+            if all(world.leader(group) == node for group in world.groups):
                 return
+        raise OperationFailedError(f"n{node} did not take over")
 
     def _remove(self, fault: ActiveFault) -> Iterator[None]:
-        return self._change(fault, fault.nodes, len(fault.nodes) * (fault.verb.name == "replace"))
+        self._change(len(fault.nodes) if fault.verb.name == "replace" else 0, fault.nodes)
+        yield from self._until_settled()
+        fault.struck(len(fault.nodes))
 
     def _churn(self, fault: ActiveFault) -> Iterator[None]:
-        operator, draws, new = (
-            self._world.operator,
-            Stream(fault.seed, "churn"),
-            fault.option("count"),
-        )
-        fixed = set(operator.wish) - set(fault.nodes)
-        while not self._is_over(fault):
-            size = len(operator.wish)
-            yield from self._change(fault, (), new)
-            movable = draws.shuffled([node for node in operator.wish if node not in fixed])
-            yield from self._change(fault, movable[: max(0, len(operator.wish) - size)], 0)
-            yield from self._hold(fault, fault.option("every_ms"))
+        return churn(fault, lambda: self._world.operator.wish, self._change, self._until_settled)
 
-    def _change(self, fault: ActiveFault, leaving: Sequence[int], new: int) -> Iterator[None]:
+    def _change(self, count: int, leaving: Sequence[int]) -> list[int]:
+        """Begin to change the members, and return the new nodes."""
         operator = self._world.operator
-        if operator.change(self._own(FaultKind.MEMBERS, new), [NodeId(node) for node in leaving]):
-            while not operator.settled:
-                yield
-            fault.struck((len(leaving) or new) if fault.verb.group == "node" else 0)
+        before = operator.wish
+        if not operator.change(self._own(FaultKind.MEMBERS, count), list(map(NodeId, leaving))):
+            raise OperationFailedError(
+                "the change would leave too many nodes or too few good disks"
+            )
+        return [node for node in operator.wish if node not in before]
+
+    def _until_settled(self, _: str = "") -> Iterator[None]:
+        while not self._world.operator.settled:
+            yield
+
+
+def _until_refused(fault: ActiveFault, course: Iterator[None]) -> Iterator[None]:
+    """Run a course. If the cluster refuses one of its steps, the fault ends and its proof says why."""
+    try:
+        yield from course
+    except OperationFailedError as error:
+        fault.notes.append(str(error))
 
 
 def _progress(node: SimNode, kind: FaultKind) -> int:

@@ -7,7 +7,6 @@ supervisor sends SIGKILL, which has the same effect.
 
 from __future__ import annotations
 
-import contextlib
 import os
 import resource
 import threading
@@ -15,9 +14,9 @@ import time
 from collections.abc import Mapping
 from typing import Any, Final
 
+from cluster.faults.rounds import churn, storm
 from cluster.supervisor.damage import damage_files
 from cluster.supervisor.faults import Course, Faults, Running
-from cluster.supervisor.members import WAIT_S
 from cluster.supervisor.operations import Operation, Operations, together
 from cluster.supervisor.processes import NodeProcess
 from cluster.system.exits import (
@@ -158,40 +157,19 @@ def _revive_crashed(faults: Faults, fault: Running, lives: Mapping[int, int]) ->
 
 def _storm(faults: Faults, fault: Running) -> Operation:
     fault.stands = True
-    operations, draws = faults.operations, Stream(fault.seed, "storm")
-    while not fault.is_over:
-        frame = yield from operations.fresh_frame()
-        heirs = [n for n in frame.healthy() if n in fault.nodes and n != frame.leader()]
-        if heirs:
-            with contextlib.suppress(CommandError):  # another fault may be in the way
-                yield from operations.lead(draws.pick(heirs))
-                fault.struck()
-        yield from fault.pause(fault.option("every_ms") / 1000)
+    yield from storm(fault, faults.operations.fresh_frame, faults.operations.lead)
 
 
 def _churn(faults: Faults, fault: Running) -> Operation:
-    """Add nodes and remove as many. The last round is completed, so the cluster keeps its size."""
-    members, draws = faults.members, Stream(fault.seed, "churn")
-    movable, count = set(fault.nodes), fault.option("count")
-    while not fault.is_over:
-        movable.update(members.change(count, ()))
-        fault.stands = True
-        with contextlib.suppress(CommandError):  # it takes too long; the size must return anyway
-            yield from members.until_settled("nodes were added")
-            fault.struck(count)
-        deadline = time.monotonic() + WAIT_S
-        while True:
-            leaving = draws.shuffled(sorted(movable.intersection(members.wanted)))[:count]
-            try:
-                members.change(0, tuple(leaving))
-                break
-            except CommandError:  # other faults have left too few nodes for now
-                if time.monotonic() > deadline:
-                    raise
-                yield
-        yield from members.until_settled("nodes leave")
-        fault.struck(len(leaving))
-        yield from fault.pause(fault.option("every_ms") / 1000)
+    members = faults.members
+
+    def change(count: int, leaving: tuple[int, ...]) -> tuple[int, ...]:
+        members.check(count, leaving, fault.given)
+        new = members.change(count, leaving)
+        fault.stands = True  # only now, so that the user sees a refusal of the first change
+        return new
+
+    yield from churn(fault, lambda: members.wanted, change, members.until_settled)
 
 
 def _burst(faults: Faults, fault: Running) -> Operation:

@@ -41,13 +41,7 @@ class Running(ActiveFault):
     """Whether the request can be answered."""
     rests: bool = False
     """Whether the course only waits for the end."""
-    healed: bool = False
     error: CommandError | None = None
-
-    @property
-    def is_over(self) -> bool:
-        """Whether its time has passed, or somebody healed it."""
-        return self.healed or time.monotonic_ns() >= self.until_ns
 
     def hold(self, done: Callable[[], bool] = lambda: False) -> Operation:
         """Answer the request, and wait until the fault is over, or `done`."""
@@ -55,13 +49,6 @@ class Running(ActiveFault):
         while not self.is_over and not done():
             yield
         self.rests = False
-
-    def pause(self, seconds: float) -> Operation:
-        """Wait for some time, but not beyond the end of the fault."""
-        until = time.monotonic() + seconds
-        yield
-        while not self.is_over and time.monotonic() < until:
-            yield
 
 
 Course = Callable[["Faults", Running], Operation]

@@ -1,4 +1,4 @@
-"""Refuses a removal of nodes that would stop a distributed log, or lose its records.
+"""Refuses a change of the members that would stop a distributed log, or lose its records.
 
 Every change of the members ends the open epochs. The next sequencer must then seal them, and a node that has
 left can never answer.
@@ -23,9 +23,8 @@ def check_logs(frame: ClusterFrame, members: Set[int], leaving: Set[int], joinin
     current = [report for report in every if report.members] or every
     for node_set in (each for report in current for each in report.node_sets):
         if danger := danger_to(node_set, members, alive, leaving, joining):
-            raise UnavailableError(
-                f"{names(leaving)} cannot leave, and nothing was changed: {danger}"
-            )
+            refused = f"{names(leaving)} cannot leave" if leaving else "no node can join"
+            raise UnavailableError(f"{refused}, and nothing was changed: {danger}")
 
 
 def danger_to(

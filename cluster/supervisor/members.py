@@ -57,8 +57,8 @@ class Members:
         self._retiring: dict[int, Operation] = {}
         operations.further |= {"remove": self.leave, "replace": self.replace}
         operations.checks |= {
-            "remove": lambda nodes, options: self._check_verb(0, nodes, options),
-            "replace": lambda nodes, options: self._check_verb(len(nodes), nodes, options),
+            "remove": lambda nodes, options: self.check(0, nodes, options),
+            "replace": lambda nodes, options: self.check(len(nodes), nodes, options),
         }
 
     # --- commands ---------------------------------------------------------------------
@@ -115,8 +115,8 @@ class Members:
         self._settled = False
         return new
 
-    def _check_verb(self, count: int, leaving: tuple[int, ...], options: Options) -> None:
-        """Check all nodes of `node remove` or `node replace` together, before anything is changed."""
+    def check(self, count: int, leaving: tuple[int, ...], options: Options) -> None:
+        """Check a whole change of `node remove`, `replace` or `churn`, before anything is changed."""
         self._check(count, leaving)
         if options.get("logs") != "stop":
             frame = self._operations.observer.newest_frame(os.getpid())

@@ -125,6 +125,11 @@ def test(wanted: tuple[str, ...], *, listing: bool, as_json: bool, **given: Any)
         raise CommandError(Exit.USAGE, "--on starts real nodes: no --simulated, no --cluster")
     cluster = attach(given["running"]) if given["running"] else None
     scenarios = [one for name in wanted for one in _chosen(name, given, cluster)]
+    if given["simulated"]:
+        from cluster.sim.scenario import differences
+
+        for text in dict.fromkeys(text for one in scenarios for text in differences(one)):
+            note(f"warning: in the simulator: {text}")
     try:
         runs = _run_all(scenarios, given, cluster, note if as_json else click.echo)
     except OSError as error:

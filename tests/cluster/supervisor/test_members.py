@@ -2,9 +2,18 @@
 
 from __future__ import annotations
 
+import time
+from types import SimpleNamespace
+
 import pytest
 
+from cluster.faults.actions import ACTIONS_BY_NAME
+from cluster.supervisor.courses import COURSES
+from cluster.supervisor.faults import Running
 from cluster.supervisor.log_guard import danger_to
+from cluster.supervisor.members import Members
+from cluster.system.exits import UnavailableError
+from cluster.view.frames import ClusterFrame, NodeFrame, ProcessState, ProcessTruth
 from cluster.view.voters import groups_with
 from node.dlog.status import NodeSet
 from node.status.metrics import GroupSnapshot
@@ -64,3 +73,32 @@ def test_a_change_that_would_stop_a_log_is_refused(stored, dead, leaving, joinin
     members = {1, 2, 3, 4, 5}
     danger = danger_to(stored, members, members - dead, leaving, joining)
     assert words in danger if words else not danger
+
+
+@pytest.mark.parametrize("given", [{}, {"logs": "stop"}])
+def test_churn_obeys_the_guard_of_the_logs_unless_it_may_stop_them(given, monkeypatch):
+    """The epoch of the log cannot be sealed while n2 and n3 are down."""
+    nodes = [
+        NodeFrame(
+            n, ProcessTruth(ProcessState("killed" if n in (2, 3) else "running"), "user", 0, 1)
+        )
+        for n in range(1, 6)
+    ]
+    frame = ClusterFrame(0, 0, "", "", 0, 1, tuple(nodes))
+    report = SimpleNamespace(members=(1, 2, 3, 4, 5), node_sets=[node_set()])
+    monkeypatch.setattr("cluster.supervisor.log_guard.reports", lambda _: {1: report})
+    monkeypatch.setattr("cluster.supervisor.members.lost_quorum", lambda _: "")
+    observer = SimpleNamespace(newest_frame=lambda _: frame)
+    operations = SimpleNamespace(further={}, checks={}, observer=observer)
+    members = Members(SimpleNamespace(node_ids=report.members, leaving=()), operations, None, None)
+    changes = []
+    members.change = lambda *change: changes.append(change) or (6,)
+    fault = Running(1, ACTIONS_BY_NAME["churn"], (1, 4, 5), given, 0, time.monotonic_ns(), 0)
+    faults = SimpleNamespace(members=members, announced=lambda _, course: course)
+    course = COURSES["churn"](faults, fault)
+    if given:
+        next(course)
+    else:
+        with pytest.raises(UnavailableError, match=r"no node can join.*log orders would stop"):
+            next(course)
+    assert (changes, fault.stands) == (([(1, ())], True) if given else ([], False))
