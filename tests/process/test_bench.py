@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from cluster.bench.failover.peers import EtcdSide
 from cluster.bench.paper import run as paper
 from cluster.bench.peers.etcd import find_etcd
 from cluster.bench.replication.contestants import BareSide, Case, OurSide
@@ -92,6 +93,20 @@ def test_the_other_products_are_measured_and_named(home: Path) -> None:
         row[name]["ops_per_s"] > 0 and row["versions"][name] for name in ("etcd", "pysyncobj")
     )
     assert not processes_naming(home)
+
+
+@pytest.mark.long("scale")
+@pytest.mark.skipif(find_etcd() is None, reason="not installed: etcd")
+def test_etcd_recovers_from_each_failover_case(home: Path) -> None:
+    with EtcdSide(find_etcd(), home / "etcd") as etcd:
+        assert etcd.measure("stall") is None
+        for case in ("kill", "freeze", "transfer"):
+            leader = etcd.members.frame().leader()
+            assert etcd.measure(case).gap_ms > 0
+            assert etcd.members.frame().leader() != leader
+            assert len(processes_naming(home)) == 3
+    assert not processes_naming(home)
+    assert not (home / "etcd").exists()
 
 
 @pytest.mark.long("scale")
