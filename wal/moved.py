@@ -51,6 +51,7 @@ MOVED: Final[dict[str, str]] = {
     "cluster.bench.wal_variants": "cluster.bench.wal.variants",
     "cluster.bundle": "cluster.operate.bundle",
     "cluster.chaos.demo.tour:Fault": "cluster.chaos.demo.tour:TourEvent",
+    "cluster.chaos.demo.writer:Writer": "cluster.chaos.demo.writer:DemoWriter",
     "cluster.check.recording": "cluster.check.recorder",
     "cluster.check.sessions": "cluster.check.exactly_once",
     "cluster.check.simulated": "cluster.sim.history",

@@ -13,7 +13,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from cluster.chaos.demo.writer import Plan, Writer
+from cluster.chaos.demo.writer import DemoWriter, Plan
 from cluster.system.exits import CommandError
 from dashboard.presenter.view import Verdict
 
@@ -50,7 +50,7 @@ class LiveTour:
         self._waiting_s: float | None = None
         self._words = "the cluster is being written to"
         self._verdict: Verdict | None = None
-        self._writer: Writer | None = None
+        self._writer: DemoWriter | None = None
         self._result_s = 0.0
         self._thread = threading.Thread(target=self._work, name="tour", daemon=True)
 

@@ -22,8 +22,8 @@ from cluster.chaos.demo.writer import (
     FULL_S,
     ITEMS_TARGET,
     Acknowledged,
+    DemoWriter,
     Plan,
-    Writer,
     plan_rounds,
 )
 from cluster.chaos.scenario import Scenario, Step
@@ -279,7 +279,7 @@ def test_a_caption_fits_a_small_screen(nodes: int) -> None:
 def test_a_writer_goes_on_after_its_input_until_it_is_told_to_finish() -> None:
     """The last fault of a tour must meet writes, however long the tour took."""
     client: Any = FakeClient()
-    writer = Writer(client, Plan(replace(synthetic(10, 10), overwrites=False), 1, 0.0))
+    writer = DemoWriter(client, Plan(replace(synthetic(10, 10), overwrites=False), 1, 0.0))
     writer.start()
     assert writer.wait_for_acks(10, 20)
     assert writer.wait_for_ack_after(time.monotonic(), 20) is not None

@@ -17,7 +17,7 @@ from typing import Any
 import pytest
 
 from cluster.chaos.demo.verify import Findings, verify
-from cluster.chaos.demo.writer import Plan, Writer
+from cluster.chaos.demo.writer import DemoWriter, Plan
 from cluster.client.api import Client
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
@@ -37,7 +37,7 @@ POLICY = SyncPolicy(segment_bytes=4 << 20, fill_step_bytes=256 << 10)
 class Load:
     """A cluster, and a client that writes to it as fast as it is answered."""
 
-    def __init__(self, cluster: LocalCluster, client: Client, writer: Writer) -> None:
+    def __init__(self, cluster: LocalCluster, client: Client, writer: DemoWriter) -> None:
         self.cluster = cluster
         self.client = client
         self.writer = writer
@@ -87,7 +87,7 @@ def loaded(tmp_path: Path, program: NodeProgram | None = None, **changes: Any) -
         cluster = stack.enter_context(LocalCluster.launch(spec, program))
         cluster.wait_ready(WAIT_S)
         client = stack.enter_context(Client(cluster.endpoints(), WAIT_S))
-        writer = Writer(client, Plan(endless_lines(tmp_path), 1_000_000, 0.0))
+        writer = DemoWriter(client, Plan(endless_lines(tmp_path), 1_000_000, 0.0))
         writer.start()
         stack.callback(writer.finish, 0.1)
         yield Load(cluster, client, writer)

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from cluster.chaos.demo.verify import verify
-from cluster.chaos.demo.writer import Plan, Writer
+from cluster.chaos.demo.writer import DemoWriter, Plan
 from cluster.client.api import Client
 from cluster.load.workload import Workload, read_input
 from cluster.local import LocalCluster
@@ -46,7 +46,7 @@ def run_rounds(cluster: LocalCluster, workload: Workload, rounds: int) -> None:
     """Write at full speed; per round, kill everybody after some acks and start everybody again."""
     terms: dict[int, int] = {}
     with Client(cluster.endpoints(), ACK_TIMEOUT_S) as client:
-        writer = Writer(client, Plan(workload, 1_000_000, 0.0))
+        writer = DemoWriter(client, Plan(workload, 1_000_000, 0.0))
         writer.start()
         for _ in range(rounds):
             target = writer.acked + ACKS_PER_ROUND

@@ -13,7 +13,7 @@ from cluster.chaos.demo.collect import Collector
 from cluster.chaos.demo.report import Report
 from cluster.chaos.demo.tour import Countdown, Tour, TourEvent, load_tour
 from cluster.chaos.demo.verify import verify
-from cluster.chaos.demo.writer import Plan, Writer
+from cluster.chaos.demo.writer import DemoWriter, Plan
 from cluster.chaos.player import heal_all
 from cluster.client.api import Client
 from cluster.local import LocalCluster
@@ -36,7 +36,7 @@ class Run:
         self._say = say
         self._collector = Collector(cluster.run_dir)
         self._client = Client(cluster.endpoints(), CLIENT_TIMEOUT_S)
-        self.writer = Writer(self._client, plan)
+        self.writer = DemoWriter(self._client, plan)
         self._faults: list[TourEvent] = []
 
     def play(self, seconds: float, countdown: Countdown | None = None) -> Iterator[None]:

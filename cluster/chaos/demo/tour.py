@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
-from cluster.chaos.demo.writer import Writer
+from cluster.chaos.demo.writer import DemoWriter
 from cluster.chaos.evidence import Evidence
 from cluster.chaos.player import PATIENCE_S, Player, Problem
 from cluster.chaos.scenario import Command, Scenario, Step, load, parse_command
@@ -60,7 +60,7 @@ class Tour(Player):
     def __init__(
         self,
         cluster: LocalCluster,
-        writer: Writer,
+        writer: DemoWriter,
         say: Say,
         scenario: Scenario,
         countdown: Countdown | None = None,

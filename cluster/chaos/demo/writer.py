@@ -98,7 +98,7 @@ class Acknowledged:
     value_bytes: int = 0
 
 
-class Writer(AckTimes):
+class DemoWriter(AckTimes):
     """Writes a plan in the background, and then small puts until it is told to finish.
 
     So each fault of a tour happens during writes, however long the tour takes. `acknowledged` is
