@@ -10,11 +10,12 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterator, Sequence
 
 from cluster.faults.actions import ACTIONS_BY_NAME, ActionResult
-from cluster.faults.fault import MS, ActiveFault, with_peers
+from cluster.faults.fault import ActiveFault, with_peers
 from cluster.system.exits import OperationFailedError
 from cluster.view.frames import ClusterFrame, FaultTruth
 from cluster.view.selectors import select
 from node.fault_rules import Rule
+from wal.quantities import MS
 
 
 class SteppedSystem(ABC):

@@ -7,8 +7,9 @@ from __future__ import annotations
 
 from cluster.chaos.scenario import Scenario, Shape, Step
 from cluster.faults.actions import ACTIONS
-from cluster.sim.world.plan import MS, SECOND, Plan
+from cluster.sim.world.plan import Plan
 from cluster.sim.world.schedule import LIVES, FaultKind, ScheduledFault
+from wal.quantities import MS, SECOND
 
 
 def scenario_of(plan: Plan) -> Scenario:

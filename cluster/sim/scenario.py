@@ -32,7 +32,7 @@ from cluster.sim.checks.oracle import Op
 from cluster.sim.record import Life, frame_of_node
 from cluster.sim.world.network import LinkProfile, Network
 from cluster.sim.world.node import CLUSTER_ID, SimNode
-from cluster.sim.world.plan import MS, SECOND, Plan, draw_plan
+from cluster.sim.world.plan import Plan, draw_plan
 from cluster.sim.world.schedule import FaultKind, ScheduledFault
 from cluster.sim.world.world import World
 from cluster.system.exits import CommandError, OperationFailedError, UsageError
@@ -42,6 +42,7 @@ from node.lanes.codec import decode_peer_frame
 from node.lanes.faulty import with_flipped_bit
 from node.raft.types import FOREVER, NodeId
 from node.storage.compaction import CompactionPolicy
+from wal.quantities import MS, SECOND
 
 TICK_NS: Final = 5 * MS
 RATE: Final = 60

@@ -13,10 +13,10 @@ from cluster.sim.world.atlas import FaultAtlas
 from cluster.sim.world.damage import DamagedWorld, DamagePlay, RotMoment
 from cluster.sim.world.heap import EventHeap
 from cluster.sim.world.network import Network
-from cluster.sim.world.plan import MS
 from cluster.sim.world.schedule import CLOCKS, DAMAGE, DEATHS, LIVES, FaultKind, ScheduledFault
 from node.raft.types import NodeId
 from wal.faults.draws import Stream
+from wal.quantities import MS
 
 _CUTS = (
     FaultKind.CUT, FaultKind.CUT_IN, FaultKind.CUT_OUT, FaultKind.BRIDGE, FaultKind.RING,

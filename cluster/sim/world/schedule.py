@@ -11,8 +11,7 @@ from dataclasses import dataclass
 from enum import Enum
 
 from wal.faults.draws import Stream
-
-_MS = 1_000_000
+from wal.quantities import MS
 
 
 class FaultKind(Enum):
@@ -225,13 +224,13 @@ def draw_lives(
     """
     faults: list[ScheduledFault] = []
     for kind in kinds:
-        for turn in range(max(1, until_ns // (6000 * _MS))):
+        for turn in range(max(1, until_ns // (6000 * MS))):
             stream = Stream(seed, "lives", kind.value, turn)
             if not stream.chance(LIVES_PERMILLE):
                 continue
             victims, duration, amount = _draw_life(stream, kind, election_ns)
             duration = min(duration, until_ns // 2)
-            latest = until_ns - duration - 100 * _MS
+            latest = until_ns - duration - 100 * MS
             at_ns = stream.between(min(election_ns, latest), latest)
             faults.append(
                 ScheduledFault(first + len(faults), at_ns, kind, victims, duration, amount)
@@ -244,25 +243,25 @@ def _draw_life(stream: Stream, kind: FaultKind, election_ns: int) -> tuple[str, 
     match kind:
         case FaultKind.HOLD:
             victims = stream.pick(("one", "one", "one", "leader"))
-            return victims, stream.between(600, 1500) * _MS, stream.between(200, 500)
+            return victims, stream.between(600, 1500) * MS, stream.between(200, 500)
         case FaultKind.RESET:
-            duration = stream.pick((_MS, 20 * _MS, election_ns // 2, election_ns))
+            duration = stream.pick((MS, 20 * MS, election_ns // 2, election_ns))
             return stream.pick(_ONE_VICTIM), duration, 0
         case FaultKind.RESTORE:
-            return "all", election_ns + stream.between(200, 1000) * _MS, 0
+            return "all", election_ns + stream.between(200, 1000) * MS, 0
         case _:
             back_ms = stream.pick((0, stream.between(1_000, 10_000), 3_600_000))
-            return stream.pick(("one", "leader")), stream.between(1, 400) * _MS, back_ms
+            return stream.pick(("one", "leader")), stream.between(1, 400) * MS, back_ms
 
 
 def _draw_story(stream: Stream, number: int, until_ns: int) -> list[ScheduledFault]:
     """Draw faults whose order matters. Single faults rarely have the same effect."""
-    start = stream.between(300 * _MS, max(301 * _MS, until_ns - 2000 * _MS))
+    start = stream.between(300 * MS, max(301 * MS, until_ns - 2000 * MS))
     death = stream.pick((FaultKind.CRASH, FaultKind.POWER))
     match stream.below(4):
         case 0:  # a deposed leader returns with a long tail when its successor dies
-            cut = stream.between(250, 650) * _MS
-            end = start + cut - stream.between(0, 40) * _MS
+            cut = stream.between(250, 650) * MS
+            end = start + cut - stream.between(0, 40) * MS
             return [
                 ScheduledFault(number, start, FaultKind.CUT, "leader", cut),
                 ScheduledFault(
@@ -270,18 +269,18 @@ def _draw_story(stream: Stream, number: int, until_ns: int) -> list[ScheduledFau
                     end,
                     death,
                     "leader",
-                    stream.between(200, 800) * _MS,
+                    stream.between(200, 800) * MS,
                     stream.below(2),
                 ),
             ]
         case 1:  # Raft figure 8: one leader after the other dies before it has committed
             deaths = []
             for step in range(stream.between(3, 6)):
-                lasts = stream.between(100, 700) * _MS
+                lasts = stream.between(100, 700) * MS
                 deaths.append(
                     ScheduledFault(number + step, start, death, "leader", lasts, stream.below(2))
                 )
-                start += stream.between(180, 450) * _MS
+                start += stream.between(180, 450) * MS
             return deaths
         case 2:  # a swizzle: one link after the other fails, and they return in another order
             starts = sorted(stream.between(0, 600) for _ in range(4))
@@ -289,16 +288,16 @@ def _draw_story(stream: Stream, number: int, until_ns: int) -> list[ScheduledFau
             return [
                 ScheduledFault(
                     number + step,
-                    start + begins * _MS,
+                    start + begins * MS,
                     stream.pick((FaultKind.CUT, FaultKind.CUT_OUT, FaultKind.CUT_IN)),
                     stream.pick(("leader", "one")),
-                    (end - begins) * _MS,
+                    (end - begins) * MS,
                 )
                 for step, (begins, end) in enumerate(zip(starts, ends, strict=True))
             ]
         case _:  # two power cuts of all nodes
-            gap = stream.between(100, 800) * _MS
-            first, second = (stream.between(1, 100) * _MS for _ in range(2))
+            gap = stream.between(100, 800) * MS
+            first, second = (stream.between(1, 100) * MS for _ in range(2))
             return [
                 ScheduledFault(number, start, FaultKind.POWER, "all", first, stream.below(2)),
                 ScheduledFault(
@@ -313,20 +312,20 @@ def _draw_damage(
     stream = Stream(seed, "damage", number)
     kind = stream.pick(kinds)
     victims = stream.pick(("leader", "one", "one", "minority"))
-    at_ns = stream.between(300 * _MS, until_ns)
+    at_ns = stream.between(300 * MS, until_ns)
     duration = stream.between(50, 1200)
     amount = int(stream.chance(300))
     if kind is FaultKind.ROT:
         amount = stream.between(1, ROT_BITS_MAX)
-    return ScheduledFault(number, at_ns, kind, victims, duration * _MS, amount)
+    return ScheduledFault(number, at_ns, kind, victims, duration * MS, amount)
 
 
 def _draw_members(seed: int, number: int, until_ns: int) -> ScheduledFault:
     stream = Stream(seed, "members", number)
     victims, new = stream.pick(_CHANGES)
-    at_ns = stream.between(300 * _MS, until_ns)
+    at_ns = stream.between(300 * MS, until_ns)
     runs_on = stream.pick((0, stream.between(100, 3000)))
-    return ScheduledFault(number, at_ns, FaultKind.MEMBERS, victims, runs_on * _MS, new)
+    return ScheduledFault(number, at_ns, FaultKind.MEMBERS, victims, runs_on * MS, new)
 
 
 def _draw_fault(
@@ -341,11 +340,11 @@ def _draw_fault(
         victims = "all"
     if kind in (FaultKind.SYNC_ERROR, FaultKind.WRITE_ERROR, FaultKind.DISK_FULL):
         victims = stream.pick(_ONE_VICTIM)
-    at_ns = stream.between(300 * _MS, until_ns)
+    at_ns = stream.between(300 * MS, until_ns)
     short = stream.chance(500)
     duration = stream.between(1, 200) if short else stream.between(200, 1200)
     low, high = _AMOUNTS.get(kind, (0, 0))
     amount = stream.between(low, high)
     if kind in DEATHS:
         amount = int(stream.chance(MID_WRITE_PERMILLE))
-    return ScheduledFault(number, at_ns, kind, victims, duration * _MS, amount)
+    return ScheduledFault(number, at_ns, kind, victims, duration * MS, amount)
