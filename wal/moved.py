@@ -52,6 +52,7 @@ MOVED: Final[dict[str, str]] = {
     "cluster.bundle": "cluster.operate.bundle",
     "cluster.chaos.demo.tour:Fault": "cluster.chaos.demo.tour:TourEvent",
     "cluster.chaos.demo.writer:Writer": "cluster.chaos.demo.writer:DemoWriter",
+    "cluster.chaos.scenario:Shape": "cluster.chaos.scenario:ScenarioCluster",
     "cluster.check.recording": "cluster.check.recorder",
     "cluster.check.sessions": "cluster.check.exactly_once",
     "cluster.check.simulated": "cluster.sim.history",

@@ -61,7 +61,7 @@ class _Table(Struct, frozen=True, forbid_unknown_fields=True):
     """A part of the file. A misspelt key is an error."""
 
 
-class Shape(_Table, frozen=True):
+class ScenarioCluster(_Table, frozen=True):
     """`[cluster]`. With fewer nodes than `nodes_min`, the steps would take the quorum away."""
 
     nodes: Annotated[int, Meta(ge=1, le=NODES_MAX)] = 5
@@ -121,7 +121,7 @@ class Scenario(_Table, frozen=True):
     name: str = ""
     source: str = ""
     seconds: Annotated[float, Meta(ge=1, le=SECONDS_MAX)] = 8
-    cluster: Shape = Shape()
+    cluster: ScenarioCluster = ScenarioCluster()
     workload: Traffic = Traffic()
     invariants: Invariants = Invariants()
     step: tuple[Step, ...] = ()

@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from cluster.chaos.scenario import Scenario, Shape, Step
+from cluster.chaos.scenario import Scenario, ScenarioCluster, Step
 from cluster.faults.actions import ACTIONS
 from cluster.sim.world.plan import Plan
 from cluster.sim.world.schedule import LIVES, FaultKind, ScheduledFault
@@ -19,7 +19,7 @@ def scenario_of(plan: Plan) -> Scenario:
         f"The faults of the simulator's seed {plan.seed}.",
         name="schedule",
         seconds=max([plan.safety_ns / SECOND, *(step.at for step in steps)]) + 1,
-        cluster=Shape(plan.nodes, groups=plan.groups, election_ms=plan.election_ms_min),
+        cluster=ScenarioCluster(plan.nodes, groups=plan.groups, election_ms=plan.election_ms_min),
         step=steps,
     )
 

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.chaos.scenario import Scenario, Shape, Step, parse_command
+from cluster.chaos.scenario import Scenario, ScenarioCluster, Step, parse_command
 from cluster.faults.actions import ACTIONS
 from cluster.sim.real import scenario_of
 from cluster.sim.scenario import differences, simulate_scenario
@@ -19,7 +19,9 @@ FAULTS = [verb for verb in ACTIONS if verb.counts]
 
 def scenario(*lines, seconds=1):
     steps = tuple(Step(do=line) for line in lines)
-    return Scenario("One fault.", name="one", seconds=seconds, cluster=Shape(5), step=steps)
+    return Scenario(
+        "One fault.", name="one", seconds=seconds, cluster=ScenarioCluster(5), step=steps
+    )
 
 
 def test_the_table_names_exactly_the_kinds_of_a_schedule():

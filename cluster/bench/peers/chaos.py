@@ -28,7 +28,7 @@ from cluster.chaos.judges import Result
 from cluster.chaos.player import Player
 from cluster.chaos.report import conclude
 from cluster.chaos.run import RECOVERY_S, TICK_S, run_scenario
-from cluster.chaos.scenario import Scenario, Shape, Traffic, load
+from cluster.chaos.scenario import Scenario, ScenarioCluster, Traffic, load
 from cluster.check.verdict import Finding, Verdict
 from cluster.system.exits import UnfitEnvironmentError
 from cluster.view.tables import headline
@@ -72,7 +72,7 @@ def for_all_products(scenario: Scenario) -> Scenario:
         for step in scenario.step
     ]
     workload = Traffic("set" if scenario.workload.kind == "set" else "register", RATE)
-    shape = Shape(scenario.cluster.nodes)
+    shape = ScenarioCluster(scenario.cluster.nodes)
     return replace(scenario, step=tuple(steps), workload=workload, cluster=shape).lasting(SECONDS)
 
 
