@@ -18,7 +18,7 @@ with Stage.open(__doc__) as stage:
     )
     stage.step(do="clock drift leader --speed 0", name="old")
     (old,) = stage.result.nodes
-    stage.client.get(b"story/colour")
+    stage.client.get(b"story/colour", mode=LEASE)  # only a lease read acquires a lease
     stage.step(do="net isolate old", expect="writes")
 
     stage.say("The new leader sets the colour to green. We read from the old one, by its lease.")
