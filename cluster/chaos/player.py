@@ -127,7 +127,8 @@ class Player:
             options = {**options, "peer": self._named(str(options["peer"]))}
         duration = self._default_duration(step) if "for_ms" in verb.options else {}
         seed = Stream(self.evidence.seed, "step", number).below(1 << 32)
-        result = self.system.act(verb.name, self._named(selector), seed=seed, **duration | options)
+        given = {**duration, **options}
+        result = self.system.act(verb.name, self._named(selector), seed=seed, **given)
         self._names[step.name] = names_of(result.nodes)
         self._fault = result.fault or self._fault
         if step.optional and result.fault:
@@ -209,12 +210,11 @@ class Player:
             self.tell(f"{self.now():6.1f} s  {text}")
 
 
-def heal_all(cluster: LocalCluster, condition: str, timeout_s: float) -> None:
-    """End all faults, start the nodes that are down, and wait for a condition. Raises `CommandError`."""
+def heal_all(cluster: LocalCluster) -> None:
+    """End all faults, and resume or start the nodes that do not run. Raises `CommandError`."""
     cluster.node.heal("all")
     states = [part.process.state for part in cluster.frame().nodes]
     if ProcessState.FROZEN in states:
         cluster.node.resume("frozen")
     if not all(state.alive for state in states):
         cluster.node.start("down")
-    cluster.wait_for(condition, timeout_s)

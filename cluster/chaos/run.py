@@ -22,7 +22,7 @@ import psutil
 from cluster.chaos.clients import Clients
 from cluster.chaos.evidence import SAMPLE_S, Evidence
 from cluster.chaos.judges import Result
-from cluster.chaos.player import Player
+from cluster.chaos.player import Player, heal_all
 from cluster.chaos.report import conclude
 from cluster.chaos.scenario import Scenario
 from cluster.chaos.workloads import OneNode
@@ -222,9 +222,7 @@ class Run(Closing):
     def _recover(self) -> Finding:
         cluster, began = self._cluster, time.monotonic()
         try:
-            cluster.act("heal", "all")
-            if not all(part.process.state.alive for part in cluster.frame().nodes):
-                cluster.act("start", "down")  # another judge asks why it was down
+            heal_all(cluster)  # another check asks why a node was down
             self._await_all()
         except CommandError as error:
             frame = cluster.frame()

@@ -146,7 +146,8 @@ def _filtered(
 def _read_back(lab: Lab, audience: Audience) -> None:
     """End all faults, and check that the cluster has what it acknowledged to the lab's writer."""
     audience.progress("ending all faults, and reading back …")
-    heal_all(lab.cluster, "healthy=all", PATIENCE_S)
+    heal_all(lab.cluster)
+    lab.cluster.wait_for("healthy=all", PATIENCE_S)
     lost, keys = lab.writer.count_lost()
     if lost:
         raise CommandError(

@@ -61,7 +61,8 @@ class Run:
         if self.writer.error is not None:
             raise OperationFailedError(str(self.writer.error))
         elapsed = time.monotonic() - self.started
-        heal_all(self.cluster, "caughtup=all", CATCH_UP_TIMEOUT_S)
+        heal_all(self.cluster)
+        self.cluster.wait_for("caughtup=all", CATCH_UP_TIMEOUT_S)
         self._collector.take(self.cluster.frame())
         self._say("reading everything back, through the leader and from every replica")
         spec = self.cluster.spec
