@@ -79,7 +79,9 @@ class ClientCore:
         assert nodes
         self._config = ClientConfig() if config is None else config
         self._groups = groups
-        self._shared = Shared(cluster_id, sorted(nodes), self._config, first, nonce=nonce)
+        self._shared: Shared[Lane] = Shared(
+            cluster_id, sorted(nodes), self._config, first, nonce=nonce
+        )
         self._lanes: dict[tuple[GroupId, NodeId, ReadMode], Lane] = {}
         self._lanes_max = _LANES_MIN
         """With so many lanes, idle ones are forgotten (`_forget_ages`)."""

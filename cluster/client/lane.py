@@ -95,7 +95,7 @@ class Lane:
 
     def __init__(
         self,
-        shared: Shared,
+        shared: Shared[Lane],
         group: GroupId,
         pinned: NodeId = NO_NODE,
         mode: ReadMode = LINEARIZABLE,

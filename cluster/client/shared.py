@@ -3,18 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
+from typing import Generic, TypeVar
 
 from cluster.client.request import Flight
 from cluster.client.types import ClientConfig, Completion, Outgoing
 from node.kv.commands import SESSION_NONCE
 from node.raft.types import NodeId
 
-if TYPE_CHECKING:
-    from cluster.client.lane import Lane
+LaneT = TypeVar("LaneT")
 
 
-class Shared:
+class Shared(Generic[LaneT]):
     """The state that all lanes of one core share."""
 
     __slots__ = (
@@ -48,7 +47,7 @@ class Shared:
         self.first = first
         """Where this client begins to look for a follower, so that clients use different ones."""
         self.config = config
-        self.requests: dict[int, tuple[Lane, Flight]] = {}
+        self.requests: dict[int, tuple[LaneT, Flight]] = {}
         """Every unanswered attempt, by request id."""
         self.outgoing: list[Outgoing] = []
         self.completions: list[Completion] = []

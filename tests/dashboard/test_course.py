@@ -121,7 +121,7 @@ def test_a_result_that_the_lesson_does_not_expect_fails_and_is_not_explained(
 def test_a_missing_extra_is_named_before_the_lesson_begins(monkeypatch, capsys) -> None:
     monkeypatch.setitem(EXTRAS, "engines", "no_such_module")
     assert main(["lesson", "write-amplification"]) == Exit.UNFIT
-    assert ".[engines]" in capsys.readouterr().err
+    assert "install raftdeck's extra [engines]: " in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("old", ["old", ""])

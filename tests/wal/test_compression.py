@@ -152,7 +152,7 @@ def test_a_missing_package_is_told_with_the_extra_that_brings_it(
     module._functions.cache_clear()
     monkeypatch.setitem(sys.modules, package, None)
     try:
-        with pytest.raises(MissingCodecError, match=r"\.\[compression\]"):
+        with pytest.raises(MissingCodecError, match=r"extra \[compression\]: .* install .*lz4"):
             module.require(codec)
         with pytest.raises(MissingCodecError):
             decompress(codec, pack("<I", 300) + b"x", LIMIT)
