@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable, Hashable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import permutations, product
-from typing import Any, Final, get_args
+from typing import Any, get_args
 
 from cluster.faults.actions import Action
 from cluster.faults.options import Options
@@ -19,8 +19,7 @@ from cluster.view.selectors import select
 from node.fault_rules import Link, LinkEffect, Rule
 from node.raft.types import FOREVER
 from wal.faults.draws import Stream
-
-MS: Final = 1_000_000
+from wal.quantities import MS
 
 
 @dataclass(slots=True)

@@ -88,6 +88,7 @@ def test_a_tiny_bench_runs_every_part_and_leaves_nothing(home: Path) -> None:
 @pytest.mark.long("scale")
 @pytest.mark.skipif(find_etcd() is None, reason="not installed: etcd")
 def test_the_other_products_are_measured_and_named(home: Path) -> None:
+    pytest.importorskip("pysyncobj", reason="not installed: pysyncobj")
     (row,) = replication(Settings(home, ("peers",), rounds=1, seconds=1), print).rows
     assert all(
         row[name]["ops_per_s"] > 0 and row["versions"][name] for name in ("etcd", "pysyncobj")

@@ -10,9 +10,10 @@ from cluster.chaos.scenario import Scenario, ScenarioCluster, Step, parse_comman
 from cluster.faults.actions import ACTIONS
 from cluster.sim.real import scenario_of
 from cluster.sim.scenario import differences, simulate_scenario
-from cluster.sim.world.plan import MS, draw_plan
+from cluster.sim.world.plan import draw_plan
 from cluster.sim.world.schedule import FaultKind, ScheduledFault
 from dashboard.cli.main import main
+from wal.quantities import MS
 
 FAULTS = [verb for verb in ACTIONS if verb.counts]
 

@@ -21,12 +21,13 @@ from cluster.bench.children import ANSWER_TIMEOUT_S, ChildError
 from cluster.bench.peers.gateway import TIMEOUT_S, post
 from cluster.bench.peers.proxy import HOST, Proxy
 from cluster.chaos.stepped import SteppedSystem
-from cluster.faults.fault import MS, ActiveFault
+from cluster.faults.fault import ActiveFault
 from cluster.supervisor.processes import module_environment
 from cluster.system.closing import Closing
 from cluster.view.frames import ClusterFrame, NodeFrame, ProcessState, ProcessTruth
 from node.fault_rules import Rule
 from node.status.metrics import GroupSnapshot, NodeSnapshot
+from wal.quantities import MS
 
 T = TypeVar("T")
 

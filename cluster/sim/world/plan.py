@@ -26,6 +26,7 @@ from wal import SyncPolicy
 from wal.compression import Codec
 from wal.faults.draws import Stream
 from wal.policy import Prepare
+from wal.quantities import MS
 
 Profile = Literal["lite", "swarm", "soak", "dlog", "transactions"]
 DEFAULT_PROFILE: Profile = "lite"
@@ -34,7 +35,6 @@ PROFILES: tuple[Profile, ...] = get_args(Profile)
 kinds of faults themselves are drawn. soak: a minute of many faults. dlog: producers and consumers of a
 distributed log, instead of clients of the map. transactions: the same in transactions, and Percolator."""
 
-MS = 1_000_000
 SECOND = 1_000 * MS
 
 _SEGMENT_BYTES = 64 << 10
