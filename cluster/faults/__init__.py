@@ -1,1 +1,4 @@
-"""The table of faults and other actions on a cluster, their options, and their Python methods."""
+"""Faults and other actions on a cluster. Each is declared once, as a row of the table in `actions`.
+
+`options` declares their options, `fault` is a fault while it lasts, and `verbs` makes them Python methods.
+"""

@@ -17,7 +17,7 @@ from dashboard.cli.log_files import WatchedFilesystem, log_directory, print_docu
 from dashboard.cli.support import CONTEXT, LazyGroup, LazyVerb, json_option, verb
 from dashboard.cli.wal import hex_option
 from wal.cwal.convert import from_cwal, to_cwal
-from wal.cwal.format import CwalEntry, CwalError, CwalStop
+from wal.cwal.format import CwalEntry, CwalStop, LeftoverError
 from wal.cwal.reader import MirrorReader, read_file
 from wal.filesystem import OsFilesystem
 from wal.tools.show import HEX_BYTES_MAX, Document, hex_lines
@@ -78,7 +78,7 @@ def convert(
             else:
                 done = from_cwal(fs, [source, *copies], target, salvage=salvage)
         except BaseException as error:
-            if not isinstance(error, CwalError) or "interrupted" not in str(error):
+            if not isinstance(error, LeftoverError):
                 _remove(f"{target}.partial")
             raise
     document = {"schema": "raftdeck.wal.convert/1", "source": source, "target": target}

@@ -52,7 +52,7 @@ def test_no_planted_secret_is_in_the_bundle_of_a_running_or_stopped_cluster(home
         cluster.mark(MARK)
         curve = (data / "cluster.key").read_text()
         (ledger,) = (path.read_bytes() for path in data.glob("n1/**/*.key"))
-        places = {"root": Path(bundle.__file__).parents[1], "home": Path.home()}
+        places = {"root": Path(bundle.__file__).parents[2], "home": Path.home()}
         with (data / "n1" / "node.log").open("a") as log:
             log.write(CRASH.format(host="db7.acme.com", curve=curve, ledger=ledger.hex(), **places))
         running = bundled(home / "running.tar.gz")

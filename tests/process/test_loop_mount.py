@@ -1,4 +1,4 @@
-"""A log on a real ext4 whose power is cut: on an image behind a loop device (issue 5).
+"""A log on a real ext4 whose power is cut: on an image behind a loop device.
 
 What the tests' own disks model, a file system does here: names, sizes and blocks that were not synced
 are not on the device. The log must hold what it acknowledged all the same, and without its syncs it

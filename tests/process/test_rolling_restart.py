@@ -23,7 +23,7 @@ class Load:
     def __init__(self, client: Client) -> None:
         self._client = client
         self._ended = threading.Event()
-        self.errors: list[ClientError] = []
+        self.errors: list[ClientError | str] = []
         self.done = 0
         self._thread = threading.Thread(target=self._run)
         self._thread.start()
@@ -37,8 +37,8 @@ class Load:
             except ClientError as error:
                 self.errors.append(error)
             else:
-                assert item is not None
-                assert item.value == value
+                if item is None or item.value != value:
+                    self.errors.append(f"read {item} after the write of {value}")
                 self.done += 1
 
     def end(self) -> None:

@@ -1,4 +1,4 @@
-"""Real processes with a log in power-loss mode, ended by SIGKILL: twenty crashes (issue 5)."""
+"""Real processes with a log in power-loss mode, ended by SIGKILL: twenty crashes."""
 
 from __future__ import annotations
 

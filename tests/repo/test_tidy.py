@@ -60,7 +60,7 @@ def many_parameters(source: str) -> Iterator[str]:
 def unfinished(source: str) -> Iterator[str]:
     for number, line in enumerate(source.splitlines(), 1):
         if UNFINISHED.search(line):
-            yield f"line {number}: finish it, or write an issue: {line.strip()}"
+            yield f"line {number}: finish it, or remove the note: {line.strip()}"
 
 
 def bare_except(source: str) -> Iterator[str]:

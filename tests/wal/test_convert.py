@@ -15,7 +15,7 @@ from tests.wal.test_cwal import bytes_of
 from wal import OsFilesystem, RecordHeader, Recovered, batch_record, hard_state_record
 from wal.compression import Codec, compress
 from wal.cwal.convert import FOREIGN_OWNER, from_cwal, is_foreign, to_cwal
-from wal.cwal.format import CwalError, CwalStop
+from wal.cwal.format import CwalError, CwalStop, LeftoverError
 from wal.cwal.reader import read_file
 from wal.errors import CorruptLogError
 from wal.frame import Kind, record_of
@@ -201,7 +201,7 @@ def test_what_is_there_already_is_never_overwritten(tmp_path: Path) -> None:
         from_cwal(FS, [f"{tmp_path}/f.cwal"], f"{tmp_path}/log")
     assert (tmp_path / "f.cwal").read_bytes() == b"mine"
     (tmp_path / "g.cwal.partial").touch()
-    with pytest.raises(CwalError, match="interrupted"):
+    with pytest.raises(LeftoverError, match="interrupted"):
         to_cwal(FS, f"{tmp_path}/log", f"{tmp_path}/g.cwal")
 
 

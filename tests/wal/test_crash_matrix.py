@@ -1,4 +1,4 @@
-"""Crashes at every fail point, under every policy, with and without the power: issue 5's matrix.
+"""Crashes at every fail point, under every policy, with and without the power.
 
 A cell is a policy, a fail point of `wal.faults.faults`, and what becomes of the page cache. Each crash of
 it is a log that lives until its point is reached and the process ends there. What is found then is

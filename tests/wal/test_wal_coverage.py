@@ -1,4 +1,4 @@
-"""Every branch of what decides about bytes on disk is taken by the tests of `wal` alone (issue 5).
+"""Every branch of what decides about bytes on disk is taken by the tests of `wal` alone.
 
     scripts/test --long simulator -k coverage
 

@@ -22,7 +22,7 @@ from dataclasses import dataclass
 from typing import Any, Final, Literal
 
 from wal.compression import codec_of, decompress
-from wal.cwal.format import CwalEntry, CwalError, CwalStop, entry_size
+from wal.cwal.format import CwalEntry, CwalError, CwalStop, LeftoverError, entry_size
 from wal.cwal.reader import MirrorReader, read_file
 from wal.cwal.writer import CwalOptions, CwalWriter
 from wal.errors import FrameError
@@ -374,7 +374,9 @@ def _partial(fs: ReadFilesystem, target: str) -> str:
     """Return the temporary name of a target until it is complete."""
     partial = f"{target}.partial"
     if fs.exists(partial):
-        raise CwalError(f"{partial}: left by a conversion that was interrupted; remove it first")
+        raise LeftoverError(
+            f"{partial}: left by a conversion that was interrupted; remove it first"
+        )
     return partial
 
 

@@ -47,6 +47,10 @@ class CwalError(WalError):
     """A CWal file that cannot be read or written as requested. The text says what is wrong, and where."""
 
 
+class LeftoverError(CwalError):
+    """An interrupted conversion has left its temporary file, which belongs to the user."""
+
+
 class CwalEntry(NamedTuple):
     """One entry: its offset in the file, and its data."""
 

@@ -26,7 +26,7 @@ from wal import SyncPolicy
 from wal.compression import Codec
 from wal.faults.draws import Stream
 from wal.policy import Prepare
-from wal.quantities import MS
+from wal.quantities import MS, SECOND
 
 Profile = Literal["lite", "swarm", "soak", "dlog", "transactions"]
 DEFAULT_PROFILE: Profile = "lite"
@@ -35,7 +35,6 @@ PROFILES: tuple[Profile, ...] = get_args(Profile)
 kinds of faults themselves are drawn. soak: a minute of many faults. dlog: producers and consumers of a
 distributed log, instead of clients of the map. transactions: the same in transactions, and Percolator."""
 
-SECOND = 1_000 * MS
 
 _SEGMENT_BYTES = 64 << 10
 _FILL_STEP_BYTES = 16 << 10

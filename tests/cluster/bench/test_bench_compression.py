@@ -54,7 +54,7 @@ def test_without_a_package_its_rows_are_missing_and_the_goals_cannot_be_judged(
     monkeypatch.undo()
     codecs._functions.cache_clear()
     assert {row["codec"] for row in report.rows} == {"none", "lz4"}
-    assert any("[compression]" in line for line in said)
+    assert any("install raftdeck's extra [compression]: " in line for line in said)
     assert {ratio.name: ratio.holds for ratio in report.ratios}["zstd_is_installed"] is None
     assert report.exit_code is not Exit.HELD
 
