@@ -23,22 +23,25 @@ class Format(NamedTuple):
 
 def _decimal(mark: str, other: str) -> Format:
     group = f"[{other}{_SPACES}]"
-    whole = rf"0|[1-9]\d*|[1-9]\d{{0,2}}(?:{group}\d{{2,3}})*{group}\d{{3}}"
+    whole = rf"0|[1-9]\d*|[1-9]\d{{0,2}}(?:{group}\d{{3}})+"
     number = rf"(?:(?:{whole})(?:[{mark}]\d*)?|[{mark}]\d+)(?:[eE][+-]?\d{{1,3}})?"
     return Format(rf"[+{_MINUS}-]?(?:{number}|(?i:inf|infinity))", pa.float64(), group)
 
 
 _ONES: Final = bytes.maketrans(b"23456789", b"11111111")
 _MINUS: Final = "\N{MINUS SIGN}"
-_SPACES: Final = " \u00a0\u202f'’"
+_GROUPING: Final = "\u00a0\u202f'’"
+"""Only numbers have these between their digits. Phone numbers have plain spaces too."""
+_SPACES: Final = f" {_GROUPING}"
 _TIME: Final = r"\d{4}-\d\d-\d\d(?:[T ]\d\d:\d\d(?::\d\d(?:\.\d+)?)?)?"
 _ZONE: Final = r"(?:Z|[+-]\d\d(?::?\d\d)?)"
 POINT: Final = _decimal(".", ",")
 COMMA: Final = _decimal(",", ".")
+_MARKS: Final = {POINT: ".", COMMA: ","}
 _WHOLE: Final = Format(
-    rf"[+{_MINUS}-]?(?:0|[1-9]\d*|[1-9]\d{{0,2}}(?:[{_SPACES}]\d{{3}})+)",
+    rf"[+{_MINUS}-]?(?:0|[1-9]\d*|[1-9]\d{{0,2}}(?:[{_GROUPING}]\d{{3}})+)",
     pa.int64(),
-    f"[{_SPACES}]",
+    f"[{_GROUPING}]",
 )
 _TEXT: Final = Format("", pa.string())
 _EMPTY: Final = Format("", pa.null())
@@ -48,8 +51,16 @@ _FORMATS: Final = (
     *(Format(_TIME + _ZONE, pa.timestamp(unit, "UTC")) for unit in ("us", "ns")),
 )  # fmt: skip
 _MISSING: Final = r"(?i:n/?a|nan|null|none|[-–—]|\\N|#(?:N/A|NV|DIV/0!|VALUE!|REF!|NUM!|NAME\?))"
-_ID: Final = r"0\d+|\+\d{7,}|-?\d{20,}"
-"""Postal codes, phone numbers and long ids: as numbers, they would lose digits or signs."""
+_ID: Final = r"0\d+|\+\d{7,}|-?\d{20,}|\d{1,3}(?:\.\d{1,3}){3}"
+"""Postal codes, phone numbers, long ids and IP addresses: as numbers, they would lose digits or signs."""
+_SIGNS: Final = {
+    ".": r".*\..*",
+    ",": ".*,.*",
+    " ": ".* .*",
+    "grouping": f".*[{_GROUPING}].*",
+    "long": r"[^\d.,]?\d{16,}(?:[.,]\d*)?",
+}
+"""What decides how a column of numbers is read, or needs a warning."""
 _NUMBER_LIKE: Final = (
     r"[^\pL\d]{0,3}(?:[A-Z]{3} )?\d[\d.,:/'’\pZeE+\x{2212}-]*(?: \pL{1,3})?[^\pL\d]{0,3}"
     r"|\d\d?\.?[ -]\pL{3,9}\.?[ -]\d{2,4}|\pL{3,9}\.? \d\d?, \d{4}"
@@ -95,8 +106,10 @@ class Column:
         self._formats = list(_FORMATS)
         """Those that fit every cell."""
         self._missing = self._number_like = 0
-        self._first_missing = self._first_marked = self._obstacle = ""
-        """Cells with their lines: an `n/a`, one with a point or comma, and the one that left no format."""
+        self._first_missing = self._obstacle = ""
+        """Cells with their lines: an `n/a`, and the one that left no format."""
+        self._first = dict.fromkeys(_SIGNS, "")
+        """The same for each of `_SIGNS`."""
 
     def add(self, cells: pa.Array, lines: Sequence[int]) -> None:
         """Take more cells, with the line of each."""
@@ -115,7 +128,8 @@ class Column:
         missing, is_id = shapes.matching(_MISSING), shapes.matching(_ID)
         self._missing += missing.true_count
         self._first_missing = self._first_missing or example(first(missing))
-        self._first_marked = self._first_marked or example(first(shapes.matching(".*[.,].*")))
+        for sign, pattern in _SIGNS.items():
+            self._first[sign] = self._first[sign] or example(first(shapes.matching(pattern)))
         misfits = {}
         for form in self._formats:
             fits = pc.or_(missing, pc.and_not(shapes.matching(form.pattern), is_id))
@@ -127,9 +141,9 @@ class Column:
 
     @property
     def proven(self) -> Format | None:
-        """`POINT` or `COMMA`, if only that one fits."""
-        fitting = [form for form in (POINT, COMMA) if form in self._formats]
-        return fitting[0] if len(fitting) == 1 else None
+        """`POINT` or `COMMA`, if only that one fits, and a cell has its decimal mark."""
+        fitting = [form for form in _MARKS if form in self._formats]
+        return fitting[0] if len(fitting) == 1 and self._first[_MARKS[fitting[0]]] else None
 
     def choose(self, separator: str, usual: Format | None) -> tuple[Format, str]:
         """Return the format, and a warning or "". `usual` is what the file's other columns have proven."""
@@ -137,21 +151,29 @@ class Column:
             return _TEXT if self.filled else _EMPTY, ""
         if not self._formats:
             return _TEXT, self._why_text()
-        form, notes = self._formats[0], []
-        if form is POINT and not self._first_marked and self._number_like == self.filled:
-            notes.append("is read as floats, which keep only 15 digits")
+        form, notes, first = self._formats[0], [], self._first
+        marked = first[","] or first["."]
         # Between commas, 1.250 has its standard meaning.
-        is_standard = separator == "," and "," not in self._first_marked and usual is not COMMA
-        if form is POINT and COMMA in self._formats and self._first_marked and not is_standard:
-            if usual is None:
-                return _TEXT, (
-                    f"is read as text, because {self._first_marked} may have a decimal mark or a thousands"
-                    " separator; convert it with replace() and CAST"
-                )
-            form, mark = usual, "point" if usual is POINT else "comma"
-            notes.append(
-                f"is read with a decimal {mark}, like other columns ({self._first_marked})"
-            )
+        is_standard = separator == "," and form is POINT and not first[","] and usual is not COMMA
+        if form in _MARKS and not self.proven:
+            if first[" "] and not marked:
+                self._obstacle = first[" "]
+                return _TEXT, self._why_text()
+            if marked and not is_standard:
+                if usual is None or usual not in self._formats:
+                    return _TEXT, (
+                        f"is read as text, because {marked} may have a decimal mark or a thousands"
+                        " separator; convert it with replace() and CAST"
+                    )
+                form, mark = usual, "point" if usual is POINT else "comma"
+                notes.append(f"is read with a decimal {mark}, like other columns ({marked})")
+        elif form is COMMA and separator == ",":
+            notes.append(f"is read with a decimal comma ({marked})")
+        grouped = (x for sign, x in first.items() if x and sign not in ("long", _MARKS.get(form)))
+        if form.grouping and (example := next(grouped, "")):
+            notes.append(f"is read without its thousands separators ({example})")
+        if form in _MARKS and first["long"]:
+            notes.append(f"is read as floats, which keep only 15 digits ({first['long']})")
         if self._missing:
             notes.append(
                 f"has NULL for {self._missing:,} of its cells, first {self._first_missing}"

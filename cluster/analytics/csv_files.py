@@ -20,13 +20,16 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from cluster.analytics.cells import Column, converted
-from cluster.system.text import LINE_CHARACTERS_MAX, TextError, pieces_of
+from cluster.analytics.unpack import unpacked_text
+from cluster.system.text import LINE_CHARACTERS_MAX, TextError
 
 _SEPARATORS: Final = ("\t", ";", ",", "|")
 """If two fit equally well, the earlier one wins."""
 _SAMPLE_LINES: Final = 200
 _BATCH_CHARACTERS: Final = 1 << 20
 _NUMBER: Final = re.compile(r"[+-]?[\d.,]*\d")
+_FIGURE: Final = re.compile(r"\W{0,3}\d")
+"""The beginning of a number, a price or a date."""
 _TOTAL: Final = re.compile(r"(?:(?:grand |sub)?totals?|sum|summe|gesamt)\b", re.I)
 Row = tuple[int, list[str]]
 """The line on which a row begins, and its cells."""
@@ -37,8 +40,8 @@ def convert_csv(path: Path, target: Path) -> list[str]:
     csv.field_size_limit(max(csv.field_size_limit(), LINE_CHARACTERS_MAX))
     notes: list[str] = []
     texts = target.with_suffix(".text")
-    with path.open("rb") as stream:
-        lines = _lines(pieces_of(stream, path), path)
+    with contextlib.closing(unpacked_text(path)) as pieces:
+        lines = _lines(pieces, path)
         sample = list(islice(lines, _SAMPLE_LINES))
         separator, start = _layout(sample, path, notes)
         rows = _rows(chain(sample[start:], lines), separator, path, start)
@@ -99,7 +102,7 @@ def _rows(lines: Iterable[str], separator: str, path: Path, before: int = 0) -> 
 def _layout(sample: list[str], path: Path, notes: list[str]) -> tuple[str, int]:
     """Return the separator, and the number of lines above the header."""
     declared = re.fullmatch(r'"?sep=([^"\n ])"?\s*', sample[0], re.I)  # as Excel understands it
-    skipped, found = int(bool(declared)), {}
+    skipped, found, tables = int(bool(declared)), {}, {}
     for separator in (declared[1],) if declared else _SEPARATORS:
         rows: list[Row] = []
         with contextlib.suppress(TextError):  # the sample may end inside a quoted cell
@@ -108,13 +111,17 @@ def _layout(sample: list[str], path: Path, notes: list[str]) -> tuple[str, int]:
         if rows:
             at = _header_in([cells for _, cells in rows])
             line, header = rows[at]
-            fitting = sum(len(cells) == len(header) for _, cells in rows[at:])
+            fitting = sum(_used(x) <= len(header) <= len(x) for _, x in rows[at:])
+            tables[separator] = rows
             found[separator] = (fitting if len(header) > 1 else 0), line - 1, at
     most = max((fitting for fitting, _, _ in found.values()), default=0)
     separator, *others = [x for x in found if found[x][0] == most > 0] or [
         declared[1] if declared else ","
     ]
     _, start, titles = found.get(separator, (0, skipped, 0))
+    if titles and not declared and not _has_title(tables[separator], titles, tables.get(",", [])):
+        notes.append("line 1 is taken as the header; if it is a title, put a blank line below it")
+        return ",", 0
     if others:
         notes.append(
             f"the separator is taken to be {separator!r}, but {others[0]!r} would also fit"
@@ -126,20 +133,37 @@ def _layout(sample: list[str], path: Path, notes: list[str]) -> tuple[str, int]:
     return separator, start
 
 
+def _has_title(rows: list[Row], titles: int, plain: list[Row]) -> bool:
+    """Tell whether the first rows are titles. `plain` has the same lines, split at commas.
+
+    If those are a narrow table as they are, a title needs a sign: a gap below it, or names above figures.
+    """
+    if {len(cells) for _, cells in plain} not in ({1}, {2}):
+        return True
+    (line, header), body = rows[titles], [cells for _, cells in rows[titles + 1 :]]
+    return line > rows[titles - 1][0] + 1 or any(
+        not _FIGURE.match(name) and 2 * sum(bool(_FIGURE.match(x)) for x in cells) > len(cells)
+        for name, *cells in zip(header, *body, strict=False)
+    )
+
+
+def _used(cells: list[str]) -> int:
+    """Return the width of a row without the empty cells at its end."""
+    return max(at for at, cell in enumerate(cells, 1) if cell.strip())
+
+
 def _header_in(rows: list[list[str]]) -> int:
     """Return the index of the header: the first row, unless that is narrower than the table."""
-
-    def used(cells: list[str]) -> int:
-        return max(at for at, cell in enumerate(cells, 1) if cell.strip())
-
+    if _used(rows[0]) == max(map(_used, rows)):
+        return 0
     widths = Counter(map(len, rows))
     width = max(widths, key=lambda x: (widths[x], x))
-    at = next((at for at, x in enumerate(rows) if len(x) >= width and used(x) > 1), 0)
+    at = next((at for at, x in enumerate(rows) if len(x) >= width and _used(x) > 1), 0)
     if width == 1 and any(len(x) == 1 for x in rows[at:]):
         return 0  # one column, and a few cells contain the separator
     has_numbers = any(_NUMBER.fullmatch(cell.strip()) for cell in rows[at])
     is_header = not has_numbers or (
-        at + 1 < len(rows) and not _NUMBER.fullmatch(rows[at][0]) and used(rows[0]) == 1
+        at + 1 < len(rows) and not _NUMBER.fullmatch(rows[at][0]) and _used(rows[0]) == 1
     )
     return at if is_header and at + 1 < len(rows) else 0
 

@@ -7,22 +7,23 @@ import os
 import secrets
 import shutil
 import tempfile
-from collections import Counter
 from collections.abc import Iterator
+from fnmatch import fnmatchcase
 from functools import reduce
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
+from urllib.parse import unquote
 
 import datafusion
-import msgspec
 import psutil
 import pyarrow as pa
 
 from cluster.analytics.csv_files import convert_csv
-from cluster.analytics.fields import EXACT_MAX, is_storable, is_unicode, kinds_in, object_of, typed
+from cluster.analytics.json_files import convert_json
+from cluster.analytics.unpack import format_suffix
 from cluster.dlog.errors import QueryError
 from cluster.system.closing import Closing
-from cluster.system.text import TextError, lines_of, pieces_of
+from cluster.system.text import TextError
 
 _CSV: Final = (".csv", ".tsv")
 _JSON: Final = (".json", ".jsonl", ".ndjson")
@@ -36,15 +37,46 @@ class _Copy(NamedTuple):
     warnings: list[str]
 
 
-def text_files(name: str) -> list[Path]:
-    """Return the files of a path, pattern or directory, if they are all CSV or JSON lines."""
+def text_files(name: str, warnings: list[str]) -> dict[Path, dict[str, str]]:
+    """Return the CSV and JSON files of a path, pattern or directory; none if it has Parquet files.
+
+    As in DataFusion, only subdirectories named KEY=VALUE belong to a directory. Each file comes with those
+    keys and values, which become columns.
+    """
     path = Path(name).expanduser() if name.startswith("~/") else Path(name.removeprefix("file://"))
-    if path.is_dir():
-        paths = [x for x in path.rglob("*") if not x.name.startswith((".", "_"))]
+    if path.is_file():
+        return {path: {}} if format_suffix(path) in (*_CSV, *_JSON) else {}
+    root = next((x for x in (path, *path.parents) if x.is_dir()), path)
+    if root == path:
+        found = sorted(_entries(root))
+    elif not glob.has_magic(str(path.relative_to(root))):
+        return {}
+    elif root == path.parent and path.name != "**":
+        found = sorted(x for x in _entries(root) if fnmatchcase(x.name, path.name))
     else:
-        paths = [path] if path.exists() else list(map(Path, glob.glob(str(path))))
-    paths = sorted(x for x in paths if x.is_file())
-    return paths if all(x.suffix.lower() in (*_CSV, *_JSON) for x in paths) else []
+        pattern = str(path.relative_to(root))
+        matches = (root / x for x in glob.glob(pattern, root_dir=root, recursive=True))
+        found = sorted(x for x in matches if x.is_file())
+    texts = {x for x in found if x.is_file() and format_suffix(x) in (*_CSV, *_JSON)}
+    if not texts or any(x.suffix == ".parquet" for x in found):
+        return {}
+    if skipped := [x for x in found if x not in texts and not x.name.startswith((".", "_"))]:
+        warnings.append(
+            f"{name}: entries that are no CSV or JSON file and no KEY=VALUE directory are skipped:"
+            f" {len(skipped):,}, first {skipped[0]}"
+        )
+    filled = sorted(x for x in texts if x.stat().st_size) or sorted(texts)
+    return {x: _partition(x.parent.relative_to(root)) for x in filled}
+
+
+def _entries(directory: Path) -> Iterator[Path]:
+    for path in directory.glob("*"):
+        yield from _entries(path) if "=" in path.name and path.is_dir() else (path,)
+
+
+def _partition(directory: Path) -> dict[str, str]:
+    pairs = (part.split("=", 1) for part in directory.parts if "=" in part)
+    return {key: unquote(value) for key, value in pairs}
 
 
 class Files(Closing):
@@ -60,11 +92,14 @@ class Files(Closing):
             self._directory.cleanup()
 
     def table(
-        self, context: datafusion.SessionContext, paths: list[Path], warnings: list[str]
+        self,
+        context: datafusion.SessionContext,
+        paths: dict[Path, dict[str, str]],
+        warnings: list[str],
     ) -> datafusion.DataFrame:
         """Return the rows of `text_files`, and add to `warnings`. Raises `QueryError`."""
         frames = []
-        for path in paths:
+        for path, partition in paths.items():
             try:
                 copy = self._copy(path)
             except TextError as error:
@@ -72,17 +107,22 @@ class Files(Closing):
             except OSError as error:
                 raise QueryError(f"{path}: {error.strerror or error}") from None
             warnings += (f"{path}: {text}" for text in copy.warnings)
-            frames.append(
+            frame = (
                 context.read_json(str(copy.path), schema_infer_max_records=1 << 62)
                 if copy.path.suffix == ".json"
                 else context.read_parquet(str(copy.path))
             )
+            for key, value in partition.items():
+                if key in frame.schema().names:
+                    raise QueryError(f'{path}: "{key}" names a column and a directory; rename one')
+                frame = frame.with_column(key, datafusion.lit(pa.scalar(value)))
+            frames.append(frame)
         if len(frames) > 1:
             try:
                 pa.unify_schemas([x.schema() for x in frames], promote_options="permissive")
             except pa.ArrowException as error:
                 raise QueryError(
-                    f"{paths[0]} and the files beside it differ ({error}); query each one by itself"
+                    f"{min(paths)} and the files beside it differ ({error}); query each one by itself"
                 ) from None
         return reduce(datafusion.DataFrame.union_by_name, frames)
 
@@ -94,11 +134,11 @@ class Files(Closing):
         if old is not None:
             self._copies.pop(path).path.unlink()
         self._directory = self._directory or _new_directory()
-        is_csv = path.suffix.lower() in _CSV
+        is_csv = format_suffix(path) in _CSV
         new = Path(self._directory.name, secrets.token_hex(8) + (".parquet" if is_csv else ".json"))
         try:
             self._copies[path] = _Copy(
-                stamp, new, (convert_csv if is_csv else _convert_json)(path, new)
+                stamp, new, (convert_csv if is_csv else convert_json)(path, new)
             )
         except BaseException:
             for part in new.parent.glob(f"{new.stem}.*"):
@@ -118,40 +158,3 @@ def remove_stale(directory: Path, prefix: str) -> None:
 def _new_directory() -> tempfile.TemporaryDirectory[str]:
     remove_stale(Path(tempfile.gettempdir()), _COPIES)
     return tempfile.TemporaryDirectory(prefix=f"{_COPIES}{os.getpid()}-")
-
-
-def _objects(path: Path) -> Iterator[tuple[int, dict[str, Any]]]:
-    with path.open("rb") as stream:
-        for number, line in lines_of(pieces_of(stream, path), path):
-            if (fields := object_of(line)) is None or not all(map(is_unicode, fields)):
-                reason = "it is not a JSON object; write one object on each line (JSON Lines)"
-                raise TextError(path, reason, line=number)
-            yield number, fields
-
-
-def _convert_json(path: Path, target: Path) -> list[str]:
-    """Give each top-level field one type, as in a log. Lists and objects are left to the engine."""
-    kinds = kinds_in(fields for _, fields in _objects(path))
-    counts, first = Counter[tuple[str, str]](), dict[tuple[str, str], int]()
-    with target.open("wb") as file:
-        for number, fields in _objects(path):
-            for name, value in fields.items():
-                problem = ""
-                if name not in kinds:
-                    if not is_storable(value):
-                        fields[name], problem = (
-                            None,
-                            "has a NaN or broken text, and is read as NULL",
-                        )
-                elif kinds[name] != "float" or type(value) is not int or abs(value) > EXACT_MAX:
-                    fields[name], problem = typed(kinds[name], value)
-                if problem:
-                    counts[name, problem] += 1
-                    first.setdefault((name, problem), number)
-            file.write(msgspec.json.encode(fields) + b"\n")
-    if not target.stat().st_size:
-        raise TextError(path, "it is empty")
-    return [
-        f'the field "{name}" {problem} (lines: {count:,}, first: {first[name, problem]})'
-        for (name, problem), count in counts.items()
-    ]

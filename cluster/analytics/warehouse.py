@@ -110,7 +110,7 @@ def plan(
             if missing is None or missing[1] in tried:
                 raise
         tried.add(name := missing[1])
-        if paths := text_files(name):
+        if paths := text_files(name, warnings):
             frame = files.table(context, paths, warnings)
         else:
             frame = engine(1).sql(f"SELECT * FROM {_quoted(name)}")  # noqa: S608 - the name is quoted

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import bz2
 import contextlib
+import gzip
 import io
+import lzma
 from datetime import date, datetime
 
 import datafusion
@@ -46,13 +49,102 @@ def read(tmp_path, monkeypatch, request):
         CLEAN.replace(",", "\t").replace("\n", "\r\n").encode("utf-16"),
         CLEAN.replace(",", "|"),
         CLEAN.replace("\n", ",\n"),
+    ],
+)
+def test_each_form_of_a_csv_file_gives_the_same_table(read, content):
+    assert read(content) == (MENU, "")
+
+
+@pytest.mark.parametrize(
+    "content",
+    [
         "dish;price\nCrème;1.250,75\nSoup;-8,50",
         "sep=;\ndish;price\nCrème;1\u00a0250,75\nSoup;\N{MINUS SIGN}8,50",
         ' dish , price\n\n Crème , "1,250.75"\n   \nSoup, -8.5 \n  ',
     ],
 )
-def test_each_form_of_a_csv_file_gives_the_same_table(read, content):
-    assert read(content) == (MENU, "")
+def test_thousands_separators_are_removed_with_a_warning(read, content):
+    table, warnings = read(content)
+    assert table == MENU
+    assert '"price" is read without its thousands separators' in warnings
+
+
+@pytest.mark.parametrize(
+    "cell", ["192.168.178.101", "1.10.100", "1.100.200", "22,80,443", "612 345 678"]
+)
+def test_digits_in_groups_stay_text_and_prove_no_decimal_comma(read, cell):
+    assert read(f'x,load\n"{cell}",1.250\n')[0] == {"x": [cell], "load": [1.25]}
+
+
+@pytest.mark.parametrize(
+    ("cell", "value"),
+    [("1.250.000", 1_250_000), ("192.168.178.101", None), ("612 345 678", None)],
+)
+def test_a_decimal_comma_elsewhere_makes_no_number_of_an_address(read, cell, value):
+    assert read(f"x;y\n{cell};0,5\n")[0]["x"] == [value or cell]
+
+
+@pytest.mark.parametrize(
+    ("content", "table"),
+    [
+        ("cmd\nls | wc\nps | grep\n", {"cmd": ["ls | wc", "ps | grep"]}),
+        ("to\na;b\nc;d\ne;f\ng\n", {"to": ["a;b", "c;d", "e;f", "g"]}),
+        ("a,b\nRome,IT,\nOslo,NO,\n", {"a": ["Rome", "Oslo"], "b": ["IT", "NO"]}),
+        ("a;b\nRome;IT;\nOslo;NO;\n", {"a": ["Rome", "Oslo"], "b": ["IT", "NO"]}),
+        ("a,\nRome,IT\nOslo,NO\n", {"a": ["Rome", "Oslo"], "column_2": ["IT", "NO"]}),
+        ("Title\na;b\nRome;1\n", {"a": ["Rome"], "b": [1]}),
+        ("Title\n\na;b\nRome;IT\n", {"a": ["Rome"], "b": ["IT"]}),
+    ],
+)
+def test_a_header_is_not_taken_for_a_title(read, content, table):
+    assert read(content)[0] == table
+
+
+@pytest.mark.parametrize(
+    ("suffix", "pack"),
+    [
+        ("gz", gzip.compress),
+        ("bz2", bz2.compress),
+        ("xz", lzma.compress),
+        ("zst", lambda content: pa.compress(content, "zstd", asbytes=True)),
+    ],
+)
+def test_a_compressed_file_is_read_like_a_plain_one(read, suffix, pack):
+    packed = pack(b"zip,n\n01067,1\n")
+    assert read(packed, f"a.csv.{suffix}")[0] == {"zip": ["01067"], "n": [1]}
+    assert read(pack(b'{"a": 1}\n{"a": NaN}'), f"a.json.{suffix}")[0] == {"a": [1, None]}
+    with pytest.raises(QueryError, match=f"a.csv.{suffix}: it cannot be unpacked"):
+        read(packed[:-5], f"a.csv.{suffix}")
+
+
+@pytest.mark.parametrize(
+    ("lines", "values", "warning"),
+    [
+        ('{"a":1,"a":2}', [2], '"a" is repeated in one object'),
+        ('{"a":{"b":1,"b":2}}', [{"b": 2}], '"b" is repeated in one object'),
+        ('{"a":{"b":1}}\n{"a":{"b":"x"}}', ['{"b":1}', '{"b":"x"}'], "read as JSON text"),
+        ('{"a":[1]}\n{"a":{"b":1}}', ["[1]", '{"b":1}'], "read as JSON text"),
+        ('{"a":[9007199254740993,1.5]}', [[2.0**53, 1.5]], "rounded"),
+        ('{"a":[9007199254740993,null]}', [[2**53 + 1, None]], ""),
+    ],
+)
+def test_json_that_fits_no_column_gets_a_warning(read, lines, values, warning):
+    table, warnings = read(lines, "a.json")
+    assert table == {"a": values}
+    assert warning in warnings if warning else not warnings
+
+
+def test_only_partitions_of_a_directory_are_entered_and_they_become_columns(tmp_path):
+    files = {"r/a.csv": 1, "r/_b.csv": 2, "r/old/a.csv": 100, "r/z.txt": 7, "h/y=a%20b/a.csv": "01"}
+    for name, value in files.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(f"n\n{value}\n")
+    (tmp_path / "r/empty.csv").touch()
+    for name, total in (("r/", 3), ("r/*.csv", 3), ("r/**/*.csv", 103)):
+        table, warnings = query(f"SELECT sum(n) AS s FROM '{tmp_path}/{name}'")
+        assert (table, "r/old" in warnings) == ({"s": [total]}, name == "r/")
+    for name in ("h", "h/*.csv", "h/**/*.csv"):
+        assert query(f"SELECT * FROM '{tmp_path}/{name}'")[0] == {"n": ["01"], "y": ["a b"]}
 
 
 @pytest.mark.parametrize(
@@ -84,6 +176,7 @@ def test_skipped_rows_are_counted(read, content, warning):
         (["+49301234567"], ["+49301234567"], "read as text"),
         ([25 * "1"], [25 * "1"], "read as text"),
         (["9007199254740993"], [9007199254740993], ""),
+        (["9007199254740993", "1.5"], [2.0**53, 1.5], "keep only 15 digits"),
         (["NA", "DE"], ["NA", "DE"], ""),
         (["TRUE", "false"], [True, False], ""),
         (["2026-02-28"], [date(2026, 2, 28)], ""),

@@ -1,0 +1,108 @@
+"""Copies a file of JSON lines, so that each field has one type and the engine can read it."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+from collections import Counter, defaultdict
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from cluster.analytics.fields import EXACT_MAX, is_storable, is_unicode, kinds_in, object_of, typed
+from cluster.analytics.unpack import unpacked_text
+from cluster.system.text import TextError, lines_of
+
+
+def convert_json(path: Path, target: Path) -> list[str]:
+    """Give each top-level field one type, as in a log, and return warnings. Raises `TextError`, OSError."""
+    nested = _NestedTypes()
+    kinds = kinds_in(nested.add(fields) for _, _, fields in _objects(path))
+    mixed, rounded = nested.mixed(), nested.rounded()
+    counts, first = Counter[tuple[str, str]](), dict[tuple[str, str], int]()
+    with target.open("wb") as file:
+        for number, line, fields in _objects(path):
+            problems = dict.fromkeys(_repeated(line))
+            for name, value in fields.items():
+                problem = ""
+                if name in kinds:
+                    if kinds[name] != "float" or type(value) is not int or abs(value) > EXACT_MAX:
+                        fields[name], problem = typed(kinds[name], value)
+                elif not is_storable(value):
+                    fields[name], problem = None, "has a NaN or broken text, and is read as NULL"
+                elif name in mixed and value is not None:
+                    fields[name] = msgspec.json.encode(value).decode()
+                    problem = "holds values of different types, and is read as JSON text"
+                if problem:
+                    problems[name, problem] = None
+            for each in problems:
+                counts[each] += 1
+                first.setdefault(each, number)
+            file.write(msgspec.json.encode(fields) + b"\n")
+    if not target.stat().st_size:
+        raise TextError(path, "it is empty")
+    return [
+        f'the field "{name}" {problem} (lines: {count:,}, first: {first[name, problem]})'
+        for (name, problem), count in counts.items()
+    ] + [
+        f'the field "{name}" holds integers that are too long for a float, and are rounded'
+        for name in sorted(rounded - mixed - kinds.keys())
+    ]
+
+
+def _objects(path: Path) -> Iterator[tuple[int, str, dict[str, Any]]]:
+    for number, line in lines_of(unpacked_text(path), path):
+        if (fields := object_of(line)) is None or not all(map(is_unicode, fields)):
+            reason = "it is not a JSON object; write one object on each line (JSON Lines)"
+            raise TextError(path, reason, line=number)
+        yield number, line, fields
+
+
+def _repeated(line: str) -> list[tuple[str, str]]:
+    """Return each name that an object of the line has twice, with its warning."""
+    names: list[str] = []
+
+    def look(pairs: list[tuple[str, Any]]) -> None:
+        if len(dict(pairs)) < len(pairs):
+            names.extend(name for name, n in Counter(x for x, _ in pairs).items() if n > 1)
+
+    with contextlib.suppress(ValueError, RecursionError):  # `object_of` decides what is readable
+        json.loads(line, strict=False, object_pairs_hook=look)
+    return [(name, "is repeated in one object, and only its last value is read") for name in names]
+
+
+class _NestedTypes:
+    """The types at each place inside lists and objects. The engine needs one type for each place."""
+
+    def __init__(self) -> None:
+        self._types = defaultdict[tuple[str, ...], set[type]](set)
+        self._long = set[tuple[str, ...]]()
+
+    def add(self, fields: dict[str, Any]) -> dict[str, Any]:
+        """Look at the fields of a line, and return them."""
+        rest: list[tuple[tuple[str, ...], Any]] = [
+            ((name,), x) for name, x in fields.items() if type(x) in (dict, list) and is_storable(x)
+        ]
+        while rest:
+            place, value = rest.pop()
+            if value is not None:
+                self._types[place].add(type(value))
+            if type(value) is dict:
+                rest += (((*place, name), x) for name, x in value.items())
+            elif type(value) is list:
+                rest += (((*place, "[]"), x) for x in value)
+            elif type(value) is int and abs(value) > EXACT_MAX:
+                self._long.add(place)
+                if not -(1 << 63) <= value < 1 << 63:
+                    self._types[place].add(float)
+        return fields
+
+    def mixed(self) -> set[str]:
+        """Return the top-level fields that have no common type."""
+        return {at[0] for at, x in self._types.items() if len(x) > 1 and x != {int, float}}
+
+    def rounded(self) -> set[str]:
+        """Return the top-level fields in which long integers become floats."""
+        return {place[0] for place in self._long if float in self._types[place]}
