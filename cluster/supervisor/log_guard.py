@@ -13,32 +13,51 @@ from cluster.view.dlog import reports
 from cluster.view.frames import ClusterFrame
 from node.dlog.copysets import with_substitutes
 from node.dlog.host import names
-from node.dlog.status import NodeSet
+from node.dlog.status import DlogSnapshot, NodeSet
 
 
 def check_logs(frame: ClusterFrame, members: Set[int], leaving: Set[int], joining: int) -> None:
     """Raise `CommandError` unless all logs continue after the change. A frozen node counts as alive."""
     alive = {each.node for each in frame.nodes if each.process.state.alive}
-    every = list(reports(frame).values())
+    found = reports(frame)
+    every = list(found.values())
     current = [report for report in every if report.members] or every
-    for node_set in (each for report in current for each in report.node_sets):
-        if danger := danger_to(node_set, members, alive, leaving, joining):
+    node_sets = dict.fromkeys(each for report in current for each in report.node_sets)
+    for node_set in sorted(node_sets, key=lambda each: not each.is_open):
+        repaired = {x for x, report in found.items() if _has_repaired(report, node_set, members)}
+        if danger := danger_to(node_set, members, alive, leaving, joining, repaired=repaired):
             refused = f"{names(leaving)} cannot leave" if leaving else "no node can join"
             raise UnavailableError(f"{refused}, and nothing was changed: {danger}")
 
 
+def _has_repaired(report: DlogSnapshot, node_set: NodeSet, members: Set[int]) -> bool:
+    """Tell whether a node knows a node set, and has every record of its own copysets."""
+    is_known = node_set._replace(log="") in (each._replace(log="") for each in report.node_sets)
+    return is_known and set(report.members) == members and not report.behind and not report.missing
+
+
 def danger_to(
-    node_set: NodeSet, members: Set[int], alive: Set[int], leaving: Set[int], joining: int
+    node_set: NodeSet,
+    members: Set[int],
+    alive: Set[int],
+    leaving: Set[int],
+    joining: int,
+    *,
+    repaired: Set[int] = frozenset(),
 ) -> str:
-    """Say what the change would do to the epochs on a node set, and what to do instead; or nothing."""
+    """Say what the change would do to the epochs on a node set, and what to do instead; or nothing.
+
+    Only W nodes of a copyset are sure to have a record, and those that have `repaired` the node set.
+    """
     log, placement, down = node_set.log, node_set.placement, members - alive
     if not node_set.is_open:
         for copyset in placement.copysets:
             holders = set(with_substitutes(copyset, tuple(sorted(members))))
-            if holders <= down and holders & leaving:
+            is_exposed = len(set(copyset) - alive) >= min(placement.replication.w, len(copyset))
+            if is_exposed and holders & down & leaving and not holders & alive & repaired:
                 return (
-                    f"log {log} would lose the records that are only on {names(holders)}."
-                    f" {_start(holders)} If the data is gone, repeat the command with --logs stop"
+                    f"log {log} may lose records that are only on {names(holders & down)}."
+                    f" {_start(holders & down)} If the data is gone, repeat the command with --logs stop"
                 )
         return ""
     if (needed := down & set(placement.nodes)) and not placement.can_seal(alive):

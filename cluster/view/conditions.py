@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from cluster.system.exits import UsageError
-from cluster.view.dlog import stopped
+from cluster.view.dlog import missing_records, stopped
 from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.tables import obstacles
 
@@ -73,10 +73,11 @@ class Conditions:
 
     def __call__(self, frame: ClusterFrame) -> bool:
         """Tell whether a frame meets every condition."""
-        return all(term.holds(frame) for term in self.terms) and not self._stopped_logs(frame)
+        return all(term.holds(frame) for term in self.terms) and not self._log_problems(frame)
 
-    def _stopped_logs(self, frame: ClusterFrame) -> list[str]:
-        return stopped(frame) if any(term.needs_logs(frame) for term in self.terms) else []
+    def _log_problems(self, frame: ClusterFrame) -> list[str]:
+        is_asked = any(term.needs_logs(frame) for term in self.terms)
+        return stopped(frame) + missing_records(frame) if is_asked else []
 
     def missing(self, frame: ClusterFrame) -> str:
         """Describe the conditions that are not met."""
@@ -87,7 +88,7 @@ class Conditions:
                 parts.append(f"{term.name} is {have}, wanted {term.relation}{wanted}")
         if any(term.name in _OF_HEALTH and not term.holds(frame) for term in self.terms):
             parts += obstacles(frame)
-        if logs := self._stopped_logs(frame):
+        if logs := self._log_problems(frame):
             parts.append(logs[0] + (f" (and {len(logs) - 1} more)" if logs[1:] else ""))
         return "; ".join(parts)
 

@@ -64,6 +64,10 @@ def troubles(frame: ClusterFrame) -> list[str]:
     stuck = [row for row in partitions(frame) if row.problem]
     more = f" (and {len(stuck) - 1} more)" if len(stuck) > 1 else ""
     lines = [f"log {row.log}, partition {row.number}{more}: {row.problem}" for row in stuck[:1]]
-    if missing := max((report.missing for report in reports(frame).values()), default=0):
-        lines.append(f"{missing:,} records of logs have no copy on the nodes that answer")
-    return lines
+    return lines + missing_records(frame)
+
+
+def missing_records(frame: ClusterFrame) -> list[str]:
+    """Say in one line how many released records cannot be read, if there are any."""
+    count = max((report.missing for report in reports(frame).values()), default=0)
+    return [f"{count:,} records of logs have no copy on the nodes that answer"] if count else []

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import time
 from types import SimpleNamespace
 
@@ -10,12 +11,12 @@ import pytest
 from cluster.faults.actions import ACTIONS_BY_NAME
 from cluster.supervisor.courses import COURSES
 from cluster.supervisor.faults import Running
-from cluster.supervisor.log_guard import danger_to
+from cluster.supervisor.log_guard import check_logs, danger_to
 from cluster.supervisor.members import Members
 from cluster.system.exits import UnavailableError
 from cluster.view.frames import ClusterFrame, NodeFrame, ProcessState, ProcessTruth
 from cluster.view.voters import groups_with
-from node.dlog.status import NodeSet
+from node.dlog.status import DlogSnapshot, NodeSet
 from node.status.metrics import GroupSnapshot
 
 
@@ -64,7 +65,11 @@ def node_set(nodes=(1, 2, 3), w=2, *, is_open=True):
         (node_set(), set(), {2, 3, 4, 5}, 0, "needs 2 running nodes"),
         (node_set(w=3), {5}, {3, 4}, 0, "needs 3 running nodes"),
         (node_set(w=3), {5}, {3, 4}, 2, ""),
-        (node_set(is_open=False), {2, 3}, {2, 3}, 2, ""),
+        (node_set(is_open=False), {2}, {2}, 1, ""),
+        (node_set(is_open=False), {2, 3}, {2, 3}, 2, "only on n2, n3"),
+        (node_set(is_open=False), {2, 3}, {2}, 1, "only on n2, n3"),
+        (node_set((1, 2, 9), is_open=False), {2}, {2}, 1, "only on n2"),  # n9 has left before
+        (node_set(w=1, is_open=False), {2}, {2}, 0, "only on n2"),
         (node_set((2, 3), is_open=False), {2, 3}, {2, 3}, 2, "only on n2, n3"),
         (node_set((1, 8, 9)), set(), {5}, 1, ""),  # it waits for --accept-loss already
     ],
@@ -73,6 +78,30 @@ def test_a_change_that_would_stop_a_log_is_refused(stored, dead, leaving, joinin
     members = {1, 2, 3, 4, 5}
     danger = danger_to(stored, members, members - dead, leaving, joining)
     assert words in danger if words else not danger
+
+
+@pytest.mark.parametrize(
+    ("node", "fields", "may_leave"),
+    [
+        (3, {}, True),
+        (3, {"behind": 1}, False),
+        (3, {"missing": 1}, False),
+        (3, {"members": ()}, False),
+        (3, {"node_sets": ()}, False),
+        (4, {}, False),
+    ],
+)
+def test_a_write_quorum_of_dead_nodes_leaves_only_after_repair(
+    node, fields, may_leave, monkeypatch
+):
+    known = {"members": (1, 2, 3, 4, 5), "node_sets": (node_set(is_open=False),)}
+    found = {node: DlogSnapshot(**known | fields), 5: DlogSnapshot(**known)}
+    monkeypatch.setattr("cluster.supervisor.log_guard.reports", lambda _: found)
+    alive = (NodeFrame(n, ProcessTruth(ProcessState("running"), "user", 0, 1)) for n in (3, 4, 5))
+    frame = ClusterFrame(0, 0, "", "", 0, 1, tuple(alive))
+    refused = pytest.raises(UnavailableError, match="only on n1, n2")
+    with contextlib.nullcontext() if may_leave else refused:
+        check_logs(frame, {1, 2, 3, 4, 5}, {1, 2}, 0)
 
 
 @pytest.mark.parametrize("given", [{}, {"logs": "stop"}])
@@ -85,7 +114,7 @@ def test_churn_obeys_the_guard_of_the_logs_unless_it_may_stop_them(given, monkey
         for n in range(1, 6)
     ]
     frame = ClusterFrame(0, 0, "", "", 0, 1, tuple(nodes))
-    report = SimpleNamespace(members=(1, 2, 3, 4, 5), node_sets=[node_set()])
+    report = DlogSnapshot(members=(1, 2, 3, 4, 5), node_sets=(node_set(),))
     monkeypatch.setattr("cluster.supervisor.log_guard.reports", lambda _: {1: report})
     monkeypatch.setattr("cluster.supervisor.members.lost_quorum", lambda _: "")
     observer = SimpleNamespace(newest_frame=lambda _: frame)

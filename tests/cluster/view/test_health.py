@@ -115,3 +115,11 @@ def test_a_cluster_with_a_stopped_log_is_not_all_healthy(phase, problem, why):
         assert conditions.missing(frame) == (why and f"log orders, partition 2 is stopped: {why}")
     assert parse_conditions("up=all,healthy>=2")(frame)
     assert [x.value for x in own_points(frame) if x.family is STOPPED] == [bool(why)]
+
+
+def test_a_cluster_that_misses_records_of_a_log_is_not_all_healthy():
+    frame = cluster(20, (20, 20))
+    frame = changed(frame, reporting(frame.node(2), dlog=DlogSnapshot(missing=10)))
+    assert not ALL_WELL(frame)
+    assert "10 records of logs have no copy" in ALL_WELL.missing(frame)
+    assert parse_conditions("up=all,healthy>=2")(frame)
