@@ -111,7 +111,9 @@ def read_whole(text: str, unit: Unit) -> int:
 
 
 def _factor(kind: _Kind, word: str) -> int:
-    """Return 0 for a word that is no unit. Case matters only in counts, where `m` is not a million."""
+    """Return 0 for a word that is no unit. Case matters in counts, where `m` is not a million."""
+    if kind is _TIME and word == "M":  # months to some people
+        return 0
     if kind is _COUNT or _BITS.fullmatch(word):
         return kind.factors.get(word, 0)
     return kind.factors.get(word.lower(), 0)

@@ -206,6 +206,8 @@ class RecordSplitter:
         """The lines that were left out."""
         self.binary_from = 0
         """The first line that is not text; 0 if there is none."""
+        self.recoded_from = ""
+        """The encoding that the stream's mark names, unless that is UTF-8."""
 
     def split(self, block: bytes) -> list[bytes]:
         """Return the records that a block completes. An empty block is the end. Raises TextError."""
@@ -216,7 +218,8 @@ class RecordSplitter:
                 self._rest = block
                 return []
             self._is_first = False
-            if marked_encoding(block) not in (None, "utf-8"):
+            if (encoding := marked_encoding(block) or "utf-8") != "utf-8":
+                self.recoded_from = encoding.rpartition("-")[0].upper()
                 self._decoder = Decoder(self._name)
         if self._decoder is not None:
             block = self._decoder.decode(block, final=final).encode()

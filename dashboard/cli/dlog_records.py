@@ -173,10 +173,13 @@ def _lines(source: BinaryIO, *, raw: bool) -> Iterator[list[bytes]]:
             yield []
             continue
         block, was_text = os.read(source.fileno(), PIECE_BYTES), not splitter.binary_from
+        was_recoded = splitter.recoded_from
         try:
             records = splitter.split(block)
         except TextError as error:
             raise LogError(str(error)) from None
+        if splitter.recoded_from and not was_recoded:
+            note(f"note: the input is read as {splitter.recoded_from}; --raw keeps the bytes")
         if was_text and splitter.binary_from:
             note(
                 f"note: line {splitter.binary_from} is not UTF-8 text, so it and all later lines are"

@@ -40,6 +40,7 @@ EXTRA_ARGUMENT: Final[Mapping[str, str]] = {"net partition": "--peer"}
 _FORMATS: Final = ("--html", "--svg", "--cast", "--jsonl")
 """`--out report.html` is `--html report.html`."""
 _NUMBER: Final = re.compile(r"[0-9.]+")
+_SWITCH_WORDS: Final = ("true", "false", "yes", "no", "on", "off")
 
 
 @dataclass(slots=True)
@@ -146,6 +147,16 @@ def _name_extra(pieces: list[_Piece], count: int, flag: str | None) -> None:
     if flag is None or len(extra) != 1 or any(piece.flag in same for piece in pieces):
         return
     (word,) = extra[0].values
-    if flag == "--name" and word.isdecimal():
+    is_value = word.lower() in _SWITCH_WORDS or (_NUMBER.fullmatch(word) and word.strip("."))
+    at = next(at for at, piece in enumerate(pieces) if piece is extra[0])
+    switch = pieces[at - 1].flag if at and not pieces[at - 1].values else ""
+    if flag == "--name" and word.isdecimal() and not (switch and word in ("0", "1")):
         raise click.UsageError(f"for {word} nodes, write --nodes {word}; for a name, --name {word}")
+    if flag in CLUSTER and is_value:
+        why = (
+            f"{switch} takes no value: give it or leave it out"
+            if switch
+            else f"{word} belongs to no option"
+        )
+        raise click.UsageError(f"{why}; for a cluster of that name, write {flag} {word}")
     extra[0].flag = "--data" if flag == "--name" and os.sep in word else flag

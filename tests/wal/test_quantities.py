@@ -25,6 +25,7 @@ def test_a_quantity_is_read_exactly_in_the_wanted_unit(text, unit, value):
 @pytest.mark.parametrize(
     ("text", "unit"),
     [
+        ("6M", "s"), ("1h 6M", "s"),
         ("", "s"), ("s", "s"), ("-1s", "s"), ("nan", "s"), ("2MB", "s"), ("1m 30", "s"), ("1 2", "s"),
         ("1,5s", "s"), ("1.2.3", "s"), ("2s", "bytes"), ("10Mb", "bytes"), ("1k 1k", "bytes"),
         ("1MB/s", "bytes"), ("10m", "count"), ("10MB", "count"), ("9" * 5_000, "count"),

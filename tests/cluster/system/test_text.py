@@ -115,3 +115,12 @@ def test_raw_records_keep_marks_carriage_returns_and_blank_lines():
 def test_a_record_that_is_too_long_names_its_line():
     with pytest.raises(TextError, match="f: line 2: it is longer than the 40 bytes"):
         split(b"a\n" + b"x" * 100, 7)
+
+
+def test_produce_says_that_it_reads_utf_16(tmp_path, capsys):
+    from dashboard.cli.dlog_records import _lines
+
+    (tmp_path / "in").write_bytes("ab\n".encode("utf-16"))
+    with (tmp_path / "in").open("rb") as source:
+        assert [x for records in _lines(source, raw=False) for x in records] == [b"ab"]
+    assert capsys.readouterr().err.count("read as UTF-16; --raw keeps the bytes") == 1
