@@ -117,3 +117,18 @@ def test_every_row_of_the_table_leads_somewhere():
             reduce(getattr, name.split("."), import_module(module))
         else:
             assert find_spec(new) is not None, new
+
+
+@pytest.mark.parametrize(
+    "path",
+    ["wal.cwal:read_entries", "wal.cwal:CwalEntry", "wal.faults:FaultBoard", "node.commands:put"],
+)
+def test_names_of_the_first_release_are_found(path):
+    module, name = path.split(":")
+    assert getattr(import_module(module), name).__name__ == name
+
+
+def test_the_released_lines_of_keeps_blank_lines():
+    from cluster.check.formats.text import lines_of
+
+    assert list(lines_of(["a", "b\n\nc", "\n"])) == ["ab", "", "c", ""]
