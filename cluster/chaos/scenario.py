@@ -23,9 +23,9 @@ import msgspec
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from cluster.chaos.tables import prepared
 from cluster.faults.actions import ACTIONS_BY_COMMAND, Action
 from cluster.faults.options import OPTIONS, Options
+from cluster.system.documents import prepared
 from cluster.system.exits import CommandError, Exit
 from cluster.system.suggestions import choices, did_you_mean
 from cluster.system.text import TextError, read_toml
@@ -325,7 +325,7 @@ def check_step(step: Step, known: Collection[str]) -> None:
     elif step.expect and step.expect not in EXPECTATIONS:
         near = did_you_mean(step.expect, [*EXPECTATIONS, "healthy=all", "leader=1", "caughtup=all"])
         valid = f"{', '.join(EXPECTATIONS)}, or a condition as healthy=all"
-        raise _wrong(f"expect: there is no {step.expect!r}{near}; valid are {valid}")
+        raise _wrong(f"expect: there is no {step.expect!r}{near}; choose from: {valid}")
 
 
 def _check_name(step: Step) -> None:

@@ -202,7 +202,7 @@ class _SimulatedSystem(SteppedSystem):
         return [node for node in self._world.present() if node.node in fault.nodes]
 
     def _own(self, kind: FaultKind, amount: int = 0) -> ScheduledFault:
-        return ScheduledFault(next(self._numbers), self.now_ns(), kind, "", 0, amount)
+        return ScheduledFault(next(self._numbers), self.now_ns(), kind, "none", 0, amount)
 
     def _of_its_kind(self, fault: ActiveFault) -> Iterator[None]:
         kind = FaultKind(fault.verb.simulation.kind_for(fault.given))

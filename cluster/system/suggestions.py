@@ -21,4 +21,4 @@ def did_you_mean(word: str, valid: Iterable[str]) -> str:
 def choices(word: str, valid: Iterable[str]) -> str:
     """Return the end of a message about a wrong word: the nearest choice, and then all of them."""
     listed = list(valid)
-    return f"{did_you_mean(word, listed)}; valid are: {', '.join(listed)}"
+    return f"{did_you_mean(word, listed)}; choose from: {', '.join(listed)}"

@@ -1,6 +1,7 @@
 """The shrinker: what is left fails in the same way, and nothing of it can be left out."""
 
 import importlib.util
+import json
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -105,21 +106,43 @@ def test_a_plan_survives_its_file(profile) -> None:
 GOOD = encode_plan(draw_plan(1))
 
 
+def with_victims(victims: object) -> str:
+    document = json.loads(GOOD)
+    document["plan"]["faults"][0]["victims"] = victims
+    return json.dumps(document)
+
+
+@pytest.mark.parametrize("five", ["5.0", '"5"'])
+def test_a_whole_number_may_have_a_point_or_quotes(five: str) -> None:
+    assert encode_plan(decode_plan(GOOD.replace('"nodes": 5', f'"nodes": {five}'))) == GOOD
+
+
 @pytest.mark.parametrize(
     ("text", "what"),
     [
         ("{", "line 1"),
         ("[]", "no schedule"),
-        ('{"schema": "raftdeck.schedule/1"}', "plan: an object"),
+        ('{"schema": "raftdeck.schedule/1"}', "plan: Expected object"),
         (GOOD.replace('"nodes": 5', '"nodes": 0'), "at least one node"),
-        (GOOD.replace('"nodes": 5', '"modes": 5'), "unknown: modes"),
+        (GOOD.replace('"nodes": 5', '"modes": 5'), "field modes in plan .did you mean 'nodes'"),
         (GOOD.replace('"prepare": "', '"prepare": "x'), "prepare"),
-        (GOOD.replace('"kind": "', '"kind": "un'), "known are: crash"),
-        (GOOD.replace('"faults": [', '"faults": [3,'), "faults[0]"),
+        (GOOD.replace('"kind": "', '"kind": "un'), "faults 1 kind: .*choose from: .*crash"),
+        (GOOD.replace('"faults": [', '"faults": [3,'), "plan.faults 1: Expected object"),
+        (GOOD.replace('"nodes": 5', '"nodes": 5.5'), "plan.nodes: Expected int, got float"),
+        (GOOD.replace('"nodes": 5', '"nodes": "five"'), "plan.nodes: 'five'"),
+        (GOOD.replace('"nodes": 5,', ""), "plan: .*missing required field nodes"),
+        (GOOD.replace('"nodes": 5', '"nodes": 5, "nodes": 3'), "given twice"),
+        (GOOD.replace('"at_ns": ', '"at_ns": -'), "plan.faults 1 at_ns: .* is negative"),
+        (GOOD.replace('"in_order": ', '"in_order": "no", "x": '), "field x in plan.links"),
+        (GOOD.replace('"linearizable"', '"linear"'), "plan.reads: 'linear'"),
+        (with_victims("leeder"), "plan.faults 1: .*did you mean 'leader'.*minority"),
+        (with_victims("ONE"), "did you mean 'one'"),
+        (with_victims(None), "plan.faults 1 victims: Expected str, got null"),
     ],
+    ids=lambda text: text[:40],
 )
 def test_what_is_no_schedule_is_refused_with_the_place(text: str, what: str) -> None:
-    with pytest.raises(ScheduleError, match=what.replace("[", r"\[")):
+    with pytest.raises(ScheduleError, match=what):
         decode_plan(text)
 
 

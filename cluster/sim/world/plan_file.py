@@ -9,27 +9,19 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Mapping
-from dataclasses import asdict, fields
+from dataclasses import asdict
 from enum import Enum
-from typing import Any, Final
+from typing import Final
 
-from cluster.sim.world.driver import DiskTimes
-from cluster.sim.world.network import LinkProfile
+import msgspec
+
+from cluster.client.types import read_mode
 from cluster.sim.world.plan import Plan
-from cluster.sim.world.schedule import FaultKind, ScheduledFault
+from cluster.system.documents import prepared
+from cluster.system.text import TextError, parse_json
 from node.formats import NewerFormatError, check_format
-from node.storage.compaction import CompactionPolicy
-from wal import SyncPolicy
-from wal.compression import Codec
 
 SCHEMA: Final = "raftdeck.schedule/1"
-_PARTS: Final[dict[str, type[Any]]] = {
-    "links": LinkProfile,
-    "policy": SyncPolicy,
-    "disk": DiskTimes,
-    "compaction": CompactionPolicy,
-}
 
 
 class ScheduleError(ValueError):
@@ -45,28 +37,37 @@ def encode_plan(plan: Plan, expect: str = "") -> str:
 def decode_plan(text: str) -> Plan:
     """Return the plan of a document. `ScheduleError` names the mistake."""
     try:
-        document = json.loads(text)
-    except json.JSONDecodeError as error:
-        raise ScheduleError(f"line {error.lineno}: {error.msg}") from None
+        document = parse_json(text, "schedule")
+    except TextError as error:
+        raise ScheduleError(str(error).removeprefix("schedule: ")) from None
     _check_schema(document.get("schema") if isinstance(document, dict) else None)
-    values = _known(Plan, document.get("plan"), "plan")
-    for name, kind in _PARTS.items():
-        values[name] = _built(kind, _known(kind, values.get(name), f"plan.{name}"), name)
-    faults = values.get("faults")
-    if not isinstance(faults, list):
-        raise ScheduleError("plan.faults: a list is needed")
-    values["faults"] = tuple(_fault(fault, number) for number, fault in enumerate(faults))
     try:
-        values["compression"] = Codec(values.get("compression", Codec.NONE))
+        plan = msgspec.convert(prepared(document.get("plan"), Plan, "plan"), Plan)
+    except msgspec.ValidationError as error:
+        what, _, path = str(error).replace("`", "").partition(" - at $")
+        place = re.sub(r"\[(\d+)\]\.?", lambda found: f" {int(found[1]) + 1} ", path)
+        raise ScheduleError(f"plan{place.rstrip()}: {what}") from None
     except ValueError as error:
-        raise ScheduleError(f"plan.compression: {error}") from None
-    values["value_bytes"] = tuple(values.get("value_bytes", ()))
-    values["reads"] = tuple(values.get("reads", ("linearizable",)))
-    values["skipped"] = tuple(tuple(each) for each in values.get("skipped", ()))
-    plan: Plan = _built(Plan, values, "plan")
+        raise ScheduleError(str(error)) from None
+    _check_values(plan)
+    return plan
+
+
+def _check_values(plan: Plan) -> None:
+    """Check what the types cannot say."""
+    for mode in plan.reads:
+        try:
+            read_mode(mode)
+        except ValueError as error:
+            raise ScheduleError(f"plan.reads: {error}") from None
+    parts = {"plan.": plan, "plan.links.": plan.links, "plan.disk.": plan.disk}
+    faults = {f"plan.faults {number} ": fault for number, fault in enumerate(plan.faults, 1)}
+    for place, part in {**parts, **faults}.items():
+        for name, value in msgspec.to_builtins(part).items():
+            if isinstance(value, int) and value < 0 and name != "seed":
+                raise ScheduleError(f"{place}{name}: {value} is negative; give 0 or more")
     if plan.nodes < 1 or plan.clients < 1 or plan.groups < 1 or not plan.value_bytes:
         raise ScheduleError("plan: at least one node, one client, one group and one size of values")
-    return plan
 
 
 def _check_schema(schema: object) -> None:
@@ -77,35 +78,6 @@ def _check_schema(schema: object) -> None:
             raise ScheduleError(str(error)) from None
     if schema != SCHEMA:
         raise ScheduleError(f"no schedule: its schema must be {SCHEMA}")
-
-
-def _fault(document: object, number: int) -> ScheduledFault:
-    where = f"plan.faults[{number}]"
-    values = _known(ScheduledFault, document, where)
-    try:
-        values["kind"] = FaultKind(values.get("kind"))
-    except ValueError:
-        kinds = ", ".join(kind.value for kind in FaultKind)
-        raise ScheduleError(f"{where}.kind: {values.get('kind')!r}; known are: {kinds}") from None
-    fault: ScheduledFault = _built(ScheduledFault, values, where)
-    return fault
-
-
-def _known(kind: type[Any], document: object, where: str) -> dict[str, Any]:
-    if not isinstance(document, Mapping):
-        raise ScheduleError(f"{where}: an object is needed")
-    names = {spec.name for spec in fields(kind)}
-    unknown = sorted(set(document) - names)
-    if unknown:
-        raise ScheduleError(f"{where}: unknown: {', '.join(unknown)}")
-    return dict(document)
-
-
-def _built(kind: type[Any], values: dict[str, Any], where: str) -> Any:
-    try:
-        return kind(**values)
-    except (TypeError, ValueError) as error:
-        raise ScheduleError(f"{where}: {error}") from None
 
 
 def _plain(value: object) -> object:

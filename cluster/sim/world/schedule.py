@@ -10,6 +10,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from enum import Enum
 
+from cluster.system.suggestions import choices
 from wal.faults.draws import Stream
 from wal.quantities import MS
 
@@ -115,6 +116,8 @@ _DAMAGE_WEIGHTS = (
     (FaultKind.SWAP, 2),
 )
 ALL_KINDS = (*(kind for kind, _ in (*_WEIGHTS, *_DAMAGE_WEIGHTS)), FaultKind.MEMBERS)
+ROLES = ("leader", "one", "minority", "majority", "all", "none", "lost")
+"""The words that can name the victims of a fault."""
 _VICTIMS = ("leader", "leader", "leader", "one", "one", "minority", "majority", "all")
 MID_WRITE_PERMILLE = 500
 _ONE_VICTIM = ("leader", "leader", "one")
@@ -168,6 +171,10 @@ class ScheduledFault:
     victims: str
     duration_ns: int
     amount: int = 0
+
+    def __post_init__(self) -> None:
+        if self.victims not in ROLES:
+            raise ValueError(f"victims: there is no {self.victims!r}{choices(self.victims, ROLES)}")
 
     def __str__(self) -> str:
         amount = f" {self.amount}" if self.amount else ""

@@ -1,4 +1,4 @@
-"""Prepares a table of a TOML file for `msgspec.convert`: reads its units, and explains wrong words.
+"""Prepares a table of a TOML or JSON file for `msgspec.convert`: reads its units, and explains wrong words.
 
 msgspec refuses an unknown key or choice without naming the valid ones.
 """
@@ -12,16 +12,18 @@ from msgspec import inspect
 from cluster.system.suggestions import choices
 from wal.quantities import read_quantity, read_whole, unit_in_name
 
+_Table = inspect.StructType | inspect.DataclassType
 
-def prepared(table: dict[str, Any], struct: type) -> Any:
+
+def prepared(table: object, struct: type, place: str = "") -> Any:
     """Return the table with numbers in place of texts such as "4s". ValueError names the place."""
-    return _value(table, inspect.type_info(struct), "", "")
+    return _value(table, inspect.type_info(struct), "", place)
 
 
 def _value(value: Any, kind: inspect.Type, key: str, place: str) -> Any:
     if isinstance(kind, inspect.UnionType):
         return _value(value, kind.types[0], key, place)
-    if isinstance(kind, inspect.StructType) and isinstance(value, dict):
+    if isinstance(kind, _Table) and isinstance(value, dict):
         return _table(value, kind, place)
     if isinstance(kind, inspect.VarTupleType):
         if isinstance(kind.item_type, inspect.StructType) and isinstance(value, dict):
@@ -31,10 +33,12 @@ def _value(value: Any, kind: inspect.Type, key: str, place: str) -> Any:
             _value(item, kind.item_type, key, f"{place} {number}")
             for number, item in enumerate(items, 1)
         ]
+    if isinstance(kind, inspect.IntType) and isinstance(value, float) and value.is_integer():
+        return int(value)
+    if (valid := _choices_of(kind)) and value not in valid:
+        raise ValueError(f"{place}: there is no {value!r}{choices(str(value), map(str, valid))}")
     if not isinstance(value, str):
         return value
-    if isinstance(kind, inspect.LiteralType) and value not in kind.values:
-        raise ValueError(f"{place}: there is no {value!r}{choices(value, map(str, kind.values))}")
     unit = "s" if key == "at" else unit_in_name(key)
     try:
         if isinstance(kind, inspect.FloatType):
@@ -44,7 +48,13 @@ def _value(value: Any, kind: inspect.Type, key: str, place: str) -> Any:
         raise ValueError(f"{place}: {error}") from None
 
 
-def _table(table: dict[str, Any], kind: inspect.StructType, place: str) -> dict[str, Any]:
+def _choices_of(kind: inspect.Type) -> list[object]:
+    if isinstance(kind, inspect.EnumType):
+        return [member.value for member in kind.cls]
+    return list(kind.values) if isinstance(kind, inspect.LiteralType) else []
+
+
+def _table(table: dict[str, Any], kind: _Table, place: str) -> dict[str, Any]:
     kinds = {field.encode_name: field.type for field in kind.fields}
     for key in table:
         if key not in kinds:
