@@ -8,7 +8,7 @@ from typing import get_args
 
 from cluster.faults.actions import ACTIONS, Action, Group
 from cluster.faults.options import OPTIONS, Option
-from cluster.faults.verbs import keywords
+from cluster.faults.verbs import keywords, signature_of
 
 PATH = Path(__file__).resolve().parents[1] / "cluster" / "faults" / "typed_verbs.py"
 
@@ -46,11 +46,16 @@ def _class(group: str) -> str:
 
 
 def _method(action: Action) -> str:
-    options = [
-        f"{keyword}: {_annotation(OPTIONS[name])}{'' if name in action.arguments else ' = ...'}"
-        for keyword, name in keywords(action).items()
-    ]
-    parameters = ", ".join(["self", "selector: Selector", "*", *options, "seed: int | None = None"])
+    types = {keyword: _annotation(OPTIONS[name]) for keyword, name in keywords(action).items()}
+    types |= {"selector": "Selector", "seed": "int | None"}
+    parts = ["self"]
+    for name, parameter in signature_of(action).parameters.items():
+        if parameter.kind is parameter.KEYWORD_ONLY and "*" not in parts:
+            parts.append("*")
+        default = "..." if parameter.default is ... else repr(parameter.default).replace("'", '"')
+        is_required = parameter.default is parameter.empty
+        parts.append(f"{name}: {types[name]}{'' if is_required else f' = {default}'}")
+    parameters = ", ".join(parts)
     signature = f"def {action.word}({parameters}) -> ActionResult:"
     return f'\n        {signature}\n            """{action.help}"""\n'
 

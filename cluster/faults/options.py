@@ -44,7 +44,7 @@ class Option:
                 return value
         valid = ", ".join(self.words) or "selectors"
         raise self._refusal(
-            value, f"not valid{did_you_mean(str(value), self.words)}; valid are: {valid}"
+            value, f"not valid{did_you_mean(str(value), self.words)}; choose from: {valid}"
         )
 
     def show(self, value: int | str) -> str:

@@ -70,7 +70,7 @@ class NodeVerbs(Verbs):
         def burst(self, selector: Selector, *, seconds: Time = ..., seed: int | None = None) -> ActionResult:
             """Flood the whole cluster with writes that change no key."""
 
-        def heal(self, selector: Selector, *, seed: int | None = None) -> ActionResult:
+        def heal(self, selector: Selector = "all", *, seed: int | None = None) -> ActionResult:
             """End all faults, of any kind, that name these nodes."""
 
 
@@ -103,10 +103,10 @@ class DiskVerbs(Verbs, OldDiskCall[ActionResult]):
         def powercut(self, selector: Selector, *, seconds: Time = ..., seed: int | None = None) -> ActionResult:
             """Simulate a power cut: unsynced data is lost."""
 
-        def heal(self, selector: Selector, *, seed: int | None = None) -> ActionResult:
+        def heal(self, selector: Selector = "all", *, seed: int | None = None) -> ActionResult:
             """End all disk faults, and show what they did."""
 
-        def at(self, selector: Selector, *, seconds: Time = ..., point: Literal["wal.create.before", "wal.create.after", "wal.write.before", "wal.write.after", "wal.sync.before", "wal.sync.after", "wal.truncate.before", "wal.truncate.after", "wal.rename.before", "wal.rename.after", "wal.unlink.before", "wal.unlink.after", "wal.dir-sync.before", "wal.dir-sync.after", "snap.create.before", "snap.create.after", "snap.write.before", "snap.write.after", "snap.sync.before", "snap.sync.after", "snap.truncate.before", "snap.truncate.after", "snap.rename.before", "snap.rename.after", "snap.unlink.before", "snap.unlink.after", "snap.dir-sync.before", "snap.dir-sync.after"], action: Literal["kill", "error", "stall"], times: int | str = ..., seed: int | None = None) -> ActionResult:
+        def at(self, selector: Selector, point: Literal["wal.create.before", "wal.create.after", "wal.write.before", "wal.write.after", "wal.sync.before", "wal.sync.after", "wal.truncate.before", "wal.truncate.after", "wal.rename.before", "wal.rename.after", "wal.unlink.before", "wal.unlink.after", "wal.dir-sync.before", "wal.dir-sync.after", "snap.create.before", "snap.create.after", "snap.write.before", "snap.write.after", "snap.sync.before", "snap.sync.after", "snap.truncate.before", "snap.truncate.after", "snap.rename.before", "snap.rename.after", "snap.unlink.before", "snap.unlink.after", "snap.dir-sync.before", "snap.dir-sync.after"], action: Literal["kill", "error", "stall"], *, seconds: Time = ..., times: int | str = ..., seed: int | None = None) -> ActionResult:
             """Kill the node, fail or stall once, at a named point of the write path."""
 
         def lie(self, selector: Selector, *, seconds: Time = ..., seed: int | None = None) -> ActionResult:
@@ -124,7 +124,7 @@ class NetVerbs(Verbs):
         def isolate(self, selector: Selector, *, seconds: Time = ..., seed: int | None = None) -> ActionResult:
             """Cut each node off from all others."""
 
-        def partition(self, selector: Selector, *, seconds: Time = ..., peer: Selector = ..., seed: int | None = None) -> ActionResult:
+        def partition(self, selector: Selector, peer: Selector = ..., *, seconds: Time = ..., seed: int | None = None) -> ActionResult:
             """Split the cluster: these nodes on one side, the rest on the other. A second selector splits the rest again."""
 
         def cut(self, selector: Selector, *, seconds: Time = ..., peer: Selector = ..., messages: Collection[str] = ..., seed: int | None = None) -> ActionResult:
@@ -175,7 +175,7 @@ class NetVerbs(Verbs):
         def corrupt(self, selector: Selector, *, seconds: Time = ..., odds: int | str = ..., peer: Selector = ..., messages: Collection[str] = ..., seed: int | None = None) -> ActionResult:
             """Flip one bit in some messages."""
 
-        def heal(self, selector: Selector, *, seed: int | None = None) -> ActionResult:
+        def heal(self, selector: Selector = "all", *, seed: int | None = None) -> ActionResult:
             """End the network faults that name these nodes."""
 
 
@@ -193,7 +193,7 @@ class ClockVerbs(Verbs):
         def strobe(self, selector: Selector, *, seconds: Time = ..., every: Time = ..., seed: int | None = None) -> ActionResult:
             """Let clocks stand still and jump in turn."""
 
-        def heal(self, selector: Selector, *, seed: int | None = None) -> ActionResult:
+        def heal(self, selector: Selector = "all", *, seed: int | None = None) -> ActionResult:
             """Let clocks run at the true speed again. They keep their offset."""
 
 
@@ -226,5 +226,5 @@ class FileVerbs(Verbs):
         def snapshot(self, selector: Selector, *, seconds: Time = ..., seed: int | None = None) -> ActionResult:
             """Flip one bit in the newest snapshot."""
 
-        def heal(self, selector: Selector, *, seed: int | None = None) -> ActionResult:
+        def heal(self, selector: Selector = "all", *, seed: int | None = None) -> ActionResult:
             """Give nodes their intact files back."""

@@ -6,10 +6,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
+from inspect import Parameter, Signature
 from typing import TYPE_CHECKING
 
 from cluster.faults.actions import ACTIONS, ACTIONS_BY_COMMAND, Action, ActionResult, Group
 from cluster.faults.options import OPTIONS
+from cluster.system.suggestions import choices
 
 
 class Verbs:
@@ -34,21 +36,37 @@ class Verbs:
     def _method(self, word: str) -> Callable[..., ActionResult]:
         verb = ACTIONS_BY_COMMAND.get(f"{self._group} {word}")
         if verb is None:
-            raise AttributeError(
-                f"{self._group} has no verb {word!r}; it has: {', '.join(dir(self))}"
-            )
+            raise AttributeError(f"{self._group} has no method {word!r}{choices(word, dir(self))}")
         names = keywords(verb)
 
-        def run(selector: object, *, seed: int | None = None, **given: object) -> ActionResult:
-            if unknown := sorted(given.keys() - names.keys()):
-                raise TypeError(
-                    f"{word} takes no {unknown[0]!r}, but: {', '.join([*names, 'seed'])}"
-                )
+        signature = signature_of(verb)
+
+        def run(*arguments: object, **named: object) -> ActionResult:
+            try:
+                given = dict(signature.bind(*arguments, **named).arguments)
+            except TypeError as error:
+                usage = f"{self._group}.{word}{signature}".replace("Ellipsis", "...")
+                raise TypeError(f"{error}; the method is {usage}") from None
+            selector = given.pop("selector", signature.parameters["selector"].default)
+            seed = given.pop("seed", None)
             options = {names[keyword]: _text(value) for keyword, value in given.items()}
             return self._act(verb.name, _text(selector), seed=seed, **options)
 
         run.__doc__ = f"{verb.help} Keywords: {', '.join([*names, 'seed'])}."
         return run
+
+
+def signature_of(verb: Action) -> Signature:
+    """Return the parameters of a verb's method. What the command takes without a flag is positional."""
+    positional = ["peer"] if verb.name == "net-partition" else verb.arguments
+    selector = "all" if verb.word == "heal" else Parameter.empty
+    parameters = [Parameter("selector", Parameter.POSITIONAL_OR_KEYWORD, default=selector)]
+    for keyword, name in keywords(verb).items():
+        kind = Parameter.POSITIONAL_OR_KEYWORD if name in positional else Parameter.KEYWORD_ONLY
+        default = Parameter.empty if name in verb.arguments else ...
+        parameters.append(Parameter(keyword, kind, default=default))
+    parameters.append(Parameter("seed", Parameter.KEYWORD_ONLY, default=None))
+    return Signature(sorted(parameters, key=lambda parameter: parameter.kind))
 
 
 def keywords(verb: Action) -> dict[str, str]:

@@ -33,7 +33,7 @@ def test_a_cut_is_shown_survives_a_restart_and_holds_for_a_new_node(raftdeck):
         assert {link.heard_ago_ns for link in frame.node(lonely).snapshot.links} == {-1}
         with pytest.raises(CommandError, match="affects no link"):
             cluster.net.partition("all")
-        with pytest.raises(TypeError, match="takes no 'bye', but: seconds, by"):
+        with pytest.raises(TypeError, match=r"'bye'; the method is .*seconds=.*by="):
             cluster.net.delay("all", bye=1)
 
 
