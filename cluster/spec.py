@@ -187,7 +187,7 @@ class ClusterSpec(NodeSettings):
 def check_on(on: object) -> None:
     """Raise `UsageError` unless this is a value for `--on`."""
     if not isinstance(on, str) or not re.fullmatch(r"ray(://[\w.-]+:[0-9]{1,5})?", on):
-        text = f"--on {on!r}: valid are `ray`, and `ray://HOST:10001` for the port of Ray's client server"
+        text = f"--on {on!r}: use `ray`, or `ray://HOST:10001` for the port of Ray's client server"
         raise UsageError(text)
 
 

@@ -288,7 +288,7 @@ def _typed_fields(document: dict[str, Any]) -> dict[str, Any]:
     """Convert the JSON values to the types of the fields. Refuse unknown and missing keys and wrong types."""
     known = {spec.name for spec in fields(NodeConfig)}
     if unknown := sorted(document.keys() - known):
-        raise ConfigError(f"unknown key {unknown[0]!r}; known are: {', '.join(sorted(known))}")
+        raise ConfigError(f"unknown key {unknown[0]!r}; choose from: {', '.join(sorted(known))}")
     required = {"cluster_id", "cluster_name", "node", "voters", "run_dir", "data_dir"}
     if missing := sorted(required - document.keys()):
         raise ConfigError(f"missing key {missing[0]!r}")
@@ -327,7 +327,9 @@ def policy_from(document: Mapping[str, Any]) -> SyncPolicy:
     defaults = asdict(SyncPolicy())
     for name, value in document.items():
         if name not in defaults:
-            raise ConfigError(f"unknown key 'wal.{name}'; known are: {', '.join(sorted(defaults))}")
+            raise ConfigError(
+                f"unknown key 'wal.{name}'; choose from: {', '.join(sorted(defaults))}"
+            )
         if type(value) is not type(defaults[name]):
             raise ConfigError(f"wal.{name}: {value!r} has the wrong type")
     try:

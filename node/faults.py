@@ -126,7 +126,7 @@ def decode_fault(args: Mapping[str, Any]) -> FaultRequest:
     kind = args.get("kind")
     if not isinstance(kind, str) or kind not in FIELDS:
         raise FaultError(
-            f"there is no disk fault {reprlib.repr(kind)}; valid are: {', '.join(FIELDS)}"
+            f"there is no disk fault {reprlib.repr(kind)}; choose from: {', '.join(FIELDS)}"
         )
     allowed = FIELDS[kind]
     values: dict[str, int | str] = {}
@@ -146,7 +146,7 @@ def _checked(name: str, value: object) -> int | str:
     if name in WORDS:
         if not isinstance(value, str) or value not in WORDS[name]:
             raise FaultError(
-                f"{name}: {reprlib.repr(value)} is not valid; valid are: {', '.join(WORDS[name])}"
+                f"{name}: {reprlib.repr(value)} is not valid; choose from: {', '.join(WORDS[name])}"
             )
         return value
     low, high = NUMBERS[name]

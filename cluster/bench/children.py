@@ -22,7 +22,7 @@ from cluster.bench.replication.bare_pipe import ANNOUNCE_MS, Plan, encode_plan
 from cluster.bench.report import machine
 from cluster.supervisor.processes import module_environment
 from cluster.system.closing import Closing
-from cluster.system.exits import UnfitEnvironmentError
+from cluster.system.exits import UnfitEnvironmentError, is_of_output
 
 if TYPE_CHECKING:
     from cluster.local import LocalCluster
@@ -53,6 +53,8 @@ def running(
     try:
         yield facts
     except (ChildError, OSError, psutil.Error) as error:
+        if isinstance(error, OSError) and is_of_output(error):
+            raise
         raise UnfitEnvironmentError(f"the bench failed: {error}; see: raftdeck doctor") from None
 
 

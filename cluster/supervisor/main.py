@@ -490,7 +490,7 @@ def supervise(spec: ClusterSpec, options: argparse.Namespace) -> None:
     with contextlib.ExitStack() as stack:
         holder = Holder(os.getpid(), spec.name, spec.cluster_id, str(run_dir), str(spec.data_dir))
         stack.callback(_remove_empty, run_dir)
-        _lock(stack, run_dir, holder, f"cluster {spec.name!r} runs already")
+        _lock(stack, run_dir, holder, f"cluster {spec.name!r} is already running")
         stack.callback(remove_run_files, run_dir, keep=frozenset({LOCK_FILE}))
         remove_run_files(run_dir, keep=frozenset({LOCK_FILE}))
         _make_data_dir(spec.data_dir)
@@ -525,11 +525,11 @@ def _lock(stack: contextlib.ExitStack, path: Path, holder: Holder, complaint: st
         raise UnfitEnvironmentError(f"{path}: {error.strerror}") from None
     if not taken:
         other = FileLock.read_holder(path)
-        raise UnfitEnvironmentError(
-            f"{complaint}: {path if path.is_dir() else path.parent} is held by"
-            f" {other or 'another process'};"
-            f" end that with: {how_to_end(other)}, or use another --name and --data",
-        )
+        who = f": {path.parent} is held by {other or 'another process'}"
+        if path.is_dir():  # the run directory: the complaint names the cluster
+            who = f" (supervisor pid {other.pid})" if other else ""
+        remedy = f"end that with: {how_to_end(other)}, or use another --name and --data"
+        raise UnfitEnvironmentError(f"{complaint}{who}; {remedy}")
     stack.callback(lock.release)
 
 

@@ -108,7 +108,7 @@ class Operations:
         action = wanted.action
         verb = ACTIONS_BY_NAME.get(action)
         if verb is None:
-            raise UsageError(f"no action {action!r}; valid are: {', '.join(ACTIONS_BY_NAME)}")
+            raise UsageError(f"no action {action!r}; choose from: {', '.join(ACTIONS_BY_NAME)}")
         if verb.group == "file" and verb.word != "heal":
             self.spec.require_local(verb.command)
         options = verb.checked(wanted.options)

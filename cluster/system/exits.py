@@ -5,6 +5,8 @@ A library raises and catches the subclasses of `CommandError`. Only a command li
 
 from __future__ import annotations
 
+import os
+import traceback
 from collections.abc import Mapping
 from enum import IntEnum
 from typing import Any, Final
@@ -131,3 +133,9 @@ _OF_NODE: Final[Mapping[int, Exit]] = {
 def exit_of_node(code: int | None) -> Exit:
     """Convert a node's exit code to that of a verb. A signal (None) or an unknown code gives `UNFIT`."""
     return Exit.UNFIT if code is None else _OF_NODE.get(code, Exit.UNFIT)
+
+
+def is_of_output(error: OSError) -> bool:
+    """Tell whether the error came from printing: from `click.echo` itself."""
+    last = traceback.extract_tb(error.__traceback__)[-1]
+    return last.name == "echo" and last.filename.split(os.sep)[-2:-1] == ["click"]

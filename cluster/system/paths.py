@@ -285,9 +285,13 @@ def holder_of_data(data_dir: Path, environment: Mapping[str, str] = os.environ) 
 
 
 def how_to_end(holder: Holder | None) -> str:
-    """Return the command that ends a cluster, even if its run directory was removed."""
-    where = f" --cluster {shlex.quote(holder.data_dir)}" if holder else ""
-    return f"raftdeck down{where}"
+    """Return the shortest command that ends a cluster, even if its run directory was removed."""
+    if holder is None:
+        return "raftdeck down"
+    running = [run for run in list_runs() if run.alive]
+    if not any(run.holder == holder and control_path(run.path).exists() for run in running):
+        return f"raftdeck down --cluster {shlex.quote(holder.data_dir)}"
+    return "raftdeck down" if len(running) == 1 else f"raftdeck down --cluster {holder.name}"
 
 
 _OURS = re.compile(

@@ -137,7 +137,7 @@ def _term(
             raise CommandError(Exit.FAILED, f"selector {term!r}: there is no such node now")
         return found, ""
     raise CommandError(
-        Exit.USAGE, f"no node {term!r} in cluster {frame.name!r}; valid are: {_valid(frame)}"
+        Exit.USAGE, f"no node {term!r} in cluster {frame.name!r}; choose from: {_valid(frame)}"
     )
 
 

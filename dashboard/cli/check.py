@@ -98,7 +98,7 @@ def check(
 
     If you give a cluster's data directory, raftdeck checks the log of each node and compares the
     logs. The cluster may be running. If you give the directory of a run of `raftdeck test`, it
-    judges that run again.
+    checks that run again.
 
     Exit codes: 0 pass, 1 fail, 2 no such file or no history, 3 unknown.
     """
@@ -334,11 +334,11 @@ def _tell_checks(document: dict[str, Any]) -> None:
 )
 @click.option(
     "--labelled", type=click.Path(path_type=Path, exists=True, file_okay=False), metavar="DIR",
-    help="Also judge the histories that DIR/VERDICTS.tsv names.",
+    help="Also check the histories that DIR/VERDICTS.tsv names.",
 )  # fmt: skip
 @json_option
 def check_bench_command(quick: bool, operations: int, labelled: Path | None, as_json: bool) -> int:
-    """Measure how long it takes to judge 100,000 operations over 100 keys, by each way.
+    """Measure how long it takes to check 100,000 operations over 100 keys, by each way.
 
     Goals: 10 s by the committed order, 60 s by search, and the verdict that each labelled history
     has, within 10 s.

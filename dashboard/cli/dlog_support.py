@@ -67,6 +67,12 @@ def show(options: Options, text: str, **document: object) -> None:
         click.echo(text)
 
 
+def copies_in_words(log: LogSpec) -> str:
+    """Say what the N and W of a log mean, for a user who has not chosen them."""
+    how = log.replication
+    return f"each record is stored on up to {how.n} nodes, and acknowledged once {how.w} have it on disk"
+
+
 def settings_of(log: LogSpec) -> str:
     """Describe a log in one line."""
     how = log.replication

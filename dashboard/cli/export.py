@@ -44,17 +44,17 @@ PAST_MS: Final = 120_000
     "--cast",
     type=click.Path(path_type=Path),
     metavar="FILE",
-    help="Write a terminal film (asciicast v2).",
+    help="Write a terminal animation (asciicast v2).",
 )
 @click.option(
     "--size",
     default="120x36",
     metavar="WxH",
-    help="Columns and rows of the film or picture. [120x36]",
+    help="Columns and rows of the animation or picture. [120x36]",
 )
 @click.option(
     "--hz", type=click.FloatRange(0.1, 30), default=5.0, metavar="N",
-    help="Pictures per second of the film. [5]",
+    help="Frames per second of the animation. [5]",
 )  # fmt: skip
 @click.option(
     "-i", "--idle-time-limit", "idle_s", type=click.FloatRange(0), default=0.0, metavar="S",
@@ -66,13 +66,13 @@ PAST_MS: Final = 120_000
 )
 @click.option("--plain", is_flag=True, help="Film status tables instead of the dashboard.")
 @click.option("--light", is_flag=True, help="Use the light theme.")
-@click.option("--mono", is_flag=True, help="Use no colours. The film is a third as large.")
+@click.option("--mono", is_flag=True, help="Use no colours. The animation is a third as large.")
 @click.option("--ascii", "ascii_only", is_flag=True, help="Use ASCII characters only.")
 @click.option("-g", "--group", type=int, default=0, metavar="N", help="Raft group. [0]")
 def export(**options: Any) -> None:
-    """Write a recording for other programs: JSON lines, or a film for a terminal. `-` is stdout.
+    """Write a recording for other programs: JSON lines, or a terminal animation. `-` is stdout.
 
-    A film shows the dashboard, with a chapter for each event. It has 64 MiB at most.
+    An animation shows the dashboard, with a chapter for each event. It has 64 MiB at most.
 
     {run_help}
     """
@@ -154,6 +154,8 @@ def _write_picture(path: Path, rows: tuple[Row, ...], theme: str) -> None:
             path.write_text(text, encoding="utf-8")
             note(f"{len(text.encode()) / 1000:.0f} kB: {path}")
     except OSError as error:
+        if str(path) == "-" and isinstance(error, BrokenPipeError):
+            raise  # the reader has left; click ends quietly
         raise CommandError(Exit.UNFIT, f"{path}: {error.strerror}") from None
 
 
@@ -176,6 +178,8 @@ def _write(path: Path, lines: Iterable[str]) -> None:
                 file.write(line + "\n")
                 count += 1
     except OSError as error:
+        if str(path) == "-" and isinstance(error, BrokenPipeError):
+            raise  # the reader has left; click ends quietly
         raise CommandError(Exit.UNFIT, f"{path}: {error.strerror}") from None
     note(f"{count:,} lines: {path}")
 

@@ -26,7 +26,7 @@ file = group_of(
 @cluster_option
 @json_option
 def faults(with_ended: bool, cluster: str | None, as_json: bool) -> None:
-    """Show the faults that stand, each with the proof that it took effect.
+    """Show the active faults, each with the proof that it took effect.
 
     `raftdeck node heal all` ends them.
     """
@@ -39,4 +39,4 @@ def faults(with_ended: bool, cluster: str | None, as_json: bool) -> None:
     for fault in shown:
         click.echo(str(fault))
     if not shown:
-        note("there was no fault" if with_ended else "no fault stands; --all shows the ended ones")
+        note("no faults so far" if with_ended else "no active faults; --all also lists past ones")

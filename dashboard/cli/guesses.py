@@ -1,9 +1,15 @@
-"""Suggests verbs for a wrong one: a typing error, a verb of another group, or the word of another tool."""
+"""Suggests verbs for a wrong one: a typing error, a verb of another group, or the word of another tool.
+
+It also suggests the option for a value that was given without one.
+"""
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Mapping, Sequence
 from typing import Final
+
+import click
 
 from cluster.system.suggestions import nearest
 
@@ -71,6 +77,27 @@ _LAST_WORDS: Final[Mapping[str, str]] = {
     "list": "ls", "delete": "rm", "remove": "rm", "create": "add", "add": "create", "minimize": "minimise",
 }  # fmt: skip
 """In any group that has the second word, it is meant by the first."""
+
+
+_VALUES: Final[Mapping[str, tuple[str, ...]]] = {
+    r"[0-9.]+(us|ms|s|m|min|h)": ("--by", "--every", "--for", "--seconds", "--timeout"),
+    r"[0-9]+%": ("--odds", "--speed", "--share"),
+    r"[0-9.]+": ("--by", "--every", "--odds", "--speed", "--share", "--rate", "--bytes", "--for"),
+    r"([nN][0-9]+,?)+|leader|follower": ("--peer",),
+}
+"""For the shape of a value, the options that it may belong to. The likeliest is first."""
+
+
+def extra_arguments(command: click.Command, words: Sequence[str]) -> str:
+    """Return the error for arguments that a command does not take, with a hint if there is one."""
+    text = f"Got unexpected extra argument{'s' * (len(words) > 1)} ({' '.join(words)})"
+    declared = {flag for each in command.params for flag in each.opts}
+    flags = next((row for shape, row in _VALUES.items() if re.fullmatch(shape, words[0])), ())
+    if found := [f"{flag} {words[0]}" for flag in flags if flag in declared]:
+        return f"{text}; did you mean {' or '.join(found)}?"
+    if "--peer" in flags and "selector" in declared:
+        return f"{text}; separate nodes with commas, as in n1,n2"
+    return text
 
 
 def known_guesses(group: str, words: Sequence[str]) -> list[str]:

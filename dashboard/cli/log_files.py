@@ -13,8 +13,8 @@ from typing import Any, Final
 import click
 from click.core import ParameterSource
 
-from cluster.system.exits import CommandError, Exit
-from dashboard.cli.support import is_of_output, note, only_cluster, print_json, setting_option
+from cluster.system.exits import CommandError, Exit, is_of_output
+from dashboard.cli.support import note, only_cluster, print_json, setting_option
 from wal.errors import OtherFormatError, WalError
 from wal.filesystem import OsFilesystem, ReadFile
 from wal.segment import LOCK_NAME, SEALED_NAME, segment_number, spare_number

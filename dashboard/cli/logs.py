@@ -70,7 +70,7 @@ def _log_paths(cluster: str | None, selector: str) -> dict[str, Path]:
         names = {f"n{number}": number for number in spec.node_ids}
         if selector not in names and selector != "all":
             raise CommandError(
-                Exit.USAGE, f"no node {selector!r}; valid are: {', '.join(names)}, all"
+                Exit.USAGE, f"no node {selector!r}; choose from: {', '.join(names)}, all"
             ) from None
         nodes = tuple(spec.node_ids) if selector == "all" else (names[selector],)
     else:

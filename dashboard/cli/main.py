@@ -24,7 +24,7 @@ _SECTIONS: Final = {
         "rm": LazyVerb("dashboard.cli.stored", "rm", "Remove the data of stopped clusters."),
     },
     "Cause faults and change members": {
-        "node": LazyVerb("dashboard.cli.nodes", "node", "Kill, stop, start, add or replace nodes, or let one lead."),
+        "node": LazyVerb("dashboard.cli.nodes", "node", "Kill, stop, start, add or replace nodes, or move the leader."),
         "net": LazyVerb("dashboard.cli.faults", "net", "Cut or disturb the links between nodes."),
         "disk": LazyVerb("dashboard.cli.faults", "disk", "Cause disk faults on nodes."),
         "clock": LazyVerb("dashboard.cli.faults", "clock", "Make the clocks of nodes wrong."),
@@ -39,19 +39,19 @@ _SECTIONS: Final = {
         "view": LazyVerb("dashboard.cli.analytics", "view_group", "Keep windows and joins of logs up to date."),
     },
     "Test and measure": {
-        "test": LazyVerb("dashboard.cli.scenarios", "test", "Run scenarios of faults, and judge them."),
+        "test": LazyVerb("dashboard.cli.scenarios", "test", "Run fault scenarios and check the results."),
         "check": LazyVerb("dashboard.cli.check", "check", "Check a history of requests for consistency."),
         "sim": LazyVerb("dashboard.cli.sim", "sim", "Run simulated clusters, one per seed."),
         "load": LazyVerb("dashboard.cli.load", "load", "Write and read under load; measure the speed."),
         "bench": LazyVerb("dashboard.cli.bench", "bench", "Measure the speed of raftdeck on this machine."),
         "claims": LazyVerb("dashboard.cli.claims", "claims_command", "Show which claims of the source documents hold."),
     },
-    "Learn, and look back": {
+    "Learn and replay": {
         "lesson": LazyVerb("dashboard.cli.lesson", "lesson_command", "Take a course: predict, and then measure."),
         "replay": LazyVerb("dashboard.cli.recordings", "replay", "Print the events of a recorded cluster."),
         "runs": LazyVerb("dashboard.cli.recordings", "runs", "List, show and prune recordings."),
         "mark": LazyVerb("dashboard.cli.recordings", "mark", "Add a note to a cluster's recording."),
-        "export": LazyVerb("dashboard.cli.export", "export", "Write a recording as JSON, a film or a picture."),
+        "export": LazyVerb("dashboard.cli.export", "export", "Write a recording as JSON, an asciicast or an SVG."),
     },
     "Connect other tools": {
         "endpoints": LazyVerb("dashboard.cli.etcd", "endpoints", "Print the addresses for etcd's or Kafka's clients."),
@@ -60,9 +60,9 @@ _SECTIONS: Final = {
     },
     "Back up, inspect and repair": {
         "snapshot": LazyVerb("dashboard.cli.snapshot", "snapshot", "Save a cluster to a file, and restore it."),
-        "recover": LazyVerb("dashboard.cli.snapshot", "recover", "Go on with the few nodes that are left (unsafe)."),
+        "recover": LazyVerb("dashboard.cli.snapshot", "recover", "Rebuild a cluster that lost its majority (unsafe)."),
         "wal": LazyVerb("dashboard.cli.wal", "wal", "Print, check, convert or repair a log on disk."),
-        "ledger": LazyVerb("dashboard.cli.ledger", "ledger", "Prove what the ledger holds, or check it."),
+        "ledger": LazyVerb("dashboard.cli.ledger", "ledger", "Print proofs from the ledger, or verify it."),
     },
     "Set up and get help": {
         "doctor": LazyVerb("dashboard.cli.doctor", "doctor", "Check whether this machine can run clusters."),

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 import click
 
 from cluster.faults.actions import ACTIONS, ACTIONS_BY_NAME, Action, ActionResult, Group
-from cluster.faults.options import OPTIONS
+from cluster.faults.options import OPTIONS, Options
 from cluster.view.selectors import describe_selectors
 from cluster.view.tables import headline, obstacles
 from dashboard.cli import completers
@@ -65,6 +65,8 @@ def _command(action: Action) -> Verb:
         else:
             result = found.act(action.name, selector, seed=seed, **options)
         print_result(result, as_json=as_json)
+        if numbers := _numbers(action, options):
+            note(f"with {', '.join(numbers)}")
         lasts = options.get("for_ms", action.options.get("for_ms"))
         if lasts and action.reversible and action.group != "disk":
             note(
@@ -77,11 +79,23 @@ def _command(action: Action) -> Verb:
     return command
 
 
+def _numbers(action: Action, given: Options) -> list[str]:
+    """Return the numbers of a fault with their units, because a bare `--by 50` means seconds."""
+    found = []
+    for name, default in action.options.items():
+        option, value = OPTIONS[name], given.get(name, default)
+        is_told_later = name == "for_ms" and action.group != "disk"
+        if option.kind in ("TIME", "N") and value is not None and not is_told_later:
+            unit = {"count": "", "%": "%"}.get(option.unit, f" {option.unit}")
+            found.append(f"{option.flag} {option.show(value)}{unit}")
+    return found
+
+
 def _parameter(action: Action, name: str) -> click.Parameter:
     option, default = OPTIONS[name], action.options[name]
     if name in action.arguments:
         return click.Argument([name], metavar=option.flag)
-    words = f" Valid are: {', '.join(option.words)}." if option.words else ""
+    words = f" One of: {', '.join(option.words)}." if option.words else ""
     shown = "" if default is None else f" [{option.show(default)}]"
     return click.Option([option.flag, name], metavar=option.kind, help=option.help + words + shown)
 

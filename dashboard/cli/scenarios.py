@@ -23,7 +23,7 @@ from cluster.chaos.scenario import (
     warnings,
 )
 from cluster.check.verdict import Verdict
-from cluster.system.exits import CommandError, Exit
+from cluster.system.exits import CommandError, Exit, is_of_output
 from dashboard.cli import completers
 from dashboard.cli.support import attach, json_option, note, on_option, print_json, verb
 from node.config import ENGINES, NODES_MAX
@@ -105,7 +105,7 @@ if TYPE_CHECKING:
 @on_option("the nodes")
 @json_option
 def test(wanted: tuple[str, ...], *, listing: bool, as_json: bool, **given: Any) -> int:  # fmt: skip
-    """Run scenarios: faults on a real cluster under load. Judge them, and write a report for each.
+    """Run scenarios: faults on a real cluster under load. Check each run and write its report.
 
     An option replaces what the scenario's file says. docs/how-to/chaos.md explains how to write one.
 
@@ -133,6 +133,8 @@ def test(wanted: tuple[str, ...], *, listing: bool, as_json: bool, **given: Any)
     try:
         runs = _run_all(scenarios, given, cluster, note if as_json else click.echo)
     except OSError as error:
+        if is_of_output(error):
+            raise
         raise CommandError(
             Exit.UNFIT, f"{error.filename or given['out']}: {error.strerror}"
         ) from None

@@ -13,7 +13,7 @@ from typing import Any, Final, get_args
 
 from cluster.system.exits import CommandError, Exit
 from cluster.system.suggestions import did_you_mean
-from cluster.system.text import read_toml
+from cluster.system.text import parse_toml, read_text
 from node.config import NodeSettings
 from wal.policy import Prepare, SyncPolicy
 from wal.quantities import read_whole, unit_in_name
@@ -94,7 +94,7 @@ def read_settings(path: Path, *, required: bool) -> dict[str, Any]:
     ones: a misspelt key must not silently do nothing.
     """
     try:
-        document = read_toml(path, limit=SETTINGS_BYTES_MAX)
+        document = parse_toml(read_text(path, limit=SETTINGS_BYTES_MAX), path)
     except FileNotFoundError:
         if not required:
             return {}
@@ -106,7 +106,7 @@ def read_settings(path: Path, *, required: bool) -> dict[str, Any]:
         setting = SETTINGS_BY_NAME.get(key.replace("-", "_"))
         if setting is None:
             names = [name.replace("_", "-") for name in SETTINGS_BY_NAME]
-            text = f"no setting {key!r}; valid are: {', '.join(names)}{did_you_mean(key, names)}"
+            text = f"no setting {key!r}; choose from: {', '.join(names)}{did_you_mean(key, names)}"
             raise CommandError(Exit.USAGE, f"settings file {path}: {text}")
         if setting.name in found:
             raise CommandError(Exit.USAGE, f"settings file {path}: {key} is given twice")

@@ -9,6 +9,7 @@ import contextlib
 import importlib
 import json
 import os
+import re
 import signal
 import sys
 import traceback
@@ -20,7 +21,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TextIO, TypeVar
 import click
 from click.shell_completion import CompletionItem
 
-from cluster.system.exits import CommandError, Exit
+from cluster.system.exits import CommandError, Exit, is_of_output
 from dashboard.cli import completers, encoding
 from node.assertions import NO_ASSERTIONS
 
@@ -82,10 +83,19 @@ class LazyGroup(click.Group):
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Put the default verb in front of the arguments if they name none."""
-        is_named = bool(args) and (not args[0].startswith("-") or args[0] in ctx.help_option_names)
-        if self.default is not None and not is_named and (args or not ctx.resilient_parsing):
+        if self.default is not None and self._lacks_verb(ctx, args):
             args = [self.default, *args]
         return super().parse_args(ctx, args)
+
+    def _lacks_verb(self, ctx: click.Context, args: list[str]) -> bool:
+        from cluster.system.known import known_clusters
+
+        if not args:
+            return not ctx.resilient_parsing
+        word = args[0]
+        if word in (*ctx.help_option_names, *self.list_commands(ctx)):
+            return False
+        return word.startswith("-") or os.sep in word or word in dict(known_clusters())
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         """Return the verbs in the order of the table."""
@@ -138,7 +148,7 @@ class LazyGroup(click.Group):
         name = args[0]
         is_wrong = not name.startswith("-") and name not in self.list_commands(ctx)
         if is_wrong and not ctx.resilient_parsing:  # Tab prints no errors
-            raise click.UsageError(f"no verb {name!r}; {self._advice(ctx, args)}", ctx)
+            raise click.UsageError(f"unknown command {name!r}; {self._advice(ctx, args)}", ctx)
         return super().resolve_command(ctx, args)
 
     def _advice(self, ctx: click.Context, args: list[str]) -> str:
@@ -149,8 +159,8 @@ class LazyGroup(click.Group):
         if found := suggestions(path, args, below):
             return "did you mean: " + " or ".join(f"{program} {name}" for name in found)
         if not path:
-            return f"see the verbs with: {program} --help"
-        return f"valid are: {', '.join(self.list_commands(ctx))}"
+            return f"list the commands with: {program} --help"
+        return f"choose from: {', '.join(self.list_commands(ctx))}"
 
 
 def _commands_below(group: click.Group, ctx: click.Context) -> Iterator[str]:
@@ -208,7 +218,20 @@ class Verb(click.Command):
             allow_units(parameter)
         if not ctx.resilient_parsing:
             args = respelled(path_of(ctx), self, args)
-        return super().parse_args(ctx, args)
+        ctx.allow_extra_args = True  # refused below, with a hint
+        try:
+            extra = super().parse_args(ctx, list(args))
+        except click.NoSuchOption as error:
+            if re.match(r"-[0-9.]", error.option_name):
+                number = next(word for word in args if word.startswith(error.option_name))
+                hint = f"put -- before a value that begins with a dash: -- {number}"
+                ctx.fail(f"{error.format_message().rstrip('.')}; {hint}")
+            raise
+        if extra and not ctx.resilient_parsing:
+            from dashboard.cli.guesses import extra_arguments
+
+            ctx.fail(extra_arguments(self, extra))
+        return extra
 
     def collect_usage_pieces(self, ctx: click.Context) -> list[str]:
         """Also show the argument that stands for an option."""
@@ -479,12 +502,6 @@ def _report(error: Exception, state: State) -> int:
     where = "" if state.debug else "; run it again with --debug for the traceback"
     note(f"Error: internal: {type(error).__name__}: {error}{where}")
     return int(Exit.UNFIT)
-
-
-def is_of_output(error: OSError) -> bool:
-    """Tell whether the error came from printing: from `click.echo` itself."""
-    last = traceback.extract_tb(error.__traceback__)[-1]
-    return last.name == "echo" and Path(last.filename).parent.name == "click"
 
 
 def _interrupt(*_: object) -> None:

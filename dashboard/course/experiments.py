@@ -199,7 +199,7 @@ def check_call(name: str, using: Mapping[str, Any], *, has_cluster: bool) -> Non
     """Check `show` and `using` of a step. Raises ValueError."""
     experiment = EXPERIMENTS.get(name)
     if experiment is None:
-        raise ValueError(f"show: valid are {', '.join(EXPERIMENTS)}")
+        raise ValueError(f"show: choose from: {', '.join(EXPERIMENTS)}")
     if experiment in _WITH_CLUSTER and not has_cluster:
         raise ValueError(f"{name} needs a table [cluster]")
     types = get_type_hints(experiment, include_extras=True)

@@ -133,9 +133,9 @@ def _printable(value: Any) -> Any:
 
 def _check(lesson: Lesson) -> None:
     if lesson.cluster is not None and lesson.cluster.engine not in ENGINES:
-        raise ValueError(f"engine: valid are {', '.join(ENGINES)}")
+        raise ValueError(f"engine: choose from: {', '.join(ENGINES)}")
     if not EXTRAS.keys() >= set(lesson.needs):
-        raise ValueError(f"needs: valid are {', '.join(EXTRAS)}")
+        raise ValueError(f"needs: choose from: {', '.join(EXTRAS)}")
     for number, step in enumerate(lesson.step, 1):
         try:
             _check_step(step, lesson)

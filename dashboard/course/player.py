@@ -9,7 +9,7 @@ from typing import Final, Literal, Protocol
 
 from cluster.chaos.player import heal_all
 from cluster.client.types import ClientError
-from cluster.system.exits import CommandError, Exit
+from cluster.system.exits import CommandError, Exit, is_of_output
 from dashboard.course.experiments import call
 from dashboard.course.lab import PATIENCE_S, Lab, failure
 from dashboard.course.lesson import Lesson, Step, number_of
@@ -81,6 +81,8 @@ def play(lesson: Lesson, lab: Lab, audience: Audience) -> Iterator[Answer]:
         if lesson.cluster is not None:
             _read_back(lab, audience)
     except (OSError, WalError, ClientError) as error:
+        if isinstance(error, OSError) and is_of_output(error):
+            raise
         why = f"the lesson {lesson.name} cannot go on: {error}; see: raftdeck doctor"
         raise CommandError(Exit.UNFIT, why) from None
     audience.say("What production systems do", "heading")

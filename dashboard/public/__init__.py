@@ -202,7 +202,13 @@ _NAMES_BY_MODULE: Final = {
 _HOMES: Final = {name: home for home, names in _NAMES_BY_MODULE.items() for name in names.split()}
 
 
+__version__: str
+"""The version of the installation. It is read when it is first used."""
+
+
 def _load(name: str) -> object:
+    if name == "__version__":
+        return import_module("importlib.metadata").version("raftdeck")
     if name not in _HOMES:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     if problems := hidden():

@@ -385,7 +385,7 @@ class Controller(TimeTravel):
             return
         action = action_for(self._keyed, character or key, frame.node(self.view.selected))
         if action is None:
-            self.say(f"{character or key}: no verb that n{self.view.selected} takes now")
+            self.say(f"{character or key}: this key does nothing for n{self.view.selected} now")
             return
         cause = f"you (x {character or key})"
         self._ask_or_act(action, f"n{self.view.selected}", cause)

@@ -243,7 +243,9 @@ class AdminLane:
         verb = self._verbs.get(request.verb)
         if verb is None:
             known = ", ".join(sorted(self._verbs))
-            return Reply(request.number, False, f"no verb {request.verb!r}; known are: {known}")
+            return Reply(
+                request.number, False, f"unknown command {request.verb!r}; choose from: {known}"
+            )
         try:
             return Reply(request.number, True, verb(request.args, at_ns))
         except AdminError as error:

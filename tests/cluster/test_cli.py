@@ -214,7 +214,7 @@ def test_the_usual_settings_file_is_found(call, tmp_path):
 @pytest.mark.parametrize(
     ("text", "words"),
     [
-        ("node = 5", "no setting 'node'; valid are: cluster, name, data, nodes"),
+        ("node = 5", "no setting 'node'; choose from: cluster, name, data, nodes"),
         ("nodes = 'five'", "nodes must be a whole number"),
         ("nodes = true", "nodes must be a whole number"),
         ("name = 5", "name must be a text"),
@@ -250,10 +250,10 @@ def test_every_setting_is_an_option_of_a_verb():
 @pytest.mark.parametrize(
     ("arguments", "words"),
     [
-        (["hug"], "no verb 'hug'; see the verbs with: raftdeck --help"),
+        (["hug"], "unknown command 'hug'; list the commands with: raftdeck --help"),
         (
             ["node", "hug", "n1"],
-            "no verb 'hug'; valid are: kill, stop, start, restart, pause, resume",
+            "unknown command 'hug'; choose from: kill, stop, start, restart, pause, resume",
         ),
         (["up", "--hug"], "No such option"),
         (["up", "-n", "many"], "'many' is no number; write it as 500, 10k or 2M"),
@@ -422,7 +422,7 @@ def test_an_error_survives_the_control_socket():
 
 def test_a_verb_of_a_group_is_found_without_its_group(capfd):
     assert main(["kill", "leader"]) == Exit.USAGE
-    assert "no verb 'kill'; did you mean: raftdeck node kill" in capfd.readouterr().err
+    assert "unknown command 'kill'; did you mean: raftdeck node kill" in capfd.readouterr().err
 
 
 def test_what_a_terminal_would_obey_is_escaped():

@@ -264,7 +264,7 @@ def test_several_running_clusters_must_be_told_apart(call, held, three, tmp_path
 def test_an_unknown_selector_names_the_valid_ones(call, three):
     code, out, err = call("node", "kill", "leeder")
     assert (code, out) == (2, b"")
-    assert "valid are: n1, n2, n3, leader" in err
+    assert "choose from: n1, n2, n3, leader" in err
     assert len(three.wait_ready().healthy()) == 3
 
 

@@ -80,7 +80,7 @@ def test_the_target_may_change_within_the_chord(rig):
 def test_a_key_without_a_verb_does_nothing_and_says_so(rig):
     rig.press("x", "9")
     assert rig.runner.did == []
-    assert "no verb" in rig.controller.view.notice
+    assert "does nothing" in rig.controller.view.notice
 
 
 def test_undo_takes_back_the_last_reversible_verb_once(rig):

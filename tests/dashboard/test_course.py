@@ -55,7 +55,7 @@ def test_every_edit_of_the_source_finds_its_line() -> None:
         ("ask = 'Q?'\ndo = ['ls']\nanswers = { a = '(' }", "step 1: missing )"),
         ("ask = 'Q?'\ndo = ['ls']\nanswers = { a = 'a' }\nexpect = 'b'", "expect must be one of"),
         ('do = ["kv put \'a"]', "No closing quotation"),
-        ('show = "nothing"', "show: valid are store"),
+        ('show = "nothing"', "show: choose from: store"),
         ('show = "outage"\nusing = { fault = "x" }', "needs a table [cluster]"),
         ('show = "compare"', "compare takes: rows, records"),
         ('show = "crash"\nusing = { first = 1 }', "using: Expected"),

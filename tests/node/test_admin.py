@@ -83,7 +83,7 @@ def test_an_unknown_verb_and_a_refusal_are_answered_with_a_text(router, pool):
     lane = AdminLane(router, {"stop": refuse})
     ask(pool, 1, "status")
     serve_one(lane, router)
-    assert reply_of(pool).reply.payload == "no verb 'status'; known are: stop"
+    assert reply_of(pool).reply.payload == "unknown command 'status'; choose from: stop"
     ask(pool, 1, "stop")
     serve_one(lane, router)
     reply = reply_of(pool).reply

@@ -287,7 +287,7 @@ def test_what_a_cluster_cannot_do_is_refused_in_words(tmp_path: Path) -> None:
             with pytest.raises(CommandError, match="up --power-loss") as caught:
                 load.cluster.act(f"disk-{fault}", "n1")
             assert caught.value.exit_code is Exit.FAILED
-        with pytest.raises(CommandError, match="valid are: create, write") as caught:
+        with pytest.raises(CommandError, match="choose from: create, write") as caught:
             load.cluster.act("disk-slow", "n1", on="fsync")
         assert caught.value.exit_code is Exit.USAGE
         assert load.cluster.frame().node(1).process.state is ProcessState.RUNNING

@@ -10,6 +10,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from importlib import import_module
+from importlib.metadata import version
 from pathlib import Path
 
 import pytest
@@ -69,6 +70,10 @@ def test_a_program_gets_the_names_that_a_type_checker_sees():
         assert getattr(raftdeck, name) is getattr(import_module(module), name)
     assert set(import_module("cluster").__all__) <= EXPORTED
     assert not hasattr(raftdeck, "LocalClutser")
+
+
+def test_the_version_is_that_of_the_installation():
+    assert import_module("dashboard.public").__version__ == version("raftdeck")
 
 
 def test_without_its_extra_warehouse_gives_the_hint(monkeypatch):

@@ -334,7 +334,7 @@ def test_what_does_not_apply_is_refused_and_says_why(cluster):
 
 def test_an_unknown_selector_and_an_unknown_action_are_usage_errors(cluster):
     for attempt in (lambda: cluster.act("kill", "n9"), lambda: cluster.act("hug", "n1")):
-        with pytest.raises(CommandError, match="valid are") as caught:
+        with pytest.raises(CommandError, match="choose from") as caught:
             attempt()
         assert caught.value.exit_code is Exit.USAGE
 
@@ -438,7 +438,8 @@ def test_a_data_directory_has_one_cluster_and_the_error_names_it(cluster):
 
 def test_a_name_is_used_once_and_the_error_names_its_holder(cluster, tmp_path):
     spec = cluster.spec
-    with pytest.raises(CommandError, match="cluster 'deck' runs already") as caught:
+    hint = r"'deck' is already running \(supervisor pid \d+\); end that with: raftdeck down, or"
+    with pytest.raises(CommandError, match=hint) as caught:
         launch(replace(spec, data_dir=tmp_path / "elsewhere"))
     assert caught.value.exit_code is Exit.UNFIT
     assert cluster.frame().healthy() == (1, 2, 3)

@@ -57,7 +57,7 @@ def test_majority_and_minority_part_every_cluster(make_frame, make_node):
 
 @pytest.mark.parametrize("text", ["n9", "0", "leeder", "", "n3,", "leader:1", "n3;n4", "-1"])
 def test_an_unknown_selector_names_the_valid_ones(healthy_frame, text):
-    with pytest.raises(CommandError, match="valid are: n1, n2, n3, n4, n5, leader") as caught:
+    with pytest.raises(CommandError, match="choose from: n1, n2, n3, n4, n5, leader") as caught:
         select(text, healthy_frame)
     assert caught.value.exit_code is Exit.USAGE
     assert "minority" in str(caught.value)
