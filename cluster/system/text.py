@@ -11,6 +11,7 @@ import codecs
 import io
 import json
 import re
+import unicodedata
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import IO, Any, Final
@@ -59,6 +60,17 @@ _UNSAFE: Final = re.compile(
 """Controls of terminals, overrides of the writing direction, and what XML or UTF-8 cannot hold."""
 _BINARY: Final = re.compile(rb"[\x00-\x08\x0e-\x1a\x1c-\x1f]")
 """Control characters that no text has. Logs have tabs, form feeds and colours."""
+_PASTED: Final = re.compile(
+    r"([\xa0\u2000-\u200a\u202f\u3000])|([\u2018-\u201f\xab\xbb])|([\u2010-\u2015\u2212])"
+    r"|([\xad\u200b-\u200f\u2060\ufeff])"
+)
+"""Typographic spaces, quotes and dashes, and invisible characters. Each group has a remedy below."""
+_REMEDIES: Final = (
+    "replace it with a plain space",
+    "replace it with a straight quote",
+    "replace it with a plain hyphen",
+    "remove it",
+)
 _NAMED_MAX: Final = 5
 
 
@@ -318,9 +330,24 @@ def parse_toml(text: str, name: object) -> dict[str, Any]:
     except RecursionError:
         raise TextError(name, _TOO_DEEP) from None
     except ValueError as error:
-        raise TextError(name, str(error).partition("; use sys.")[0]) from None
+        reason = str(error).partition("; use sys.")[0]
+        raise TextError(name, reason + _paste_hint(text, reason)) from None
     _check_depth(document, name)
     return document
+
+
+def _paste_hint(text: str, reason: str) -> str:
+    """Name what a web page or a word processor has left in the line of a TOML error; "" if nothing."""
+    at = re.search(r"at line (\d+), column (\d+)", reason)
+    line = text.split("\n")[int(at[1]) - 1] if at else text.rstrip("\n").rpartition("\n")[2]
+    if line.lstrip().startswith(("```", "~~~")):
+        return "; remove the Markdown code fence before and after the text"
+    start = int(at[2]) - 1 if at else 0
+    found = _PASTED.match(line, start) or _PASTED.search(line)
+    if found is None:
+        return ""
+    remedy = _REMEDIES[(found.lastindex or 1) - 1]
+    return f"; the line has U+{ord(found[0]):04X} ({unicodedata.name(found[0]).lower()}); {remedy}"
 
 
 def _check_depth(document: object, name: object) -> None:
@@ -339,8 +366,11 @@ def read_json(path: Path, *, limit: int = FILE_BYTES_MAX) -> Any:
 
 
 def read_toml(path: Path, *, limit: int = FILE_BYTES_MAX) -> dict[str, Any]:
-    """Return the tables of a TOML file. Raises TextError and OSError."""
-    return parse_toml(read_text(path, limit=limit), path)
+    """Return the tables of a TOML file. Raises TextError, also if it is empty, and OSError."""
+    document = parse_toml(read_text(path, limit=limit), path)
+    if not document:
+        raise TextError(path, "the file is empty or has only comments; was it saved?")
+    return document
 
 
 def printable(text: str | bytes, *, keep: str = "") -> str:
