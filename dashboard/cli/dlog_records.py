@@ -30,10 +30,10 @@ from dashboard.cli.dlog_support import (
     SCHEMA,
     Options,
     common,
+    copies_in_words,
     log_argument,
     open_admin,
     partitions_option,
-    settings_of,
     show,
 )
 from dashboard.cli.support import (
@@ -159,7 +159,7 @@ def _created(admin: Admin, name: str) -> str:
         admin.log(name)
     except NoSuchLogError:
         with contextlib.suppress(LogExistsError):
-            note(f"created {name}: {settings_of(admin.create(name))}")
+            note(f"created {name}: {copies_in_words(admin.create(name))}")
     return name
 
 

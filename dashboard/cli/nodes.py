@@ -65,7 +65,9 @@ def _command(action: Action) -> Verb:
         else:
             result = found.act(action.name, selector, seed=seed, **options)
         print_result(result, as_json=as_json)
-        if numbers := _numbers(action, options):
+        if action.group != "disk" and (
+            numbers := _numbers(action, options)
+        ):  # disks tell their own
             note(f"with {', '.join(numbers)}")
         lasts = options.get("for_ms", action.options.get("for_ms"))
         if lasts and action.reversible and action.group != "disk":
@@ -84,8 +86,7 @@ def _numbers(action: Action, given: Options) -> list[str]:
     found = []
     for name, default in action.options.items():
         option, value = OPTIONS[name], given.get(name, default)
-        is_told_later = name == "for_ms" and action.group != "disk"
-        if option.kind in ("TIME", "N") and value is not None and not is_told_later:
+        if option.kind in ("TIME", "N") and value is not None and name != "for_ms":
             unit = {"count": "", "%": "%"}.get(option.unit, f" {option.unit}")
             found.append(f"{option.flag} {option.show(value)}{unit}")
     return found

@@ -67,6 +67,8 @@ def respelled(path: str, command: click.Command, words: list[str]) -> list[str]:
         if isinstance(each, click.Option)
         for flag in (*each.opts, *each.secondary_opts)
     }
+    if arities.get("--export") == 2:
+        words = _with_export_file(words)
     pieces = _pieces(words, arities)
     if pieces is None:
         return words
@@ -80,6 +82,24 @@ def respelled(path: str, command: click.Command, words: list[str]) -> list[str]:
         _name_extra(pieces, sum(counts), extra_argument(path, command))
     options = [word for piece in pieces if piece.flag for word in (piece.flag, *piece.values)]
     return [*options, "--", *(piece.values[0] for piece in _arguments(pieces))]
+
+
+def _with_export_file(words: list[str]) -> list[str]:
+    """Rewrite `--export edn --out FILE` to `--export edn FILE`."""
+    pieces = _pieces(words, {"--export": 1}) or []
+    outputs = [piece for piece in pieces if piece.flag in OUTPUT]
+    for at, word in enumerate(words[:-1]):
+        following = words[at + 2 : at + 3]
+        if word == "--export" and outputs and (not following or following[0].startswith("-")):
+            file = outputs[0].values[0]
+            return _without_output([*words[: at + 2], file, *words[at + 2 :]])
+    return words
+
+
+def _without_output(words: list[str]) -> list[str]:
+    """Remove the first `--out FILE`, `--out=FILE` or `-oFILE`."""
+    at = next(at for at, x in enumerate(words) if x.partition("=")[0] in OUTPUT or x[:2] == "-o")
+    return words[:at] + words[at + 1 + (words[at] in OUTPUT) :]
 
 
 def _pieces(words: list[str], arities: Mapping[str, int]) -> list[_Piece] | None:

@@ -1,6 +1,7 @@
 """A first guess works, or its error says what to type instead."""
 
 import contextlib
+import json
 import os
 import sys
 from types import SimpleNamespace
@@ -49,7 +50,7 @@ def test_a_value_in_the_wrong_place_gets_a_hint(call, line, hint):
         ("net delay n2", "with --by 50ms\n"),
         ("net replay n2 --odds 5", "with --odds 5%, --by 1s\n"),
         ("net bandwidth n2 --rate 10", "with --rate 10 bytes/s\n"),
-        ("disk slow n2 --by 2", "--by 2s"),
+        ("clock drift n2 --speed 300", "with --speed 300%\n"),
     ],
 )
 def test_a_fault_echoes_its_numbers_with_units(call, monkeypatch, line, told):
@@ -66,6 +67,18 @@ def test_a_default_verb_takes_the_name_of_a_cluster(call):
     assert code == Exit.NO_CLUSTER
     assert "no running cluster 'deck'" in err
     assert "did you mean: raftdeck leader why" in call("leader whyy")[2]
+
+
+@pytest.mark.parametrize(
+    "options",
+    ["--export edn h.edn", "--export edn --out h.edn", "-o h.edn --export edn", "--export edn --out=h.edn"],
+)  # fmt: skip
+def test_an_export_takes_its_file_from_out(call, tmp_path, monkeypatch, options):
+    monkeypatch.chdir(tmp_path)
+    events = [{"process": 0, "type": kind, "f": "write", "value": 1} for kind in ("invoke", "ok")]
+    (tmp_path / "h.jsonl").write_text("\n".join(map(json.dumps, events)))
+    assert call(f"check h.jsonl --model register {options}")[0] == 0
+    assert ":write" in (tmp_path / "h.edn").read_text()
 
 
 def test_the_hint_to_end_a_cluster_is_the_shortest_command_that_works(home):
@@ -86,6 +99,27 @@ def test_the_hint_to_end_a_cluster_is_the_shortest_command_that_works(home):
     assert how_to_end(deck) == "raftdeck down --cluster /data/deck"
     first.release()
     second.release()
+
+
+@pytest.mark.parametrize("command", ["test", "lesson"])
+@pytest.mark.parametrize(
+    ("text", "cause"),
+    [
+        ("", "the file is empty"),
+        ("\n# only a comment\n", "the file is empty"),
+        ('```toml\ntitle = "T"\n```\n', "remove the Markdown code fence"),
+        ('title = "T"\n```', "remove the Markdown code fence"),
+        ('title\u00a0= "T"\n', "U+00A0 (no-break space); replace it with a plain space"),
+        ('a = 1\n\u200btitle = "T"\n', "U+200B (zero width space); remove it"),
+        ("title = \u201cT\u201d\n", "U+201C (left double quotation mark); replace it with a"),
+        ('title = "T\u201d', "U+201D"),
+    ],
+)
+def test_pasted_toml_is_refused_with_the_cause(call, tmp_path, command, text, cause):
+    (tmp_path / "mine.toml").write_text(text, encoding="utf-8")
+    code, _, err = call(f"{command} {tmp_path}/mine.toml")
+    assert code == Exit.USAGE
+    assert cause in err
 
 
 def test_an_empty_settings_file_is_valid(call, tmp_path):
