@@ -136,10 +136,14 @@ class Leadership:
     def all_quiescent(self, heard: set[NodeId]) -> bool:
         """Tell whether all live peers agreed to be quiescent. With us they must be a quorum.
 
-        A peer that is not heard wakes the group when it returns.
+        A peer that is not heard wakes the group when it returns. One that agrees must also have
+        acknowledged the whole log: if that reply was lost, only a repeated Append gets another.
         """
         enough = is_quorum(self._membership, heard | {self._config.node})
-        return enough and self.offer.is_accepted_by(heard)
+        if not (enough and self.offer.is_accepted_by(heard)):
+            return False
+        last = self._log.last_index
+        return all(its.match == last for peer, its in self.progress.items() if peer in heard)
 
     def synced(self, index: Index) -> None:
         """Note that our own disk has stored everything up to `index`."""

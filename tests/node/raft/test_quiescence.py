@@ -213,6 +213,22 @@ def test_an_entry_that_no_follower_has_stored_keeps_the_leader_awake():
     assert not any(message.quiesce for _ in range(QUIET + 1) for message in beat(lone))
 
 
+def test_a_follower_whose_acknowledgement_was_lost_keeps_the_leader_awake():
+    """Otherwise the leader would hold its log for that follower, and status would call it stuck."""
+    lone = Lone(3, (), quiescence=True)
+    lone.lead()
+    lone.sync()
+    hear(lone)
+    lone.step(ack((2, 1), 1, 1))
+    number = offer(lone)
+    agree(lone, 2, 3, number=number)
+    assert beat(lone)
+    assert not lone.core.quiescent
+    lone.step(ack((3, 1), 1, 1))
+    assert beat(lone) == []
+    assert lone.core.quiescent
+
+
 def test_a_leader_without_contact_times_is_never_quiescent():
     cluster = Cluster(3)
     cluster.elect(1)
