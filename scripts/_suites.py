@@ -2,17 +2,17 @@
 
 GUARDS = {
     "crashes": "kills of all nodes, power cuts, restarts, damaged and full disks, backups",
-    "faults": "every fault on real processes, frozen leaders, changes of members, refusals",
+    "faults": "every fault on real processes, frozen leaders, changes of members",
     "etcd": "etcd's API under faults, and the comparison with a real etcd",
     "kafka": "Kafka's clients while brokers die",
-    "dlog": "the distributed log, its transactions and its archive",
+    "dlog": "the distributed log and its transactions",
     "seeds": "a few hundred simulator seeds that are new in every run",
 }
 
 OTHERS = {
     "simulator": "large campaigns, planted bugs, crash points, models of Raft and of the log",
-    "scenarios": "every scenario with several seeds and engines, a fault at each step of a transaction",
-    "dashboard": "the screen on real terminals and in a browser, and the exporter",
+    "scenarios": "every story, scenario and engine; a fault at each step of a transaction or the archiver",
+    "dashboard": "refusals of commands, recordings, the screen on terminals and in a browser, the exporter",
     "manual": "the commands of every page and every lesson",
     "packaging": "the wheel with each Python and each extra, shell completion, Ray",
     "scale": "soak tests, large states, many nodes and groups, benches",
@@ -21,10 +21,10 @@ OTHERS = {
 SUITES = GUARDS | OTHERS
 
 FORMER_NAMES = {
-    "analytics": ("dlog",),
+    "analytics": ("dlog", "scenarios"),
     "bench-wal": ("scale",),
     "benches": ("scale",),
-    "chaos": ("faults",),
+    "chaos": ("faults", "scenarios"),
     "claims": ("scale",),
     "crash-points": ("simulator",),
     "docs": ("manual",),
@@ -44,7 +44,7 @@ FORMER_NAMES = {
     "peers": ("scale",),
     "planted": ("simulator",),
     "ray": ("packaging",),
-    "refusals": ("faults",),
+    "refusals": ("faults", "dashboard"),
     "restart": ("crashes", "scale"),
     "sim": ("simulator",),
     "soak": ("scale",),

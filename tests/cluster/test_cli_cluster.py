@@ -89,7 +89,7 @@ def start_cli(*arguments):
 # --- the whole story ------------------------------------------------------------------
 
 
-@pytest.mark.long("faults")
+@pytest.mark.long("dashboard")
 def test_a_cluster_survives_the_loss_of_its_leader(call, held, home, living, tmp_path):
     up = held("up", "-n", "5", "--detach", "--data", tmp_path / "data", *SMALL_FLAGS)
     assert (up["name"], up["nodes"], up["schema"]) == ("deck", 5, "raftdeck.up/1")

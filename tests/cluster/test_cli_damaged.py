@@ -66,7 +66,7 @@ def test_a_corrupt_log_is_refused_named_and_kept(call, tmp_path, living, home):
     assert call("down")[0] == 0
 
 
-@pytest.mark.long("faults")
+@pytest.mark.long("dashboard")
 def test_foreign_and_newer_node_directories_are_refused_and_kept(call, home, tmp_path):
     data = stopped_with_data(call, tmp_path)
     identity = data / "n2" / IDENTITY_FILE
@@ -91,7 +91,7 @@ def test_foreign_and_newer_node_directories_are_refused_and_kept(call, home, tmp
     assert "update raftdeck" in err
 
 
-@pytest.mark.long("faults")
+@pytest.mark.long("dashboard")
 def test_most_nodes_go_on_without_the_one_that_was_emptied(call, living, home, tmp_path):
     data = stopped_with_data(call, tmp_path)
     shutil.rmtree(data / "n2")
@@ -114,7 +114,7 @@ def test_most_nodes_go_on_without_the_one_that_was_emptied(call, living, home, t
     assert living(str(home)) == []
 
 
-@pytest.mark.long("faults")
+@pytest.mark.long("dashboard")
 def test_most_nodes_go_on_without_the_one_whose_disk_is_gone(call, home, tmp_path):
     data = stopped_with_data(call, tmp_path)
     shutil.move(data / "n3", tmp_path / "n3")
@@ -135,7 +135,7 @@ def test_most_nodes_go_on_without_the_one_whose_disk_is_gone(call, home, tmp_pat
     assert call("down")[0] == 0
 
 
-@pytest.mark.long("faults")
+@pytest.mark.long("dashboard")
 def test_the_log_of_another_node_is_refused(call, home, tmp_path):
     """The identity file is right, the segments are not: the log carries an identity of its own."""
     data = stopped_with_data(call, tmp_path)

@@ -227,7 +227,7 @@ def test_the_verbs_archive_and_make_views(cluster, admin, work, capfd):
     assert [log.name for log in admin.logs()] == ["log"]
 
 
-@long
+@pytest.mark.long("scenarios")
 def test_an_archiver_that_is_killed_at_any_step_loses_and_repeats_nothing(
     cluster, admin, warehouse
 ):

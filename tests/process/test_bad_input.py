@@ -136,7 +136,7 @@ def living(home: Path) -> list[str]:
 # --- a running cluster, wrong words ---------------------------------------------------
 
 
-@pytest.mark.long("faults")
+@pytest.mark.long("dashboard")
 def test_wrong_selectors_names_keys_and_values(deck: LocalCluster, home: Path) -> None:
     for selector in ("n9", "boss", "n1,n9"):
         done = raftdeck("node", "kill", selector).must(Exit.USAGE)
@@ -162,7 +162,7 @@ def test_wrong_selectors_names_keys_and_values(deck: LocalCluster, home: Path) -
     assert len(deck.wait_ready(WAIT_S).nodes) == 3
 
 
-@pytest.mark.long("faults")
+@pytest.mark.long("dashboard")
 def test_a_directory_or_name_in_use_is_unfit_and_its_cluster_goes_on(
     deck: LocalCluster, home: Path
 ) -> None:
@@ -239,7 +239,7 @@ def test_a_damaged_segment_fails_and_is_named_with_its_byte(stopped: Callable[..
     assert named <= place < named + 4_096
 
 
-@pytest.mark.long("faults")
+@pytest.mark.long("dashboard")
 def test_the_directories_of_two_nodes_exchanged_are_a_usage_error(
     stopped: Callable[..., Path],
 ) -> None:
@@ -340,7 +340,7 @@ def leftovers(home: Path) -> list[str]:
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-@pytest.mark.long("faults")
+@pytest.mark.long("dashboard")
 def test_ctrl_c_ends_a_foreground_cluster_and_leaves_its_data_alone(
     home: Path, number: signal.Signals
 ) -> None:

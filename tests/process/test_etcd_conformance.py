@@ -20,10 +20,7 @@ from cluster.bench.peers.etcd import find_etcd
 from cluster.bench.peers.speed import EtcdSide, require_etcd
 from node.config import ENGINES
 
-pytestmark = [
-    pytest.mark.long("etcd"),
-    pytest.mark.skipif(find_etcd() is None, reason="not installed: etcd"),
-]
+pytestmark = pytest.mark.skipif(find_etcd() is None, reason="not installed: etcd")
 SCRIPT = [
     x for x in Path(__file__).with_name("etcdctl.txt").read_text().splitlines() if x[0] != "#"
 ]
@@ -84,7 +81,12 @@ class Side:
             )
 
 
-@pytest.fixture(params=ENGINES)
+@pytest.fixture(
+    params=[
+        pytest.param(x, marks=pytest.mark.long("etcd" if x == "memory" else "scenarios"))
+        for x in ENGINES
+    ]
+)
 def both(request, home):
     spec = ClusterSpec("same", home / "data", etcd=True, etcd_port=0, engine=request.param)
     with LocalCluster.launch(spec) as cluster, EtcdSide(home / "etcd") as real:

@@ -190,7 +190,7 @@ def run_node(*arguments: str, **extra) -> subprocess.CompletedProcess[str]:
         (["--config", "/dev/null", "--fast"], "--fast"),
     ],
 )
-@pytest.mark.long("faults")
+@pytest.mark.long("dashboard")
 def test_wrong_usage_is_64_and_one_line(arguments: list[str], words: str) -> None:
     done = run_node(*arguments)
     assert done.returncode == NodeExit.USAGE
@@ -386,7 +386,7 @@ def huge_incarnation(hand: Hand) -> None:
         (huge_incarnation, ["INCARNATION", "write a number into it"]),
     ],
 )
-@pytest.mark.long("faults")
+@pytest.mark.long("dashboard")
 def test_a_directory_that_cannot_be_used_is_73(
     home: Path, spoil: Callable[[Hand], None], words: list[str]
 ) -> None:

@@ -66,7 +66,7 @@ def test_every_scenario_passes_with_five_seeds(name, seed, tmp_path, progress_fi
     print(passed.read_text())
 
 
-@pytest.mark.long("faults")
+@pytest.mark.long("scenarios")
 @pytest.mark.parametrize("script", SCRIPTS, ids=lambda path: path.stem)
 def test_a_script_tells_its_story_to_the_end(script, home):
     assert len(script.read_text().splitlines()) < 60
@@ -79,7 +79,7 @@ def test_a_script_tells_its_story_to_the_end(script, home):
     assert not list((home / "raftdeck").iterdir())
 
 
-@pytest.mark.long("faults")
+@pytest.mark.long("scenarios")
 def test_all_faults_end_when_their_controller_is_killed(home):
     lines = ("node kill n1", "node pause n2", "file wipe n3", "disk stall n4", "net isolate all", "clock drift n5 --speed 0", "node throttle n5")  # fmt: skip
     steps = "".join(f'[[step]]\ndo = "{line} --for 15s"\n' for line in lines)

@@ -13,8 +13,16 @@ NAMESPACE = ("unshare", "--mount", "--propagation", "private")
 """What is mounted in it ends with the process."""
 
 
-@pytest.mark.long("crashes")
-@pytest.mark.parametrize(("mib", "groups"), [(64, 1), (200, 1), (500, 1), (300, 32)])
+@pytest.mark.parametrize(
+    ("mib", "groups"),
+    [
+        pytest.param(64, 1, marks=pytest.mark.long("crashes")),
+        *(
+            pytest.param(*x, marks=pytest.mark.long("scale"))
+            for x in [(200, 1), (500, 1), (300, 32)]
+        ),
+    ],
+)
 def test_a_cluster_comes_back_from_a_full_disk_by_itself(home: Path, mib: int, groups: int) -> None:
     place = home / "disk"
     place.mkdir()

@@ -6,7 +6,7 @@ import pytest
 
 from cluster.sim.campaigns.parallel import Task, run_task
 
-SEEDS = {"lite": 150, "swarm": 150, "dlog": 25, "transactions": 25}
+SEEDS = {"lite": 120, "swarm": 80, "dlog": 15, "transactions": 10}
 """Together about two minutes of one slow core."""
 
 

@@ -176,7 +176,7 @@ def test_without_syncs_the_same_crashes_lose_data_if_the_power_goes_and_only_the
     assert lost[True] >= CRASHES // 3, f"noticed {lost[True]} times only"
 
 
-@pytest.mark.long("crashes")
+@pytest.mark.long("simulator")
 @pytest.mark.parametrize("policy", POLICIES)
 def test_every_cell_of_the_matrix_holds(policy: str) -> None:
     """3,360 crashes: 24 policies, 14 points, with and without power, five of each."""

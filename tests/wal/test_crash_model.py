@@ -344,7 +344,7 @@ def test_a_log_holds_what_it_acknowledged_whatever_happens_to_the_power(part: in
 
 
 @pytest.mark.parametrize("policy", POLICIES)
-@pytest.mark.long("crashes")
+@pytest.mark.long("simulator")
 def test_every_policy_keeps_its_promise_whatever_happens_to_the_power(policy: str) -> None:
     happened: Counter[str] = Counter()
     for seed in range(SEEDS_PER_POLICY):

@@ -354,7 +354,7 @@ def test_random_draws_among_those_to_whom_the_verb_applies(cluster):
     ("node_exit", "verb_exit"),
     [(65, Exit.FAILED), (74, Exit.FAILED), (75, Exit.UNFIT), (76, Exit.UNFIT), (78, Exit.USAGE)],
 )
-@pytest.mark.long("faults")
+@pytest.mark.long("dashboard")
 def test_a_node_that_cannot_start_reports_its_own_error(spec, node_exit, verb_exit):
     with launch(spec, exit_node=2, exit_code=node_exit) as cluster:
         with pytest.raises(CommandError, match=r"n2 ended with .*bad CRC at byte 8192") as caught:
@@ -380,7 +380,7 @@ def test_an_entry_module_that_does_not_exist_is_reported(spec):
         cluster.wait_ready()
 
 
-@pytest.mark.long("faults")
+@pytest.mark.long("dashboard")
 def test_a_directory_of_another_node_or_cluster_is_refused_and_left_alone(spec):
     with launch(spec) as cluster:
         cluster.wait_ready()
