@@ -1,7 +1,6 @@
 """How soon the simulator finds each planted bug, and how small the schedule is that shows it.
 
-    python tests/planted/table.py            print both tables
-    python tests/planted/table.py --write    put them into docs/reference/planted-bugs.md
+    python tests/planted/table.py
 
 A table's figures are those of the day: a change of the plans, of the product's sends or of its
 storage requests gives every seed another story.
@@ -9,7 +8,6 @@ storage requests gives every seed another story.
 
 from __future__ import annotations
 
-import argparse
 import importlib.util
 import statistics
 import sys
@@ -29,8 +27,6 @@ from cluster.sim.campaigns.shrink import operations_of, shrink  # noqa: E402
 from cluster.sim.world.plan import Profile  # noqa: E402
 from cluster.sim.world.world import World  # noqa: E402
 
-DOCUMENT = ROOT / "docs" / "reference" / "planted-bugs.md"
-BEGIN, END = "<!-- planted bugs: begin -->", "<!-- planted bugs: end -->"
 SEEDS = 300
 RARE_SEEDS = 2_000
 POINTS = 400
@@ -151,20 +147,5 @@ def text() -> str:
     return "\n".join(lines) + "\n"
 
 
-def main() -> int:
-    """Print the tables, or write them."""
-    parser = argparse.ArgumentParser(description=__doc__.split("\n", 1)[0])
-    parser.add_argument("--write", action="store_true", help=f"change {DOCUMENT.name}")
-    write = parser.parse_args().write
-    tables = text()
-    if not write:
-        print(tables, end="")
-        return 0
-    before, rest = DOCUMENT.read_text(encoding="utf-8").split(BEGIN)
-    after = rest.split(END)[1]
-    DOCUMENT.write_text(f"{before}{BEGIN}\n{tables}{END}{after}", encoding="utf-8")
-    return 0
-
-
 if __name__ == "__main__":
-    sys.exit(main())
+    print(text(), end="")

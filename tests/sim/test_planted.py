@@ -16,7 +16,7 @@ from cluster.sim.world.schedule import DAMAGE
 from cluster.sim.world.world import World
 from node.assembly import assemble
 from node.raft.core import Core
-from tests.planted.clues import CLUES, Clue
+from tests.planted.clues import CLUES, CRASH_POINT_CLUES, Clue
 
 PLANTED = Path(__file__).resolve().parents[1] / "planted"
 SEEDS_MAX = 200
@@ -58,6 +58,12 @@ def find(planted, clue: Clue, seeds: range, runs: tuple[RunSeed, ...] = RUNS) ->
                         return
                     others.add(outcome.kind)
     pytest.fail(f"no seed says {clue.finding!r}; other findings: {sorted(others)}")
+
+
+def test_the_manual_lists_every_planted_bug_with_its_seed() -> None:
+    page = (PLANTED.parents[1] / "docs" / "reference" / "planted-bugs.md").read_text()
+    listed = re.findall(r"^\| (.+) \| (\d+) \|$", page, re.MULTILINE)
+    assert listed == [(name, str(clue.seed)) for name, clue in (CLUES | CRASH_POINT_CLUES).items()]
 
 
 @pytest.mark.parametrize("name", FREQUENT)
