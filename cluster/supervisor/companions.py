@@ -22,7 +22,7 @@ RESTART_S: Final = 2.0
 
 def companions_of(spec: ClusterSpec, run_dir: Path, events: EventLog) -> list[Companion]:
     """Return the processes that a cluster shall have."""
-    modules = {f"the {api} gateway": f"cluster.{api}.gateway" for api in spec.apis}
+    modules = {f"the {api} gateway": f"cluster.gateways.{api}.gateway" for api in spec.apis}
     modules |= {"the archiver": "cluster.analytics.main"} if spec.has_archiver else {}
     modules |= {"the exporter": "cluster.gateways.metrics.exporter"} if spec.metrics else {}
     return [Companion(run_dir, events, name, module) for name, module in modules.items()]
