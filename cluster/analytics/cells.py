@@ -58,6 +58,7 @@ _SIGNS: Final = {
     ",": ".*,.*",
     " ": ".* .*",
     "grouping": f".*[{_GROUPING}].*",
+    "grouped comma": rf".*[.{_SPACES}]\d{{3}},.*",
     "long": r"[^\d.,]?\d{16,}(?:[.,]\d*)?",
 }
 """What decides how a column of numbers is read, or needs a warning."""
@@ -139,10 +140,14 @@ class Column:
         if not self._formats:
             self._obstacle = example(max(misfits.values()))
 
-    @property
-    def proven(self) -> Format | None:
-        """`POINT` or `COMMA`, if only that one fits, and a cell has its decimal mark."""
+    def proven(self, separator: str) -> Format | None:
+        """Return `POINT` or `COMMA`, if only that one fits, and a cell has its decimal mark.
+
+        Between commas, "1,2" may be a list. Only a cell such as "1.234,5" proves a decimal comma there.
+        """
         fitting = [form for form in _MARKS if form in self._formats]
+        if fitting == [COMMA] and separator == "," and not self._first["grouped comma"]:
+            return None
         return fitting[0] if len(fitting) == 1 and self._first[_MARKS[fitting[0]]] else None
 
     def choose(self, separator: str, usual: Format | None) -> tuple[Format, str]:
@@ -155,15 +160,20 @@ class Column:
         marked = first[","] or first["."]
         # Between commas, 1.250 has its standard meaning.
         is_standard = separator == "," and form is POINT and not first[","] and usual is not COMMA
-        if form in _MARKS and not self.proven:
+        if form in _MARKS and not self.proven(separator):
             if first[" "] and not marked:
                 self._obstacle = first[" "]
                 return _TEXT, self._why_text()
             if marked and not is_standard:
                 if usual is None or usual not in self._formats:
+                    doubt = (
+                        "be a list or have a decimal comma"
+                        if form is COMMA
+                        else "have a decimal mark or a thousands separator"
+                    )
                     return _TEXT, (
-                        f"is read as text, because {marked} may have a decimal mark or a thousands"
-                        " separator; convert it with replace() and CAST"
+                        f"is read as text, because {marked} may {doubt};"
+                        " convert it with replace() and CAST"
                     )
                 form, mark = usual, "point" if usual is POINT else "comma"
                 notes.append(f"is read with a decimal {mark}, like other columns ({marked})")

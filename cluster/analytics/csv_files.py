@@ -56,7 +56,7 @@ def convert_csv(path: Path, target: Path) -> list[str]:
                 for column, cells in zip(columns, arrays, strict=True):
                     column.add(cells, numbers)
                 writer.write_batch(pa.record_batch(arrays, schema))
-    proven = {column.proven for column in columns} - {None}
+    proven = {column.proven(separator) for column in columns} - {None}
     usual, formats = proven.pop() if len(proven) == 1 else None, {}
     for name, given, column in zip(names, header[1], columns, strict=True):
         if given.strip() or column.filled:
@@ -136,12 +136,17 @@ def _layout(sample: list[str], path: Path, notes: list[str]) -> tuple[str, int]:
 def _has_title(rows: list[Row], titles: int, plain: list[Row]) -> bool:
     """Tell whether the first rows are titles. `plain` has the same lines, split at commas.
 
-    If those are a narrow table as they are, a title needs a sign: a gap below it, or names above figures.
+    If those are a table as they are, or if the first row has several cells, a title needs a sign: a gap below
+    it, or names above figures. A separator after a space, as in `sleep | 5`, may be part of a text.
     """
-    if {len(cells) for _, cells in plain} not in ({1}, {2}):
+    widths = {len(cells) for _, cells in plain}
+    if len(widths) != 1 and _used(rows[0][1]) == 1:
         return True
     (line, header), body = rows[titles], [cells for _, cells in rows[titles + 1 :]]
-    return line > rows[titles - 1][0] + 1 or any(
+    if line > rows[titles - 1][0] + 1:
+        return True
+    is_text = widths == {1} and len(rows[0][1]) == 1 and all(x.endswith(" ") for x in header[:-1])
+    return not is_text and any(
         not _FIGURE.match(name) and 2 * sum(bool(_FIGURE.match(x)) for x in cells) > len(cells)
         for name, *cells in zip(header, *body, strict=False)
     )

@@ -38,10 +38,10 @@ class _Copy(NamedTuple):
 
 
 def text_files(name: str, warnings: list[str]) -> dict[Path, dict[str, str]]:
-    """Return the CSV and JSON files of a path, pattern or directory; none if it has Parquet files.
+    """Return the CSV or JSON files of a path, pattern or directory; none if it has Parquet files.
 
     As in DataFusion, only subdirectories named KEY=VALUE belong to a directory. Each file comes with those
-    keys and values, which become columns.
+    keys and values, which become columns. The first file by name decides the format.
     """
     path = Path(name).expanduser() if name.startswith("~/") else Path(name.removeprefix("file://"))
     if path.is_file():
@@ -57,16 +57,20 @@ def text_files(name: str, warnings: list[str]) -> dict[Path, dict[str, str]]:
         pattern = str(path.relative_to(root))
         matches = (root / x for x in glob.glob(pattern, root_dir=root, recursive=True))
         found = sorted(x for x in matches if x.is_file())
-    texts = {x for x in found if x.is_file() and format_suffix(x) in (*_CSV, *_JSON)}
+    texts = [x for x in found if x.is_file() and format_suffix(x) in (*_CSV, *_JSON)]
     if not texts or any(x.suffix == ".parquet" for x in found):
         return {}
-    if skipped := [x for x in found if x not in texts and not x.name.startswith((".", "_"))]:
+    visible = [x for x in texts if not x.name.startswith(".")] or texts
+    filled = [x for x in visible if x.stat().st_size] or visible
+    kind, suffixes = ("CSV", _CSV) if format_suffix(filled[0]) in _CSV else ("JSON", _JSON)
+    taken = {x for x in visible if format_suffix(x) in suffixes}
+    markers = {x for x in found if x.name.startswith((".", "_"))}.difference(texts)  # as _SUCCESS
+    if skipped := [x for x in found if x not in taken and x not in markers]:
         warnings.append(
-            f"{name}: entries that are no CSV or JSON file and no KEY=VALUE directory are skipped:"
+            f"{name}: entries that are hidden, or no {kind} file and no KEY=VALUE directory, are skipped:"
             f" {len(skipped):,}, first {skipped[0]}"
         )
-    filled = sorted(x for x in texts if x.stat().st_size) or sorted(texts)
-    return {x: _partition(x.parent.relative_to(root)) for x in filled}
+    return {x: _partition(x.parent.relative_to(root)) for x in filled if x in taken}
 
 
 def _entries(directory: Path) -> Iterator[Path]:

@@ -92,6 +92,12 @@ def test_a_decimal_comma_elsewhere_makes_no_number_of_an_address(read, cell, val
         ("a,b\nRome,IT,\nOslo,NO,\n", {"a": ["Rome", "Oslo"], "b": ["IT", "NO"]}),
         ("a;b\nRome;IT;\nOslo;NO;\n", {"a": ["Rome", "Oslo"], "b": ["IT", "NO"]}),
         ("a,\nRome,IT\nOslo,NO\n", {"a": ["Rome", "Oslo"], "column_2": ["IT", "NO"]}),
+        ("cmd\nls | wc\nsleep | 5\n", {"cmd": ["ls | wc", "sleep | 5"]}),
+        ("a,,\nx,y,z\nu,v,w\n", {"a": ["x", "u"], "column_2": ["y", "v"], "column_3": ["z", "w"]}),
+        ("Title,,\na,b,c\nRome,IT,1\n", {"a": ["Rome"], "b": ["IT"], "c": [1]}),
+        ("Menu, May\na,b,c\nRome,IT,1\n", {"a": ["Rome"], "b": ["IT"], "c": [1]}),
+        ("Title\na,b\nRome,IT\n", {"a": ["Rome"], "b": ["IT"]}),
+        ("Title\na|b\nRome|1\n", {"a": ["Rome"], "b": [1]}),
         ("Title\na;b\nRome;1\n", {"a": ["Rome"], "b": [1]}),
         ("Title\n\na;b\nRome;IT\n", {"a": ["Rome"], "b": ["IT"]}),
     ],
@@ -194,6 +200,31 @@ def test_a_column_has_a_type_only_if_every_cell_fits(read, cells, values, warnin
     assert warning in warnings if warning else not warnings
 
 
+def test_between_commas_a_decimal_comma_needs_proof(read):
+    table, warnings = read('a,b,c\n"1,2","3,4",1.250\n')
+    assert table == {"a": ["1,2"], "b": ["3,4"], "c": [1.25]}
+    assert "'1,2' in line 2 may be a list" in warnings
+    assert "replace() and CAST" in warnings
+    assert read('a,b\n"1,2","1.234,5"\n')[0] == {"a": [1.2], "b": [1234.5]}
+
+
+@pytest.mark.parametrize(
+    ("other", "table"),
+    [
+        ("meta.json", {"a": [1]}),
+        ("a.json", {"b": [2]}),
+        (".b.csv", {"a": [1]}),
+        ("._b.csv", {"a": [1]}),
+    ],
+)
+def test_a_directory_has_the_format_of_its_first_file_that_is_not_hidden(tmp_path, other, table):
+    (tmp_path / "b.csv").write_text("a\n1\n")
+    (tmp_path / other).write_text('{"b": 2}\n')
+    found, warnings = query(f"SELECT * FROM '{tmp_path}'")
+    assert found == table
+    assert f"skipped: 1, first {tmp_path / (other if 'a' in table else 'b.csv')}" in warnings
+
+
 def test_a_file_may_have_one_column(read):
     assert read("note\na\nb;c\nd;e\nf\n") == ({"note": ["a", "b;c", "d;e", "f"]}, "")
 
@@ -214,6 +245,7 @@ def test_the_rest_of_a_file_decides_an_ambiguous_number(read):
             "a.csv",
             "line 4: the header in line 1 has 2 cells, but this row has 3",
         ),
+        ("a,b\nx,y,z\nu,v,w\nq,r,s\n", "a.csv", "line 2: the header in line 1 has 2 cells"),
         ("price\n8,50\n9,50\n", "a.csv", "line 2: .*quotes"),
         (f'{CLEAN}Tea,"1\nPie,2\n', "a.csv", "line 4: a quoted cell"),
         (" \n", "a.csv", "it is empty"),
