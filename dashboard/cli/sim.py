@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 import sys
 import tempfile
 from collections.abc import Callable
@@ -177,7 +178,7 @@ def replay_command(
     else:
         click.echo(text, nl=False)
     if isinstance(outcome, SeedFailure):
-        note(str(outcome))
+        _tell_failure(outcome, story)
     sys.exit(Exit.FAILED if failed else Exit.HELD)
 
 
@@ -193,13 +194,13 @@ def watch_command(story: str, profile: Profile, *, record: Path | None) -> None:
     plan = _plan(story, profile)
     if record is not None:
         _require_new(record)
-        code = _record(plan, record)
+        code = _record(plan, record, story)
         click.echo(f"recorded; see: raftdeck dash --replay {record}")
         sys.exit(code)
     from dashboard.cli.dash import dash
 
     with tempfile.TemporaryDirectory(prefix="raftdeck-sim-") as name:
-        code = _record(plan, Path(name))
+        code = _record(plan, Path(name), story)
         dash.main(["--replay", name], standalone_mode=False, obj=click.get_current_context().obj)
     sys.exit(code)
 
@@ -385,7 +386,15 @@ def _require_new(directory: Path) -> None:
         raise CommandError(Exit.USAGE, f"{directory} is not empty; give a new directory")
 
 
-def _record(plan: Plan, directory: Path) -> int:
+def _tell_failure(failure: SeedFailure, story: str) -> None:
+    """Report a failure. A schedule may differ from its seed's plan, so its hint names the file."""
+    text = str(failure)
+    if not story.lstrip("-").isdecimal():
+        text = f"{text.removesuffix(failure.command)}raftdeck sim replay {shlex.quote(story)}"
+    note(text)
+
+
+def _record(plan: Plan, directory: Path, story: str) -> int:
     """Run a plan and record it."""
     from cluster.sim.campaigns.campaign import SeedFailure
     from cluster.sim.record import record_run
@@ -395,7 +404,7 @@ def _record(plan: Plan, directory: Path) -> int:
     except OSError as error:
         raise CommandError(Exit.UNFIT, f"{directory}: {error.strerror}") from None
     if isinstance(outcome, SeedFailure):
-        note(str(outcome))
+        _tell_failure(outcome, story)
         return Exit.FAILED
     return Exit.HELD
 

@@ -7,6 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -16,6 +17,7 @@ from cluster.sim.campaigns.shrink import minimal, operations_of, shrink
 from cluster.sim.world.plan import PROFILES, draw_plan
 from cluster.sim.world.plan_file import ScheduleError, decode_plan, encode_plan
 from cluster.sim.world.world import World
+from dashboard.cli.sim import sim
 
 _SPEC = importlib.util.spec_from_file_location(
     "raft_bugs", Path(__file__).resolve().parents[1] / "planted" / "raft_bugs.py"
@@ -144,6 +146,36 @@ def test_a_whole_number_may_have_a_point_or_quotes(five: str) -> None:
 def test_what_is_no_schedule_is_refused_with_the_place(text: str, what: str) -> None:
     with pytest.raises(ScheduleError, match=what):
         decode_plan(text)
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        {"keys": 0},
+        {"reads": ()},
+        {"heartbeat_ms": 0},
+        {"value_bytes": (8, -5)},
+        {"election_ms_min": 1},
+        {"election_ms_max": 1},
+    ],
+    ids=str,
+)
+def test_a_schedule_that_cannot_run_is_refused(change) -> None:
+    with pytest.raises(ScheduleError, match=next(iter(change))):
+        decode_plan(encode_plan(replace(draw_plan(3), **change)))
+
+
+@pytest.mark.parametrize("words", [["replay"], ["watch", "--record", "run"]])
+def test_the_hint_after_a_failing_schedule_names_its_file(words, tmp_path, monkeypatch) -> None:
+    failure = SeedFailure(3, "agreement", "the nodes differ", 0)
+    monkeypatch.setattr("cluster.sim.campaigns.campaign.traced", lambda _: (failure, ""))
+    monkeypatch.setattr("cluster.sim.record.record_run", lambda *_: failure)
+    monkeypatch.chdir(tmp_path)
+    Path("my plan.json").write_text(GOOD)
+    for story, hint in (("my plan.json", "'my plan.json'"), ("3", "3")):
+        result = CliRunner().invoke(sim, [*words, story])
+        assert result.exit_code == 1
+        assert f"the nodes differ\n  raftdeck sim replay {hint}\n" in result.output
 
 
 def test_an_operation_left_out_leaves_the_others_as_they_were() -> None:

@@ -19,6 +19,7 @@ from cluster.client.types import read_mode
 from cluster.sim.world.plan import Plan
 from cluster.system.documents import prepared
 from cluster.system.text import TextError, parse_json
+from node.config import TIMER_MS_MAX
 from node.formats import NewerFormatError, check_format
 
 SCHEMA: Final = "raftdeck.schedule/1"
@@ -68,6 +69,15 @@ def _check_values(plan: Plan) -> None:
                 raise ScheduleError(f"{place}{name}: {value} is negative; give 0 or more")
     if plan.nodes < 1 or plan.clients < 1 or plan.groups < 1 or not plan.value_bytes:
         raise ScheduleError("plan: at least one node, one client, one group and one size of values")
+    if (size := min(plan.value_bytes)) < 0:
+        raise ScheduleError(f"plan.value_bytes: {size} is negative; give 0 or more")
+    if not plan.dlog_groups and not (plan.keys and plan.reads):
+        raise ScheduleError(f"plan.{'reads' if plan.keys else 'keys'}: give at least one")
+    if not 0 < plan.heartbeat_ms < plan.election_ms_min <= plan.election_ms_max <= TIMER_MS_MAX:
+        raise ScheduleError(
+            f"plan: 0 < heartbeat_ms < election_ms_min <= election_ms_max <= {TIMER_MS_MAX} does not"
+            f" hold for {plan.heartbeat_ms}, {plan.election_ms_min}, {plan.election_ms_max}"
+        )
 
 
 def _check_schema(schema: object) -> None:
