@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Set
 
 from cluster.system.exits import UnavailableError
-from cluster.view.dlog import reports
+from cluster.view.dlog import awaits_records, reports
 from cluster.view.frames import ClusterFrame
 from node.dlog.copysets import with_substitutes
 from node.dlog.host import names
@@ -23,17 +23,18 @@ def check_logs(frame: ClusterFrame, members: Set[int], leaving: Set[int], joinin
     every = list(found.values())
     current = [report for report in every if report.members] or every
     node_sets = dict.fromkeys(each for report in current for each in report.node_sets)
+    complete = {x: report for x, report in found.items() if not awaits_records(report, frame)}
     for node_set in sorted(node_sets, key=lambda each: not each.is_open):
-        repaired = {x for x, report in found.items() if _has_repaired(report, node_set, members)}
+        repaired = {x for x, report in complete.items() if _has_repaired(report, node_set, members)}
         if danger := danger_to(node_set, members, alive, leaving, joining, repaired=repaired):
             refused = f"{names(leaving)} cannot leave" if leaving else "no node can join"
             raise UnavailableError(f"{refused}, and nothing was changed: {danger}")
 
 
 def _has_repaired(report: DlogSnapshot, node_set: NodeSet, members: Set[int]) -> bool:
-    """Tell whether a node knows a node set, and has every record of its own copysets."""
+    """Tell whether a node knows a node set, and has looked for every record of its own copysets."""
     is_known = node_set._replace(log="") in (each._replace(log="") for each in report.node_sets)
-    return is_known and set(report.members) == members and not report.behind and not report.missing
+    return is_known and set(report.members) == members and not report.behind
 
 
 def danger_to(

@@ -64,10 +64,25 @@ def troubles(frame: ClusterFrame) -> list[str]:
     stuck = [row for row in partitions(frame) if row.problem]
     more = f" (and {len(stuck) - 1} more)" if len(stuck) > 1 else ""
     lines = [f"log {row.log}, partition {row.number}{more}: {row.problem}" for row in stuck[:1]]
-    return lines + missing_records(frame)
+    return lines + (missing_records(frame) or _lost_records(frame))
+
+
+def awaits_records(report: DlogSnapshot, frame: ClusterFrame) -> bool:
+    """Tell whether a node misses records that a silent member, even a leaving one, may still have."""
+    current = {*report.members, *(each.node for each in frame.nodes)}
+    return bool(report.missing) and (not report.members or not current.isdisjoint(report.needed))
 
 
 def missing_records(frame: ClusterFrame) -> list[str]:
-    """Say in one line how many released records cannot be read, if there are any."""
-    count = max((report.missing for report in reports(frame).values()), default=0)
+    """Say in one line how many released records cannot be read until a member answers, if there are any."""
+    count = max((x.missing for x in reports(frame).values() if awaits_records(x, frame)), default=0)
     return [f"{count:,} records of logs have no copy on the nodes that answer"] if count else []
+
+
+def _lost_records(frame: ClusterFrame) -> list[str]:
+    count = max((report.missing for report in reports(frame).values()), default=0)
+    line = (
+        f"{count:,} records of logs are lost; `raftdeck dlog consume LOG` names their offsets,"
+        " and `raftdeck dlog trim` past them ends this warning"
+    )
+    return [line] if count else []

@@ -6,6 +6,7 @@ It walks through each partition up to the checkpoint. It asks other nodes only w
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Sequence
 from typing import Final
 
 import msgspec
@@ -37,6 +38,8 @@ class _Walk(msgspec.Struct):
     """The nodes that did not answer for a gap, since the walk last went back."""
     silent_before: set[int] = set()
     """Those of earlier passes, until this pass is complete."""
+    lost: set[tuple[int, int]] = set()
+    """Start and end of the gaps for which all members have answered. None of them can have those records."""
 
 
 class Repair:
@@ -120,8 +123,7 @@ class Repair:
             return own[-1].end, []
         nodes = {*host.members, *host.leaving, *epoch.placement.nodes}
         stretch, answered = await copies.survey(host.loop, nodes, span, _TIMEOUT_NS)
-        if any(isinstance(each, Gap) for each in stretch):
-            self._walks[span.partition].silent |= nodes - answered
+        self._note_silent(self._walks[span.partition], stretch, nodes - answered)
         wanted = [
             each
             for each in stretch
@@ -133,6 +135,15 @@ class Repair:
             del wanted[:count]
         end = max(span.start, wanted[0].head.offset) if wanted else stretch[-1].end
         return end, [each for each in stretch if isinstance(each, Gap) and each.start < end]
+
+    def _note_silent(self, walk: _Walk, stretch: Sequence[Found | Gap], silent: set[int]) -> None:
+        """Note who may have the records of the gaps. A member that stops after their loss does not."""
+        members = set(self._host.members)
+        for gap in (each for each in stretch if isinstance(each, Gap)):
+            is_lost = any(start <= gap.start and gap.end <= end for start, end in walk.lost)
+            if not is_lost and silent.isdisjoint(members):
+                walk.lost.add((gap.start, gap.end))
+            walk.silent |= silent - members if is_lost else silent
 
     async def _copy(self, wanted: list[Found]) -> int:
         """Copy the first of some batches. Return how many."""

@@ -85,7 +85,8 @@ def test_a_change_that_would_stop_a_log_is_refused(stored, dead, leaving, joinin
     [
         (3, {}, True),
         (3, {"behind": 1}, False),
-        (3, {"missing": 1}, False),
+        (3, {"missing": 1, "needed": (1, 2)}, False),
+        (3, {"missing": 1, "needed": (9,), "leaving": (9,)}, True),  # n9 has left
         (3, {"members": ()}, False),
         (3, {"node_sets": ()}, False),
         (4, {}, False),

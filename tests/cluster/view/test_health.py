@@ -8,6 +8,7 @@ import pytest
 
 from cluster.gateways.metrics.families import OBSTACLE, STOPPED, own_points
 from cluster.view.conditions import parse_conditions
+from cluster.view.dlog import troubles
 from cluster.view.frames import ClusterFrame, Obstacle
 from cluster.view.progress import ProgressWatch
 from cluster.view.signs import standings
@@ -123,3 +124,13 @@ def test_a_cluster_that_misses_records_of_a_log_is_not_all_healthy():
     assert not ALL_WELL(frame)
     assert "10 records of logs have no copy" in ALL_WELL.missing(frame)
     assert parse_conditions("up=all,healthy>=2")(frame)
+
+
+@pytest.mark.parametrize(("silent", "is_lost"), [((1, 8), False), ((3,), False), ((8, 9), True)])
+def test_records_that_no_member_can_have_are_only_a_warning(silent, is_lost):
+    report = DlogSnapshot(missing=10, members=(1, 2), leaving=(3, 8), needed=silent)
+    frame = cluster(20, (20, 20))
+    frame = changed(frame, reporting(frame.node(2), dlog=report))
+    (line,) = troubles(frame)
+    assert line.startswith("10 records")
+    assert ALL_WELL(frame) == ("dlog consume LOG" in line) == ("dlog trim" in line) == is_lost
