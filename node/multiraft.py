@@ -220,6 +220,7 @@ class MultiRaft:
         self._take_completions(now)
         self._judge_quiescence(lateness, now)
         for group in self._awake.values():
+            group.turns += 1
             core = group.core
             core.tick(now)
             if core.quiescent and group.needs_core:

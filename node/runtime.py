@@ -89,6 +89,8 @@ class GroupRuntime:
         self.machine_on_disk = False
         """Then only what is durable here is applied. After a kill, the log must reach the machine."""
         self._has_leases = machine.due_ms is not None
+        self.turns = 0
+        """The turns in which it took part. A quiescent group takes part in none, and so cannot change."""
         self.attention: dict[GroupId, GroupRuntime] = {}
         """The groups that take part in the next turn. This group adds itself when a client request
         arrives.

@@ -14,7 +14,7 @@ OTHERS = {
     "scenarios": "every story, scenario and engine; a fault at each step of a transaction or the archiver",
     "dashboard": "refusals of commands, recordings, the screen on terminals and in a browser, the exporter",
     "manual": "the commands of every page and every lesson",
-    "packaging": "the wheel with each Python and each extra, shell completion, Ray",
+    "packaging": "the wheel with each Python and extra, data and READMEs of earlier releases, completion, Ray",
     "scale": "soak tests, large states, many nodes and groups, benches",
 }
 

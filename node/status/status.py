@@ -103,8 +103,7 @@ def row_key(group: GroupRuntime) -> tuple[int, ...] | None:
     core = group.core
     if not core.quiescent:
         return None
-    log = core.log
-    return (core.term, core.leader, log.last_index, core.commit, group.applied, log.start.index)
+    return (group.turns, core.term, core.leader, core.commit, group.applied, core.log.start.index)
 
 
 def group_row(group: GroupRuntime, now: int, started_ns: int = 0) -> GroupSnapshot:

@@ -13,6 +13,8 @@ from msgspec import structs
 
 from node.raft.messages import Message, NodeBeat, TimeoutNow
 from node.raft.types import GroupId, NodeId, Role, Term
+from node.status.status import group_row, row_key
+from node.status.wire import RowTable
 from node.storage.store import WalStore
 from tests.node.rig import MS, SESSION, Cluster, Node, read_of, write_of
 
@@ -298,3 +300,22 @@ def test_an_idle_leader_with_a_full_disk_hands_over_once_if_a_quorum_has_space(
     monkeypatch.setattr(WalStore, "disk_full", property(lambda store: store in stores))
     town.run(10_000 * MS)
     assert (town.leader(0), town.terms()[0]) == (leader, term + (leader != 1))
+
+
+def test_the_status_shows_what_changed_while_a_group_was_awake_between_two_looks():
+    """Here only the match index of a follower changes; with the old one, status calls it stuck."""
+    town = Town(1)
+    town.run(2000 * MS)
+    leader = town.cluster[town.leader(0)]
+    town.cluster.cut = {leader.number % 3 + 1}
+    write(town, 0)
+    town.run(2000 * MS)
+    table = RowTable(row_key, group_row)
+    table.look(leader.multi.groups, town.now)
+    town.cluster.cut = set()
+    town.run(2000 * MS)
+    assert town.all_quiescent()
+    table.look(leader.multi.groups, town.now)
+    (row,) = table.changed_after(0)
+    last = leader.multi.groups[GroupId(0)].core.log.last_index
+    assert [match for _, match, *_ in row[-1]] == [last, last]

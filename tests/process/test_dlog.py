@@ -368,14 +368,16 @@ def test_a_log_can_be_read_if_too_few_nodes_are_left_to_write(home):
 
 @long
 def test_dead_nodes_that_a_log_needs_leave_only_if_the_loss_is_accepted(home, capfd):
-    with launched(home, 5) as (cluster, admin):
+    with launched(home, 5, preferred_leader=1) as (cluster, admin):
         admin.create("log")
         write(admin, numbered(0, 10))
+        # An idle group moves to its preferred leader, and that would begin an epoch on other nodes.
+        cluster.wait_for(lambda x: [row.sequencer for row in dlog.partitions(x)] == [1], WAIT_S)
         now = admin.seal("log")[0].now
         cluster.wait_for(dlog.is_repaired, WAIT_S)
         dead = ",".join(f"n{node}" for node in now.nodes if node != now.sequencer)
         cluster.node.kill(dead)
-        cluster.wait_for(lambda x: "down" in "".join(dlog.troubles(x)), WAIT_S)
+        cluster.wait_for(lambda x: bool(dlog.stopped(x)), WAIT_S, "the log is not stopped")
         for verb in (cluster.node.remove, cluster.node.replace):
             with pytest.raises(CommandError, match=f"log log would stop.*node start {dead}"):
                 verb(dead)

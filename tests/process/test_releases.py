@@ -15,7 +15,7 @@ from cluster.supervisor.processes import module_environment
 from node.config import DISK_ENGINES
 from tests.releases.history import KEYS, store_with
 
-pytestmark = pytest.mark.long("crashes")
+pytestmark = pytest.mark.long("packaging")
 
 
 def raftdeck(*words):
