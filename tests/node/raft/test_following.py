@@ -364,5 +364,7 @@ def test_two_leaders_of_one_term_are_a_bug_and_stop_the_node():
     """Raft figure 3 (election safety)."""
     cluster = Cluster(3)
     cluster.elect(1)
-    with pytest.raises(AssertionError, match="two leaders"):
+    with pytest.raises(
+        AssertionError, match=r"a leader has no transition.*another node that leads its term"
+    ):
         cluster.core(1).step(append(TO_ME, 1), cluster.now)
