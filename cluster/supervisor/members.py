@@ -55,6 +55,8 @@ class Members:
         self._look_at = 0.0
         self._settled = False
         self._retiring: dict[int, Operation] = {}
+        self._awaited: dict[int, set[tuple[int, ...]]] = {}
+        """The leaving nodes that have run during the change, with the copysets of their log records."""
         operations.further |= {"remove": self.leave, "replace": self.replace}
         operations.checks |= {
             "remove": lambda nodes, options: self.check(0, nodes, options),
@@ -121,6 +123,8 @@ class Members:
         if options.get("logs") != "stop":
             frame = self._operations.observer.newest_frame(os.getpid())
             check_logs(frame, set(self.wanted), set(leaving), count)
+        else:
+            self._awaited = {x: own for x, own in self._awaited.items() if x not in leaving}
 
     def _check(self, count: int, leaving: tuple[int, ...]) -> None:
         """Refuse a change that would leave no cluster, or too large a one."""
@@ -144,7 +148,8 @@ class Members:
             if time.monotonic() > deadline:
                 raise UnavailableError(
                     f"{what}, but the change is not complete after {WAIT_S:.0f} s; it goes on: see"
-                    " raftdeck status. If logs wait for nodes that are down or frozen, start or resume these",
+                    " raftdeck status. If logs wait for nodes that are down or frozen, start or resume these;"
+                    " if their data is gone, repeat the command with --logs stop",
                 )
             yield
 
@@ -172,6 +177,7 @@ class Members:
             *(x.group for own in rows.values() for x in own),
         }
         answering = {node for node, own in rows.items() if own}
+        self._note_leaving()
         if groups_with(self.wanted, rows) == groups and self._records_have_moved(answering):
             self._finish()
         else:
@@ -180,10 +186,19 @@ class Members:
                 observer.tell(node, "members", wish)
         observer.poll()
 
+    def _note_leaving(self) -> None:
+        """Remember what the leaving nodes store, because their status ends with their process."""
+        logs = {x.node: x.dlog for x in self._operations.observer.snapshots() if x.dlog}
+        for node in self.spec.leaving:
+            if self._operations.processes[node].state.alive:
+                copysets = self._awaited.setdefault(node, set())
+                copysets.update(x for x, _ in (logs[node].copysets if node in logs else ()))
+
     def _records_have_moved(self, answering: set[int]) -> bool:
         """Tell whether the nodes have copied the log records of those that leave.
 
-        They give up only on dead nodes. One that is alive may just be slow, and have the only copy.
+        They give up only on nodes that were dead before the change, which `check_logs` has allowed. One
+        that is slow, or has died since, may have the only copy.
         """
         logs = {x.node: x.dlog for x in self._operations.observer.snapshots() if x.dlog}
         staying = answering & set(self.wanted)
@@ -191,17 +206,26 @@ class Members:
             return True
         if not staying <= logs.keys():
             return False
-        alive = {x for x in self.spec.leaving if self._operations.processes[x].state.alive}
-        for copyset, _ in (each for node in alive & logs.keys() for each in logs[node].copysets):
+        awaited = self._awaited.keys() & self.spec.leaving
+        for copyset in (each for node in awaited for each in self._awaited[node]):
             holders = with_substitutes(copyset, self.wanted)
             if 2 * len(staying.intersection(holders)) <= len(holders):
                 return False
-        blocked = {partition for node in staying for partition in logs[node].blocked}
+        # A partition that cannot be sealed never finishes moving. But it can be sealed later if it needs
+        # only nodes that stay, and until then an awaited node may have the only copies of earlier epochs.
+        blocked = {
+            partition
+            for log in map(logs.__getitem__, staying)
+            if not (awaited and set(log.needed) <= set(self.wanted))
+            for partition in log.blocked
+        }
+        total = max(logs[node].total for node in staying)
         return all(
             set(log.members) == set(self.wanted)
+            and log.total == total  # a node that has just started may not know every partition yet
             and blocked.issuperset(log.moving)
-            and alive.issubset(log.leaving)
-            and alive.isdisjoint(log.needed)
+            and awaited.issubset(log.leaving)
+            and awaited.isdisjoint(log.needed)
             for log in map(logs.__getitem__, staying)
         )
 

@@ -10,6 +10,7 @@ import shutil
 import signal
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from typing import Any
 
@@ -401,3 +402,22 @@ def test_a_log_survives_two_deaths_with_a_new_epoch_between_them(home):
         assert victim not in now.nodes
         cluster.node.kill(now.sequencer)
         write(admin, numbered(0, 1))
+
+
+@long
+def test_a_leaving_node_that_dies_with_the_only_copies_is_waited_for(home):
+    with launched(home, 5) as (cluster, admin), ThreadPoolExecutor(1) as pool:
+        admin.create("log", nodes=(1,))
+        write(admin, numbered(0, 100))
+        cluster.node.stop("n2")  # it takes the place of n1
+        with LocalCluster(cluster.run_dir) as own:
+            removal = pool.submit(own.node.remove, "n1")
+            cluster.wait_for(
+                lambda x: [len(y.epochs) for y in dlog.partitions(x)][-1:] == [2], WAIT_S
+            )
+            cluster.node.kill("n1")
+            cluster.node.start("n2")
+            cluster.wait_for(lambda x: bool(dlog.missing_records(x)) or removal.done(), WAIT_S)
+            cluster.node.start("n1")
+            removal.result(WAIT_S)
+        assert read(admin) == list(range(100))
