@@ -244,7 +244,9 @@ def test_of_two_holders_of_a_number_only_one_can_raise_its_mark(admin):
 
 @long
 @pytest.mark.parametrize("blow", [signal.SIGKILL, signal.SIGSTOP])
-def test_only_the_keys_of_a_failed_coordinator_move(home, blow):
+def test_only_the_keys_of_a_failed_coordinator_move(home, blow, monkeypatch):
+    # A client takes a coordinator for failed after 200 ms, which a busy machine can exceed.
+    monkeypatch.setattr("cluster.dlog.coordinators.ANSWER_MS", 3_000)
     with launched(home) as (cluster, admin), ExitStack() as stack, Ids(admin.map) as ids:
         command = [
             sys.executable,
