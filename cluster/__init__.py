@@ -10,7 +10,7 @@ Each is imported when it is first asked for: `raftdeck --help` needs none of the
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
-from wal.redirect import keep_old_names
+from wal.common.redirect import keep_old_names
 
 if TYPE_CHECKING:
     from cluster.analytics.warehouse import Warehouse

@@ -1,11 +1,11 @@
-"""What earlier releases of `cluster` offered, as thin aliases. Old module paths are in `wal.moved`."""
+"""What earlier releases of `cluster` offered, as thin aliases. Old module paths are in `wal.common.moved`."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
-from wal.compat import also_takes
+from wal.common.compat import also_takes
 
 Result = TypeVar("Result")
 """`ActionResult`, which belongs to a higher floor than this module."""

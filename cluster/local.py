@@ -72,9 +72,9 @@ if TYPE_CHECKING:
     from cluster.client.api import Client
     from cluster.client.connections import Endpoints
     from cluster.guest.client import GuestClient
-    from cluster.supervisor import processes
+    from cluster.supervisor.children import processes
 else:
-    processes = LateModule("cluster.supervisor.processes")
+    processes = LateModule("cluster.supervisor.children.processes")
 
 READY_TIMEOUT_S: Final = 20.0
 ACT_TIMEOUT_S: Final = 120.0

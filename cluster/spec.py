@@ -30,7 +30,7 @@ from cluster.system.exits import CommandError, MissingExtraError, UnfitEnvironme
 from cluster.system.names import NUMBERED, NodeNames
 from cluster.system.paths import SPEC_FILE, check_name
 from node.config import ConfigError, EntryOption, NodeConfig, NodeSettings, policy_from
-from wal.extras import install_hint
+from wal.common.extras import install_hint
 
 KEEPERS_S: Final = 80.0
 """A node on Ray gets this much longer to start, because its keeper needs a new process of Ray. On a busy host that has

@@ -1,5 +1,5 @@
 """Pixels: cluster frames turned into rows, widgets and a terminal application."""
 
-from wal.redirect import keep_old_names
+from wal.common.redirect import keep_old_names
 
 keep_old_names(__name__)

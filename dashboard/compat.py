@@ -1,4 +1,4 @@
-"""The command lines of earlier releases. Old module paths are in `wal.moved`.
+"""The command lines of earlier releases. Old module paths are in `wal.common.moved`.
 
 An old command line is rewritten before it is parsed, so the help and the manual know only today's.
 """
@@ -51,7 +51,7 @@ def old_command(path: Sequence[str]) -> click.Command | None:
 
 
 def _count(text: str) -> int:
-    from wal.quantities import read_whole
+    from wal.common.quantities import read_whole
 
     if (count := read_whole(text, "count")) < 1:
         raise ValueError(f"{text!r} is less than 1.")
@@ -172,7 +172,7 @@ def _workshop(run: Run, given: dict[str, Any]) -> int:
     return _in_turn(run, [[name, *_words(given, "auto", "data")] for name in dict.fromkeys(steps)])
 
 
-if __name__ == "__main__":  # `python -m wal` and `python -m cluster.sim`: see `wal.moved`
+if __name__ == "__main__":  # `python -m wal` and `python -m cluster.sim`: see `wal.common.moved`
     from importlib import import_module
 
     _VERB: Final = __spec__.parent.rpartition(".")[2]  # type: ignore[union-attr]  # it runs with -m

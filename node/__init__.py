@@ -4,6 +4,6 @@
 `runtime` is one group. `config` declares the settings of a node.
 """
 
-from wal.redirect import keep_old_names
+from wal.common.redirect import keep_old_names
 
 keep_old_names(__name__)

@@ -35,8 +35,8 @@ from node.runtime import GroupRuntime
 from node.storage.compaction import CompactionPolicy, CompactionPorts, Compactor
 from node.storage.snapshots import SnapshotStore
 from node.storage.transfer import PIECE_BYTES, SnapshotTransfer
+from wal.common.quantities import MS
 from wal.compression import Codec
-from wal.quantities import MS
 
 
 @dataclass(frozen=True, slots=True)

@@ -75,7 +75,7 @@ def main(
     """Run a node until it stops. Return its exit code.
 
     `make_filesystem` lets another program give the log a special disk
-    (`cluster.supervisor.processes.NodeProgram`). raftdeck itself always uses the default.
+    (`cluster.supervisor.children.processes.NodeProgram`). raftdeck itself always uses the default.
     """
     try:
         if NO_ASSERTIONS:

@@ -67,8 +67,8 @@ from node.storage.snapshots import SNAPSHOT_DIRECTORY, OperationThread, Snapshot
 from node.storage.store import WalStore, stored_groups
 from node.waiter import Waiter
 from wal import Log, LogIdentity, Recovered, SegmentIO
+from wal.common.quantities import MS, SECOND
 from wal.compression import CODECS
-from wal.quantities import MS, SECOND
 
 SNAPSHOT_SEGMENTS: Final = 3
 """Log segments between two snapshots, at least."""

@@ -26,7 +26,7 @@ from node.raft.election import Timeouts, timeouts_in_force
 from node.raft.messages import Heartbeat, HeartbeatReply, Message, NodeBeat
 from node.raft.types import FOREVER, NEVER, CoreConfig, GroupId, NodeId, Role, Term
 from node.runtime import GroupRuntime
-from wal.quantiles import QuantileWindow
+from wal.common.quantiles import QuantileWindow
 
 _LAG_LOOK_NS: Final = 250_000_000
 """How often the timeouts are adapted to the lag."""

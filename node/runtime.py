@@ -50,8 +50,8 @@ from node.raft.core import Core
 from node.raft.ready import ReadGrant
 from node.raft.transfer import TransferRefusal
 from node.raft.types import NO_NODE, Buffer, GroupId, Index, NodeId, ReadContext, Role, Term
+from wal.common.quantities import MS
 from wal.compression import Codec
-from wal.quantities import MS
 
 _WORDS = {
     Status.BUSY: "too many requests are pending",

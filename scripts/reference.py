@@ -16,9 +16,9 @@ from cluster.faults.actions import ACTIONS, ACTIONS_BY_COMMAND, Action
 from cluster.faults.options import OPTIONS
 from cluster.system.exits import Exit
 from cluster.view.selectors import SELECTORS
+from dashboard.cli.common.settings import SETTINGS
+from dashboard.cli.common.spellings import SYNONYMS
 from dashboard.cli.main import raftdeck
-from dashboard.cli.settings import SETTINGS
-from dashboard.cli.spellings import SYNONYMS
 from dashboard.screen import keymap
 from dashboard.screen.keys import PageSpec
 from node.exits import NodeExit

@@ -189,7 +189,7 @@ def _check_call(thing: Any, parameters: str) -> int:
     words = re.findall(r"\w+=?", before)
     positional = [word.rstrip("=") for word in words]
     signature = inspect.signature(thing)
-    if tuple(positional) == vars(thing).get("_old_order"):  # see `wal.compat.also_takes`
+    if tuple(positional) == vars(thing).get("_old_order"):  # see `wal.common.compat.also_takes`
         return 0
     if (today := _positional(signature))[: len(positional)] != positional:
         raise TypeError(f"the positional parameters are now ({', '.join(today)})")

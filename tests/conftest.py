@@ -20,8 +20,10 @@ import hypothesis
 import pytest
 
 from scripts._suites import GUARDS, SUITES, resolve
+from tests.support.paths import ROOT
 
-ROOT = Path(__file__).resolve().parent.parent
+pytest_plugins = ["tests.support.fixtures", "tests.support.reader"]
+
 PACKAGES = ("cluster", "node", "wal", "dashboard")
 LONG_SECONDS_MAX = 40 * 60  # for one long test that does not set its own timeout
 
@@ -122,10 +124,6 @@ def pytest_sessionfinish(session: pytest.Session, exitstatus: int) -> None:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    processes = Path(__file__).parent / "process"
-    for item in items:
-        if item.path.is_relative_to(processes):
-            item.add_marker(pytest.mark.process)
     wanted = config.getoption("--long")
     selected = [item for item in items if _is_selected(item, wanted)]
     for item in selected:

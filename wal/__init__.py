@@ -8,12 +8,12 @@ from importlib import import_module
 from importlib.util import find_spec
 from typing import TYPE_CHECKING
 
-from wal.redirect import keep_old_names
+from wal.common.redirect import keep_old_names
 
 if TYPE_CHECKING:
     from wal.exports import *  # noqa: F403
 else:
-    # Every package imports `wal.redirect`, and `raftdeck --help` must not pay for the whole log.
+    # Every package imports `wal.common.redirect`, and `raftdeck --help` must not pay for the whole log.
 
     def __getattr__(name: str) -> object:
         """Import a submodule or an exported name."""

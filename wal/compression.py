@@ -25,8 +25,8 @@ from importlib import import_module
 from struct import Struct
 from typing import Any, Final, NamedTuple
 
+from wal.common.extras import install_hint
 from wal.errors import FrameError, OtherFormatError
-from wal.extras import install_hint
 
 Buffer = bytes | bytearray | memoryview  # as in `wal.frame`, which would load the checksums
 

@@ -14,9 +14,9 @@ from queue import Empty, SimpleQueue
 from typing import Final, Protocol
 
 from wal.committer import Committer
+from wal.common.quantiles import quantile
 from wal.job import AppendHandle, Job
 from wal.operations import BARRIERS, Operation
-from wal.quantiles import quantile
 from wal.segment_io import SegmentIO
 
 BUCKETS: Final = 40

@@ -28,7 +28,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from wal.checksum import Checksum, crc32c
-from wal.compat import was_dataclass
+from wal.common.compat import was_dataclass
 from wal.errors import FrameError, OtherFormatError
 
 Buffer = bytes | bytearray | memoryview

@@ -21,7 +21,7 @@ from functools import partial
 from itertools import takewhile
 from typing import Final, NamedTuple
 
-from wal.compat import IndexedValues, old_group_arguments
+from wal.common.compat import IndexedValues, old_group_arguments
 from wal.errors import FrameError
 from wal.frame import Buffer, Fields, Kind, body_of_hard_state
 from wal.segment import GroupCheckpoint, number_of_position

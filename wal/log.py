@@ -23,7 +23,7 @@ import msgspec
 
 from wal.checksum import crc32c
 from wal.committer import Committer, CommitterState
-from wal.compat import old_open_arguments, was_dataclass
+from wal.common.compat import old_open_arguments, was_dataclass
 from wal.driver import Driver, InlineDriver, JobRunner, OnComplete, ThreadDriver
 from wal.errors import (
     ClosedLogError,

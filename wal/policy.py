@@ -14,8 +14,8 @@ from typing import Final, Literal, get_args
 
 import msgspec
 
-from wal.compat import old_policy_arguments
-from wal.quantities import read_whole, unit_in_name
+from wal.common.compat import old_policy_arguments
+from wal.common.quantities import read_whole, unit_in_name
 
 Prepare = Literal["recycle", "zero_fill", "fallocate", "append"]
 """How the blocks ahead of the head are prepared.

@@ -36,7 +36,7 @@ from typing import Final
 
 import msgspec
 
-from wal.compat import was_dataclass
+from wal.common.compat import was_dataclass
 from wal.errors import (
     CorruptLogError,
     FrameError,

@@ -19,7 +19,7 @@ from typing import Final
 
 import msgspec
 
-from wal.compat import was_dataclass
+from wal.common.compat import was_dataclass
 from wal.errors import FrameError, OtherFormatError
 from wal.frame import Buffer, Kind, Record, RecordHeader, record_of
 

@@ -20,7 +20,7 @@ import psutil
 from cluster.bench.replication import bare_pipe
 from cluster.bench.replication.bare_pipe import ANNOUNCE_MS, Plan, encode_plan
 from cluster.bench.report import machine
-from cluster.supervisor.processes import module_environment
+from cluster.supervisor.children.processes import module_environment
 from cluster.system.closing import Closing
 from cluster.system.exits import UnfitEnvironmentError, is_of_output
 

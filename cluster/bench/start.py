@@ -32,7 +32,7 @@ from cluster.chaos.etcd_client import Gateway
 from cluster.client.types import FOLLOWER, ClientError
 from cluster.local import LocalCluster, end_cluster_of
 from cluster.spec import require_extra
-from cluster.supervisor.processes import module_environment
+from cluster.supervisor.children.processes import module_environment
 from cluster.system.endpoints import Published
 from cluster.system.exits import OperationFailedError
 from node.limits import MIB

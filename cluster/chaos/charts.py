@@ -14,7 +14,7 @@ from cluster.check.history import Status
 from cluster.faults.actions import ACTIONS_BY_NAME
 from cluster.view.frames import FaultTruth, without_duration
 from cluster.view.page import Element, element
-from wal.quantiles import quantile
+from wal.common.quantiles import quantile
 
 WIDTH: Final = 1_140
 LEFT: Final = 76

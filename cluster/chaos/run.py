@@ -42,8 +42,8 @@ from cluster.guest.client import GuestClient
 from cluster.load.workload import WorkloadError
 from cluster.local import LocalCluster, node_error
 from cluster.spec import ClusterSpec
+from cluster.supervisor.children.processes import NodeProgram
 from cluster.supervisor.control import MessageFeed
-from cluster.supervisor.processes import NodeProgram
 from cluster.system.closing import Closing
 from cluster.system.exits import CommandError, UnfitEnvironmentError, UsageError
 from cluster.system.names import NUMBERED

@@ -40,8 +40,8 @@ from cluster.view.logs import parse_logs
 from cluster.view.selectors import SELECTORS, is_selector
 from node.config import APPEND_BATCHES_MAX, ENGINES, GROUPS_MAX, GUESTS_MAX, NODES_MAX
 from node.faults import FOR_MS_MAX, NEEDS_POWER_LOSS
+from wal.common.quantities import is_unit
 from wal.faults.draws import Stream
-from wal.quantities import is_unit
 
 SCENARIOS: Final = Path(__file__).parent / "scenarios"
 STAGES: Final = Path(__file__).parent / "stages"

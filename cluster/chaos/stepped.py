@@ -15,7 +15,7 @@ from cluster.system.exits import OperationFailedError
 from cluster.view.frames import ClusterFrame, FaultTruth
 from cluster.view.selectors import select
 from node.fault_rules import Rule
-from wal.quantities import MS
+from wal.common.quantities import MS
 
 
 class SteppedSystem(ABC):

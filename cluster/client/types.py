@@ -26,7 +26,7 @@ from node.limits import (
     REQUEST_BYTES_MAX,
 )
 from node.raft.types import Buffer, NodeId
-from wal.quantities import MS, read_quantity
+from wal.common.quantities import MS, read_quantity
 
 Ticket = NewType("Ticket", int)
 """Number of a submitted operation."""

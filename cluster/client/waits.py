@@ -12,7 +12,7 @@ from cluster.client.lane import Lane
 from cluster.client.request import Flight, Pending, ReadFlight
 from cluster.client.types import ModelQuery
 from node.kv.model import waiting_query
-from wal.quantities import MS
+from wal.common.quantities import MS
 
 WAITS_MAX: Final = 1_024
 """Parked reads of one lane: a quarter of what a node keeps. Further ones wait at the client."""

@@ -40,7 +40,7 @@ from node.dlog.quorums import Replication
 from node.dlog.refusals import Problem
 from node.formats import NewerFormatError
 from node.kv.commands import OutcomeCode
-from wal.quantities import MS, SECOND
+from wal.common.quantities import MS, SECOND
 
 R = TypeVar("R", bound=Reply)
 TIMEOUT_S: Final = 10.0

@@ -33,7 +33,7 @@ from node.dlog.host import names
 from node.dlog.loop import patience
 from node.dlog.messages import HEADS_MAX, Describe, Ends, Failed, Follow, Place
 from node.dlog.records import Batch, Head, unpack_records
-from wal.quantities import MS, SECOND
+from wal.common.quantities import MS, SECOND
 
 
 class Entry(msgspec.Struct, frozen=True, gc=False):

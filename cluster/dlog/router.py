@@ -14,7 +14,7 @@ from cluster.dlog.errors import FINAL
 from node.dlog.loop import Loop, Replies, only
 from node.dlog.messages import Failed, Locate, Place, Reply, Request
 from node.dlog.refusals import Problem
-from wal.quantities import MS, SECOND
+from wal.common.quantities import MS, SECOND
 
 WAIT_MS: Final = 500
 _SAYS_LITTLE: Final = (Problem.SILENT, Problem.UNREACHABLE, Problem.NOT_SEQUENCER)

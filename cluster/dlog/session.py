@@ -23,7 +23,7 @@ from node.dlog.refusals import Problem
 from node.lanes.client_wire import DlogRequest, Refusal, Status, decode_reply, encode_dlog_request
 from node.raft.types import NodeId
 from node.sockets import receive_parts
-from wal.quantities import MS
+from wal.common.quantities import MS
 
 T = TypeVar("T")
 P = ParamSpec("P")

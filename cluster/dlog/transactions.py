@@ -39,7 +39,7 @@ from node.dlog.records import Marker, Origin, Record, pack
 from node.dlog.refusals import Problem
 from node.kv.model import Compare, Delete, Put, Step
 from wal.checksum import crc32c
-from wal.quantities import SECOND
+from wal.common.quantities import SECOND
 
 TIMEOUT_MS_MAX: Final = 15 * 60_000
 """As in Kafka."""

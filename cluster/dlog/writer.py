@@ -27,7 +27,7 @@ from node.dlog.records import RECORDS_MAX, SEQUENCES, Origin, Record, pack
 from node.dlog.refusals import Problem
 from node.limits import MIB
 from wal.checksum import crc32c
-from wal.quantities import MS, SECOND
+from wal.common.quantities import MS, SECOND
 
 BATCH_BYTES: Final = MIB
 RECORD_OVERHEAD_BYTES: Final = BATCH_BYTES // RECORDS_MAX

@@ -19,8 +19,8 @@ from cluster.view.frames import ClusterFrame, FaultTruth
 from cluster.view.selectors import select
 from node.fault_rules import Link, LinkEffect, Rule
 from node.raft.types import FOREVER
+from wal.common.quantities import MS
 from wal.faults.draws import Stream
-from wal.quantities import MS
 
 
 @dataclass(slots=True)

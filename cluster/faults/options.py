@@ -16,7 +16,7 @@ from cluster.system.exits import CommandError, Exit
 from cluster.system.suggestions import did_you_mean
 from node.fault_fields import NUMBERS, WORDS
 from node.raft.messages import MESSAGE_TYPES
-from wal.quantities import Unit, read_quantity, read_whole
+from wal.common.quantities import Unit, read_quantity, read_whole
 
 _MESSAGES: Final = tuple(kind.__name__ for kind in MESSAGE_TYPES.values())
 _GUEST_TYPE: Final = re.compile(r"type:\S{1,64}")

@@ -13,8 +13,8 @@ from typing import Final
 from cluster.faults.fault import ActiveFault
 from cluster.system.exits import CommandError
 from cluster.view.frames import ClusterFrame
+from wal.common.quantities import MS
 from wal.faults.draws import Stream
-from wal.quantities import MS
 
 SHRINK_TIMEOUT_MS: Final = 100_000
 """How long `churn` repeats a removal that the cluster refuses."""

@@ -4,7 +4,7 @@ The gateway only loads the code, which takes most of a second, so that a port st
 never create a thread, a ZeroMQ context or an object of gRPC, because those do not survive a fork.
 
 A port serves one node. It has no clean end: the supervisor kills it when its node ends, and stops it while its node
-is frozen (`cluster.supervisor.ports`).
+is frozen (`cluster.supervisor.children.ports`).
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from cluster.client.connections import Endpoints
 from cluster.gateways.faults import PortFaults
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
-from cluster.supervisor.port_channel import Lines, Order, Receipt, line_of
+from cluster.supervisor.children.port_channel import Lines, Order, Receipt, line_of
 from cluster.system.endpoints import Api
 from cluster.system.pidfd import pidfd_open
 from cluster.view.frames import ClusterFrame
@@ -100,7 +100,7 @@ def _be_port(
 
 
 class _Link:
-    """The port's end of `cluster.supervisor.port_channel`."""
+    """The port's end of `cluster.supervisor.children.port_channel`."""
 
     _port: Port
     _server: Server

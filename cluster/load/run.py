@@ -29,7 +29,7 @@ from itertools import chain, islice
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from cluster.client.types import ClientError, DefiniteError
-from wal.quantiles import nearest_rank
+from wal.common.quantiles import nearest_rank
 
 if TYPE_CHECKING:
     from cluster.client.api import Client, ClientFuture

@@ -22,7 +22,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any, Final, Literal
 
-from cluster.supervisor.environment import module_environment
+from cluster.supervisor.children.environment import module_environment
 from cluster.system.exits import CommandError
 from cluster.system.paths import (
     check_socket_paths,

@@ -9,7 +9,7 @@ from cluster.chaos.scenario import Scenario, ScenarioCluster, Step
 from cluster.faults.actions import ACTIONS
 from cluster.sim.world.plan import Plan
 from cluster.sim.world.schedule import LIVES, FaultKind, ScheduledFault
-from wal.quantities import MS, SECOND
+from wal.common.quantities import MS, SECOND
 
 
 def scenario_of(plan: Plan) -> Scenario:

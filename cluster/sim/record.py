@@ -38,7 +38,7 @@ from node.raft.messages import Message
 from node.raft.types import GroupId, NodeId, Role
 from node.status.metrics import NodeSnapshot
 from node.status.status import group_row, links, wal_snapshot
-from wal.quantities import MS
+from wal.common.quantities import MS
 
 RECORDING_BYTES: Final = 64 << 20
 _FRAME_NS: Final = 50 * MS

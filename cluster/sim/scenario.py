@@ -45,7 +45,7 @@ from node.lanes.codec import decode_peer_frame
 from node.lanes.faulty import with_flipped_bit
 from node.raft.types import FOREVER, NodeId
 from node.storage.compaction import CompactionPolicy
-from wal.quantities import MS, SECOND
+from wal.common.quantities import MS, SECOND
 
 TICK_NS: Final = 5 * MS
 RATE: Final = 60

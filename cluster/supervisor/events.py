@@ -17,7 +17,7 @@ from node.console import shortened
 EVENTS_KEPT_MAX: Final = 2_000
 """An hour of chaos at one event every two seconds; about 300 bytes each."""
 TEXT_BYTES_MAX: Final = 1_200
-"""Enough for how a node crashed and the last line of its output (`cluster.supervisor.nodelog`)."""
+"""Enough for how a node crashed and the last line of its output (`cluster.supervisor.children.nodelog`)."""
 
 
 class EventLog:

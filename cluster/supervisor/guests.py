@@ -15,8 +15,8 @@ from typing import Any, Final
 import msgspec
 
 from cluster.spec import ClusterSpec
+from cluster.supervisor.children.processes import NodeProcess
 from cluster.supervisor.events import EventLog
-from cluster.supervisor.processes import NodeProcess
 from cluster.system.exits import UnfitEnvironmentError, UsageError
 from cluster.view.guests import GuestReport, Mistake, StatusChange
 from node.guest.counts import CLIENTS, DROPPED, SERVERS, map_counts, reset_counts, total, used_links

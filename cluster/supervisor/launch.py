@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from cluster.spec import ClusterSpec, load_spec, require_extra
-from cluster.supervisor.environment import module_environment
+from cluster.supervisor.children.environment import module_environment
 from cluster.system.exits import (
     CommandError,
     UnfitEnvironmentError,
@@ -27,7 +27,7 @@ from cluster.system.paths import (
 from node.config import DISK_ENGINES
 
 if TYPE_CHECKING:
-    from cluster.supervisor.processes import NodeProgram
+    from cluster.supervisor.children.processes import NodeProgram
 
 LAUNCH_TIMEOUT_S: Final = 20.0
 ERROR_BYTES_MAX: Final = 64 << 10
@@ -39,7 +39,7 @@ def start_supervisor(spec: ClusterSpec, lifeline: int | None, program: NodeProgr
     A data directory that holds a cluster keeps its id, so that clients find the same cluster.
     """
     if program is None and (spec.entry_module != "node" or spec.entry_paths or spec.entry_options):
-        from cluster.supervisor.processes import NodeProgram
+        from cluster.supervisor.children.processes import NodeProgram
 
         paths = tuple(str(path.absolute()) for path in spec.entry_paths)
         program = NodeProgram(spec.entry_module, paths, spec.entry_options)

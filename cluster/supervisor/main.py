@@ -20,7 +20,7 @@ Control (ROUTER, the layouts of `node/lanes/admin`): `hello`, `spec`, `frame {fr
 `guests`, `add {count, logs}`, `act {action, selector, seed, step, options}`, `mark {text, effect, step}`. The answer to a refused
 request has the payload `{exit, text}`. The supervisor counts the requests that it serves, refuses, or
 cannot decode (`malformed`); `hello` returns these numbers. It publishes frames on an XPUB socket, see
-`cluster.supervisor.publisher`.
+`cluster.supervisor.observe.publisher`.
 """
 
 from __future__ import annotations
@@ -45,22 +45,22 @@ import zmq
 from cluster.faults.guests import FIXED_MEMBERS
 from cluster.spec import ClusterSpec, prepare_data_dir
 from cluster.supervisor.arguments import integer, options, step, text
-from cluster.supervisor.companions import companions_of
-from cluster.supervisor.courses import COURSES
-from cluster.supervisor.damage import put_back
+from cluster.supervisor.children.companions import companions_of
+from cluster.supervisor.children.ports import Ports
+from cluster.supervisor.children.processes import NodeProcess, NodeProgram
+from cluster.supervisor.children.starter import Starter
 from cluster.supervisor.events import EventLog, MessageEvents
-from cluster.supervisor.faults import Faults
 from cluster.supervisor.guests import Guests
 from cluster.supervisor.hosts.connection import connect
 from cluster.supervisor.hosts.homes import Hosts
+from cluster.supervisor.inject.courses import COURSES
+from cluster.supervisor.inject.damage import put_back
+from cluster.supervisor.inject.faults import Faults
 from cluster.supervisor.members import Members
-from cluster.supervisor.messages import MessageCollector
-from cluster.supervisor.observer import Observer
+from cluster.supervisor.observe.messages import MessageCollector
+from cluster.supervisor.observe.observer import Observer
+from cluster.supervisor.observe.publisher import Publisher, recorder_of
 from cluster.supervisor.operations import Operation, Operations, Wanted
-from cluster.supervisor.ports import Ports
-from cluster.supervisor.processes import NodeProcess, NodeProgram
-from cluster.supervisor.publisher import Publisher, recorder_of
-from cluster.supervisor.starter import Starter
 from cluster.supervisor.startup import (
     catch_signals,
     make_data_dir,

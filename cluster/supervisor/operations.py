@@ -5,7 +5,7 @@ its deadline has passed. Its return value is the reply. The supervisor's loop ru
 operation per turn, so a slow stop does not delay the others. An operation on a node waits until the
 previous operation on that node has ended.
 
-A verb that is a fault is passed on to `cluster.supervisor.faults`, which also ends it.
+A verb that is a fault is passed on to `cluster.supervisor.inject.faults`, which also ends it.
 """
 
 from __future__ import annotations
@@ -22,10 +22,10 @@ from cluster.faults.fault import with_peers
 from cluster.faults.guests import caveat, check_fits
 from cluster.faults.options import Options
 from cluster.spec import KEEPERS_S, ClusterSpec
+from cluster.supervisor.children.ports import Ports
+from cluster.supervisor.children.processes import NodeProcess
 from cluster.supervisor.events import EventLog
-from cluster.supervisor.observer import Observer
-from cluster.supervisor.ports import Ports
-from cluster.supervisor.processes import NodeProcess
+from cluster.supervisor.observe.observer import Observer
 from cluster.system.exits import (
     CommandError,
     OperationFailedError,
@@ -79,7 +79,7 @@ class Operations:
     checks: dict[str, Callable[[tuple[int, ...], Options], None]] = field(default_factory=dict)
     """For some verbs, a check of all selected nodes together, before anything is done."""
     faults: Callable[[Action, tuple[int, ...], Wanted], Operation] = field(init=False)
-    """Begins or heals a fault (`cluster.supervisor.faults`)."""
+    """Begins or heals a fault (`cluster.supervisor.inject.faults`)."""
     damaged: set[int] = field(default_factory=set)
     """Nodes whose files are damaged on purpose. Only that fault may start or stop them."""
     _busy: set[int] = field(default_factory=set)

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from cluster.spec import SPEC_BYTES_MAX, ClusterSpec
-from cluster.supervisor.processes import NodeProgram
+from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.exits import UnfitEnvironmentError
 from cluster.system.paths import FileLock, Holder, how_to_end
 

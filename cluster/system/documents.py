@@ -10,7 +10,7 @@ from typing import Any
 from msgspec import inspect
 
 from cluster.system.suggestions import choices
-from wal.quantities import read_quantity, read_whole, unit_in_name
+from wal.common.quantities import read_quantity, read_whole, unit_in_name
 
 _Table = inspect.StructType | inspect.DataclassType
 

@@ -19,7 +19,7 @@ from typing import Final
 from cluster.view.frames import ClusterFrame, Event
 from cluster.view.guests import listed
 from cluster.view.signs import UNKNOWN, has_roles, in_ascii, standings
-from wal.quantities import read_quantity
+from wal.common.quantities import read_quantity
 
 SHOWN_MS: Final = 1_000
 """After this time a frame will no longer show the election, because the leader was killed or deposed

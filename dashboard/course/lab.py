@@ -19,7 +19,7 @@ from msgspec.structs import asdict
 from cluster.load.probe import KeyProbe
 from cluster.local import LocalCluster, end_cluster_of
 from cluster.spec import ClusterSpec
-from cluster.supervisor.processes import module_environment
+from cluster.supervisor.children.processes import module_environment
 from cluster.system.closing import Closing
 from cluster.system.exits import CommandError, Exit
 from cluster.system.paths import list_runs

@@ -18,7 +18,7 @@ from typing import Annotated, Final
 
 from msgspec import Meta
 
-from cluster.supervisor.processes import module_environment
+from cluster.supervisor.children.processes import module_environment
 from cluster.system.exits import CommandError, Exit
 from dashboard.course.durable_kv import DurableKV
 from dashboard.course.lab import Lab

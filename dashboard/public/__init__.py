@@ -218,7 +218,7 @@ def _load(name: str) -> object:
     if problems := hidden():
         raise ImportError(f"{'; '.join(problems)}; {REMEDY}")
     if name == "Warehouse" and find_spec("datafusion") is None:
-        from wal.extras import install_hint
+        from wal.common.extras import install_hint
 
         raise ImportError(f"Warehouse needs datafusion; {install_hint('analytics')}")
     return globals().setdefault(name, getattr(import_module(_HOMES[name]), name))

@@ -4,7 +4,7 @@ Textual reads keys as strict UTF-8, and ends with exit code 0 at any other byte.
 its input thread spins, its output thread dies, and the application then waits for that thread for ever.
 
 Textual has no setting for either. So while an application runs, two names that its driver uses are
-replaced: `getincrementaldecoder` and `sys.__stderr__`. `tests/process/test_terminal_app.py` fails if a
+replaced: `getincrementaldecoder` and `sys.__stderr__`. `tests/dashboard/screen/test_terminal_app.py` fails if a
 version of Textual stops using them.
 """
 

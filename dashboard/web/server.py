@@ -24,7 +24,7 @@ from aiohttp.typedefs import Handler
 from textual_serve.app_service import AppService
 from textual_serve.server import Server
 
-from cluster.supervisor.processes import module_environment
+from cluster.supervisor.children.processes import module_environment
 from cluster.system.endpoints import LOOPBACK
 
 HEADERS: Final = {
@@ -76,8 +76,8 @@ class DeckServer(Server):
     """Serves the dashboard of one cluster to those who know the token."""
 
     def __init__(self, run_dir: Path, mode: str, tabs_max: int) -> None:
-        """`mode` is an argument of `dashboard.cli.serve_tab`."""
-        program = [sys.executable, "-P", "-m", "dashboard.cli.serve_tab"]
+        """`mode` is an argument of `dashboard.cli.connect.serve_tab`."""
+        program = [sys.executable, "-P", "-m", "dashboard.cli.connect.serve_tab"]
         super().__init__("exec " + shlex.join([*program, str(run_dir), str(os.getpid()), mode]))
         self._token = secrets.token_urlsafe(24)
         self._tabs_max = tabs_max

@@ -26,7 +26,7 @@ from node.dlog.records import Batch, Head, Origin, Totals, pack, unpack_records
 from node.dlog.storage import Storage
 from node.limits import MIB
 from wal.checksum import crc32c
-from wal.quantities import SECOND
+from wal.common.quantities import SECOND
 
 KEYS_BYTES_MAX: Final = 64 * MIB
 """Memory of one pass. It compacts the newest keys that fit: about 500,000 short ones."""

@@ -17,7 +17,7 @@ from node.dlog.messages import HEADS_MAX, Batches, Describe, Done, Heads, Read, 
 from node.dlog.records import PAYLOAD_BYTES_MAX, Batch, Head
 from node.limits import KIB, MIB
 from node.raft.types import FOREVER
-from wal.quantities import SECOND
+from wal.common.quantities import SECOND
 
 READ_BYTES: Final = 2 * MIB
 """A fetch ends with the batch that reaches this size."""

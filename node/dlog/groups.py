@@ -13,7 +13,7 @@ import msgspec
 from node.dlog.status import GroupSnapshot
 from node.kv.model import Item
 from node.kv.state import State
-from wal.quantities import SECOND
+from wal.common.quantities import SECOND
 
 GROUPS: Final = b"/dlog/groups/"
 KAFKA: Final = "kafka"

@@ -16,7 +16,7 @@ from node.dlog.refusals import Problem, RefusalError
 from node.dlog.sequencer import Sequencer
 from node.raft.types import Role
 from node.runtime import GroupRuntime
-from wal.quantities import SECOND
+from wal.common.quantities import SECOND
 
 DRAIN_NS: Final = SECOND
 """A batch that takes longer lacks its write quorum, and may need the next epoch."""

@@ -17,7 +17,7 @@ from typing import Any, Final, Generic, TypeVar
 from node.dlog.messages import Failed, Reply, Request
 from node.dlog.refusals import Problem
 from node.raft.types import FOREVER
-from wal.quantities import MS, SECOND
+from wal.common.quantities import MS, SECOND
 
 T = TypeVar("T")
 R = TypeVar("R", bound=Reply)

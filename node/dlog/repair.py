@@ -20,7 +20,7 @@ from node.dlog.loop import Signal
 from node.dlog.messages import Describe
 from node.dlog.refusals import RefusalError
 from node.dlog.storage import Storage
-from wal.quantities import MS, SECOND
+from wal.common.quantities import MS, SECOND
 
 _TIMEOUT_NS: Final = 2 * SECOND
 _AGAIN_NS: Final = 5 * SECOND

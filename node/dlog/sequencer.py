@@ -34,7 +34,7 @@ from node.dlog.status import Phase
 from node.limits import MIB
 from node.raft.types import Buffer
 from wal.checksum import crc32c
-from wal.quantities import MS, SECOND
+from wal.common.quantities import MS, SECOND
 
 WINDOW_BYTES: Final = 32 * MIB
 """Batches that are not released. This is room for six producers at full speed."""

@@ -39,7 +39,7 @@ from node.ports import LogStore, ReplySink, Transport
 from node.raft.messages import Parcel
 from node.raft.types import FOREVER, Buffer, GroupId, NodeId, Role, Term
 from node.runtime import GroupRuntime
-from wal.quantities import MS, SECOND
+from wal.common.quantities import MS, SECOND
 
 TASKS_MAX: Final = 1 << 15
 """With so many coroutines of 2 KB each, the node refuses requests."""

@@ -29,8 +29,8 @@ from node.dlog.refusals import Problem, RefusalError
 from node.limits import MIB
 from node.ports import LogStore
 from wal import AppendHandle, BatchRef, Kind, Log, Record, RecordHeader, Recovered
+from wal.common.quantities import MS
 from wal.frame import hard_state_record, record_of
-from wal.quantities import MS
 
 QUEUED_BYTES_MAX: Final = 64 * MIB
 """If more waits for the disk, the node refuses batches. It repairs them later."""

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import Final
 
 from node.guest.wire import Head, MistakeError
-from wal.quantities import SECOND
+from wal.common.quantities import SECOND
 
 WINDOW_S: Final = 5
 SENT_MAX: Final = 100_000

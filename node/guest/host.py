@@ -43,7 +43,7 @@ from node.status.log import log_snapshot
 from node.status.metrics import NodeSnapshot, WalSnapshot, plain
 from node.storage.guard import read_end
 from wal import CorruptLogError, OsFilesystem, WalError
-from wal.quantities import MS, SECOND
+from wal.common.quantities import MS, SECOND
 
 if TYPE_CHECKING:
     from node.guest.wal_service import WalService

@@ -40,7 +40,7 @@ from node.lanes.ring import GuestMessage, excerpt
 from node.raft.messages import Message
 from node.raft.types import FOREVER, Buffer, GroupId, NodeId, Term
 from node.status.metrics import LaneSnapshot, LinkSnapshot, TrafficSnapshot
-from wal.quantities import MS
+from wal.common.quantities import MS
 
 UNDER_WAY_BYTES_MAX: Final = 64 << 20
 """Messages that wait for their latency. Each counts with `_OVERHEAD_BYTES` more than its line."""

@@ -30,7 +30,7 @@ from node.raft.messages import (
 )
 from node.raft.remarks import Explanation, Remarks
 from node.raft.types import FOREVER, Batch
-from wal.quantities import MS
+from wal.common.quantities import MS
 
 NOTES_MAX: Final = 4096
 """About 2 MB."""

@@ -22,7 +22,7 @@ from node.kv.reads import LOOKED_AT_MAX
 from node.kv.state import State
 from node.lanes.client_wire import ReadRequest
 from node.raft.types import FOREVER
-from wal.quantities import MS
+from wal.common.quantities import MS
 
 PARKED_MAX: Final = 4_096
 """To compare so many reads with a batch takes about 1 ms, and their keys take at most 100 MiB."""

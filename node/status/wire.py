@@ -12,7 +12,7 @@ A node of 1,024 groups has 60 KB of rows, and most groups are quiescent. A super
 second. It says which answer it has (`status {since}`), and gets the rows that changed since. A group that
 stays quiescent costs one comparison. A request that names no earlier answer gets all rows.
 
-The supervisor decodes the answers with `cluster.supervisor.status_view`.
+The supervisor decodes the answers with `cluster.supervisor.observe.status_view`.
 """
 
 from __future__ import annotations

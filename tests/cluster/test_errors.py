@@ -18,9 +18,9 @@ from packaging.requirements import Requirement
 
 from cluster.spec import require_extra
 from cluster.system.exits import CommandError, Exit
-from wal.extras import install_hint
+from tests.support.paths import ROOT
+from wal.common.extras import install_hint
 
-ROOT = Path(__file__).resolve().parents[2]
 EXTRAS = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"][
     "optional-dependencies"
 ]

@@ -3,7 +3,7 @@
 from node.assembly import Member, Ports, assemble
 from node.raft.types import GroupId
 from tests.node.rig import Node, open_store
-from wal.quantities import MS
+from wal.common.quantities import MS
 
 
 def first_timeout_ns(node, hurries):

@@ -1,4 +1,4 @@
-"""What ties a node to its parent. What the kernel makes of it: `tests/process/test_node_process.py`."""
+"""What ties a node to its parent. What the kernel makes of it: `tests/node/test_node_process.py`."""
 
 from __future__ import annotations
 
@@ -6,13 +6,11 @@ import ctypes
 import os
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
 from node.lifeline import die_with_parent, parent_is_alive
-
-ROOT = Path(__file__).resolve().parents[2]
+from tests.support.paths import ROOT
 
 
 def in_a_child(expression: str) -> str:

@@ -1,4 +1,4 @@
-"""Small parts of the process; the whole of it: `tests/process/test_node_process.py`."""
+"""Small parts of the process; the whole of it: `tests/node/test_node_process.py`."""
 
 from __future__ import annotations
 

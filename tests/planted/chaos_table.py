@@ -18,7 +18,7 @@ from cluster.chaos.evidence import new_directory
 from cluster.chaos.judges import Result
 from cluster.chaos.run import run_scenario
 from cluster.chaos.scenario import Scenario, load
-from cluster.supervisor.processes import NodeProgram
+from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.exits import CommandError
 from tests.planted.chaos_bugs import BUGS
 

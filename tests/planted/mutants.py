@@ -85,7 +85,7 @@ UNIT_OF_RAFT = (
     "tests/node/raft",
     "tests/node/test_multiraft.py",
     "tests/node/test_runtime.py",
-    "tests/node/test_status.py",
+    "tests/node/status/test_status.py",
 )
 UNIT_OF_WAL = "layout damage segments failures decision_table open flips again"
 
@@ -100,7 +100,9 @@ SUBJECTS = {
             _wal("unit", UNIT_OF_WAL, 60),
             _wal("crashes", "crash_model state_machine repair", 180),
             _wal("tools", "inspect commands convert driver policies", 180),
-            _pytest("simulator", ("tests/sim/test_crash_points.py", "-k", "loses_nothing"), 240),
+            _pytest(
+                "simulator", ("tests/cluster/sim/test_crash_points.py", "-k", "loses_nothing"), 240
+            ),
         ),
     ),
 }

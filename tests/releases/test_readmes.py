@@ -13,12 +13,9 @@ from pathlib import Path
 import pytest
 
 from cluster.system.paths import default_data_dir
-from tests.process.conftest import home
-from tests.process.test_pages import person
 from tests.releases.history import RELEASES, ROOT, git
 from tests.repo.pages import Block, Command, steps_of
 
-__all__ = ["home", "person"]
 pytestmark = pytest.mark.long("packaging")
 
 SYNOPSIS = Command("raftdeck dash [CLUSTER]")

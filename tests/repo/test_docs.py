@@ -1,4 +1,4 @@
-"""What can be checked of the docs without running them. tests/process/test_pages.py runs them."""
+"""What can be checked of the docs without running them. tests/repo/test_pages.py runs them."""
 
 from __future__ import annotations
 
@@ -14,7 +14,9 @@ import pytest
 
 from dashboard.cli.main import raftdeck
 from scripts import reference
-from tests.repo.pages import PAGES, ROOT, Block, Command, commands_of, name_of, steps_of
+from tests.repo.command_lines import parse
+from tests.repo.pages import PAGES, Block, Command, commands_of, name_of, steps_of
+from tests.support.paths import ROOT
 
 
 def test_the_reference_is_current():
@@ -73,30 +75,6 @@ def calls_in(line: str) -> Iterator[list[str]]:
         for call in re.split(r"\0[;&|<>]+(?:\0|$)", "\0".join(words)):
             if found := re.match(r"(?:\w+=[^\0]*\0)*raftdeck\0(.*)", call):
                 yield found[1].split("\0")
-
-
-def parse(arguments: list[str]) -> None:
-    """Let click read the arguments, and run nothing. Raises `click.UsageError`."""
-    command: click.Command | None = raftdeck
-    context = None
-    while isinstance(command, click.Group):
-        context = click.Context(command, context)
-        if default := getattr(command, "default", None):
-            is_named = arguments and not arguments[0].startswith("-")
-            arguments = arguments if is_named else [default, *arguments]
-        arguments = command.make_parser(context).parse_args(arguments)[1]
-        if not arguments:
-            return
-        _, command, arguments = command.resolve_command(context, arguments)
-    assert command is not None
-    try:
-        command.make_context(command.name, [a for a in arguments if a != "--help"], context).close()
-    except click.MissingParameter:
-        if "--help" not in arguments:
-            raise
-    except click.BadParameter as error:  # the files of a page do not exist here
-        if error.param is None or not isinstance(error.param.type, click.Path | click.File):
-            raise
 
 
 def mistakes(page: Path) -> Iterator[str]:

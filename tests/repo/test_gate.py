@@ -14,8 +14,7 @@ from pathlib import Path
 import pytest
 
 from scripts import _gate, _setup, _suites
-
-ROOT = Path(__file__).resolve().parents[2]
+from tests.support.paths import ROOT
 
 LONG_TESTS = """
 import pytest

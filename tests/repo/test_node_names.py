@@ -2,7 +2,7 @@
 
 import re
 
-from tests.repo.pages import ROOT
+from tests.support.paths import ROOT
 
 BUILT_NAME = re.compile(r"""(?<![\w\\/])n(\{|%[ds]|["'] \+)""")
 """An "n" before a number, unless it follows a slash in a path."""
@@ -13,7 +13,7 @@ OWN_NODES_ONLY = {
     "dashboard": "course/ presenter/dlog.py presenter/etcd.py presenter/followed_write.py",
     "dashboard/cli": "demo.py dlog.py etcd.py kv.py snapshot.py",
 }
-NAMES_OF_FILES = ("cluster/operate/bundle.py", "dashboard/cli/wal.py")
+NAMES_OF_FILES = ("cluster/operate/bundle.py", "dashboard/cli/repair/wal.py")
 
 
 def test_no_text_builds_the_name_of_a_node_from_its_number():

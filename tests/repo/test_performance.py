@@ -7,9 +7,9 @@ from msgspec.structs import replace
 from cluster.bench.claims import claims
 from cluster.bench.claims.claims import SHIPPED, read_results
 from cluster.system.exits import CommandError
-from dashboard.cli.claims_run import Runner
+from dashboard.cli.measure.claims_run import Runner
 from scripts import performance
-from tests.repo.test_docs import parse
+from tests.repo.command_lines import parse
 
 
 def test_the_pages_show_the_stored_measurements():

@@ -18,8 +18,8 @@ import pytest
 import raftdeck
 
 from scripts import _typed_verbs, reference
+from tests.support.paths import ROOT
 
-ROOT = Path(__file__).resolve().parents[2]
 PACKAGES = ("cluster", "node", "wal", "dashboard")
 EXPORTED = {*raftdeck.__all__, "Warehouse"}
 PAGES = [

@@ -14,7 +14,8 @@ from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).resolve().parents[2]
+from tests.support.paths import ROOT
+
 PACKAGES = ("cluster", "node", "wal", "dashboard")
 FILE_LINES_MAX = 600
 FUNCTION_LINES_MAX = 70

@@ -26,7 +26,6 @@ from wal.driver import InlineDriver, OnComplete
 from wal.faults.draws import Stream
 from wal.faults.memory_disk import MemoryDisk
 
-ROOT = Path(__file__).resolve().parents[2]
 DIRECTORY = "/log"
 IDENTITY = LogIdentity(bytes(range(16)), 3)
 SMALL = SyncPolicy(segment_bytes=64 << 10, fill_step_bytes=16 << 10, spare_segments_max=2)

@@ -11,7 +11,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from tests.wal.support import ROOT
+from tests.support.paths import ROOT
 from wal import FrameError, OtherFormatError
 from wal import compression as module
 from wal.compression import (

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from tests.wal.stepped import step_log
 from tests.wal.support import (
     DIRECTORY,
     IDENTITY,
@@ -14,7 +15,6 @@ from tests.wal.support import (
     spans,
     wal_names,
 )
-from tests.wal.test_failures import step_log
 from wal import (
     CorruptLogError,
     IdentityMismatchError,

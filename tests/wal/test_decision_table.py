@@ -13,10 +13,11 @@ import pytest
 
 from node.exits import NodeExit
 from node.main import _EXITS
+from tests.support.paths import ROOT
+from tests.wal.stepped import step_log
 from tests.wal.support import (
     DIRECTORY,
     IDENTITY,
-    ROOT,
     SMALL,
     batch,
     fill_segments,
@@ -25,7 +26,6 @@ from tests.wal.support import (
     spans,
     wal_names,
 )
-from tests.wal.test_failures import step_log
 from wal import CorruptLogError, Log, SyncPolicy, TornTailError, WalError, recover
 from wal.faults.memory_disk import MemoryDisk
 from wal.recovery import Recovered, RecoveryMode

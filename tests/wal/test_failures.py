@@ -9,6 +9,7 @@ from collections.abc import Callable, Sequence
 
 import pytest
 
+from tests.wal.stepped import step_log
 from tests.wal.support import (
     DIRECTORY,
     IDENTITY,
@@ -64,19 +65,6 @@ class Refusal:
         if self.left <= 0:
             self.refused += 1
             raise OSError(self.code, f"injected at {operation}")
-
-
-def step_log(fs: MemoryDisk, policy: SyncPolicy = SMALL) -> tuple[Log, StepDriver]:
-    drivers: list[StepDriver] = []
-
-    def make_driver(runner: JobRunner, on_complete: OnComplete) -> StepDriver:
-        drivers.append(StepDriver(runner, on_complete))
-        return drivers[0]
-
-    log, _ = Log.open(fs, DIRECTORY, IDENTITY, OpenOptions(policy, make_driver))
-    while drivers[0].pump():
-        pass
-    return log, drivers[0]
 
 
 def reopened(fs: MemoryDisk) -> list[tuple[int, int, int]]:

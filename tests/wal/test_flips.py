@@ -8,8 +8,8 @@ from collections.abc import Iterator
 
 import pytest
 
+from tests.wal.stepped import step_log
 from tests.wal.support import DIRECTORY, IDENTITY, batch, fill_segments, open_log, spans, wal_names
-from tests.wal.test_failures import step_log
 from wal import CorruptLogError, hard_state_record, recover
 from wal.faults.memory_disk import MemoryDisk
 from wal.frame import FRAME_BYTES_MIN

@@ -13,10 +13,10 @@ from typing import Any
 import pytest
 from msgspec import structs
 
+from tests.support.paths import ROOT
 from tests.wal.support import (
     DIRECTORY,
     IDENTITY,
-    ROOT,
     batch,
     cut_power,
     fill_segments,

@@ -10,8 +10,8 @@ from dataclasses import replace
 
 import pytest
 
+from tests.wal.gate import PATIENCE_S, Gate
 from tests.wal.support import DIRECTORY, IDENTITY, SMALL, batch, spans
-from tests.wal.test_driver import PATIENCE_S, Gate
 from wal import AppendHandle, Log, OpenOptions, PoisonedLogError, SyncPolicy, recover
 from wal.committer import JOBS_MAX
 

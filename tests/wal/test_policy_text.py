@@ -6,7 +6,7 @@ from dataclasses import fields
 
 import pytest
 
-from tests.wal.support import ROOT
+from tests.support.paths import ROOT
 from wal import SyncPolicy
 from wal.policy import _CHOICES, PRESETS, TUNING, policy_of_text
 

@@ -236,7 +236,7 @@ def test_segments_are_given_back_one_by_one_each_before_the_next() -> None:
 
 
 def test_appends_are_not_delayed_by_the_freeing_of_many_segments() -> None:
-    from tests.wal.test_failures import step_log
+    from tests.wal.stepped import step_log
 
     log, driver = step_log(MemoryDisk())
     for index in range(1, 60):

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.wal.support import ROOT
+from tests.support.paths import ROOT
 
 JUDGED = ("frame", "recovery", "segment", "bounds", "reader", "group_log", "sealed")
 """Modules of `wal`: how frames and segments lie, how they are read back, and by which rules."""

@@ -22,12 +22,12 @@ from typing import Final, Literal
 
 import msgspec
 
+from wal.common.quantities import MS
 from wal.faults.draws import Stream
 from wal.faults.points import OPERATIONS as OPERATIONS  # noqa: PLC0414 - users import it from here
 from wal.faults.points import POINTS as POINTS  # noqa: PLC0414 - users import it from here
 from wal.faults.points import Deed as Deed  # noqa: PLC0414 - users import it from here
 from wal.faults.points import DiskOperation as DiskOperation  # noqa: PLC0414 - users import it from here
-from wal.quantities import MS
 
 FaultKind = Literal["slow", "stall", "fail", "full", "short", "lie", "at"]
 """slow: the operation takes longer. stall: it waits until the fault ends. fail: EIO. full: an operation

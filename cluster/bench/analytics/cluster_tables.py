@@ -22,7 +22,7 @@ from cluster.view import dlog
 from node.dlog.copysets import Rule
 from node.dlog.quorums import Replication
 from node.dlog.records import Record
-from wal.quantiles import quantile
+from wal.common.quantiles import quantile
 
 Row = dict[str, Any]
 PARTITIONS_PER_NODE: Final = 10

@@ -29,7 +29,7 @@ from cluster.bench.replication.contestants import Say
 from cluster.bench.report import median
 from cluster.system.exits import OperationFailedError
 from node.dlog.records import Batch, Head, Origin, Record, Totals, pack
-from wal.extras import install_hint
+from wal.common.extras import install_hint
 
 Row = dict[str, Any]
 SEGMENT_ROWS: Final = 250_000

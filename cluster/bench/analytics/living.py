@@ -29,11 +29,11 @@ from cluster.bench.replication.contestants import Say
 from cluster.bench.report import median
 from cluster.dlog.admin import Admin
 from cluster.dlog.producer import Producer
-from cluster.supervisor.processes import module_environment
+from cluster.supervisor.children.processes import module_environment
 from node.dlog.records import Record
 from node.lifeline import die_with_parent
 from node.limits import MIB
-from wal.quantiles import quantile
+from wal.common.quantiles import quantile
 
 Row = dict[str, Any]
 RATE: Final = 10_000

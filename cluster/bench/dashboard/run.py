@@ -25,7 +25,7 @@ from cluster.bench.replication.driver import PacedPlan
 from cluster.bench.report import BenchReport, Ratio, commit, limit, machine, median
 from cluster.bench.stage import Reading, Stage
 from cluster.system.exits import UnfitEnvironmentError
-from wal.quantiles import quantile
+from wal.common.quantiles import quantile
 
 NODES: Final = 11
 HALF: Final = 0.5

@@ -21,7 +21,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
 from cluster.bench.children import ChildError
-from cluster.supervisor.processes import module_environment
+from cluster.supervisor.children.processes import module_environment
 
 COLUMNS: Final = 120
 LINES: Final = 36

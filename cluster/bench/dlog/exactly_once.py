@@ -22,7 +22,7 @@ from cluster.dlog.percolator.client import Percolator
 from cluster.dlog.producer import Producer
 from cluster.dlog.transactional import TransactionalProducer
 from node.limits import MIB
-from wal.quantiles import quantile
+from wal.common.quantiles import quantile
 
 SAMPLES: Final = 200
 """Of each kind of write, in each round."""

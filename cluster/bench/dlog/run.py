@@ -32,7 +32,7 @@ from cluster.view.frames import ClusterFrame
 from node.dlog.quorums import Replication
 from node.dlog.records import Record
 from node.limits import KIB, MIB
-from wal.extras import install_hint
+from wal.common.extras import install_hint
 
 Row = dict[str, Any]
 OUTSTANDING: Final = 1_000

@@ -37,8 +37,8 @@ from cluster.sim.world.world import World
 from node.dlog.loop import Later, Loop
 from node.limits import MIB
 from wal import SyncPolicy
-from wal.quantiles import quantile
-from wal.quantities import MS, SECOND
+from wal.common.quantiles import quantile
+from wal.common.quantities import MS, SECOND
 
 Row = dict[str, Any]
 CLIENTS: Final = 4

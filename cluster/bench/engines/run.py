@@ -33,7 +33,7 @@ from cluster.bench.report import (
     required,
 )
 from cluster.spec import require_extra
-from cluster.supervisor.processes import module_environment
+from cluster.supervisor.children.processes import module_environment
 from cluster.system.exits import UnfitEnvironmentError
 from node.config import DISK_ENGINES, ENGINES
 

@@ -21,14 +21,14 @@ from cluster.client.store import Store, with_prefix
 from cluster.client.types import FOLLOWER
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec, require_extra
-from cluster.supervisor.processes import module_environment
+from cluster.supervisor.children.processes import module_environment
 from cluster.system.endpoints import HOST
 from cluster.system.exits import OperationFailedError
 from node.config import ENGINES
 from node.kv.history import GRACE_MS
 from node.kv.model import Compact, Put, ReadSummary, Select
 from node.raft.types import NodeId
-from wal.quantiles import quantile
+from wal.common.quantiles import quantile
 
 VALUE_BYTES: Final = 100
 BULK: Final = 1_000

@@ -19,7 +19,7 @@ from cluster.client.types import ClientError
 from cluster.load.probe import Probe
 from cluster.local import READY_TIMEOUT_S, LocalCluster
 from cluster.spec import ClusterSpec
-from cluster.supervisor.status_view import StatusView
+from cluster.supervisor.observe.status_view import StatusView
 from cluster.system.closing import Closing
 from node.config import lane_endpoint
 from node.lanes.admin import AdminPool, Reply

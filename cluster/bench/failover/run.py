@@ -35,8 +35,8 @@ from cluster.bench.page import Section
 from cluster.bench.peers.etcd import find_etcd
 from cluster.bench.report import BenchReport, Ratio, commit, limit, machine
 from cluster.system.exits import MissingExtraError, UnfitEnvironmentError
-from wal.extras import install_hint
-from wal.quantiles import quantile
+from wal.common.extras import install_hint
+from wal.common.quantiles import quantile
 
 CASES: Final = ("kill", "freeze", "stall", "transfer")
 _LIMITS: Final = (

@@ -26,7 +26,7 @@ from cluster.bench.report import BenchReport, commit, judge, limit, machine, med
 from cluster.guest.client import GuestClient
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
-from cluster.supervisor.processes import NodeProgram
+from cluster.supervisor.children.processes import NodeProgram
 
 MESSAGES_PER_S_GOAL: Final = 5_000
 FIRST_ANSWER_S_MAX: Final = 2.0

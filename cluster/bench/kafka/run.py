@@ -25,7 +25,7 @@ from cluster.dlog.admin import Admin
 from cluster.dlog.consumer import Consumer
 from cluster.local import LocalCluster
 from cluster.spec import require_extra
-from cluster.supervisor.processes import module_environment
+from cluster.supervisor.children.processes import module_environment
 from cluster.system.exits import CommandError, Exit
 from cluster.view import dlog as view
 from node.limits import KIB

@@ -23,7 +23,7 @@ from typing import Final
 from cluster.bench.children import ANSWER_TIMEOUT_S, Child
 from cluster.bench.replication.bare_pipe import KEY_BYTES, Plan, encode_plan, make_values, tell
 from cluster.bench.replication.contestants import Case, Sample
-from cluster.supervisor.processes import module_environment
+from cluster.supervisor.children.processes import module_environment
 from cluster.system.closing import Closing
 from node.lifeline import die_with_parent
 from node.limits import MIB

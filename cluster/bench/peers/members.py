@@ -22,12 +22,12 @@ from cluster.bench.peers.proxy import HOST, Proxy
 from cluster.chaos.etcd_client import TIMEOUT_S, post
 from cluster.chaos.stepped import SteppedSystem
 from cluster.faults.fault import ActiveFault
-from cluster.supervisor.processes import module_environment
+from cluster.supervisor.children.processes import module_environment
 from cluster.system.closing import Closing
 from cluster.view.frames import ClusterFrame, NodeFrame, ProcessState, ProcessTruth
 from node.fault_rules import Rule
 from node.status.metrics import GroupSnapshot, NodeSnapshot
-from wal.quantities import MS
+from wal.common.quantities import MS
 
 T = TypeVar("T")
 

@@ -15,7 +15,7 @@ from cluster.bench.peers.proxy import HOST
 from cluster.bench.replication.contestants import Case, Sample
 from cluster.spec import require_extra
 from cluster.system.exits import MissingExtraError
-from wal.extras import install_hint
+from wal.common.extras import install_hint
 
 DRAIN_S: Final = 0.3
 """A server that has applied no put for so long has no more requests."""

@@ -16,9 +16,9 @@ from pathlib import Path
 from typing import Final, Literal
 
 from wal import Log, LogIdentity, OpenOptions, OsFilesystem, Record, batch_record
+from wal.common.quantiles import quantile
 from wal.frame import frame_size
 from wal.policy import SyncPolicy, policy_of_text
-from wal.quantiles import quantile
 
 Giving = Literal["each", "together", "periods"]
 """each: every record is a separate append, and after a batch of them the caller waits. together: a batch

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from cluster.chaos.scenario import Scenario
 from cluster.guest.workloads import Options
-from cluster.supervisor.processes import NodeProgram
+from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.exits import UsageError
 from node.guest.wire import guest_numbers
 

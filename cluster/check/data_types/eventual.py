@@ -12,7 +12,7 @@ from cluster.check.anomalies import Anomaly, failure, final_reads, require_funct
 from cluster.check.history import History, HistoryError, Operation, Status
 from cluster.check.linearizable.models import CounterModel
 from cluster.check.verdict import Finding, Verdict
-from wal.quantiles import quantile
+from wal.common.quantiles import quantile
 
 _SET: Final = "eventual-set"
 _COUNTER: Final = "eventual-counter"

@@ -17,7 +17,7 @@ from typing import Final, Literal, get_args
 from cluster.dlog.map import Map
 from node.dlog.ids import EPOCH_MS, TWITTER, Snowflake
 from node.kv import commands
-from wal.quantities import MS
+from wal.common.quantities import MS
 
 Source = Literal["central", "snowflake", "max-ts", "hlc", "commit-wait"]
 SOURCES: Final[tuple[Source, ...]] = get_args(Source)

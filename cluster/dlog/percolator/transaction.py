@@ -27,7 +27,7 @@ from cluster.dlog.errors import AbortedError, LogError
 from cluster.dlog.map import Map, decoded
 from cluster.dlog.percolator.timestamps import Timestamps
 from node.limits import KIB
-from wal.quantities import MS
+from wal.common.quantities import MS
 
 KEPT: Final = 16
 """Versions of a row, and rollback records. A transaction that needs an older one is aborted."""

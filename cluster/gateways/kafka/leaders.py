@@ -16,7 +16,7 @@ from cluster.dlog.session import Session
 from cluster.gateways.kafka.wire import CodeError
 from node.dlog.messages import WAIT_MS_MAX, Ends, Failed, Follow, Reply
 from node.dlog.refusals import Problem
-from wal.quantities import MS, SECOND
+from wal.common.quantities import MS, SECOND
 
 NO_EPOCH: Final = -1
 _TIMEOUT_NS: Final = 3 * SECOND

@@ -21,7 +21,7 @@ from node.dlog.catalog import PARTITIONS_MAX, LogSpec
 from node.dlog.messages import Inspect, Reply, Report
 from node.dlog.records import Nodes
 from node.dlog.status import PartitionSnapshot
-from wal.quantities import MS
+from wal.common.quantities import MS
 
 _CATALOG_WAIT_S: Final = 1.0
 """After this time the last catalog counts, because logs also work while group 0 has no leader."""

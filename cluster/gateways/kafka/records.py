@@ -38,7 +38,7 @@ from node.dlog.messages import Append, Done, Failed, Locate, Place, Reply
 from node.dlog.records import PAYLOAD_BYTES_MAX, SEQUENCES, Origin, Record, pack
 from node.dlog.refusals import Problem
 from wal.checksum import crc32c
-from wal.quantities import MS, SECOND
+from wal.common.quantities import MS, SECOND
 
 NEWEST_VERSION: Final = 8
 """All older ones work too. Older releases of librdkafka compress only if version 0 is offered."""

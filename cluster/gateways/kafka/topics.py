@@ -27,7 +27,7 @@ from node.dlog.catalog import CATALOG_KEY, FORMAT, PARTITIONS_MAX, Catalog, LogS
 from node.dlog.quorums import COPIES_MAX
 from node.dlog.records import Nodes
 from node.raft.transfer import preferred_node
-from wal.quantities import SECOND
+from wal.common.quantities import SECOND
 
 T = TypeVar("T")
 _OF_TOPIC: Final = 1

@@ -26,11 +26,11 @@ from cluster.sim.world.world import LivenessError, World
 from node.assembly import assemble
 from node.storage.compaction import CompactionPolicy
 from wal import SyncPolicy
+from wal.common.quantities import MS, SECOND
 from wal.faults.draws import Stream
 from wal.faults.faults import DiskOperation
 from wal.faults.power_cut import PowerCut
 from wal.policy import Prepare
-from wal.quantities import MS, SECOND
 from wal.tools.survey import recovered, walk
 
 LOG: Final = "wal"

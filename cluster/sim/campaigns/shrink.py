@@ -20,7 +20,7 @@ from cluster.sim.world.schedule import ScheduledFault
 from cluster.sim.world.world import World
 from node.assembly import assemble
 from node.storage.compaction import CompactionPolicy
-from wal.quantities import MS
+from wal.common.quantities import MS
 
 RUNS_MAX: Final = 600
 SECONDS_MAX: Final = 60.0

@@ -13,7 +13,7 @@ from collections import Counter
 from dataclasses import dataclass, field
 
 from cluster.sim.checks.coverage import Mark
-from wal.quantities import MS
+from wal.common.quantities import MS
 
 
 @dataclass(slots=True)

@@ -25,8 +25,8 @@ from cluster.sim.world.plan import Plan
 from node.kv.commands import Operation
 from node.kv.outcomes import Outcome
 from node.raft.types import NodeId
+from wal.common.quantities import MS
 from wal.faults.draws import Stream
-from wal.quantities import MS
 
 
 class ClientWorld(Protocol):

@@ -9,8 +9,8 @@ from cluster.sim.checks.oracle import Op
 from cluster.sim.world.caller import Caller, ClientWorld
 from node.kv.commands import Operation, batch, cas, delete, put
 from node.raft.types import NodeId
+from wal.common.quantities import MS, SECOND
 from wal.faults.draws import Stream
-from wal.quantities import MS, SECOND
 
 _PATIENCE_NS = (150 * MS, 600 * MS, 2 * SECOND, 2 * SECOND)
 _LAST_DEADLINE_NS = 10 * SECOND

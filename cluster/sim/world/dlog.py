@@ -32,8 +32,8 @@ from node.dlog.service import Dlog
 from node.kv import commands
 from node.lanes.client_wire import DlogRequest, encode_dlog_request
 from node.raft.types import FOREVER, GroupId, NodeId
+from wal.common.quantities import MS, SECOND
 from wal.faults.draws import Stream
-from wal.quantities import MS, SECOND
 
 _ADDRESS: Final = -1
 _ROOT: Final = GroupId(0)

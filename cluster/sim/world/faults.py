@@ -15,8 +15,8 @@ from cluster.sim.world.heap import EventHeap
 from cluster.sim.world.network import Network
 from cluster.sim.world.schedule import CLOCKS, DAMAGE, DEATHS, LIVES, FaultKind, ScheduledFault
 from node.raft.types import NodeId
+from wal.common.quantities import MS
 from wal.faults.draws import Stream
-from wal.quantities import MS
 
 _CUTS = (
     FaultKind.CUT, FaultKind.CUT_IN, FaultKind.CUT_OUT, FaultKind.BRIDGE, FaultKind.RING,

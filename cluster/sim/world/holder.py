@@ -12,8 +12,8 @@ from node.kv.commands import request
 from node.kv.model import TTL_S_MIN, Grant, KeepAlive, Put, Revoke, Write, unpack_result
 from node.kv.outcomes import Outcome
 from node.raft.types import NodeId
+from wal.common.quantities import MS, SECOND
 from wal.faults.draws import Stream
-from wal.quantities import MS, SECOND
 
 _TIMEOUT_NS: Final = 150 * MS
 _PATIENCE_NS: Final = SECOND

@@ -25,8 +25,8 @@ from cluster.sim.world.probe import Probe
 from cluster.sim.world.schedule import FaultKind, ScheduledFault
 from node.raft.messages import Bulk, Message
 from node.raft.types import NodeId
+from wal.common.quantities import MS
 from wal.faults.draws import Stream
-from wal.quantities import MS
 
 _WARM_UP_NS: Final = 60 * MS
 """A probe begins so long before a reset, so that a leader has a fresh lease."""

@@ -13,7 +13,7 @@ from node.dlog.ids import EPOCH_MS
 from node.dlog.loop import Later, Loop
 from node.kv.commands import Operation
 from node.raft.types import FOREVER, NodeId
-from wal.quantities import MS, SECOND
+from wal.common.quantities import MS, SECOND
 
 ADDRESS: Final = -2
 _TIMEOUT_NS: Final = 2 * SECOND

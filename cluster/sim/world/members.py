@@ -25,8 +25,8 @@ from cluster.sim.world.schedule import ScheduledFault
 from cluster.view.voters import groups_with
 from node.raft.types import GroupId, NodeId
 from node.status.status import group_row
+from wal.common.quantities import MS
 from wal.faults.draws import Stream
-from wal.quantities import MS
 
 VOTERS_MAX: Final = 9
 _REPEAT_NS: Final = 50 * MS

@@ -16,8 +16,8 @@ from dataclasses import dataclass, field, replace
 from cluster.sim.world.heap import EventHeap
 from node.lanes.faulty import with_flipped_bit
 from node.raft.messages import Bulk, Message, SnapshotPart
+from wal.common.quantities import SECOND
 from wal.faults.draws import Stream
-from wal.quantities import SECOND
 
 Deliver = Callable[[int, int, object], None]
 """Called with (source, target, frame)."""

@@ -50,11 +50,11 @@ from wal import (
     Recovered,
     SegmentIO,
 )
+from wal.common.quantities import MS
 from wal.driver import OnComplete
 from wal.errors import CorruptLogError, IdentityMismatchError, WalError
 from wal.faults.draws import Stream
 from wal.faults.power_cut import PowerCut
-from wal.quantities import MS
 
 CLUSTER_ID = b"raftdeck-sim-01!"
 LOG_DIRECTORY = "wal"

@@ -23,10 +23,10 @@ from node.raft.types import HOLD_BYTES_MAX
 from node.storage.compaction import CompactionPolicy
 from node.storage.transfer import PIECE_BYTES
 from wal import SyncPolicy
+from wal.common.quantities import MS, SECOND
 from wal.compression import Codec
 from wal.faults.draws import Stream
 from wal.policy import Prepare
-from wal.quantities import MS, SECOND
 
 Profile = Literal["lite", "swarm", "soak", "dlog", "transactions"]
 DEFAULT_PROFILE: Profile = "lite"

@@ -23,8 +23,8 @@ from node.lanes.client_wire import WriteRequest, decode_request
 from node.raft.messages import Append, Message
 from node.raft.types import Batch, NodeId
 from wal import SyncPolicy
-from wal.quantiles import quantile
-from wal.quantities import MS, SECOND
+from wal.common.quantiles import quantile
+from wal.common.quantities import MS, SECOND
 
 BULKS: Final = 4
 """Outstanding bulks: as many as a client has requests in flight."""

@@ -14,7 +14,7 @@ from cluster.sim.checks.oracle import Op
 from cluster.sim.world.caller import Caller, ClientWorld
 from node.kv.commands import put
 from node.raft.types import NodeId
-from wal.quantities import MS, SECOND
+from wal.common.quantities import MS, SECOND
 
 _TIMEOUT_NS: Final = 40 * MS
 """It finds a new leader while the lease of the old one may still be valid."""

@@ -11,8 +11,8 @@ from dataclasses import dataclass
 from enum import Enum
 
 from cluster.system.suggestions import choices
+from wal.common.quantities import MS
 from wal.faults.draws import Stream
-from wal.quantities import MS
 
 
 class FaultKind(Enum):

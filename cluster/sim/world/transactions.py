@@ -25,8 +25,8 @@ from cluster.sim.world.map import ADDRESS, MapClient
 from node.dlog.loop import Later
 from node.dlog.messages import Place
 from node.raft.types import FOREVER
+from wal.common.quantities import MS, SECOND
 from wal.faults.draws import Stream
-from wal.quantities import MS, SECOND
 
 _DEATH_PERMILLE: Final = 200
 _LISTS: Final = 3

@@ -48,9 +48,9 @@ from node.raft.types import (
 from node.storage.store import hard_state_of
 from node.storage.transfer import SnapshotTransfer
 from wal import AppendHandle, Kind, Record, RecordHeader
+from wal.common.quantities import MS
 from wal.faults.draws import Stream
 from wal.frame import body_of_hard_state
-from wal.quantities import MS
 
 FIRST_GROUP = GroupId(0)
 """The group whose leader a fault strikes."""

@@ -25,11 +25,11 @@ from pathlib import Path
 from typing import Any, Final
 
 from cluster.spec import HOSTS_FILE, KEEPERS_S, ClusterSpec
-from cluster.supervisor.home import Usage
+from cluster.supervisor.children.home import Usage
+from cluster.supervisor.children.nodelog import NodeLog
 from cluster.supervisor.hosts.connection import connect, hosts_of, last_line, on_host, within
 from cluster.supervisor.hosts.keeper import Keeper, Order
 from cluster.supervisor.hosts.placement import TASK_S, Placement, owner_of, remove_from_hosts
-from cluster.supervisor.nodelog import NodeLog
 from cluster.system.exits import UnfitEnvironmentError
 from node.config import NodeConfig
 from node.console import say
@@ -152,7 +152,7 @@ class Hosts:
 
 
 class RemoteHome:
-    """A `cluster.supervisor.home.Home` on another host. Its output is appended to the usual `node.log`."""
+    """A `cluster.supervisor.children.home.Home` on another host. Its output is appended to the usual `node.log`."""
 
     def __init__(self, hosts: Hosts, config: NodeConfig, host: str) -> None:
         self.log = NodeLog(config.data_dir / "node.log")

@@ -18,8 +18,8 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from cluster.supervisor.home import LocalHome, Usage
-from cluster.supervisor.starter import Starter
+from cluster.supervisor.children.home import LocalHome, Usage
+from cluster.supervisor.children.starter import Starter
 from cluster.system.paths import FileLock, default_data_dir, make_private, run_root
 from node.config import NodeConfig
 from node.fault_rules import Rule, write_rules

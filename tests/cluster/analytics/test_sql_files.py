@@ -20,7 +20,7 @@ from cluster.analytics import csv_files
 from cluster.analytics.files import Files
 from cluster.analytics.warehouse import plan
 from cluster.dlog.errors import QueryError
-from dashboard.cli.sql_output import RAW_CSV, write_result
+from dashboard.cli.streams.sql_output import RAW_CSV, write_result
 
 MENU = {"dish": ["Crème", "Soup"], "price": [1250.75, -8.5]}
 CLEAN = "dish,price\nCrème,1250.75\nSoup,-8.5\n"

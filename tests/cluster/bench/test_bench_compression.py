@@ -8,8 +8,8 @@ import pytest
 from cluster.bench.page import as_text
 from cluster.bench.wal.compression import NOISE, Settings, compression, sections
 from cluster.system.exits import CommandError, Exit
-from dashboard.cli.bench import compression_command
-from tests.wal.support import ROOT
+from dashboard.cli.measure.bench import compression_command
+from tests.support.paths import ROOT
 
 
 def run(tmp_path, source=None, **changes):

@@ -4,7 +4,7 @@ import json
 
 from cluster.bench.page import as_text
 from cluster.bench.wal.cwal import VARIANTS, Settings, cwal, sections
-from dashboard.cli.bench import cwal_command
+from dashboard.cli.measure.bench import cwal_command
 
 ENTRIES = 60
 

@@ -1,4 +1,4 @@
-"""The parts of `bench kubernetes` that need no process. tests/process/test_kubernetes.py has the others."""
+"""The parts of `bench kubernetes` that need no process. tests/cluster/gateways/etcd/test_kubernetes.py has the others."""
 
 import contextlib
 import io

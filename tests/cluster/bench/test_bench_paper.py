@@ -2,7 +2,6 @@
 
 import asyncio
 from functools import partial
-from pathlib import Path
 
 import pytest
 
@@ -18,8 +17,6 @@ from dashboard.presenter.text import plain, width_of
 from dashboard.presenter.view import Size
 from dashboard.screen.app import Look
 from dashboard.screen.paper import PaperApp
-
-ROOT = Path(__file__).parents[3]
 
 
 def rows_with(sums):

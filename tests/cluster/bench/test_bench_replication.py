@@ -34,11 +34,11 @@ from cluster.bench.report import BenchReport
 from cluster.client.types import ClientConfig
 from cluster.load.run import LatencyHistogram
 from cluster.system.exits import CommandError, Exit
-from dashboard.cli.bench import BENCHES
 from dashboard.cli.main import main
+from dashboard.cli.measure.bench import BENCHES
 from node.kv.commands import put
 from node.limits import REPLIES_PER_SESSION_MAX
-from wal.quantiles import quantile
+from wal.common.quantiles import quantile
 
 PACKAGES = {"cluster", "node", "wal", "dashboard"}
 

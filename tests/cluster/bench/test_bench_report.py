@@ -21,7 +21,7 @@ from cluster.bench.report import (
     required,
 )
 from cluster.system.exits import Exit
-from dashboard.cli.bench import sim_command
+from dashboard.cli.measure.bench import sim_command
 
 MACHINE_FACTS = (
     "cpu", "cores", "memory_gib", "kernel", "file_system", "python", "pyzmq", "checksum", "load_before",

@@ -3,7 +3,6 @@
 import json
 from dataclasses import replace
 from itertools import product
-from pathlib import Path
 
 import pytest
 
@@ -12,6 +11,7 @@ from cluster.bench.scale.model import LoadCase, cost_of, fit
 from cluster.bench.scale.run import Hosts, scale, sections
 from cluster.sim.world.priced import Price, PricedWorld, Prices
 from cluster.system.exits import CommandError
+from tests.support.paths import ROOT
 
 LEADER = [300, 2, 1.5, 120, 0.25]
 SHAPES = [LoadCase(*x) for x in product((1, 3, 5), (1, 16, 250), (100, 1 << 10, 1 << 20))]
@@ -56,7 +56,7 @@ def test_the_errors_come_from_rows_that_were_not_fitted(tmp_path):
 
 
 def test_one_node_has_no_follower_and_a_slow_disk_is_not_simulated():
-    path = Path(__file__).parents[3] / "docs/reference/replication.json"
+    path = ROOT / "docs/reference/replication.json"
     rows = scale(path, Hosts(disk_mb_per_s=1), [1], print).section("predicted")
     assert [(x["follower_us"], x["limit"], x["simulated"]) for x in rows] == [(0, "disk", {})] * 4
 

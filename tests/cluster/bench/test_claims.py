@@ -21,10 +21,10 @@ from cluster.bench.claims.claims import (
     table,
 )
 from cluster.system.exits import CommandError
-from dashboard.cli.claims_run import PROGRAM, Runner, lost_claims, measure_all
 from dashboard.cli.main import main
+from dashboard.cli.measure.claims_run import PROGRAM, Runner, lost_claims, measure_all
+from tests.support.paths import ROOT
 
-ROOT = Path(__file__).parents[3]
 CLAIMS = {claim.name: claim for claim in table().claim}
 
 

@@ -9,7 +9,6 @@ import threading
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
-from pathlib import Path
 
 import pytest
 
@@ -38,6 +37,7 @@ from node.lanes.client_wire import (
 from node.limits import VALUE_BYTES_MAX
 from node.raft.types import GroupId, NodeId
 from tests.cluster.fake_cluster import CLUSTER, GENEROUS_S, FakeCluster, Fate, held, is_put, running
+from tests.support.paths import ROOT
 
 SILENCE_NS = 100_000_000_000
 PATIENT = ClientConfig(request_timeout_ns=SILENCE_NS, request_timeout_ns_max=SILENCE_NS)
@@ -488,7 +488,7 @@ def test_a_program_that_forgets_to_close_still_exits():
         "client.put_nowait(b'k', b'v')\n"
         "print('done')\n"
     )
-    root = Path(__file__).parents[3]
+    root = ROOT
     run = subprocess.run(
         [sys.executable, "-c", program],
         cwd=root,

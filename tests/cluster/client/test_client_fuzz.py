@@ -22,7 +22,7 @@ from node.lanes.client_wire import (
 from node.status.metrics import NodeSnapshot
 from tests.cluster.client_script import CLUSTER, MS, NODES, SECOND, Script, Sent
 from tests.node.mutants import Frame, mutants
-from tests.node.test_metrics import SNAPSHOT
+from tests.support.node_status import SNAPSHOT
 
 FRAMES = 5_000
 ANSWERS = 1_500

@@ -4,8 +4,8 @@ import pytest
 
 from cluster.chaos.scenario import parse_command
 from cluster.faults.actions import ACTIONS, ACTIONS_BY_NAME, ActionResult
-from dashboard.cli.faults import client, clock, disk, file, net
-from dashboard.cli.nodes import node
+from dashboard.cli.inject.faults import client, clock, disk, file, net
+from dashboard.cli.inject.nodes import node
 from node.faults import FIELDS
 
 COMMANDS = {group.name: group for group in (node, disk, net, clock, file, client)}
@@ -49,7 +49,7 @@ def test_the_command_line_reads_an_example_as_a_scenario_does(action):
 def test_disk_at_takes_the_selector_first_or_last(words, monkeypatch):
     cluster = Mock()
     cluster.act.return_value = ActionResult("disk-at", "n2", (2,), {"n2": "running"})
-    monkeypatch.setattr("dashboard.cli.nodes.attach", lambda _: cluster)
+    monkeypatch.setattr("dashboard.cli.inject.nodes.attach", lambda _: cluster)
     disk.commands["at"].main(words.split(), standalone_mode=False)
     options = {"point": "wal.sync.before", "effect": "kill"}
     cluster.act.assert_called_once_with("disk-at", "n2", seed=None, **options)

@@ -1,4 +1,4 @@
-"""From frames to Prometheus's text. tests/process/test_exporter.py has the real processes."""
+"""From frames to Prometheus's text. tests/cluster/gateways/test_exporter.py has the real processes."""
 
 import json
 import re
@@ -15,8 +15,8 @@ from cluster.gateways.metrics.families import STOPPED, Point, all_points, family
 from cluster.spec import ClusterSpec
 from cluster.system.exits import CommandError
 from node.status.metrics import CATALOGUE, LaneSnapshot, TrafficSnapshot, WalSnapshot
+from tests.support.paths import ROOT
 
-ROOT = Path(__file__).resolve().parents[3]
 RULES = ROOT / "cluster" / "gateways" / "metrics" / "alerts.yml"
 
 

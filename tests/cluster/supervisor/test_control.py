@@ -3,7 +3,7 @@
 import subprocess
 import sys
 
-from cluster.supervisor.environment import module_environment
+from cluster.supervisor.children.environment import module_environment
 
 FORGETS = """
 import gc, os, types

@@ -1,4 +1,4 @@
-"""When `node lead` repeats its request. tests/process/test_faults.py has it with real nodes."""
+"""When `node lead` repeats its request. tests/cluster/faults/test_faults.py has it with real nodes."""
 
 from dataclasses import replace
 from types import SimpleNamespace

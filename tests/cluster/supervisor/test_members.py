@@ -9,8 +9,8 @@ from types import SimpleNamespace
 import pytest
 
 from cluster.faults.actions import ACTIONS_BY_NAME
-from cluster.supervisor.courses import COURSES
-from cluster.supervisor.faults import Running
+from cluster.supervisor.inject.courses import COURSES
+from cluster.supervisor.inject.faults import Running
 from cluster.supervisor.log_guard import check_logs, danger_to
 from cluster.supervisor.members import Members
 from cluster.system.exits import UnavailableError

@@ -3,8 +3,8 @@
 import os
 from pathlib import Path
 
+from cluster.supervisor.children.nodelog import LINE_BYTES_MAX, LOG_BYTES_MAX, NodeLog
 from cluster.supervisor.events import EventLog
-from cluster.supervisor.nodelog import LINE_BYTES_MAX, LOG_BYTES_MAX, NodeLog
 from node.storage.guard import LogGuard
 
 

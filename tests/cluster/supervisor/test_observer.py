@@ -11,7 +11,7 @@ import pytest
 
 from cluster.spec import ClusterSpec
 from cluster.supervisor.events import EventLog
-from cluster.supervisor.observer import Observer
+from cluster.supervisor.observe.observer import Observer
 from cluster.view.frames import ProcessState
 from cluster.view.rates import Seen
 from node.status.metrics import NodeSnapshot, WalSnapshot

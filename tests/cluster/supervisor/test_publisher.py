@@ -1,4 +1,4 @@
-"""Who gets frames, and when (`cluster.supervisor.publisher`)."""
+"""Who gets frames, and when (`cluster.supervisor.observe.publisher`)."""
 
 from typing import Any
 
@@ -6,9 +6,9 @@ import msgpack
 import pytest
 import zmq
 
-import cluster.supervisor.publisher
+import cluster.supervisor.observe.publisher
 from cluster.supervisor.events import EventLog
-from cluster.supervisor.publisher import FRAME_STAMP, Publisher
+from cluster.supervisor.observe.publisher import FRAME_STAMP, Publisher
 from cluster.view.frames import ClusterFrame
 
 
@@ -108,7 +108,7 @@ def test_a_frame_is_made_once_for_subscribers_and_recorder(desk_of, healthy_fram
 
 
 def test_what_happens_makes_a_frame_but_not_twenty(desk_of, monkeypatch):
-    monkeypatch.setattr(cluster.supervisor.publisher, "EVENT_FRAME_S", 3_600)
+    monkeypatch.setattr(cluster.supervisor.observe.publisher, "EVENT_FRAME_S", 3_600)
     tape = Tape()
     publisher, _, _, events = desk_of(tape)
     publisher.publish_events()

@@ -11,8 +11,8 @@ import pytest
 
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
-from cluster.supervisor.environment import module_environment
-from cluster.supervisor.processes import NodeProgram
+from cluster.supervisor.children.environment import module_environment
+from cluster.supervisor.children.processes import NodeProgram
 from cluster.view.frames import ProcessState
 
 pytestmark = pytest.mark.process
@@ -32,8 +32,8 @@ exec(sys.argv[1])
 PARENT = """
 import os, signal, subprocess, sys, threading, time
 from pathlib import Path
-from cluster.supervisor import starter as module
-from cluster.supervisor.forker import Launch
+from cluster.supervisor.children import starter as module
+from cluster.supervisor.children.forker import Launch
 from cluster.supervisor.startup import catch_signals
 
 def run(starter, code="pass"):

@@ -19,18 +19,16 @@ import zmq
 
 from cluster.local import LocalCluster, remove_leftovers
 from cluster.spec import ClusterSpec, load_spec
+from cluster.supervisor.children.processes import NodeProgram, module_environment
 from cluster.supervisor.control import Control
-from cluster.supervisor.processes import NodeProgram, module_environment
 from cluster.system.exits import CommandError, Exit
 from cluster.system.paths import control_path, frames_path, list_runs, run_dir_of
 from cluster.view.frames import ClusterFrame, ProcessState
 from node.identity import IDENTITY_FILE
 from node.lanes.admin import decode_reply, encode_request
+from tests.support.paths import PLANTED
 
 pytestmark = pytest.mark.process
-
-
-PLANTED = Path(__file__).resolve().parents[2] / "planted"
 
 
 STUB = NodeProgram("stub_node", (str(PLANTED),))
@@ -48,7 +46,7 @@ def spec(home, tmp_path):
 
 
 @pytest.fixture(scope="module")
-def shared(shared_desk, tmp_path_factory):
+def shared(module_home, tmp_path_factory):
     with launch(ClusterSpec("deck", tmp_path_factory.mktemp("shared"))) as cluster:
         cluster.wait_ready()
         yield cluster
@@ -527,7 +525,7 @@ LAUNCHER = """
 import sys, time
 from pathlib import Path
 from cluster.local import LocalCluster
-from cluster.supervisor.processes import NodeProgram
+from cluster.supervisor.children.processes import NodeProgram
 from cluster.spec import ClusterSpec
 spec = ClusterSpec.from_json(sys.argv[1], Path(sys.argv[2]))
 cluster = LocalCluster.launch(spec, NodeProgram("stub_node", (sys.argv[3],)))

@@ -1,11 +1,11 @@
-"""How long nobody led, as it can be known (`cluster.supervisor.vacancies`)."""
+"""How long nobody led, as it can be known (`cluster.supervisor.observe.vacancies`)."""
 
 from dataclasses import replace
 
 import pytest
 
 from cluster.supervisor.events import EventLog
-from cluster.supervisor.vacancies import GROUPS_WATCHED, Takeover, Vacancies
+from cluster.supervisor.observe.vacancies import GROUPS_WATCHED, Takeover, Vacancies
 from node.status.metrics import GroupSnapshot, NodeSnapshot
 
 

@@ -118,7 +118,7 @@ def test_a_record_that_is_too_long_names_its_line():
 
 
 def test_produce_says_that_it_reads_utf_16(tmp_path, capsys):
-    from dashboard.cli.dlog_records import _lines
+    from dashboard.cli.streams.dlog_records import _lines
 
     (tmp_path / "in").write_bytes("ab\n".encode("utf-16"))
     with (tmp_path / "in").open("rb") as source:

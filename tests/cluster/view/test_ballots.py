@@ -7,25 +7,14 @@ from msgspec.structs import replace
 
 from cluster.supervisor.events import EventLog, MessageEvents
 from cluster.view.ballots import GROUPS_WATCHED, REFUSALS_MAX, EventFilter, ballots
-from cluster.view.messages import MessageRecord
+from tests.cluster.view.votes import record, vote
 
 OLD_LOG = "your log ends in term 2, mine in 3"
-
-
-def record(at_s, kind, sender, receiver="", *, reason="", group=0, fate="", **fields):
-    return MessageRecord(
-        sequence=round(at_s * 1e6), at_us=round(at_s * 1e6), kind=kind, sender=sender,
-        receiver=receiver, reason=reason, group=group, fate=fate, fields=fields,
-    )  # fmt: skip
 
 
 def refusal(at_s, voter="n3", candidate="n1", reason=OLD_LOG, group=0):
     values = {"reason": reason, "group": group, "term": 3, "granted": False}
     return record(at_s, "PreVoteReply", voter, candidate, **values)
-
-
-def vote(at_s, voter, candidate, term, **values):
-    return record(at_s, "VoteReply", voter, candidate, term=term, granted=True, **values)
 
 
 def discard(at_s, entries=3, group=0):

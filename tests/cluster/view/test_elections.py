@@ -9,16 +9,16 @@ from typing import Any
 
 import pytest
 
-import dashboard.cli.leader
-from cluster.supervisor.vacancies import Vacancies
+import dashboard.cli.inject.leader
+from cluster.supervisor.observe.vacancies import Vacancies
 from cluster.view.elections import REASONS, explain, why_elected
 from cluster.view.frames import ClusterFrame, FaultTruth
 from cluster.view.messages import MessageRecord
 from dashboard.cli.main import main
 from node.raft.cause import Reason
 from node.status.metrics import GroupSnapshot, NodeSnapshot
-from tests.cluster.conftest import frame_of, node_frame
-from tests.cluster.view.test_ballots import record, vote
+from tests.cluster.view.votes import record, vote
+from tests.support.frames import frame_of, node_frame
 
 SILENCE = "no heartbeat from n1 for 212 ms"
 LOST: dict[str, Any] = {"lost_reason": "silence", "lost_leader": 1, "lost_after_ns": 212_400_000}
@@ -41,7 +41,7 @@ class Shown:
 @pytest.fixture
 def call(monkeypatch, capsys):
     def run(frame, *arguments, records=()):
-        monkeypatch.setattr(dashboard.cli.leader, "attach", lambda _: Shown(frame, records))
+        monkeypatch.setattr(dashboard.cli.inject.leader, "attach", lambda _: Shown(frame, records))
         code = main(["leader", "why", *arguments])
         captured = capsys.readouterr()
         return code, captured.out, captured.err

@@ -15,7 +15,7 @@ from cluster.view.signs import standings
 from cluster.view.tables import status_table
 from node.dlog.status import DlogSnapshot, PartitionSnapshot
 from node.status.metrics import LinkSnapshot, PeerSnapshot, WalSnapshot
-from tests.cluster.conftest import frame_of, node_frame
+from tests.support.frames import frame_of, node_frame
 
 ALL_WELL = parse_conditions("healthy=all,caughtup=all")
 S = 10**9

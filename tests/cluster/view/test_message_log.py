@@ -8,7 +8,7 @@ from cluster.view.message_log import MessageLog
 from cluster.view.messages import as_of, filtered, fold, merged
 from node.lanes.ring import MessageRing, Note, Report
 from node.raft.messages import MESSAGE_TYPES
-from wal.quantities import MS
+from wal.common.quantities import MS
 
 BEAT = "Heartbeat", {"term": 1, "commit": 0}
 VOTE = "Vote", {"term": 2, "last_index": 1, "last_term": 1}

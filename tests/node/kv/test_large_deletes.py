@@ -14,7 +14,7 @@ from node.kv import commands, model
 from node.kv.machine import KeyValueMachine
 from node.kv.model import Compare, Delete, Grant, Put, ReadEvents, Revoke, Select, TimeToLive, Txn
 from node.raft.types import BatchMeta, Index, Term
-from tests.node.kv.test_model import ALL, Replicas, config_of, drawn
+from tests.support.replicas import ALL, Replicas, config_of, drawn
 
 KEYS = 1_000
 PREFIX = b"p/", b"p0"

@@ -6,7 +6,6 @@ import os
 import struct
 import subprocess
 import sys
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -20,6 +19,7 @@ from node.kv.machine import KeyValueMachine
 from node.kv.outcomes import Outcome, Outcomes
 from node.limits import DETAIL_BYTES_MAX, RANGE_REPLY_BYTES_MAX, READ_REPLY_BYTES_TARGET
 from node.raft.types import BatchMeta, Index, Term
+from tests.support.paths import ROOT
 
 OK, ABSENT, CONFLICT = OutcomeCode.OK, OutcomeCode.ABSENT, OutcomeCode.CONFLICT
 BAD, ABORTED = OutcomeCode.BAD_OPERATION, OutcomeCode.BATCH_ABORTED
@@ -351,7 +351,7 @@ print(machine.digest().hex(), hash("the seed is in force"), log)
 
 
 def test_replicas_agree_whatever_their_hash_seed():
-    root = Path(__file__).parents[3]
+    root = ROOT
     outputs = []
     for seed in ("0", "1", "4242"):
         environment = {**os.environ, "PYTHONHASHSEED": seed}

@@ -16,7 +16,7 @@ from node.kv.model import (
     Txn,
     Why,
 )
-from tests.node.kv.test_model import ALL, Replicas
+from tests.support.replicas import ALL, Replicas
 
 
 def nest(*steps):

@@ -5,7 +5,7 @@ import pytest
 from node.kv import commands
 from node.kv.model import Grant, Put
 from node.kv.state import EXPIRED_MAX
-from tests.node.kv.test_model import Replicas
+from tests.support.replicas import Replicas
 
 
 def with_old_lease() -> Replicas:

@@ -18,6 +18,7 @@ from tests.node.raft.letters import (
     vote,
 )
 from tests.node.raft.lone import Lone
+from tests.node.raft.quiescent import all_quiescent, make_quiescent_cluster
 
 QUIET = 3
 """Heartbeats without anything to do before the leader offers quiescence."""
@@ -86,18 +87,6 @@ def make_quiescent_follower(term: int = 1) -> Lone:
     lone.step(heartbeat((2, 1), term, 1, quiesce=True))
     assert lone.core.quiescent
     return lone
-
-
-def make_quiescent_cluster(voters: int = 3) -> Cluster:
-    cluster = Cluster(voters, quiescence=True)
-    cluster.elect(1)
-    cluster.run(600 * MS)
-    assert all_quiescent(cluster)
-    return cluster
-
-
-def all_quiescent(cluster: Cluster) -> bool:
-    return all(core.quiescent for _, core in cluster.cores())
 
 
 # ---- the leader's offer ------------------------------------------------------------------------

@@ -6,7 +6,7 @@ import pytest
 
 from node.raft.types import Role
 from tests.node.raft.kit import MS, Cluster
-from tests.node.raft.test_quiescence import all_quiescent, make_quiescent_cluster
+from tests.node.raft.quiescent import all_quiescent, make_quiescent_cluster
 
 
 def test_a_quiescent_group_keeps_its_leader_however_long():

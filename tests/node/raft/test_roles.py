@@ -13,7 +13,7 @@ from node.raft.roles import TRANSITIONS, Event
 from node.raft.types import NO_NODE, Role
 from node.raft.voter import Voter
 from tests.node.raft.kit import Cluster
-from tests.node.raft.test_transcripts import PAGE, SCENARIOS, perform
+from tests.node.raft.transcript_files import PAGE, SCENARIOS, perform
 
 EDGES = {
     (role, event, after) for event, (before, after) in TRANSITIONS.items() for role in before

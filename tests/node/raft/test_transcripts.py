@@ -11,31 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.node.raft.client_transcript import ClientTranscript
-from tests.node.raft.log_transcript import LogTranscript
-from tests.node.raft.transcript import Transcript
+from tests.node.raft.transcript_files import PAGE, SCENARIOS, perform
 
-SCENARIOS = sorted((Path(__file__).parent / "scenarios").glob("*.txt"))
-PAGE = Path(__file__).parents[3] / "docs" / "explanation" / "raft.md"
-STAGES: dict[str, type[Transcript | LogTranscript | ClientTranscript]] = {
-    "cluster": Transcript,
-    "new": LogTranscript,
-    "nodes": ClientTranscript,
-}
 """Who runs a file, by its first command."""
-
-
-def perform(text: str) -> str:
-    """Return the scenario with fresh output below each command."""
-    first = next(line.split()[1] for line in text.splitlines() if line.startswith("> "))
-    transcript = STAGES[first]()
-    lines: list[str] = []
-    for line in text.splitlines():
-        if line.startswith("> "):
-            lines += [line, *transcript.run(line.removeprefix("> "))]
-        elif not line or line.startswith("#"):
-            lines.append(line)
-    return "\n".join(lines) + "\n"
 
 
 def headings(path: Path) -> list[tuple[str, str]]:

@@ -1,0 +1,190 @@
+"""Where the process of a node lives: on this machine, or on a host of Ray (`cluster.supervisor.hosts`).
+
+A home only starts, signals and measures. `cluster.supervisor.children.processes` says what that means.
+
+The main thread must start the process: the node sets PR_SET_PDEATHSIG, and the kernel sends that signal
+when the *thread* that started the process ends.
+
+The parent opens a pidfd before it can have reaped the child. It uses the pidfd to notice the end and to
+send signals. So no signal can reach another process that got the same pid later.
+
+The lifeline is a pipe whose write end only the parent has. When the node reads end of file, the parent is
+dead, whatever killed it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import resource
+import signal
+import time
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
+
+from cluster.supervisor.children.forker import Launch
+from cluster.supervisor.children.nodelog import NodeLog
+from cluster.supervisor.children.starter import Child, Starter
+from cluster.system.names import NUMBERED
+from cluster.system.pidfd import pidfd_open, pidfd_send_signal
+from node.config import NodeConfig
+from node.fault_rules import Rule
+from node.identity import write_atomically
+
+if TYPE_CHECKING:
+    import psutil
+
+MEASURE_INTERVAL_S: Final = 0.5
+
+
+class Usage(NamedTuple):
+    """What the kernel says about a living process."""
+
+    is_frozen: bool
+    cpu_percent: float | None
+    rss_bytes: int | None
+
+
+class Home(Protocol):
+    """The processes of one node, one after the other. No method blocks."""
+
+    log: NodeLog
+    host: str | None
+    """The address of its host; None: this machine."""
+    pid: int | None
+    """None without a process, and until another host has told it."""
+    pidfd: int
+    """Becomes readable when the process ends; -1 without a process."""
+    clock_ahead_ns: int
+    """The host's monotonic clock minus ours."""
+
+    def spawn(self) -> None:
+        """Start a process. OSError if the files of the node cannot be written."""
+
+    def signal(self, number: signal.Signals) -> None:
+        """Send a signal, if there is a process."""
+
+    def limit(self, kind: int, soft: int | None) -> None:
+        """Set a soft limit of the module `resource`; None: the process's own."""
+
+    def usage(self) -> Usage | None:
+        """Return None if the process has ended."""
+
+    def reap(self) -> int | None:
+        """Return the exit code, or the signal below zero, once. None while the process runs."""
+
+    def share_rules(self, rules: Sequence[Rule]) -> bool:
+        """Bring the rules of faults to the node's host. Call it until it returns True."""
+
+    def leave(self) -> None:
+        """The node has left the cluster. Remove its run files, so that the clients forget it."""
+
+
+class LocalHome:
+    """A `Home` whose processes are children of this one. For the main thread only."""
+
+    host: str | None = None
+    clock_ahead_ns = 0
+
+    def __init__(
+        self, config: NodeConfig, module: str, paths: tuple[str, ...], starter: Starter
+    ) -> None:
+        self.log = NodeLog(config.data_dir / "node.log")
+        self.pid: int | None = None
+        self.pidfd = -1
+        self._config, self._module, self._paths, self._starter = config, module, paths, starter
+        self._config_path = config.run_dir / f"{NUMBERED(config.node)}.json"
+        self._child: Child | None = None
+        self._lifeline = -1
+        self._usual_limits: dict[int, int] = {}
+        self._measured: psutil.Process | None = None
+        self._measured_at = 0.0
+        self._usage = Usage(False, None, None)
+
+    def spawn(self) -> None:
+        """See `Home`."""
+        assert self._child is None
+        write_atomically(self._config_path, self._config.to_json())
+        self._config.data_dir.mkdir(exist_ok=True, mode=0o700)
+        self._remove_sockets()
+        read_end, write_end = os.pipe()
+        output = self.log.open()
+        try:
+            with open(os.devnull, "rb") as nothing:
+                arguments, streams = self._arguments(read_end), (nothing.fileno(), output, output)
+                launch = Launch(self._module, arguments, streams, (read_end,), paths=self._paths)
+                self._child = self._starter.start(launch)
+        except OSError:
+            os.close(write_end)
+            raise
+        finally:
+            os.close(output)
+            os.close(read_end)
+        self.pid, self.pidfd = self._child.pid, pidfd_open(self._child.pid)
+        self._lifeline, self._usual_limits = write_end, {}
+        self._measured, self._usage = None, Usage(False, None, None)
+
+    def _arguments(self, lifeline: int) -> list[str]:
+        """Return the arguments of the node (`node.main`)."""
+        arguments = ["--config", str(self._config_path), "--parent-pid", str(os.getpid())]
+        return [*arguments, "--lifeline-fd", str(lifeline)]
+
+    def signal(self, number: signal.Signals) -> None:
+        """See `Home`."""
+        if self._child is not None:
+            with contextlib.suppress(ProcessLookupError):  # it has just ended; `reap` will tell how
+                pidfd_send_signal(self.pidfd, number)
+
+    def limit(self, kind: int, soft: int | None) -> None:
+        """See `Home`."""
+        if self.pid is not None:
+            usual, hard = resource.prlimit(self.pid, kind)
+            usual = self._usual_limits.setdefault(kind, usual)
+            resource.prlimit(self.pid, kind, (usual if soft is None else soft, hard))
+
+    def usage(self) -> Usage | None:
+        """See `Home`. CPU time and memory are read at most every half second: CPU time counts in 10 ms."""
+        import psutil
+
+        if self.pid is None:
+            return None
+        now, (_, cpu_percent, rss_bytes) = time.monotonic(), self._usage
+        try:
+            if self._measured is None:
+                self._measured = psutil.Process(self.pid)
+                self._measured.cpu_percent()  # the first call only sets the starting point
+                self._measured_at, rss_bytes = now, self._measured.memory_info().rss
+            elif now >= self._measured_at + MEASURE_INTERVAL_S:
+                cpu_percent = self._measured.cpu_percent()
+                self._measured_at, rss_bytes = now, self._measured.memory_info().rss
+            status = self._measured.status()
+        except psutil.Error:
+            return None
+        is_frozen = status in (psutil.STATUS_STOPPED, psutil.STATUS_TRACING_STOP)
+        self._usage = Usage(is_frozen, cpu_percent, rss_bytes)
+        return self._usage
+
+    def reap(self) -> int | None:
+        """See `Home`."""
+        if self._child is None or (code := self._child.poll()) is None:
+            return None
+        os.close(self.pidfd)
+        os.close(self._lifeline)
+        self._child, self.pid, self.pidfd, self._lifeline = None, None, -1, -1
+        return code
+
+    def share_rules(self, rules: Sequence[Rule]) -> bool:
+        """See `Home`. The node reads the same run directory."""
+        return True
+
+    def leave(self) -> None:
+        """See `Home`."""
+        self._config_path.unlink(missing_ok=True)
+        self.log.close()
+        self._remove_sockets()
+
+    def _remove_sockets(self) -> None:
+        """Remove the sockets of a killed process, so that they do not suggest that the node runs."""
+        for path in self._config_path.parent.glob(f"{NUMBERED(self._config.node)}.*"):
+            if path.is_socket():
+                path.unlink(missing_ok=True)

@@ -1,0 +1,1 @@
+"""Injects faults, collects their proofs, and ends them."""

@@ -1,0 +1,284 @@
+"""The courses of the faults between clients and ports. The ports apply them: `cluster.gateways.faults`.
+
+Leases, history, groups, transactions and partitions belong to the whole cluster. So the supervisor acts on them itself.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import random
+import threading
+import time
+from collections.abc import Callable, Sequence
+from concurrent.futures import Future
+from dataclasses import replace
+from typing import TYPE_CHECKING, Final
+
+from cluster.faults.apis import ERRORS, apis_for
+from cluster.faults.client_rules import ClientRule, Tally
+from cluster.supervisor.inject.faults import Course, Faults, Running
+from cluster.supervisor.operations import LEAD_TIMEOUT_S, Operation, together
+from cluster.system.exits import OperationFailedError, UsageError
+
+if TYPE_CHECKING:
+    from cluster.client.store import Store
+    from cluster.dlog.admin import Admin
+    from node.dlog.status import PartitionSnapshot
+
+MARKER_KEY: Final = b"\0raftdeck/compact"
+"""`client compact` writes and deletes it, because a watch must miss a revision to be compacted."""
+_NOTES_MAX: Final = 4
+"""A proof names so many of the partitions that have moved."""
+
+
+def at_the_ports(faults: Faults, fault: Running) -> Operation:
+    """Run any fault of the group `client`."""
+    rule = _rule(faults, fault)
+    tally = Tally(faults.run_dir, fault.number, rule.times)
+    tally.create()
+    fault.tally, fault.client_rule = tally, rule
+    try:
+        yield from faults.announced(fault, _between_rules(faults, fault, tally))
+    finally:
+        fault.read_tally()
+        fault.tally = None
+        tally.remove()
+
+
+def _rule(faults: Faults, fault: Running) -> ClientRule:
+    """Return what the ports must do. Raises `UsageError` if the cluster lacks the API."""
+    given, verb, served = fault.given, fault.verb, faults.operations.spec.apis
+    requests = str(given.get("requests", ""))
+    wanted = apis_for(given, verb.api)
+    api = wanted[0] if len(wanted) == 1 else ""
+    if not any(one in served for one in wanted):
+        flags = " or ".join(f"--{one}" for one in wanted)
+        fixtures = " or ".join(f"raftdeck.{one}(3)" for one in wanted)
+        scenario = " or ".join(f'"{one}"' for one in wanted)
+        raise UsageError(
+            f"{verb.command}: this cluster has no {' or '.join(wanted)} ports; start it with:"
+            f" raftdeck up {flags}; in a test: {fixtures}; in a scenario: workload.api = {scenario}"
+        )
+    return ClientRule(
+        fault=fault.number,
+        effect=verb.word,
+        nodes=fault.nodes,
+        api=api,
+        requests=tuple(filter(None, requests.split(","))),
+        error=str(given.get("error", ERRORS[api][0])) if "error" in verb.options else "",
+        odds=int(given.get("odds", 100)),
+        times=int(verb.implied(given).get("times", fault.option("times"))),
+        delay_ms=fault.option("delay_ms"),
+        rate=fault.option("rate"),
+        key=str(given.get("key", "")),
+        seed=fault.seed % (1 << 63),
+    )
+
+
+def _between_rules(faults: Faults, fault: Running, tally: Tally) -> Operation:
+    """Give the ports the rule, and take it back at the end. They apply a verb without a duration at once."""
+    try:
+        fault.notes += yield from faults.publish_client_rules()
+        if fault.verb.word in _STEPS:
+            yield from _STEPS[fault.verb.word](faults, fault)
+        elif "for_ms" in fault.verb.options:
+            yield from fault.hold(tally.is_used_up)
+    finally:
+        fault.client_rule = None
+        faults.share_client_rules()
+    yield from faults.publish_client_rules()
+    fault.stands = True
+
+
+def _compact(faults: Faults, fault: Running) -> Operation:
+    """The watches get nothing from now on. Compact what they miss, and then tell the ports the revision."""
+
+    def compact(store: Store) -> int:
+        from node.kv import model
+
+        store.do(model.Put(MARKER_KEY))
+        revision = store.do(model.Delete(MARKER_KEY)).revision
+        try:
+            store.do(model.Compact(revision))
+        except model.RefusedError as error:
+            if error.why is not model.Why.COMPACTED:  # somebody else was faster
+                raise
+        return revision
+
+    if "for_ms" in fault.given:
+        yield from fault.hold()
+    revision = yield from _as_client(faults, fault, compact)
+    fault.notes.append(f"compacted at revision {revision}")
+    assert fault.client_rule is not None
+    fault.client_rule = replace(fault.client_rule, revision=revision)
+    yield from faults.publish_client_rules()
+
+
+def _expire_leases(faults: Faults, fault: Running) -> Operation:
+    """Revoke leases, which is what etcd's leader does when they expire."""
+    key = str(fault.given.get("key", "")).encode()
+
+    def expire(store: Store) -> int:
+        from cluster.client.store import with_prefix
+        from node.kv import model
+
+        if key:
+            found = store.do(model.Select(*with_prefix(key), keys_only=True))
+            leases = {item.lease for item in found.items} - {0}
+        else:
+            leases = set(store.do(model.ReadSummary(leases=True)).leases)
+        expired = 0
+        for lease in sorted(leases):
+            try:
+                store.do(model.Revoke(lease))
+                expired += 1
+            except model.RefusedError as error:
+                if error.why is not model.Why.LEASE_NOT_FOUND:  # it has just ended by itself
+                    raise
+        return expired
+
+    fault.struck((yield from _as_client(faults, fault, expire)))
+
+
+def _rebalance(faults: Faults, fault: Running) -> Operation:
+    """End the generations of groups. The verb does not wait for the members, which its caller may have to poll."""
+
+    def rebalance(admin: Admin) -> int:
+        run, groups = admin.session.run, admin.groups
+        names = [str(fault.given["group"])] if "group" in fault.given else run(groups.names)
+        return sum(bool(run(groups.force_rebalance, name)) for name in names)
+
+    fault.struck((yield from _as_admin(faults, fault, rebalance)))
+
+
+def _expire_transactions(faults: Faults, fault: Running) -> Operation:
+    """Do now what a coordinator does after `transaction.timeout.ms`."""
+    name = str(fault.given["id"]) if "id" in fault.given else None
+
+    def expire(admin: Admin) -> int:
+        return len(admin.session.run(admin.transactions.expire, name))
+
+    fault.struck((yield from _as_admin(faults, fault, expire)))
+
+
+def _move_leaders(faults: Faults, fault: Running) -> Operation:
+    """Transfer the Raft groups of the partitions. Until the end, they do not return to their preferred nodes."""
+    operations, draws = faults.operations, random.Random(fault.seed)
+    spec = operations.spec
+    found = yield from _as_admin(faults, fault, lambda admin: _partitions(admin, fault))
+    present = (yield from operations.fresh_frame()).present()
+    chosen = [row for row in found if row.sequencer in fault.nodes]
+    moves: dict[int, tuple[int, int]] = {}
+    for row in chosen:
+        others = [node for node in present if node != row.sequencer]
+        draws.shuffle(others)
+        if not others:
+            raise OperationFailedError(
+                f"{fault.verb.command}: no other node can lead; see: raftdeck status"
+            )
+        target = min(others, key=lambda node: (node in fault.nodes, node not in row.nodes))
+        moves[spec.groups + row.id % spec.dlog_groups] = row.sequencer, target
+
+    def move(group: int, leader: int, target: int) -> Operation:
+        yield from operations.tell(target, "stay", {"group": group, "stays": True})
+        yield from operations.tell(leader, "transfer", {"groups": [group], "to": target})
+
+    yield from together([move(group, *nodes) for group, nodes in moves.items()])
+    limit_s = LEAD_TIMEOUT_S + spec.election_ms_max * spec.pace / 1000
+    moved = yield from _as_admin(faults, fault, lambda admin: _moved(admin, chosen, limit_s))
+    fault.struck(len(moved))
+    fault.notes += moved[:_NOTES_MAX]
+    if moved:
+        fault.last_from(time.monotonic_ns())
+        yield from fault.hold()
+    ends = [(target, {"group": group, "stays": False}) for group, (_, target) in moves.items()]
+    yield from together([operations.tell(target, "stay", args) for target, args in ends])
+
+
+def _partitions(admin: Admin, fault: Running) -> list[PartitionSnapshot]:
+    """Return the partitions that the options select."""
+    topic, number = fault.given.get("topic"), fault.given.get("partition")
+    if topic is not None:
+        reports = admin.describe(str(topic), None if number is None else [int(number)])
+        return [report.now for report in reports.values()]
+    rows = (report.now for log in admin.logs() for report in admin.describe(log.name).values())
+    return [row for row in rows if number in (None, row.number)]
+
+
+def _moved(admin: Admin, rows: Sequence[PartitionSnapshot], limit_s: float) -> list[str]:
+    """Wait until other nodes lead the partitions. Return a line for each that has moved in time."""
+    from cluster.client.types import ClientError
+
+    def leader_of(row: PartitionSnapshot) -> int:
+        return admin.describe(row.log, [row.number])[row.number].now.sequencer
+
+    deadline, lines = time.monotonic() + limit_s, []
+    for row in rows:
+        with contextlib.suppress(ClientError):  # without a leader, there is no proof
+            while (leader := leader_of(row)) == row.sequencer and time.monotonic() < deadline:
+                time.sleep(0.01)
+            if leader != row.sequencer:
+                lines.append(f"{row.log}/{row.number}: from n{row.sequencer} to n{leader}")
+    return lines
+
+
+def _as_client(faults: Faults, fault: Running, work: Callable[[Store], int]) -> Operation:
+    """Return the result of `work` on the map."""
+    from cluster.client.api import Client, timeout_for
+    from cluster.client.store import Store
+
+    endpoints = faults.endpoints()
+
+    def run() -> int:
+        with Client(endpoints, timeout_for(endpoints)) as client:
+            return work(Store(client))
+
+    return _in_thread(fault, run)
+
+
+def _as_admin(faults: Faults, fault: Running, work: Callable[[Admin], object]) -> Operation:
+    """Return the result of `work` on the logs."""
+    from cluster.dlog.admin import Admin
+
+    endpoints = faults.endpoints()
+
+    def run() -> object:
+        with Admin(endpoints) as admin:
+            return work(admin)
+
+    return _in_thread(fault, run)
+
+
+def _in_thread(fault: Running, work: Callable[[], object]) -> Operation:
+    """Return the result of `work`, which may block."""
+    from cluster.client.types import ClientError
+    from cluster.dlog.errors import LogError
+    from node.kv.model import RefusedError
+
+    done: Future[object] = Future()
+
+    def run() -> None:
+        try:
+            done.set_result(work())
+        except Exception as error:
+            done.set_exception(error)
+
+    threading.Thread(target=run, daemon=True).start()
+    while not done.done():
+        yield
+    try:
+        return done.result()
+    except LogError as error:
+        raise UsageError(f"{fault.verb.command}: {error}") from None
+    except (ClientError, RefusedError) as error:
+        raise OperationFailedError(f"{fault.verb.command}: {error}; see: raftdeck status") from None
+
+
+_STEPS: Final[dict[str, Course]] = {
+    "compact": _compact,
+    "expire-lease": _expire_leases,
+    "expire-transaction": _expire_transactions,
+    "move-leader": _move_leaders,
+    "rebalance": _rebalance,
+}
+"""The verbs that need more than a rule at the ports."""

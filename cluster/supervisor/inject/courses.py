@@ -1,0 +1,332 @@
+"""The course of each kind of fault: strike, wait, repair. `cluster.supervisor.inject.faults` runs them.
+
+A node applies the faults of its disk, links and clock itself, and counts their strikes. It also cuts its own
+power, so that it can report which data was lost. If it cannot do that (it is frozen or too busy), the
+supervisor sends SIGKILL, which has the same effect.
+"""
+
+from __future__ import annotations
+
+import os
+import resource
+import threading
+import time
+from collections.abc import Mapping
+from typing import Any, Final
+
+from cluster.faults.rounds import churn, storm
+from cluster.supervisor.children.processes import NodeProcess
+from cluster.supervisor.inject.by_hand import pass_on, time_out
+from cluster.supervisor.inject.client_faults import at_the_ports
+from cluster.supervisor.inject.damage import damage_files
+from cluster.supervisor.inject.faults import Course, Faults, Running
+from cluster.supervisor.operations import Operation, Operations, together
+from cluster.system.exits import (
+    CommandError,
+    OperationFailedError,
+    UnfitEnvironmentError,
+    UsageError,
+)
+from cluster.view.frames import ProcessState
+from node.fault_fields import FIELDS, NEEDS_POWER_LOSS
+from wal.faults.draws import Stream
+
+CUT_TIMEOUT_S: Final = 5.0
+"""The node waits up to `node.faults.STRIKE_S` for a write. Then it writes the random sectors that
+survive, one by one.
+"""
+END_TIMEOUT_S: Final = 10.0
+LAST_LINES: Final = 40
+THROTTLE_S: Final = 0.1
+"""A throttled process runs and stops once in this time, as under a CPU limit of Linux."""
+BURST_WRITES: Final = 1_000
+"""Writes of 1 KiB that a burst sends at once."""
+_SHORTAGES: Final = ("MemoryError", "allocate memory", "OUT OF MEMORY", "open files", "descriptors")
+"""A node's output has one of these words if a limit has struck."""
+
+
+def _processes(faults: Faults, fault: Running) -> list[NodeProcess]:
+    """Return the processes of a fault, without those that have left or whose files are damaged."""
+    operations = faults.operations
+    nodes = [node for node in faults.lives(fault) if node not in operations.damaged]
+    return [operations.processes[node] for node in nodes]
+
+
+# --- processes --------------------------------------------------------------------------
+
+
+def _once(faults: Faults, fault: Running) -> Operation:
+    """Run a verb that needs no repair."""
+    told = yield from faults.operations.on_each(fault.verb.name, fault.nodes)
+    fault.notes += filter(None, told)
+    fault.struck(len(fault.nodes))
+
+
+def _lead(faults: Faults, fault: Running) -> Operation:
+    frame = yield from faults.operations.fresh_frame()
+    fault.notes += yield from faults.operations.on_each("lead", fault.nodes)
+    fault.struck(sum(frame.leader(group) not in fault.nodes for group in range(frame.groups)))
+    fault.stands = True
+
+
+def _down(faults: Faults, fault: Running) -> Operation:
+    """End processes, and start them when the fault is over."""
+    lives = faults.lives(fault)
+    if fault.verb.group == "disk":
+        args = _disk_request(faults, fault)
+        fault.notes += yield from together([_cut(faults.operations, n, args) for n in lives])
+        fault.struck(len(lives))
+    else:
+        yield from _once(faults, fault)
+    fault.last_from(time.monotonic_ns())
+    yield from fault.hold(lambda: not lives.items() & faults.lives(fault).items())
+    yield from faults.revive(fault, lives)
+
+
+def _pause(faults: Faults, fault: Running) -> Operation:
+    frozen = _processes(faults, fault)
+
+    def none_is_frozen() -> bool:
+        frozen[:] = [each for each in frozen if each.state is ProcessState.FROZEN]
+        return not frozen
+
+    try:
+        yield from _once(faults, fault)
+    except CommandError:
+        if none_is_frozen():  # otherwise one has ended meanwhile, and the others must be thawed
+            raise
+    yield from fault.hold(none_is_frozen)
+    if not none_is_frozen():
+        yield from faults.operations.on_each("resume", [each.node for each in frozen])
+
+
+def _throttle(faults: Faults, fault: Running) -> Operation:
+    fault.stands = True
+    running_s = THROTTLE_S * fault.option("share") / 100
+    while not fault.is_over:
+        held = [process for process in _processes(faults, fault) if process.hold_back()]
+        fault.struck(len(held))
+        yield from fault.pause(THROTTLE_S - running_s)
+        for process in held:
+            process.let_run()
+        yield from fault.pause(running_s)
+
+
+def _crashloop(faults: Faults, fault: Running) -> Operation:
+    draws = Stream(fault.seed, "crashloop")
+    while not fault.is_over:
+        lives = {each.node: each.starts for each in _processes(faults, fault) if each.alive}
+        yield from faults.operations.on_each("kill", list(lives))
+        fault.struck(len(lives))
+        fault.stands = True
+        yield from faults.revive(fault, lives)
+        yield from fault.pause(draws.below(2 * fault.option("every_ms")) / 1000)
+
+
+def _shortage(faults: Faults, fault: Running) -> Operation:
+    """Let the kernel refuse all further descriptors, or all further memory."""
+    kind = resource.RLIMIT_NOFILE if fault.verb.name == "descriptors" else resource.RLIMIT_AS
+    lives, processes = faults.lives(fault), _processes(faults, fault)
+    said = {each: each.log.last_lines(LAST_LINES) for each in processes}
+    for each in processes:
+        each.limit(
+            kind, fault.number, 16
+        )  # `poll` needs a limit above the number that it waits for
+    for _ in fault.hold():
+        yield
+        for each in [each for each in said if each.starts == lives[each.node]]:
+            lines = [line for line in each.log.last_lines(LAST_LINES) if line not in said[each]]
+            found = [line for line in lines if any(word in line for word in _SHORTAGES)]
+            if found or each.state is ProcessState.CRASHED:
+                del said[each]
+                fault.struck()
+                fault.notes.append(
+                    f"{fault.names(each.node)}: {found[-1] if found else each.exited}"
+                )
+    for each in processes:
+        if each.lives(lives[each.node]):
+            each.limit(kind, fault.number, None)
+    yield from _revive_crashed(faults, fault, lives)
+
+
+def _revive_crashed(faults: Faults, fault: Running, lives: Mapping[int, int]) -> Operation:
+    crashed = [p.node for p in _processes(faults, fault) if p.state is ProcessState.CRASHED]
+    yield from faults.revive(fault, {node: lives[node] for node in crashed})
+
+
+# --- the cluster ------------------------------------------------------------------------
+
+
+def _storm(faults: Faults, fault: Running) -> Operation:
+    fault.stands = True
+    yield from storm(fault, faults.operations.fresh_frame, faults.operations.lead)
+
+
+def _churn(faults: Faults, fault: Running) -> Operation:
+    members = faults.members
+
+    def change(count: int, leaving: tuple[int, ...]) -> tuple[int, ...]:
+        members.check(count, leaving, fault.given)
+        new = members.change(count, leaving)
+        fault.stands = True  # only now, so that the user sees a refusal of the first change
+        return new
+
+    yield from churn(fault, lambda: members.wanted, change, members.until_settled)
+
+
+def _burst(faults: Faults, fault: Running) -> Operation:
+    """Send compare-and-sets that never match. They fill the log and change no key."""
+    from cluster.client.api import Client
+    from node.kv.commands import cas
+
+    writes = [cas(b"burst %d" % n, os.urandom(16), bytes(1024)) for n in range(BURST_WRITES)]
+    client = Client(faults.endpoints())
+    fault.stands = True
+    try:
+        while not fault.is_over:
+            sent = client.submit_many(writes)
+            yield
+            while not sent.done():
+                yield
+            if sent.exception() is None:
+                fault.struck(BURST_WRITES - len(sent.result().errors))
+    finally:
+        threading.Thread(target=client.close, daemon=True).start()  # it waits for an answer
+
+
+# --- links and clocks -------------------------------------------------------------------
+
+
+def _rules(faults: Faults, fault: Running) -> Operation:
+    members = list(faults.operations.processes)
+    if not any(rule.links or rule.clocks for rule in fault.rules(members)):
+        raise UsageError(
+            f"{fault.verb.command}: with these nodes it affects no link; see: raftdeck"
+            f" {fault.verb.command} --help",
+        )
+    yield from faults.announced(fault, _keep_rules(faults, fault))
+
+
+def _keep_rules(faults: Faults, fault: Running) -> Operation:
+    processes = faults.operations.processes
+    members: list[int] = []
+    while not fault.is_over:
+        members[:] = processes  # a new node must not be a way around a partition
+        yield from faults.publish_rules(fault)
+        yield from fault.hold(lambda: list(processes) != members)
+    yield from faults.publish_rules(fault)
+    yield from faults.operations.fresh_frame()
+
+
+# --- disks ------------------------------------------------------------------------------
+
+
+def _disk_request(faults: Faults, fault: Running) -> dict[str, Any]:
+    """Return the arguments of the admin verb `fault`."""
+    kind, spec = fault.verb.word, faults.operations.spec
+    if kind in NEEDS_POWER_LOSS and not spec.power_loss:
+        raise OperationFailedError(
+            f"disk {kind}: cluster {spec.name!r} is not in power-loss mode, so that"
+            " a killed node loses nothing; end it, then: raftdeck up --power-loss"
+            f" --data {spec.data_dir}",
+        )
+    known = {**fault.given, "seed": fault.seed % (1 << 63), "number": fault.number}
+    return {"kind": kind} | {name: known[name] for name in FIELDS[kind] if name in known}
+
+
+def _flip(faults: Faults, fault: Running) -> Operation:
+    args = _disk_request(faults, fault)
+    told = yield from together([faults.operations.on_disk(node, args) for node in fault.nodes])
+    fault.notes += [f"{text} (--seed {args['seed']})" for text in told]
+    fault.struck(len(told))
+
+
+def _disk(faults: Faults, fault: Running) -> Operation:
+    """Set a disk fault. With `--for`, a node that it has ended is started when it is over."""
+    operations, args = faults.operations, _disk_request(faults, fault)
+    lives, living = faults.lives(fault), _processes(faults, fault)
+
+    def is_gone() -> bool:
+        # A node that the fault has ended could not report that, but its output says it.
+        for each in [each for each in living if not each.alive]:
+            living.remove(each)
+            lines = each.log.last_lines(LAST_LINES)
+            if any(line.endswith(f"(fault {fault.number})") for line in lines):
+                fault.struck(not any(fault.strikes.values()))
+                fault.notes.append(f"{fault.names(each.node)} ended with {each.exited}")
+        awaits_restart = "for_ms" in fault.given and lives.items() & faults.lives(fault).items()
+        return not living and not awaits_restart
+
+    def inject(process: NodeProcess) -> Operation:
+        try:
+            text = yield from operations.on_disk(process.node, args)
+            fault.notes.append(text)
+        except CommandError:
+            if process.alive:  # otherwise the fault may have been faster than the answer
+                raise
+
+    yield from together([inject(each) for each in living])
+    fault.last_from(time.monotonic_ns())
+    yield from fault.hold(is_gone)
+    heal = {"kind": "heal", "number": fault.number}
+    yield from together([operations.tell(each.node, "fault", heal) for each in living])
+    yield from operations.fresh_frame()
+    is_gone()
+    if "for_ms" in fault.given:
+        yield from _revive_crashed(faults, fault, lives)
+
+
+def _cut(operations: Operations, node: int, args: Mapping[str, Any]) -> Operation:
+    """Cut the power of a node, and wait until it has ended. Return which data was lost."""
+    process, began = operations.processes[node], time.monotonic()
+    life = process.starts
+    process.expect_end()
+    if process.state is ProcessState.RUNNING:
+        operations.observer.tell(node, "fault", args)
+    while process.lives(life):
+        late = time.monotonic() - began
+        if late > END_TIMEOUT_S:
+            raise UnfitEnvironmentError(
+                f"{operations.spec.names(node)} does not die ({END_TIMEOUT_S:.0f} s)"
+            )
+        if late > CUT_TIMEOUT_S or process.state is ProcessState.FROZEN:
+            process.kill()
+        yield
+    words = [line for line in process.log.last_lines(LAST_LINES) if "power cut: " in line]
+    effect = words[-1].partition("power cut: ")[2] if words else "killed from outside"
+    text = f"{operations.spec.names(node)} lost its power"
+    operations.events.add("power cut", text, cause="user", node=node, effect=effect)
+    return f"{operations.spec.names(node)}: {effect} (--seed {args['seed']})"
+
+
+def _announced(course: Course) -> Course:
+    return lambda faults, fault: faults.announced(fault, course(faults, fault))
+
+
+COURSES: Final[Mapping[str, Course]] = {
+    "node": _once,
+    "lead": _lead,
+    "kill": _down,
+    "stop": _down,
+    "pause": _pause,
+    "throttle": _announced(_throttle),
+    "crashloop": _announced(_crashloop),
+    "descriptors": _announced(_shortage),
+    "memory": _announced(_shortage),
+    "storm": _announced(_storm),
+    "churn": _announced(_churn),
+    "burst": _announced(_burst),
+    "timeout": time_out,
+    "net-deliver": pass_on,
+    "net-drop": pass_on,
+    "net-copy": pass_on,
+    "net": _rules,
+    "clock": _rules,
+    "disk": _disk,
+    "disk-flip": _flip,
+    "disk-torn": _down,
+    "disk-powercut": _down,
+    "file": _announced(damage_files),
+    "client": at_the_ports,
+}
+"""By the name of a verb, or by its group if the name is not here."""

@@ -1,0 +1,1 @@
+"""Collects the status and the messages of the nodes, and publishes them as frames."""

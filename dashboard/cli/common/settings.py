@@ -1,0 +1,128 @@
+"""Settings from an option, the environment, a TOML file, or a default, in this order.
+
+There is one table of settings. An option with the name of a setting gets its value from all four places, and
+`raftdeck config show` says which one it was.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, fields
+from pathlib import Path
+from typing import Any, Final, get_args
+
+from cluster.system.exits import CommandError, Exit
+from cluster.system.suggestions import did_you_mean
+from cluster.system.text import parse_toml, read_text
+from node.config import NodeSettings
+from wal.common.quantities import read_whole, unit_in_name
+from wal.policy import Prepare, SyncPolicy
+
+SETTINGS_BYTES_MAX: Final = 64 << 10
+
+
+@dataclass(frozen=True, slots=True)
+class Setting:
+    """One setting. `default` is what happens without it, for people; None in a verb means that."""
+
+    name: str
+    kind: type
+    help: str
+    default: str
+    metavar: str = ""
+    choices: tuple[str, ...] = ()
+
+    @property
+    def variable(self) -> str:
+        """The environment variable."""
+        return f"RAFTDECK_{self.name.upper()}"
+
+    @property
+    def flag(self) -> str:
+        """The long option, and the key in the TOML file without its dashes."""
+        return "--" + self.name.replace("_", "-")
+
+
+_POLICY: Final = SyncPolicy()
+_EXPECTED: Final = {int: "a whole number", str: "a text", bool: "true or false"}
+
+SETTINGS: Final[tuple[Setting, ...]] = (
+    Setting(
+        "cluster", str, "Name or data directory of the cluster.", "the only running one",
+        "NAME|DIR",
+    ),
+    Setting("name", str, "Name of the cluster.", "deck", "NAME"),
+    Setting(
+        "data", str, "Data directory of the cluster.",
+        "~/.local/state/raftdeck/clusters/NAME", "DIR",
+    ),
+    Setting("nodes", int, "How many nodes, 1 to 15; with --bin, to 25.", "3", "N"),
+    *(
+        Setting(
+            each.name, type(each.default), default=str(each.default).lower(), **each.metadata
+        )
+        for each in fields(NodeSettings)
+        if each.metadata
+    ),
+    Setting(
+        "segment_bytes", int, "Size of a log segment.", str(_POLICY.segment_bytes), "BYTES"
+    ),
+    Setting(
+        "fill_step_bytes", int, "Fill new segments with zeros in steps of this size.",
+        str(_POLICY.fill_step_bytes), "BYTES",
+    ),
+    Setting(
+        "prepare", str, "How log segments are prepared.", _POLICY.prepare, choices=get_args(Prepare)
+    ),
+    Setting(
+        "wal", str, "How the log uses its disk: names and fields (docs/explanation/wal.md).", "natural",
+        "POLICY",
+    ),
+)  # fmt: skip
+"""What a node must know comes from `node.config.NodeSettings`; the rest is declared here."""
+
+NODE_SETTINGS: Final = tuple(each.name for each in SETTINGS[4:])
+"""Those that `up` takes besides the cluster's name, place and size."""
+
+SETTINGS_BY_NAME: Final[Mapping[str, Setting]] = {setting.name: setting for setting in SETTINGS}
+
+
+def read_settings(path: Path, *, required: bool) -> dict[str, Any]:
+    """Read a TOML file of settings; {} if it does not exist and is not `required`.
+
+    A key that is no setting, or a value of the wrong type, is a usage error that names the valid
+    ones: a misspelt key must not silently do nothing.
+    """
+    try:
+        document = parse_toml(read_text(path, limit=SETTINGS_BYTES_MAX), path)
+    except FileNotFoundError:
+        if not required:
+            return {}
+        raise CommandError(Exit.USAGE, f"settings file {path}: no such file") from None
+    except OSError as error:
+        raise CommandError(Exit.USAGE, f"settings file {path}: {error.strerror}") from None
+    found = {}
+    for key, value in document.items():
+        setting = SETTINGS_BY_NAME.get(key.replace("-", "_"))
+        if setting is None:
+            names = [name.replace("_", "-") for name in SETTINGS_BY_NAME]
+            text = f"no setting {key!r}; choose from: {', '.join(names)}{did_you_mean(key, names)}"
+            raise CommandError(Exit.USAGE, f"settings file {path}: {text}")
+        if setting.name in found:
+            raise CommandError(Exit.USAGE, f"settings file {path}: {key} is given twice")
+        try:
+            found[setting.name] = _value(setting, value)
+        except ValueError as error:
+            raise CommandError(Exit.USAGE, f"settings file {path}: {key} {error}") from None
+    return found
+
+
+def _value(setting: Setting, value: object) -> object:
+    if setting.kind is int and isinstance(value, str):
+        try:
+            return read_whole(value, unit_in_name(setting.name))
+        except ValueError as error:
+            raise ValueError(f"must be a whole number: {error}") from None
+    if type(value) is not setting.kind:
+        raise ValueError(f"must be {_EXPECTED[setting.kind]}")
+    return value

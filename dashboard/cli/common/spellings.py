@@ -1,0 +1,182 @@
+"""Other spellings of options, which are rewritten to the declared one before click parses them.
+
+A spelling that a verb declares itself always keeps its meaning.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import PurePath
+from typing import Final
+
+import click
+
+from wal.common.quantities import is_unit
+
+CLUSTER: Final = ("--cluster", "--name", "-c")
+OUTPUT: Final = ("--out", "--output", "-o")
+SYNONYMS: Final = (
+    CLUSTER,
+    OUTPUT,
+    ("--for", "--seconds", "--duration"),
+    ("--group", "-g"),
+)
+"""A verb that declares one option of a row takes the others too."""
+
+ARGUMENT_FLAGS: Final[Mapping[str, tuple[str, ...]]] = {
+    **dict.fromkeys(
+        ("rm", "recover", "replay", "export", "runs ls", "runs show", "runs prune"), CLUSTER
+    ),
+    **dict.fromkeys(("bundle", "snapshot save"), OUTPUT),
+}
+"""Verbs whose argument may also be given as an option."""
+
+EXTRA_ARGUMENT: Final[Mapping[str, str]] = {"net partition": "--peer"}
+"""The option that a further argument stands for. In a verb without arguments, it is the cluster."""
+
+_FORMATS: Final = ("--html", "--svg", "--cast", "--jsonl")
+"""`--out report.html` is `--html report.html`."""
+_NUMBER: Final = re.compile(r"[0-9.]+")
+_SWITCH_WORDS: Final = ("true", "false", "yes", "no", "on", "off")
+
+
+@dataclass(slots=True)
+class _Piece:
+    """An option with its values; without a flag, one argument."""
+
+    flag: str
+    values: list[str]
+
+
+def extra_argument(path: str, command: click.Command) -> str | None:
+    """Return the option for which a further argument of a verb stands. `path`: "net partition"."""
+    if any(isinstance(each, click.Argument) for each in command.params):
+        return EXTRA_ARGUMENT.get(path)
+    declared = {flag for each in command.params for flag in each.opts}
+    return next((flag for flag in ("--name", "--cluster") if flag in declared), None)
+
+
+def respelled(path: str, command: click.Command, words: list[str]) -> list[str]:
+    """Return the words after a verb in the spelling that it declares."""
+    arities = {
+        flag: 0 if each.is_flag else each.nargs
+        for each in command.params
+        if isinstance(each, click.Option)
+        for flag in (*each.opts, *each.secondary_opts)
+    }
+    if arities.get("--export") == 2:
+        words = _with_export_file(words)
+    pieces = _pieces(words, arities)
+    if pieces is None:
+        return words
+    for piece in pieces:
+        if piece.flag and piece.values and piece.flag not in arities:
+            piece.flag = _declared(piece, path, arities)
+    is_known = all(piece.flag in arities for piece in pieces if piece.flag)
+    counts = [each.nargs for each in command.params if isinstance(each, click.Argument)]
+    if is_known and -1 not in counts and len(_arguments(pieces)) > sum(counts):
+        pieces = _with_units_joined(pieces)
+        _name_extra(pieces, sum(counts), extra_argument(path, command))
+    options = [word for piece in pieces if piece.flag for word in (piece.flag, *piece.values)]
+    return [*options, "--", *(piece.values[0] for piece in _arguments(pieces))]
+
+
+def _with_export_file(words: list[str]) -> list[str]:
+    """Rewrite `--export edn --out FILE` to `--export edn FILE`."""
+    pieces = _pieces(words, {"--export": 1}) or []
+    outputs = [piece for piece in pieces if piece.flag in OUTPUT]
+    for at, word in enumerate(words[:-1]):
+        following = words[at + 2 : at + 3]
+        if word == "--export" and outputs and (not following or following[0].startswith("-")):
+            file = outputs[0].values[0]
+            return _without_output([*words[: at + 2], file, *words[at + 2 :]])
+    return words
+
+
+def _without_output(words: list[str]) -> list[str]:
+    """Remove the first `--out FILE`, `--out=FILE` or `-oFILE`."""
+    at = next(at for at, x in enumerate(words) if x.partition("=")[0] in OUTPUT or x[:2] == "-o")
+    return words[:at] + words[at + 1 + (words[at] in OUTPUT) :]
+
+
+def _pieces(words: list[str], arities: Mapping[str, int]) -> list[_Piece] | None:
+    """Split a command line as click will. None if a value is missing, which click then explains."""
+    known = {flag: 1 for row in SYNONYMS for flag in row} | dict(arities)
+    pieces: list[_Piece] = []
+    rest = words[::-1]
+    while rest:
+        word = rest.pop()
+        if word == "--":
+            return pieces + [_Piece("", [each]) for each in reversed(rest)]
+        if not word.startswith("-") or word == "-":
+            pieces.append(_Piece("", [word]))
+            continue
+        is_long = word.startswith("--")
+        flag, has_more, more = word.partition("=") if is_long else (word[:2], word[2:], word[2:])
+        if flag not in known or (has_more and is_long and not known[flag]):
+            pieces.append(_Piece(word, []))  # --help, or an error for click to report
+            continue
+        if has_more:
+            rest.append(more if known[flag] else f"-{more}")
+        if len(rest) < known[flag]:
+            return None
+        pieces.append(_Piece(flag, [rest.pop() for _ in range(known[flag])]))
+    return pieces
+
+
+def _declared(piece: _Piece, path: str, arities: Mapping[str, int]) -> str:
+    """Return the verb's own flag for a synonym: "" for its argument; the same flag if it has neither."""
+    row = next(row for row in SYNONYMS if piece.flag in row)
+    if ARGUMENT_FLAGS.get(path) is row:
+        return ""
+    wanted = list(row)
+    if row is CLUSTER and os.sep in piece.values[0] and arities.get("--name"):
+        wanted.insert(0, "--data")
+    if row is OUTPUT:
+        by_suffix = "--" + PurePath(piece.values[0]).suffix[1:].lower()
+        wanted += [by_suffix] if by_suffix in _FORMATS else []
+        endings = " or ".join(f".{flag[2:]}" for flag in _FORMATS if arities.get(flag))
+        if endings and not any(arities.get(flag) for flag in wanted):
+            raise click.UsageError(f"{piece.flag}: the name must end with {endings}")
+    return next((flag for flag in wanted if arities.get(flag)), piece.flag)
+
+
+def _arguments(pieces: list[_Piece]) -> list[_Piece]:
+    return [piece for piece in pieces if not piece.flag]
+
+
+def _with_units_joined(pieces: list[_Piece]) -> list[_Piece]:
+    """Join what the shell has split: `--for 5 s`."""
+    joined: list[_Piece] = []
+    for piece in pieces:
+        before = joined[-1].values if joined else []
+        if before and _NUMBER.fullmatch(before[-1]) and not piece.flag and is_unit(piece.values[0]):
+            before[-1] += piece.values[0]
+        else:
+            joined.append(piece)
+    return joined
+
+
+def _name_extra(pieces: list[_Piece], count: int, flag: str | None) -> None:
+    """Turn one argument too many into the option that it stands for, unless that is given too."""
+    extra = _arguments(pieces)[count:]
+    same = CLUSTER if flag in CLUSTER else (flag,)
+    if flag is None or len(extra) != 1 or any(piece.flag in same for piece in pieces):
+        return
+    (word,) = extra[0].values
+    is_value = word.lower() in _SWITCH_WORDS or (_NUMBER.fullmatch(word) and word.strip("."))
+    at = next(at for at, piece in enumerate(pieces) if piece is extra[0])
+    switch = pieces[at - 1].flag if at and not pieces[at - 1].values else ""
+    if flag == "--name" and word.isdecimal() and not (switch and word in ("0", "1")):
+        raise click.UsageError(f"for {word} nodes, write --nodes {word}; for a name, --name {word}")
+    if flag in CLUSTER and is_value:
+        why = (
+            f"{switch} takes no value: give it or leave it out"
+            if switch
+            else f"{word} belongs to no option"
+        )
+        raise click.UsageError(f"{why}; for a cluster of that name, write {flag} {word}")
+    extra[0].flag = "--data" if flag == "--name" and os.sep in word else flag

@@ -1,0 +1,1 @@
+"""The commands that connect other tools: endpoints, metrics and the browser."""

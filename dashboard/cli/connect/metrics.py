@@ -1,0 +1,31 @@
+"""`raftdeck metrics`: prints the metrics of a cluster once."""
+
+from __future__ import annotations
+
+import click
+
+from dashboard.cli.common.support import attach, cluster_option, verb
+
+
+@verb(
+    "metrics",
+    example="raftdeck metrics | grep has_leader\nraftdeck metrics --rules > alerts.yml",
+)
+@cluster_option
+@click.option("--rules", is_flag=True, help="Print raftdeck's alert rules for Prometheus instead.")
+def metrics(cluster: str | None, rules: bool) -> None:
+    """Print the metrics of a running cluster in Prometheus's text format.
+
+    A value that is not known is left out. `raftdeck up --metrics PORT` serves the same text over HTTP.
+    """
+    if rules:
+        from importlib.resources import files
+
+        click.echo((files("cluster.gateways.metrics") / "alerts.yml").read_bytes(), nl=False)
+        return
+    from cluster.spec import require_extra
+
+    require_extra("metrics", "prometheus_client")
+    from cluster.gateways.metrics.families import all_points, text_of
+
+    click.echo(text_of(all_points(attach(cluster).frame())), nl=False)

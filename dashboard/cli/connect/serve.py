@@ -1,0 +1,59 @@
+"""`raftdeck serve`: the dashboard in a browser."""
+
+from __future__ import annotations
+
+import os
+import socket
+
+import click
+
+from cluster.system.exits import CommandError, Exit
+from dashboard.cli.common.support import cluster_option, note, verb
+
+
+@verb("serve", example="raftdeck serve\nraftdeck serve --cluster deck --port 0 --allow-faults")
+@cluster_option
+@click.option(
+    "--port", type=click.IntRange(0, 65_535), default=8000, metavar="PORT",
+    help="Port on 127.0.0.1. 0: any free port. [8000]",
+)  # fmt: skip
+@click.option(
+    "--allow-faults",
+    is_flag=True,
+    help="Let visitors cause faults, set marks, and see the logs and files of nodes.",
+)
+@click.option(
+    "--tabs", type=click.IntRange(1, 64), default=8, metavar="N",
+    help="Most tabs at one time. Each one is a process. [8]",
+)  # fmt: skip
+def serve(cluster: str | None, port: int, allow_faults: bool, tabs: int) -> None:
+    """Show the dashboard of a running cluster in a browser, until Ctrl-C.
+
+    The printed address holds a secret token, and works only on this machine or through an ssh tunnel.
+    Visitors can only watch, unless you give --allow-faults.
+    """
+    import asyncio
+
+    from cluster.local import find_run_dir
+    from cluster.spec import require_extra
+    from cluster.system.endpoints import HOST
+
+    require_extra("web", "textual_serve")
+    run_dir = find_run_dir(cluster)
+    from dashboard.web.server import DeckServer
+
+    try:
+        listener = socket.create_server((HOST, port))
+    except OSError as error:
+        text = f"port {port}: {os.strerror(error.errno or 0)}; choose another --port, or 0"
+        raise CommandError(Exit.UNFIT, text) from None
+
+    def announce(address: str) -> None:
+        click.echo(address)
+        rights = "Visitors can cause faults" if allow_faults else "Visitors can only watch"
+        note(f"Open this address in a browser. {rights}. Ctrl-C ends the server, not the cluster.")
+
+    server = DeckServer(run_dir, "faults" if allow_faults else "read-only", tabs)
+    with listener:
+        asyncio.run(server.run(listener, announce))
+    raise KeyboardInterrupt  # only a signal ends the server

@@ -1,0 +1,1 @@
+"""The commands that start, show, use and stop a cluster."""

@@ -1,0 +1,317 @@
+"""`raftdeck demo`: starts a cluster, writes real data, causes faults, and reads everything back."""
+
+from __future__ import annotations
+
+import importlib.util
+import os
+import shlex
+import sys
+import time
+from dataclasses import replace
+from pathlib import Path
+from types import TracebackType
+from typing import TYPE_CHECKING, Any, Final, Self
+
+import click
+from click.core import ParameterSource
+
+from cluster.system.exits import CommandError, Exit, is_interrupt
+from dashboard.cli.common.support import json_option, note, print_json, verb
+
+if TYPE_CHECKING:
+    from cluster.chaos.demo.report import Report
+    from cluster.chaos.demo.writer import Plan
+    from cluster.local import LocalCluster
+    from cluster.spec import ClusterSpec
+    from dashboard.screen.live_tour import LiveTour
+
+SIGNALLED: Final = 128
+"""Exit codes above it: a person ended the demo by a signal."""
+
+SECONDS_SLOW: Final = 120.0
+SECONDS_MIN: Final = 5.0
+BAR_WIDTH: Final = 30
+LOOK_S: Final = 0.05
+
+
+class DemoData:
+    """A demo's data: removed at the end of a `with` block, unless it is wished for or needed.
+
+    It is needed after a verdict that is no pass, and after an error; not after Ctrl-C.
+    """
+
+    def __init__(self, spec: ClusterSpec, *, keep: bool) -> None:
+        self.stays = True
+        self._directory = spec.data_dir
+        self._keep = keep
+
+    def judge(self, *, needed: bool) -> None:
+        """Say whether there is anything to look into; without a word there is."""
+        self.stays = self._keep or needed
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
+    ) -> None:
+        """Remove the data, or say where it is. The cluster is down."""
+        if is_interrupt(error):
+            self.judge(needed=False)
+        if not self._directory.exists():
+            return
+        if not self.stays:
+            try:
+                from cluster.operate.stored import remove_data
+
+                freed = remove_data(self._directory).freed_bytes / 1e6
+                note(f"removed the demo's data, {freed:,.1f} MB; --keep keeps it")
+                return
+            except CommandError as refused:
+                note(f"the demo's data could not be removed: {refused}")
+        where = shlex.quote(str(self._directory))
+        note(f"the data stays until you remove it with: raftdeck rm {where}")
+
+
+class Screen:
+    """The live event log and, on a terminal, a progress bar below it. All on stderr."""
+
+    def __init__(self) -> None:
+        """Start the clock of the log."""
+        self._started = time.monotonic()
+        self._bar = sys.stderr.isatty()
+        self._shown = ""
+
+    def say(self, text: str) -> None:
+        """Print one line of the log."""
+        self.clear()
+        note(f"{time.monotonic() - self._started:6.2f}  {text}")
+
+    def progress(self, done: int, total: int) -> None:
+        """Redraw the bar."""
+        if not self._bar:
+            return
+        share = min(1.0, done / max(1, total))
+        filled = round(share * BAR_WIDTH)
+        line = f"  [{'#' * filled}{'.' * (BAR_WIDTH - filled)}] {done:,} of {total:,} acked"
+        if line != self._shown:
+            click.echo(f"\r{line}", nl=False, err=True)
+            self._shown = line
+
+    def clear(self) -> None:
+        """Remove the bar."""
+        if self._shown:
+            click.echo("\r" + " " * len(self._shown) + "\r", nl=False, err=True)
+            self._shown = ""
+
+
+@verb(
+    "demo",
+    example="raftdeck demo\nraftdeck demo --headless --seconds 20 --json\n"
+    "raftdeck demo --input /var/log/syslog -n 3",
+)
+@click.option(
+    "-n", "--nodes", type=click.IntRange(1, 15), default=5, metavar="N", help="How many nodes. [5]"
+)
+@click.option(
+    "--seconds",
+    type=click.FloatRange(SECONDS_MIN, 3600),
+    metavar="S",
+    default=30.0,
+    help="Seconds of writing and faults, 5 or more. [30; with --slow 120]",
+)
+@click.option(
+    "--input",
+    "source",
+    type=click.Path(path_type=Path),
+    help="A directory (each file a key) or a text file (each line a key)."
+    " [files of the running Python]",
+)
+@click.option(
+    "--data",
+    type=click.Path(path_type=Path, file_okay=False),
+    help="Data directory, new or empty. [a temporary one]",
+)
+@click.option(
+    "--keep", is_flag=True, help="Keep the data, so that `raftdeck replay` and `up` can use it."
+)
+@click.option(
+    "--slow", is_flag=True, help="Run at the pace of `up --slow`, with one put at a time."
+)
+@click.option("--headless", is_flag=True, help="Print the events as lines; open no dashboard.")
+@json_option
+@click.option("--ascii", "ascii_only", is_flag=True, help="Use ASCII characters only.")
+@click.option("--light", is_flag=True, help="Start with the light theme.")
+@click.option("--large", is_flag=True, help="Start with the large view, for a projector.")
+def demo(**options: Any) -> int:
+    """Write data to a cluster while its nodes are killed, frozen and restarted; then check the data.
+
+    The nodes are real processes and get real signals. Acknowledged data must never be lost. So
+    raftdeck reads everything back at the end, from the leader and from every node, and compares it.
+    """
+    seconds, as_json, keep = options["seconds"], options["as_json"], options["keep"]
+    drawn = not (options["headless"] or as_json) and _on_terminal()
+    source, slow = options["source"], options.get("slow", False)
+    if (
+        slow
+        and click.get_current_context().get_parameter_source("seconds") is ParameterSource.DEFAULT
+    ):
+        seconds = SECONDS_SLOW
+    if source is None and drawn and not slow:
+        source = _many_lines()
+    spec, plan = _prepare(options["nodes"], seconds, source, options["data"], slow=slow)
+    with DemoData(spec, keep=keep) as data:
+        if drawn:
+            look = {name: options[name] for name in ("ascii_only", "light", "large")}
+            code = _on_screen(spec, plan, seconds, keep=keep, **look)
+            data.judge(needed=0 < code < SIGNALLED)
+            return code
+        report = _run(spec, plan, seconds)
+        data.judge(needed=report.verdict != "pass")
+        if as_json:
+            print_json(report.document() | {"run_dir": str(spec.data_dir) if data.stays else None})
+        else:
+            for line in report.lines():
+                click.echo(line)
+    return int(report.verdict.exit_code)
+
+
+def _prepare(
+    nodes: int, seconds: float, source: Path | None, data: Path | None, *, slow: bool
+) -> tuple[ClusterSpec, Plan]:
+    """Return the cluster to start and what to write to it; CommandError for a wrong wish."""
+    from cluster.chaos.demo.writer import plan_rounds, plan_slowly
+    from cluster.load.workload import WorkloadError, read_input, standard_library
+    from cluster.spec import ClusterSpec
+    from cluster.system.paths import default_data_dir
+
+    name = time.strftime("demo-%m%d-%H%M%S")
+    data_dir = (data or default_data_dir(name)).absolute()
+    if data is not None and data_dir.is_dir() and any(data_dir.iterdir()):
+        raise CommandError(
+            Exit.USAGE, f"{data_dir}: not empty; the demo writes to a new or empty directory"
+        )
+    try:
+        given = None if source is None else read_input(source)
+        if slow:
+            plan = plan_slowly(given, seconds)
+        else:
+            plan = plan_rounds(given or standard_library(), seconds)
+    except WorkloadError as error:
+        raise CommandError(Exit.USAGE, str(error)) from None
+    return ClusterSpec(name=name, data_dir=data_dir, nodes=nodes, slow=slow), plan
+
+
+def _run(spec: ClusterSpec, plan: Plan, seconds: float) -> Report:
+    """Run the demo; CommandError for anything that keeps it from happening."""
+    from cluster.local import LocalCluster
+
+    screen = Screen()
+    workload = plan.workload
+    size = f"{workload.items:,} items, {workload.value_bytes / 1e6:,.1f} MB"
+    screen.say(f"input: {workload.name}, {size}, {plan.words}")
+    screen.say(f"data: {spec.data_dir}")
+    started = time.monotonic()
+    try:
+        with LocalCluster.launch(spec) as cluster:
+            frame = cluster.wait_ready()
+            took = time.monotonic() - started
+            screen.say(f"{spec.nodes} nodes are up after {took:.2f} s, n{frame.leader()} leads")
+            return _work(cluster, plan, seconds, screen)
+    except BaseException as error:
+        if is_interrupt(error):
+            screen.say("interrupted; the cluster is down")
+        raise
+
+
+def _work(cluster: LocalCluster, plan: Plan, seconds: float, screen: Screen) -> Report:
+    """Write, tour, heal, read back."""
+    from cluster.chaos.demo.run import Run
+
+    run = Run(cluster, plan, screen.say)
+    writer = run.writer
+    try:
+        for _ in run.play(seconds):
+            if writer.done:  # its input has failed, which `finish` reports
+                break
+            screen.progress(writer.acked, writer.plan.items)
+            time.sleep(LOOK_S)
+        return run.finish()
+    finally:
+        screen.clear()
+        run.close()
+
+
+# ---- on a terminal: the tour on the dashboard -----------------------------------------------
+
+
+def _on_terminal() -> bool:
+    seen = sys.stdin.isatty() and sys.stdout.isatty() and sys.stderr.isatty()
+    return seen and os.environ.get("TERM", "") not in ("", "dumb")
+
+
+def _many_lines() -> Path | None:
+    """Return a text of many short lines that every Python has: small values show batching best."""
+    found = importlib.util.find_spec("pydoc_data.topics")
+    return Path(found.origin) if found is not None and found.origin else None
+
+
+def _on_screen(
+    spec: ClusterSpec,
+    plan: Plan,
+    seconds: float,
+    *,
+    keep: bool,
+    ascii_only: bool,
+    light: bool,
+    large: bool,
+) -> int:
+    """Start a cluster, show the tour on it, and end it when the dashboard is left."""
+    from cluster.chaos.demo.waves import LOG_POLICY
+    from cluster.local import LocalCluster
+    from dashboard.cli.everyday.dash import look_of, run_app, wall_clock_ms
+    from dashboard.screen.controller import Controller
+    from dashboard.screen.live_tour import LiveTour
+    from dashboard.screen.runner import LiveRunner
+    from dashboard.sources.live import LiveSource
+
+    note(f"starting {spec.nodes} nodes; data: {spec.data_dir}")
+    with LocalCluster.launch(replace(spec, wal=LOG_POLICY)) as cluster:
+        cluster.wait_ready()
+        frames, runner = LiveSource(cluster.run_dir), LiveRunner(cluster.run_dir)
+        tour = LiveTour(cluster.run_dir, plan, seconds)
+        try:
+            tour.start()
+            data = f"the data stays in {spec.data_dir}" if keep else "their data is removed"
+            question = f"its {spec.nodes} nodes end; {data}"
+            controller = Controller(
+                frames,
+                wall_clock_ms,
+                runner=runner,
+                tour=tour,
+                leave_question=question,
+                large=large,
+            )
+            look = look_of(ascii_only=ascii_only, light=light, hz=None, data_dir=spec.data_dir)
+            code = run_app(controller, look)
+        finally:
+            tour.stop()
+            frames.close()
+            runner.close()
+    return code or _tell(tour)
+
+
+def _tell(tour: LiveTour) -> int:
+    """Say on the plain terminal how it went."""
+    report = tour.report
+    if tour.error is not None:
+        raise tour.error
+    if report is None:
+        note(f"left before the end: {tour.acked:,} puts acknowledged, not read back")
+        return int(Exit.HELD)
+    for line in report.lines():
+        click.echo(line)
+    return int(report.verdict.exit_code)

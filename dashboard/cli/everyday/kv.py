@@ -1,0 +1,452 @@
+"""`raftdeck kv`: single operations on the replicated map."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+
+from cluster.system.exits import CommandError, Exit
+from cluster.system.text import printable
+from dashboard.cli.common.support import (
+    CONTEXT,
+    LazyGroup,
+    LazyVerb,
+    attach,
+    cluster_option,
+    json_option,
+    mode_option,
+    note,
+    print_json,
+    verb,
+    why_no_quorum,
+)
+
+if TYPE_CHECKING:
+    from cluster.client.api import Client
+    from cluster.client.store import Store
+    from cluster.client.types import KeyValue, ReadMode
+    from cluster.local import LocalCluster
+    from node.kv.model import Select
+    from node.kv.outcomes import Outcome
+    from node.raft.types import NodeId
+
+KV_SCHEMA: Final = "raftdeck.kv/1"
+_CODES: Final = (
+    "OK", "ABSENT", "CONFLICT", "SESSION_EXPIRED", "STALE", "BAD_OPERATION", "BATCH_ABORTED",
+)  # fmt: skip
+SHOWN_MAX: Final = 100
+"""Bytes of a value that are shown where it is one of many, or part of an error."""
+timeout_option: Final = click.option(
+    "--timeout",
+    type=float,
+    metavar="S",
+    help="Seconds to wait for an answer. [5; 30 in a slow cluster]",
+)
+_node: Final = click.option(
+    "--node",
+    metavar="NODE",
+    help="Read from this node (without --mode: from its own copy, as it is).",
+)
+_local: Final = click.option(
+    "--local", is_flag=True, help="Read one node's copy, without the leader. The value may be old."
+)
+_file: Final = click.option(
+    "--file",
+    "path",
+    type=click.Path(path_type=Path, exists=True, dir_okay=False),
+    help="Take the value from a file.",
+)
+
+
+_revision: Final = click.option(
+    "--revision",
+    type=click.IntRange(1),
+    metavar="N",
+    help="Read the state of a past revision.",
+)
+
+
+def lease_id(_ctx: click.Context, _param: click.Parameter, text: str | None) -> int:
+    """Read the id of a lease; 0 if none is given."""
+    with contextlib.suppress(ValueError):
+        if abs(number := 0 if text is None else int(text, 16)) < 1 << 63:
+            return number
+    raise click.BadParameter(f"{text!r} is no hexadecimal id; see: raftdeck kv lease ls")
+
+
+@click.group(
+    "kv",
+    cls=LazyGroup,
+    verbs={
+        name: LazyVerb("dashboard.cli.connect.endpoints", name, text)
+        for name, text in {
+            "txn": "Compare and change keys at one revision.",
+            "watch": "Print every change of some keys, in order.",
+            "lease": "Let keys end by themselves.",
+            "lock": "Hold a lock, with a fencing token.",
+            "compact": "Forget the history before a revision.",
+        }.items()
+    },
+    context_settings=CONTEXT,
+    epilog="\b\nExample:\n  raftdeck kv put colour blue",
+)
+def kv() -> None:
+    """Read and write keys; reads are linearizable unless --mode or --local says otherwise."""
+
+
+@verb(
+    "put",
+    example="raftdeck kv put colour blue\nraftdeck kv put photo --file cat.jpg\ndate | raftdeck kv put now",
+)
+@click.argument("key")
+@click.argument("value", required=False)
+@_file
+@click.option("--lease", callback=lease_id, metavar="ID", help="Delete KEY when this lease ends.")
+@timeout_option
+@cluster_option
+@json_option
+def put(
+    key: str, value: str | None, path: Path | None, *, timeout: float | None, cluster: str | None,
+    lease: int, as_json: bool,
+) -> None:  # fmt: skip
+    """Set KEY to VALUE, to a file's content, or to standard input. Prints the new revision."""
+    from node.kv.model import Put
+    from node.kv.outcomes import Outcome
+
+    name, content = key_of(key), _value(value, path)
+    if lease:
+        with store_of(attach(cluster), timeout) as store:
+            revision = store.do(Put(name, content, lease)).revision
+        _print_outcome("put", name, Outcome(0, revision), as_json=as_json)
+        return
+    with _client(attach(cluster)) as client:
+        _print_outcome("put", name, client.put(name, content, timeout), as_json=as_json)
+
+
+@verb("del", example="raftdeck kv del colour")
+@click.argument("key")
+@timeout_option
+@cluster_option
+@json_option
+def delete(key: str, timeout: float | None, cluster: str | None, as_json: bool) -> None:
+    """Remove KEY. It is no error if KEY does not exist."""
+    name = key_of(key)
+    with _client(attach(cluster)) as client:
+        _print_outcome("del", name, client.delete(name, timeout), as_json=as_json)
+
+
+@verb("cas", example="raftdeck kv cas colour blue green\nraftdeck kv cas --absent lock me")
+@click.argument("key")
+@click.argument("values", nargs=-1, required=True, metavar="[EXPECTED] VALUE")
+@click.option("--absent", is_flag=True, help="Set KEY only if it does not exist.")
+@timeout_option
+@cluster_option
+@json_option
+def cas(
+    key: str, values: tuple[str, ...], absent: bool, *, timeout: float | None, cluster: str | None,
+    as_json: bool,
+) -> None:  # fmt: skip
+    """Set KEY to VALUE, but only if its value is EXPECTED now.
+
+    With --absent: set KEY only if it does not exist. If the condition is not met, raftdeck prints
+    the present value and exits with 1.
+    """
+    if len(values) != (1 if absent else 2):
+        raise click.UsageError("give EXPECTED and VALUE, or --absent and VALUE")
+    name, content = key_of(key), _bounded(os.fsencode(values[-1]))
+    expected = None if absent else _bounded(os.fsencode(values[0]))
+    with _client(attach(cluster)) as client:
+        outcome = client.cas(name, expected, content, timeout)
+    _print_outcome("cas", name, outcome, as_json=as_json)
+    if outcome.code != 0:
+        found = "absent"
+        if _CODES[outcome.code] == "CONFLICT":
+            found = f"it is {legible(outcome.detail, SHOWN_MAX)}"
+        raise CommandError(Exit.FAILED, f"key {key!r} was not changed: {found}")
+
+
+@verb(
+    "get",
+    example="raftdeck kv get colour\nraftdeck kv get colour --mode follower\n"
+    "raftdeck kv get colour --local --node n3\nraftdeck kv get --prefix user/",
+)
+@click.argument("key")
+@click.option(
+    "--prefix", is_flag=True, help="Print all keys that start with KEY, as kv range does."
+)
+@_revision
+@mode_option
+@_local
+@_node
+@timeout_option
+@cluster_option
+@json_option
+def get(
+    key: str, mode: ReadMode | None, local: bool, node: str | None, *, timeout: float | None,
+    revision: int | None, cluster: str | None, as_json: bool, prefix: bool,
+) -> None:  # fmt: skip
+    """Print the value of KEY. Exits with 1 if KEY does not exist."""
+    from cluster.client.types import GetResult
+    from node.kv.model import Select
+
+    if prefix:
+        context = click.get_current_context()
+        shared = {name: value for name, value in context.params.items() if name != "key"}
+        context.invoke(range_, **shared | {"start": "", "end": "", "limit": 0, "prefix": key})
+        return
+    name = key_of(key)
+    found = attach(cluster)
+    reader = _reader(found, node, mode, local=local)
+    if revision:
+        past = _past(found, Select(name, revision=revision), timeout, mode, reader)
+        result = GetResult(revision, past[0] if past else None)
+    else:
+        with _client(found, "nothing was read") as client:
+            result = client.get(name, timeout, mode=mode, node=reader)
+    if as_json:
+        item = None if result.item is None else item_json(result.item)
+        print_json(
+            {"schema": KV_SCHEMA, "op": "get", "revision": result.revision, "node": reader}
+            | {"found": item is not None, "item": item}
+        )
+    elif result.item is not None:
+        # A terminal's prompt begins on a line of its own; a file or pipe gets the bytes as they are.
+        value = result.item.value
+        click.echo(legible(value) if sys.stdout.isatty() else value, nl=sys.stdout.isatty())
+    if result.item is None:
+        raise CommandError(Exit.FAILED, f"key {key!r} is absent")
+
+
+@verb(
+    "range",
+    example="raftdeck kv range\nraftdeck kv range a b --limit 10\nraftdeck kv range --prefix user/",
+)
+@click.argument("start", default="")
+@click.argument("end", default="")
+@click.option("--prefix", metavar="TEXT", help="Only keys that start with TEXT.")
+@click.option(
+    "--limit",
+    type=click.IntRange(min=0),
+    default=0,
+    metavar="N",
+    help="Print at most N keys; 0: all. [0]",
+)
+@_revision
+@mode_option
+@_local
+@_node
+@timeout_option
+@cluster_option
+@json_option
+def range_(start: str, end: str, prefix: str | None, **options: Any) -> None:
+    """Print the keys from START up to END, in order. END is not included.
+
+    Each line has a key, a tab and its value. On a terminal, long values are cut and control characters
+    are escaped; a file or a pipe gets the bytes as they are.
+    """
+    from cluster.client.types import Range, prefix_end
+    from node.kv.model import TO_THE_END, Select
+
+    if prefix is not None and (start or end):
+        raise click.UsageError("give --prefix, or START and END")
+    first, last = os.fsencode(start), os.fsencode(end)
+    if prefix is not None:
+        first = os.fsencode(prefix)
+        last = prefix_end(first)
+    found = attach(options["cluster"])
+    reader = _reader(found, options["node"], options["mode"], local=options["local"])
+    if options["revision"]:
+        past = Select(
+            first or b"\0", last or TO_THE_END, options["revision"], min(options["limit"], 1 << 62)
+        )
+        items = _past(found, past, options["timeout"], options["mode"], reader)
+    else:
+        with _client(found, "not all was read") as client:
+            wanted = Range(first, last, options["limit"])
+            items = list(client.scan(wanted, options["timeout"], mode=options["mode"], node=reader))
+    if options["as_json"]:
+        print_json(
+            {"schema": KV_SCHEMA, "op": "range", "node": reader}
+            | {"count": len(items), "items": [item_json(item) for item in items]}
+        )
+        return
+    if sys.stdout.isatty():
+        for item in items:
+            click.echo(f"{legible(item.key)}\t{legible(item.value, SHOWN_MAX)}")
+        return
+    click.echo(b"".join(item.key + b"\t" + item.value + b"\n" for item in items), nl=False)
+
+
+for _command in (put, get, delete, range_, cas):
+    kv.add_command(_command)
+
+
+def legible(content: bytes, bytes_max: int = sys.maxsize) -> str:
+    """Return bytes as text that cannot disturb a terminal: what is not printable is escaped."""
+    return printable(content[:bytes_max], keep="\n\t") + ("…" if len(content) > bytes_max else "")
+
+
+def key_of(text: str) -> bytes:
+    """Return an argument as a key. Raises `CommandError` (usage)."""
+    from node.limits import KEY_BYTES_MAX
+
+    key = os.fsencode(text)
+    if not 0 < len(key) <= KEY_BYTES_MAX:
+        raise CommandError(
+            Exit.USAGE, f"a key of {len(key)} bytes; a key has 1 to {KEY_BYTES_MAX} bytes"
+        )
+    return key
+
+
+def _value(text: str | None, path: Path | None) -> bytes:
+    """Return the value from the one place that was given."""
+    from node.limits import VALUE_BYTES_MAX
+
+    if text is not None and path is not None:
+        raise click.UsageError("give VALUE or --file, not both")
+    if text is not None:
+        return _bounded(os.fsencode(text))
+    if path is not None:
+        with path.open("rb") as file:
+            return _bounded(file.read(VALUE_BYTES_MAX + 1))
+    if sys.stdin.isatty():
+        raise click.UsageError("give VALUE or --file, or send the value to standard input")
+    return _bounded(sys.stdin.buffer.read(VALUE_BYTES_MAX + 1))
+
+
+def _bounded(value: bytes) -> bytes:
+    from node.limits import VALUE_BYTES_MAX
+
+    if len(value) > VALUE_BYTES_MAX:
+        raise CommandError(
+            Exit.USAGE, f"a value of more than {VALUE_BYTES_MAX} bytes; that is the limit"
+        )
+    return value
+
+
+def _reader(
+    cluster: LocalCluster, node: str | None, mode: ReadMode | None, *, local: bool
+) -> NodeId | None:
+    """Return the node to read from, or None for a linearizable read."""
+    from cluster.view.selectors import select
+    from node.raft.types import NodeId
+
+    if node is None and not local:
+        return None
+    frame = cluster.frame()
+    selection = select(node or "random", frame)
+    if node is None:
+        note(f"read from n{selection.nodes[0]}")
+    else:
+        for text in selection.notes:
+            note(text)
+    if len(selection.nodes) != 1:
+        raise CommandError(Exit.USAGE, f"--node {node!r} stands for several nodes; name one")
+    [reader] = selection.nodes
+    if (
+        mode is not None
+        and mode.needs_leader
+        and reader not in map(frame.leader, range(frame.groups))
+    ):
+        raise CommandError(
+            Exit.USAGE,
+            f"only a leader answers in this mode, and n{reader} does not lead; use --mode follower",
+        )
+    return NodeId(reader)
+
+
+@contextlib.contextmanager
+def _client(cluster: LocalCluster, effect: str = "") -> Iterator[Client]:
+    """Yield a client whose errors become exit codes: 6 without an answer in time, else 1.
+
+    `effect` says what an error means to a read; of a write the error itself knows.
+    """
+    from cluster.client.types import ClientError, DefiniteError
+
+    try:
+        with cluster.client() as client:
+            yield client
+    except ClientError as error:
+        definite = isinstance(error, DefiniteError)
+        effect = effect or ("it was not applied" if definite else "it may have been applied")
+        if not error.timed_out:
+            raise CommandError(Exit.FAILED, f"{error} ({effect}); see: raftdeck status") from None
+        reason = why_no_quorum(cluster, str(error))
+        raise CommandError(Exit.NO_QUORUM, f"{effect}: {reason}") from None
+
+
+@contextlib.contextmanager
+def store_of(cluster: LocalCluster, timeout: float | None, effect: str = "") -> Iterator[Store]:
+    """Yield a `Store` whose errors become exit codes, as in `_client`."""
+    from cluster.client.core import NEEDS_ONE_GROUP
+    from cluster.client.store import Store
+    from node.kv.model import RefusedError, Why
+
+    if cluster.spec.groups > 1:
+        raise CommandError(Exit.USAGE, NEEDS_ONE_GROUP)
+    hints = {
+        Why.COMPACTED: "; `raftdeck up --history-bytes` sets how much history is kept",
+        Why.LEASE_NOT_FOUND: "; see: raftdeck kv lease ls",
+        Why.NO_LEDGER: "; start a new one with: raftdeck up --engine ledger",
+    }
+    try:
+        with _client(cluster, effect) as client:
+            yield Store(client, timeout)
+    except RefusedError as error:
+        text = str(error).removeprefix("mvcc: ") + hints.get(error.why, "")
+        raise CommandError(Exit.FAILED, text) from None
+
+
+def _past(
+    cluster: LocalCluster,
+    request: Select,
+    timeout: float | None,
+    mode: ReadMode | None,
+    node: NodeId | None,
+) -> list[KeyValue]:
+    from dataclasses import replace
+
+    with store_of(cluster, timeout, "nothing was read") as store:
+        return list(replace(store, mode=mode, node=node).do(request).items)
+
+
+def _print_outcome(operation: str, key: bytes, outcome: Outcome, *, as_json: bool) -> None:
+    code = _CODES[outcome.code]
+    if as_json:
+        document = {"schema": KV_SCHEMA, "op": operation, "code": code}
+        document |= _bytes("key", key) | _bytes("found", outcome.detail)
+        print_json(document | {"revision": outcome.revision})
+        return
+    if code == "OK":
+        click.echo(outcome.revision)
+    else:
+        note(code.lower())
+
+
+def item_json(item: KeyValue) -> dict[str, Any]:
+    """Return an item for JSON."""
+    return (
+        _bytes("key", item.key)
+        | _bytes("value", item.value)
+        | {
+            "create_revision": item.create_revision,
+            "mod_revision": item.mod_revision,
+            "version": item.version,
+        }
+    )
+
+
+def _bytes(name: str, content: bytes) -> dict[str, str]:
+    """Return bytes as text where they are UTF-8, else as base64 under another name."""
+    import base64
+
+    try:
+        return {name: content.decode()}
+    except UnicodeDecodeError:
+        return {f"{name}_base64": base64.b64encode(content).decode()}

@@ -1,0 +1,172 @@
+"""`raftdeck status`: shows every node now, waits for a condition, or keeps showing (`--watch`).
+
+With `--watch --plain`, or without a terminal, it prints the lines of `raftdeck replay` as they happen.
+Otherwise it prints the main screen once a second.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+import time
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+
+from cluster import view
+from cluster.compat import with_old_fields
+from dashboard.cli.common.encoding import needs_ascii
+from dashboard.cli.common.support import attach, cluster_option, json_option, note, print_json, verb
+
+if TYPE_CHECKING:
+    from cluster.view.frames import ClusterFrame
+    from dashboard.sources.source import FrameSource
+
+LOOK_S: Final = 0.1
+CLEAR: Final = "\x1b[H\x1b[2J"
+
+
+@verb(
+    "status",
+    example="raftdeck status\n"
+    "raftdeck status --wait leader=1,healthy=5 --timeout 10 --json\n"
+    "raftdeck status --wait 'caughtup>=3'",
+)
+@cluster_option
+@click.option("-g", "--group", type=int, default=0, metavar="N", help="Raft group to show. [0]")
+@click.option(
+    "--wait",
+    metavar="CONDITIONS",
+    help="NAME=N or NAME>=N, by commas, of: leader, healthy, caughtup, up, frozen, down;"
+    " N may be 'all'.",
+)
+@click.option(
+    "--timeout", type=float, default=10.0, metavar="S", help="Seconds that --wait waits. [10]"
+)
+@click.option("--watch", is_flag=True, help="Print the status again and again, until Ctrl-C.")
+@click.option(
+    "--plain", "plain_lines", is_flag=True, help="With --watch: print one line per change."
+)
+@click.option("--ascii", "ascii_only", is_flag=True, help="Use ASCII characters only.")
+@json_option
+def status(
+    cluster: str | None,
+    group: int,
+    wait: str | None,
+    *,
+    watch: bool,
+    timeout: float,
+    **options: Any,
+) -> None:
+    """Show every node: the state of its process, and its own report.
+
+    This works without a leader. "–" means unknown. A role with "?" is the last one that a silent
+    node reported. --wait exits with 6 if the condition is not met in time. While a distributed log
+    is stopped or misses records, healthy=all and caughtup=all are not met.
+    """
+    options["ascii_only"] = options["ascii_only"] or needs_ascii()
+    if watch:
+        _watch(cluster, group, **options)
+        return
+    from cluster.system.exits import CommandError, Exit
+
+    conditions = view.conditions.parse_conditions(wait) if wait else None
+    found = attach(cluster)
+    problem = None
+    try:
+        frame = found.frame() if conditions is None else found.wait_for(conditions, timeout)
+    except CommandError as error:
+        if error.exit_code is not Exit.NO_QUORUM:
+            raise
+        frame, problem = found.frame(), error
+    if not 0 <= group < frame.groups:
+        raise CommandError(Exit.USAGE, f"no group {group}; there are 0 to {frame.groups - 1}")
+    if options["as_json"]:
+        print_json(with_old_fields(frame.encode()) | _verdicts(frame, group))
+    else:
+        _print(frame, group, ascii_only=options["ascii_only"])
+    if problem is not None:
+        raise problem
+
+
+def _print(frame: ClusterFrame, group: int, *, ascii_only: bool) -> None:
+    from cluster.view.dlog import troubles
+    from cluster.view.signs import in_ascii
+    from cluster.view.tables import headline, status_table
+
+    shown = in_ascii if ascii_only else str
+    width = _terminal_size().columns if sys.stdout.isatty() else None
+    click.echo(shown(status_table(frame, group, width)))
+    note(shown("\n".join([headline(frame, group), *troubles(frame)])))
+    for fault in frame.faults:
+        if fault.left_ms is not None:
+            note(shown(f"fault: {fault.text} ({fault.left_ms / 1000:.1f} s left)"))
+
+
+def _terminal_size() -> os.terminal_size:
+    import shutil  # it loads three compression libraries
+
+    return shutil.get_terminal_size()
+
+
+def _verdicts(frame: ClusterFrame, group: int) -> dict[str, Any]:
+    """Return what the JSON document has beside the frame."""
+    from cluster.view.dlog import stopped
+
+    found = ((part.node, frame.obstacle(part.node, group)) for part in frame.nodes)
+    return {
+        "leader": frame.leader(group),
+        "healthy": frame.healthy(group),
+        "obstacles": [{"node": node, "reason": why.value} for node, why in found if why],
+        "stopped_logs": stopped(frame),
+    }
+
+
+def _watch(
+    cluster: str | None, group: int, *, plain_lines: bool, ascii_only: bool, as_json: bool
+) -> None:
+    from cluster.local import find_run_dir
+    from cluster.system.exits import CommandError, Exit
+    from dashboard.sources.live import LiveSource
+
+    if as_json:
+        raise CommandError(Exit.USAGE, "--watch does not go with --json")
+    source = LiveSource(find_run_dir(cluster), back_ms=0)
+    try:
+        lines = plain_lines or not sys.stdout.isatty()
+        _follow(source, group, plain_lines=lines, ascii_only=ascii_only)
+    finally:
+        source.close()
+
+
+def _follow(source: FrameSource, group: int, *, plain_lines: bool, ascii_only: bool) -> None:
+    """Print until interrupted, or until the cluster is gone."""
+    from cluster.view.narrator import narrate
+    from cluster.view.signs import in_ascii
+    from dashboard.presenter.view import Size
+    from dashboard.screen.film import Film
+
+    if plain_lines:
+        for _, line in narrate(_new_frames(source), group):
+            click.echo(in_ascii(line) if ascii_only else line)
+    else:
+        width, height = _terminal_size()
+        theme = "" if os.environ.get("NO_COLOR") else "dark"
+        film = Film(Size(width, height - 1), theme=theme, group=group, ascii_only=ascii_only)
+        for frame in _new_frames(source):
+            click.echo(CLEAR + film(frame))
+            time.sleep(1 - LOOK_S)
+    note(source.problem or "")
+
+
+def _new_frames(source: FrameSource) -> Iterator[ClusterFrame]:
+    """Yield each frame as it comes, until no more will."""
+    before = 0
+    while source.problem is None:
+        frame = source.latest()
+        if frame is None or frame.sequence == before:
+            time.sleep(LOOK_S)
+            continue
+        before = frame.sequence
+        yield frame

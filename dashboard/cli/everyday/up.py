@@ -1,0 +1,307 @@
+"""`raftdeck up`, `down`."""
+
+from __future__ import annotations
+
+import contextlib
+import select
+import sys
+import time
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+
+from cluster.system.exits import CommandError, Exit, is_interrupt
+from cluster.system.pidfd import pidfd_open
+from dashboard.cli.common import guests
+from dashboard.cli.common.support import (
+    attach,
+    cluster_option,
+    json_option,
+    node_options,
+    note,
+    on_option,
+    print_json,
+    setting_option,
+    verb,
+)
+
+if TYPE_CHECKING:
+    from cluster.local import LocalCluster
+    from cluster.spec import ClusterSpec
+    from cluster.view.frames import ClusterFrame
+    from wal.policy import SyncPolicy
+
+RECORDING_BYTES: Final = 64 << 20
+"""`cluster.recording.writer` says how long that lasts."""
+_POLICY: Final[tuple[str, ...]] = ("segment_bytes", "fill_step_bytes", "prepare")
+
+
+@verb(
+    "up",
+    example="raftdeck up -n 5 --detach\n"
+    "raftdeck up --data ./deck --groups 4   # Ctrl-C ends it, its data stays\n"
+    "raftdeck up -n 5 --slow                 # for a class; then: raftdeck dash\n"
+    "raftdeck up --etcd --engine lmdb        # then: etcdctl put colour blue\n"
+    "raftdeck up --kafka                     # then: kcat -b 127.0.0.1 -L\n"
+    "raftdeck up --metrics 9464              # then: curl 127.0.0.1:9464/metrics\n"
+    "raftdeck up -n 5 --on ray               # spread over the hosts of Ray\n"
+    "raftdeck up --bin ./node.py -w lin-kv   # your own node; then: raftdeck dash\n"
+    "raftdeck up --wal low_latency,io=direct\n"
+    "raftdeck up --power-loss --detach       # then: raftdeck disk powercut all",
+)
+@setting_option("nodes", "-n", "--node-count")
+@setting_option("name")
+@setting_option("data")
+@click.option("-d", "--detach", is_flag=True, help="Return when the cluster is ready.")
+@click.option(
+    "--timeout",
+    type=float,
+    default=20.0,
+    metavar="S",
+    help="Seconds to wait until the cluster is ready; with --on, 80 more. [20]",
+)
+@click.option(
+    "--most",
+    is_flag=True,
+    help="Succeed once a majority is up. Nodes that cannot start are named and stay down.",
+)
+@click.option(
+    "--record/--no-record",
+    default=None,
+    help="Record what happens, for `raftdeck replay`. [--record]",
+)
+@click.option(
+    "--etcd/--no-etcd",
+    default=None,
+    help="Serve etcd's API on 127.0.0.1, to every user of this machine. [--no-etcd]",
+)
+@click.option(
+    "--kafka/--no-kafka",
+    default=None,
+    help="Serve Kafka's API on 127.0.0.1, to every user of this machine. [--no-kafka]",
+)
+@click.option(
+    "--archive/--no-archive",
+    default=None,
+    help="Run an archiver, for `raftdeck archive` and `raftdeck view`. [--no-archive]",
+)
+@click.option(
+    "--telemetry/--no-telemetry",
+    default=None,
+    help="Also write metrics, events and traces to the log `telemetry`. [--no-telemetry]",
+)
+@click.option(
+    "--metrics",
+    metavar="[HOST:]PORT",
+    help="Serve metrics for Prometheus, to everybody who reaches HOST (127.0.0.1 if you give none)."
+    " 0: any free port. [off]",
+)
+@guests.program_options
+@guests.workload_option
+@on_option("the nodes")
+@node_options
+@click.option(
+    "--power-loss/--no-power-loss",
+    default=None,
+    help="Simulate power loss: unsynced data stays in memory, so a killed node loses it."
+    " `raftdeck disk powercut` needs this. [--no-power-loss]",
+)
+@json_option
+def up(
+    detach: bool, timeout: float, most: bool, record: bool | None, as_json: bool, **settings: Any
+) -> None:
+    """Start a cluster, or start one again from its data directory.
+
+    Without --detach the cluster runs until Ctrl-C, and raftdeck prints its events. The name, the engine
+    and the numbers of nodes and groups are fixed when the data directory is created.
+    """
+    from cluster.local import LocalCluster, remove_leftovers
+
+    for name in remove_leftovers():
+        note(f"removed the run directory of cluster {name!r}, whose supervisor died")
+    program = guests.take_program(settings)
+    if record is not None:
+        settings["recording_bytes"] = RECORDING_BYTES if record else 0
+    if settings["metrics"] == "off":
+        settings["metrics"] = ""
+    spec = chosen_spec({name: value for name, value in settings.items() if value is not None})
+    if spec.wal.commit == "buffered":
+        note("buffered logs: what is acknowledged outlives a killed process, not a power cut")
+    if spec.strict and not spec.apis:
+        note("warning: --strict has no effect without --etcd or --kafka")
+    if sys.stderr.isatty():
+        click.echo(f"starting {len(spec.node_ids)} nodes …\r", err=True, nl=False)
+    began = time.monotonic()
+    launch = LocalCluster.launch_detached if detach else LocalCluster.launch
+    with contextlib.closing(launch(spec, program)) as cluster:
+        try:
+            frame = cluster.wait_ready(timeout, most=most)
+            if not detach:
+                _announce(cluster, frame, time.monotonic() - began, as_json=as_json)
+                _watch(cluster)
+        except BaseException as error:
+            _give_up(cluster, error)
+            raise
+        if detach:  # from here on it is nobody's but its own: a closed stdout does not end it
+            _announce(cluster, frame, time.monotonic() - began, as_json=as_json)
+
+
+def chosen_spec(given: dict[str, Any]) -> ClusterSpec:
+    """Make the spec of what was given, over what the data directory holds, over defaults."""
+    from cluster.spec import ClusterSpec, load_spec
+    from cluster.system.paths import DEFAULT_NAME, default_data_dir
+    from wal.compression import CODECS, MissingCodecError, require
+
+    if "data" in given:
+        data_dir = Path(given.pop("data")).expanduser().absolute()
+    else:
+        data_dir = default_data_dir(given.get("name", DEFAULT_NAME))
+    found = load_spec(data_dir)
+    base = found or ClusterSpec(name=given.get("name", DEFAULT_NAME), data_dir=data_dir)
+    policy = {name: given.pop(name) for name in _POLICY if name in given}
+    changes = given | {"wal": replaced_policy(base, given.pop("wal", ""), policy)}
+    spec = replace(base, **changes)
+    try:
+        require(CODECS[spec.compression])
+    except MissingCodecError as error:
+        raise CommandError(Exit.UNFIT, str(error)) from None
+    return spec
+
+
+def replaced_policy(base: ClusterSpec, text: str, changes: dict[str, Any]) -> SyncPolicy:
+    """Return the log policy with some fields changed; usage error if they contradict."""
+    from wal.policy import policy_of_text
+
+    try:
+        return replace(policy_of_text(text, base.wal), **changes)
+    except ValueError as error:
+        raise CommandError(Exit.USAGE, f"log policy: {error}") from None
+
+
+def _announce(cluster: LocalCluster, frame: ClusterFrame, ready_s: float, *, as_json: bool) -> None:
+    from cluster.local import node_error
+
+    leader = frame.leader()
+    spec = cluster.spec
+    out = [part for part in frame.nodes if not part.process.state.alive]
+    for part in out:
+        note(f"{node_error(part, names=spec.names)}")
+    if as_json:
+        document = {
+            "schema": "raftdeck.up/1",
+            "name": spec.name,
+            "cluster_id": spec.cluster_id,
+            "nodes": len(frame.nodes),
+            "out": [part.node for part in out],
+            "groups": spec.groups,
+            "leader": leader,
+            "ready_s": round(ready_s, 3),
+            "supervisor_pid": cluster.supervisor_pid,
+            "run_dir": str(cluster.run_dir),
+            "data_dir": str(spec.data_dir),
+            "metrics": cluster.metrics_url() if spec.metrics else None,
+        }
+        print_json(document)
+        return
+    nodes = len(frame.nodes)
+    count = f"{nodes - len(out)} of {nodes}" if out else f"{nodes}"
+    state = "messages and timers are held" if spec.hold else "no leader"
+    if leader:
+        state = f"{spec.names(leader)} leads"
+    if spec.guests:
+        state = f"the workload is {spec.workload}" if spec.workload else "no workload"
+    click.echo(f"cluster {spec.name}: {count} nodes up, {state}, ready in {ready_s:.2f} s")
+    for api in spec.apis:
+        click.echo(f"{api}: {','.join(cluster.api_endpoints(api).values())}")
+    if spec.metrics:
+        click.echo(f"metrics: {cluster.metrics_url()}")
+    for host in sorted({part.process.host for part in frame.nodes if part.process.host}):
+        own = [spec.names(part.node) for part in frame.nodes if part.process.host == host]
+        is_vital = 2 * len(own) >= nodes
+        click.echo(
+            f"host {host}: {', '.join(own)}{'; warning: the cluster stops if this host fails' if is_vital else ''}"
+        )
+    click.echo(f"data: {spec.data_dir}")
+
+
+def _give_up(cluster: LocalCluster, error: BaseException) -> None:
+    """End a cluster whose `up` failed or was interrupted; the last line says where the data is."""
+    interrupted = is_interrupt(error)
+    if interrupted:
+        note("stopping …")
+    with contextlib.suppress(CommandError):  # the first error is the one that matters
+        cluster.down()
+    if interrupted:
+        note(f"data: {cluster.spec.data_dir}")
+        raise click.exceptions.Exit(int(Exit.INTERRUPTED)) from None
+
+
+def _watch(cluster: LocalCluster) -> None:
+    """Show events until the cluster ends."""
+    import os
+
+    note("Ctrl-C ends the cluster; its data stays.")
+    pidfd = pidfd_open(cluster.supervisor_pid)
+    try:
+        seen = 0
+        ended = False
+        while not ended:
+            with contextlib.suppress(CommandError):  # it is ending: the pidfd will say so
+                for event in cluster.events(seen):
+                    seen = event.sequence
+                    note(event.text + (f" → {event.effect}" if event.effect else ""))
+            ended = bool(select.select([pidfd], [], [], 0.25)[0])
+    finally:
+        os.close(pidfd)
+    _say_how_it_ended(cluster)
+    note(f"data: {cluster.spec.data_dir}")
+
+
+def _say_how_it_ended(cluster: LocalCluster) -> None:
+    """Return if the supervisor left in good order, else clean up and say so."""
+    from cluster.local import remove_leftovers
+
+    if cluster.run_dir.name in remove_leftovers():
+        raise CommandError(
+            Exit.UNFIT,
+            f"the supervisor (pid {cluster.supervisor_pid}) was killed, and its nodes with it;"
+            f" data: {cluster.spec.data_dir}",
+        )
+
+
+@verb("down", example="raftdeck down\nraftdeck down --cluster deck --json")
+@cluster_option
+@json_option
+def down(cluster: str | None, as_json: bool) -> None:
+    """Stop a cluster. Its data stays.
+
+    `raftdeck up` starts it again from its data, `raftdeck rm` removes the data.
+    """
+    from cluster.local import end_cluster_of, find_run_dir, names_directory, remove_leftovers
+
+    removed = remove_leftovers()
+    if cluster and names_directory(cluster) and (holder := end_cluster_of(Path(cluster))):
+        _say_down(holder.name, holder.data_dir, as_json=as_json)
+        return
+    try:
+        run_dir = find_run_dir(cluster)
+    except CommandError:
+        if not removed or (cluster is not None and cluster not in removed):
+            raise
+        _say_down(removed[0], None, as_json=as_json)
+        return
+    found = attach(str(cluster) if cluster else None)
+    found.down()
+    _say_down(run_dir.name, str(found.spec.data_dir), as_json=as_json)
+
+
+def _say_down(name: str, data_dir: str | None, *, as_json: bool) -> None:
+    if as_json:
+        print_json({"schema": "raftdeck.down/1", "name": name, "data_dir": data_dir})
+    elif data_dir is None:
+        click.echo(f"cluster {name}: its supervisor had died; removed its run directory")
+    else:
+        click.echo(f"cluster {name}: down")
+        click.echo(f"data: {data_dir}")

@@ -1,0 +1,1 @@
+"""The commands that cause faults and change members."""

@@ -1,0 +1,53 @@
+"""`raftdeck disk|net|clock|file|client VERB SELECTOR`, made from `cluster.faults.actions`; and `raftdeck faults`."""
+
+from __future__ import annotations
+
+from dataclasses import asdict
+from functools import cache
+from typing import Final
+
+import click
+
+from cluster.faults.actions import Group
+from dashboard.cli.common.support import attach, cluster_option, json_option, note, print_json, verb
+from dashboard.cli.inject.nodes import group_of
+
+_HELPS: Final[dict[Group, str]] = {
+    "disk": "Cause disk faults on nodes. docs/explanation/durability.md explains each fault.",
+    "net": "Cut or disturb the links between nodes. For those of clients, see: raftdeck client",
+    "clock": "Make the clocks of nodes wrong. What a clock gains or loses, it keeps.",
+    "file": "Stop nodes, and start them on a damaged copy of their files, which they must refuse."
+    " They get the intact files back when the fault ends.",
+    "client": "Cause faults between the clients of etcd's or Kafka's API and the ports of nodes."
+    " They do not affect raftdeck's own clients.",
+}
+
+
+@cache
+def __getattr__(name: str) -> click.Group:
+    """Make the commands of a group when it is first used."""
+    for group, text in _HELPS.items():
+        if group == name:
+            return group_of(group, text)
+    raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+
+
+@verb("faults", example="raftdeck faults\nraftdeck faults --all --json")
+@click.option("--all", "with_ended", is_flag=True, help="Also the faults that have ended.")
+@cluster_option
+@json_option
+def faults(with_ended: bool, cluster: str | None, as_json: bool) -> None:
+    """Show the active faults, each with the proof that it took effect.
+
+    `raftdeck node heal all` ends them.
+    """
+    found = attach(cluster)
+    standing = found.frame().faults
+    shown = found.faults() if with_ended else standing
+    if as_json:
+        print_json({"schema": "raftdeck.faults/1", "faults": [asdict(fault) for fault in shown]})
+        return
+    for fault in shown:
+        click.echo(str(fault))
+    if not shown:
+        note("no faults so far" if with_ended else "no active faults; --all also lists past ones")

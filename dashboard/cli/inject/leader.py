@@ -1,0 +1,133 @@
+"""`raftdeck leader`: who leads, and why."""
+
+from __future__ import annotations
+
+import click
+
+from cluster.system.exits import CommandError, Exit, UsageError
+from cluster.system.names import NUMBERED
+from cluster.view.elections import explain, who_elected
+from cluster.view.frames import ClusterFrame
+from cluster.view.guests import listed
+from cluster.view.tables import leaders, leaders_table, lost_quorum
+from dashboard.cli.common.support import (
+    CONTEXT,
+    LazyGroup,
+    attach,
+    cluster_option,
+    json_option,
+    note,
+    print_json,
+    verb,
+)
+
+
+@click.group(
+    "leader",
+    cls=LazyGroup,
+    verbs={},
+    default="show",
+    context_settings=CONTEXT,
+    epilog="\b\nExample:\n  raftdeck leader\n\n\b\nTo hand a leadership over:\n  raftdeck node lead n2",
+)
+def leader() -> None:
+    """Show the leaders of groups, and explain elections."""
+
+
+@verb("show", example="raftdeck leader show\nraftdeck leader show --all --json")
+@cluster_option
+@click.option("-g", "--group", type=int, default=0, metavar="N", help="Raft group. [0]")
+@click.option("--all", "every", is_flag=True, help="Show every group, one per line.")
+@json_option
+def show(cluster: str | None, group: int, every: bool, as_json: bool) -> None:
+    """Show the leader and the term of a group, or of every group (--all)."""
+    frame = attach(cluster).frame()
+    if every:
+        _show_all(frame, as_json)
+        return
+    _check_group(frame, group)
+    found = frame.leader(group)
+    if found is None and frame.guests:
+        text = (
+            "no node of your program has sent a status as the leader; see docs/how-to/own-node.md"
+        )
+        raise CommandError(Exit.NO_QUORUM, text)
+    if found is None:
+        raise CommandError(
+            Exit.NO_QUORUM,
+            f"no node leads group {group}; wait with: raftdeck status --wait leader=1",
+        )
+    state = frame.node(found).group(group)
+    assert state is not None
+    if as_json:
+        document = {"schema": "raftdeck.leader/1", "group": group, "leader": found}
+        print_json(document | {"term": state.term, "commit": state.commit})
+    else:
+        click.echo(frame.names(found))
+        note(f"term {state.term}, commit {state.commit}")
+
+
+def _check_group(frame: ClusterFrame, group: int) -> None:
+    if not 0 <= group < frame.groups:
+        raise CommandError(Exit.USAGE, f"no group {group}; there are 0 to {frame.groups - 1}")
+
+
+def _show_all(frame: ClusterFrame, as_json: bool) -> None:
+    """Print the leader of each group. Exit with NO_QUORUM if some have none."""
+    led = [frame.leader(group) for group in range(frame.groups)]
+    counts = {NUMBERED(part.node): led.count(part.node) for part in frame.nodes}
+    if as_json:
+        print_json({"schema": "raftdeck.leaders/1", "groups": leaders(frame), "counts": counts})
+    else:
+        click.echo(leaders_table(frame))
+        shares = (f"{frame.names(part.node)} {led.count(part.node)}" for part in listed(frame))
+        note("leads: " + ", ".join(shares))
+    if missing := led.count(None):
+        raise CommandError(
+            Exit.NO_QUORUM,
+            f"{missing} of {frame.groups} groups have no leader;"
+            " a group needs most of its nodes: raftdeck status",
+        )
+
+
+leader.add_command(show)
+
+
+@verb("why", example="raftdeck leader why")
+@cluster_option
+@click.option("-g", "--group", type=int, default=0, metavar="N", help="Raft group. [0]")
+@json_option
+def why(cluster: str | None, group: int, as_json: bool) -> None:
+    """Explain the last election: its cause and its votes.
+
+    It also lists refusals with their reasons, and the repairs of logs. If nobody leads,
+    this says what each node waits for.
+    """
+    attached = attach(cluster)
+    frame = attached.frame()
+    _check_group(frame, group)
+    if frame.guests:
+        raise UsageError("raftdeck cannot explain your program's elections; see: raftdeck messages")
+    try:
+        records = attached.messages()
+    except UsageError:  # an older supervisor has no such verb
+        records = []
+    found = explain(frame, group, records=records)
+    if as_json:
+        print_json(found.encode())
+    elif found.leader is not None:
+        reason = f": {found.why}" if found.why else ""
+        click.echo(f"{frame.names(found.leader)} was elected leader in term {found.term}{reason}")
+        if not found.ballots and len(found.votes) > 1:
+            note(f"it had the {who_elected(found.votes)}; the messages are no longer in memory")
+    else:
+        for node, text in found.waiting.items():
+            click.echo(f"{frame.names(node)}  {text}")
+    for line in () if as_json else found.ballots:
+        click.echo(f"  {line}")
+    if found.leader is None:
+        lost = lost_quorum(frame)
+        raise CommandError(Exit.NO_QUORUM, lost or f"no node leads group {group} yet")
+
+
+leader.add_command(why)

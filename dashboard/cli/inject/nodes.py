@@ -1,0 +1,211 @@
+"""`raftdeck node VERB SELECTOR`, made from `cluster.faults.actions`."""
+
+from __future__ import annotations
+
+import queue
+import threading
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+import click
+
+from cluster.faults.actions import ACTIONS, ACTIONS_BY_NAME, Action, ActionResult, Group
+from cluster.faults.apis import ERRORS, REQUESTS
+from cluster.faults.options import OPTIONS, Options
+from cluster.faults.outcome import outcome
+from cluster.system.names import NUMBERED, NodeNames
+from cluster.view.selectors import describe_selectors
+from dashboard.cli.common import completers
+from dashboard.cli.common.support import (
+    CONTEXT,
+    LazyGroup,
+    Verb,
+    attach,
+    cluster_option,
+    json_option,
+    note,
+    print_json,
+    verb,
+)
+from node.config import NODES_MAX
+
+if TYPE_CHECKING:
+    from cluster.local import LocalCluster
+
+T = TypeVar("T")
+NEWS_S: Final = 3.0
+"""A change of the members tells so often how far it is."""
+_BY_API: Final = {
+    "requests": {
+        "for etcd, where a get is a Range": REQUESTS["etcd"],
+        "for Kafka": REQUESTS["kafka"],
+    },
+    "error": {"for etcd": ERRORS["etcd"], "for Kafka": ERRORS["kafka"]},
+}
+"""The options whose words the help lists for each API."""
+
+
+def group_of(name: Group, help: str) -> click.Group:
+    """Make the commands of all verbs of a group."""
+    actions = [action for action in ACTIONS if action.group == name]
+    epilog = f"\b\nExample:\n  {actions[0].example}"
+    group = LazyGroup(name, verbs={}, help=help, context_settings=CONTEXT, epilog=epilog)
+    for action in actions:
+        group.add_command(_command(action))
+    return group
+
+
+def _command(action: Action) -> Verb:
+    """Make the verb of an action."""
+    usual: dict[str, Any] = {"default": "all"} if action.word == "heal" else {}
+
+    @click.argument("selector", shell_complete=completers.selectors, **usual)
+    @click.option("--seed", type=int, metavar="N", help="Seed for every random choice.")
+    @cluster_option
+    @json_option
+    def act(
+        selector: str, seed: int | None, cluster: str | None, as_json: bool, **given: str | None
+    ) -> None:
+        if action.name == "disk-at" and selector in OPTIONS["point"].words:
+            # The releases took the selector last.
+            selector, given["point"], given["effect"] = (
+                str(given["effect"]),
+                selector,
+                given["point"],
+            )
+        options = action.checked({name: text for name, text in given.items() if text is not None})
+        found = attach(cluster)
+        if action.name in ("remove", "replace"):
+            result = with_news(
+                found, lambda own: own.act(action.name, selector, seed=seed, **options)
+            )
+        else:
+            result = found.act(action.name, selector, seed=seed, **options)
+        print_result(result, found.spec.names, as_json=as_json)
+        if action.group != "disk":  # disks tell their own
+            _note_terms(action, {**action.implied(options), **options})
+
+    act.__doc__ = explain(action)
+    command = verb(action.word, example=action.example)(act)
+    after = 1 + [parameter.name for parameter in command.params].index("selector")
+    command.params[after:after] = [_parameter(action, name) for name in action.options]
+    return command
+
+
+def _note_terms(action: Action, given: Options) -> None:
+    """Tell the numbers of a fault, when it ends, and where its proof is."""
+    if numbers := _numbers(action, given):
+        note(f"with {', '.join(numbers)}")
+    lasts = given.get("for_ms", action.options.get("for_ms"))
+    if not lasts or not action.reversible:
+        return
+    when = f"in {int(lasts) / 1000:g} s; to see its effect: raftdeck faults"
+    if times := given.get("times"):  # it is over as soon as it has a proof
+        note(f"it ends after {times} request{'s' * (times != 1)}, or {when} --all")
+    else:
+        note(f"it ends by itself {when}")
+
+
+def _numbers(action: Action, given: Options) -> list[str]:
+    """Return the numbers of a fault with their units, because a bare `--by 50` means seconds."""
+    found = []
+    for name, default in action.options.items():
+        option, value = OPTIONS[name], given.get(name, default)
+        if (
+            option.kind in ("TIME", "N")
+            and value is not None
+            and name not in ("for_ms", "how_many")
+        ):
+            unit = {"count": "", "%": "%"}.get(option.unit, f" {option.unit}")
+            found.append(f"{option.flag} {option.show(value)}{unit}")
+    return found
+
+
+def _parameter(action: Action, name: str) -> click.Parameter:
+    option, default = OPTIONS[name], action.options[name]
+    if name in action.arguments:
+        return click.Argument([name], metavar=option.flag)
+    words = f" One of: {', '.join(option.words)}." if option.words and name not in _BY_API else ""
+    shown = "" if default is None else f" [{option.show(default)}]"
+    return click.Option([option.flag, name], metavar=option.kind, help=option.help + words + shown)
+
+
+def with_news(cluster: LocalCluster, change: Callable[[LocalCluster], T]) -> T:
+    """Run a change of the members, and tell every few seconds how far it is.
+
+    The change goes on if this is interrupted.
+    """
+    from cluster.view.tables import headline, obstacles
+
+    done: queue.SimpleQueue[T | BaseException] = queue.SimpleQueue()
+
+    def run() -> None:
+        try:
+            with type(cluster).attach(str(cluster.spec.data_dir)) as own:
+                done.put(change(own))
+        except BaseException as error:
+            done.put(error)
+
+    threading.Thread(target=run, daemon=True).start()
+    hint = (
+        "\nThe change goes on if you press Ctrl-C. To give up a new node: raftdeck node remove NODE"
+    )
+    while True:
+        try:
+            result = done.get(timeout=NEWS_S)
+        except queue.Empty:
+            frame = cluster.frame()
+            note("; ".join([headline(frame), *obstacles(frame)]) + hint)
+            hint = ""
+            continue
+        if isinstance(result, BaseException):
+            raise result
+        return result
+
+
+def explain(action: Action) -> str:
+    """Return the help of an action's verb."""
+    undoing = ACTIONS_BY_NAME.get(action.undone_by or "")
+    undo = f" Undone by: {undoing.word}." if undoing else ""
+    selectors = describe_selectors().replace("\n", "\n  ")
+    lists = [
+        (f"{OPTIONS[name].flag} {heading}", words)
+        for name in action.options
+        if name in action.arguments or name in _BY_API
+        for heading, words in _BY_API.get(name, {"is one of": OPTIONS[name].words}).items()
+    ]
+    arguments = "".join(f"\n\n{heading}: {', '.join(words)}" for heading, words in lists)
+    return f"{action.help}{undo}{arguments}\n\n\b\nSELECTOR, or several by commas:\n  {selectors}"
+
+
+def print_result(result: ActionResult, names: NodeNames, *, as_json: bool) -> None:
+    """Print what a verb did: the states on stdout, the rest on stderr."""
+    if as_json:
+        print_json(result.encode())
+    else:
+        click.echo(outcome(result, names))
+    for text in result.notes:
+        note(text)
+
+
+node = group_of(
+    "node",
+    "Kill, stop, start, pause or slow down nodes; add, remove or replace them; let one lead.",
+)
+
+
+@verb("add", example="raftdeck node add\nraftdeck node add 2")
+@click.argument("count", type=click.IntRange(1, NODES_MAX), default=1)
+@click.option("--logs", default="protect", metavar="WORD", help=OPTIONS["logs"].help)
+@cluster_option
+@json_option
+def add(count: int, cluster: str | None, as_json: bool, *, logs: str) -> None:
+    """Add COUNT new nodes to a cluster [1]. They get the data first, and vote then."""
+    added = with_news(attach(cluster), lambda own: own.add_nodes(count, logs=logs))
+    if as_json:
+        print_json({"schema": "raftdeck.members/1", "added": list(added)})
+    else:
+        click.echo("add: " + ", ".join(f"{NUMBERED(node)} running" for node in added))
+
+
+node.add_command(add)

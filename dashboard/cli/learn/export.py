@@ -1,0 +1,193 @@
+"""`raftdeck export`: a recording as JSON lines, as a film for a terminal, or as one picture."""
+
+from __future__ import annotations
+
+import json
+import os
+import sys
+from collections.abc import Iterable
+from contextlib import closing
+from inspect import cleandoc
+from pathlib import Path
+from typing import IO, TYPE_CHECKING, Any, Final
+
+import click
+
+from cluster.system.exits import CommandError, Exit
+from dashboard.cli.common.support import note, verb
+from dashboard.cli.learn.recordings import RUN_HELP, open_recording, run_argument
+
+if TYPE_CHECKING:
+    from dashboard.presenter.text import Row
+    from dashboard.screen.film import Film
+
+SIDE_MAX: Final = 1_000
+"""Cells of a film: more is a slip of the finger."""
+PAST_MS: Final = 120_000
+"""The past that charts show: at most 120 s."""
+
+
+@verb(
+    "export",
+    example="raftdeck export deck --cast film.cast\n"
+    "raftdeck export deck@1 --cast - --size 100x30 --idle-time-limit 2 > film.cast\n"
+    "raftdeck export deck --jsonl frames.jsonl",
+)
+@run_argument
+@click.option(
+    "--jsonl",
+    type=click.Path(path_type=Path),
+    metavar="FILE",
+    help="Write states and events as JSON lines.",
+)
+@click.option(
+    "--cast",
+    type=click.Path(path_type=Path),
+    metavar="FILE",
+    help="Write a terminal animation (asciicast v2).",
+)
+@click.option(
+    "--size",
+    default="120x36",
+    metavar="WxH",
+    help="Columns and rows of the animation or picture. [120x36]",
+)
+@click.option(
+    "--hz", type=click.FloatRange(0.1, 30), default=5.0, metavar="N",
+    help="Frames per second of the animation. [5]",
+)  # fmt: skip
+@click.option(
+    "-i", "--idle-time-limit", "idle_s", type=click.FloatRange(0), default=0.0, metavar="S",
+    help="Players shorten longer pauses to S seconds; 0: never. [0]",
+)  # fmt: skip
+@click.option("--svg", type=click.Path(path_type=Path), metavar="FILE", help="Write one picture.")
+@click.option(
+    "--at", metavar="M:SS", help="The moment of the picture, as in the event list. [the end]"
+)
+@click.option("--plain", is_flag=True, help="Film status tables instead of the dashboard.")
+@click.option("--light", is_flag=True, help="Use the light theme.")
+@click.option("--mono", is_flag=True, help="Use no colours. The animation is a third as large.")
+@click.option("--ascii", "ascii_only", is_flag=True, help="Use ASCII characters only.")
+@click.option("-g", "--group", type=int, default=0, metavar="N", help="Raft group. [0]")
+def export(**options: Any) -> None:
+    """Write a recording for other programs: JSON lines, or a terminal animation. `-` is stdout.
+
+    An animation shows the dashboard, with a chapter for each event. It has 64 MiB at most.
+
+    {run_help}
+    """
+    targets = {
+        name: options[name] for name in ("jsonl", "cast", "svg") if options[name] is not None
+    }
+    if len(targets) != 1:
+        raise CommandError(Exit.USAGE, "give one of --svg FILE, --cast FILE and --jsonl FILE")
+    [(kind, path)] = targets.items()
+    if kind == "jsonl":
+        _write_frames(path, options["run"])
+        return
+    theme = "" if options["mono"] else "light" if options["light"] else "dark"
+    film = _film(theme, options)
+    if kind == "svg":
+        _write_picture(path, _rows_at(options["run"], options["at"], film), theme or "mono")
+    else:
+        _write_film(path, film, options)
+
+
+def _film(theme: str, options: dict[str, Any]) -> Film:
+    from dashboard.presenter.view import Size
+    from dashboard.screen.film import Film
+
+    size = Size(*_size_of(options["size"]))
+    group, ascii_only = options["group"], options["ascii_only"]
+    return Film(size, theme=theme, group=group, ascii_only=ascii_only, mode="replay")
+
+
+def _write_frames(path: Path, run: str) -> None:
+    from cluster.recording.export import documents
+
+    with open_recording(run) as recording:
+        found = documents(recording.frames_since(0), recording.events())
+        _write(path, (json.dumps(document, ensure_ascii=False) for document in found))
+
+
+def _write_film(path: Path, film: Film, options: dict[str, Any]) -> None:
+    from cluster.recording import cast
+
+    draw = cast.plain_picture if options["plain"] else film
+    width, height = _size_of(options["size"])
+    with open_recording(options["run"]) as recording:
+        shape = cast.Film(width, height, recording.header.name, options["idle_s"])
+        frames = recording.thinned(round(1000 / options["hz"]))
+        _write(path, cast.cast(frames, recording.events(), shape, draw))
+
+
+def _rows_at(run: str, at: str | None, film: Film) -> tuple[Row, ...]:
+    """Return the screen as of a moment of a run; what was before it is in the charts."""
+    from cluster.view.narrator import clock_ms
+
+    after_ms = None if at is None else clock_ms(at)
+    if at is not None and after_ms is None:
+        raise CommandError(Exit.USAGE, f"--at {at!r}: write minutes:seconds, as 1:05.5, or 65s")
+    with open_recording(run) as recording:
+        span = recording.span()
+        if span is None:
+            raise CommandError(Exit.UNKNOWN, f"{run}: nothing is recorded yet")
+        begin_ms = min([span[0], *(event.unix_ms for event in recording.events()[:1])])
+        end_ms = span[1] if after_ms is None else max(span[0], begin_ms + after_ms)
+        last = recording.frame_at(end_ms)
+        assert last is not None, "the span has a frame at its beginning"
+        past_ms = max(span[0] + 1, last.unix_ms - PAST_MS)
+        begin = recording.frames(span[0], span[0])
+        for frame in (*begin, *recording.frames(past_ms, last.unix_ms - 1)):
+            film.pass_by(frame)
+    return film.rows(last)
+
+
+def _write_picture(path: Path, rows: tuple[Row, ...], theme: str) -> None:
+    from dashboard.screen.svg import svg_of
+
+    text = svg_of(rows, theme, "raftdeck")
+    try:
+        if str(path) == "-":
+            click.echo(text)
+        else:
+            path.write_text(text, encoding="utf-8")
+            note(f"{len(text.encode()) / 1000:.0f} kB: {path}")
+    except OSError as error:
+        if str(path) == "-" and isinstance(error, BrokenPipeError):
+            raise  # the reader has left; click ends quietly
+        raise CommandError(Exit.UNFIT, f"{path}: {error.strerror}") from None
+
+
+def _size_of(text: str) -> tuple[int, int]:
+    """Read the size of a terminal, as 120x36."""
+    width, _, height = text.partition("x")
+    if not (width.isdigit() and height.isdigit()):
+        raise CommandError(Exit.USAGE, f"--size {text!r}: write it as 120x36")
+    found = int(width), int(height)
+    if not 1 <= min(found) <= max(found) <= SIDE_MAX:
+        raise CommandError(Exit.USAGE, f"--size {text}: 1 to {SIDE_MAX:,} columns and rows")
+    return found
+
+
+def _write(path: Path, lines: Iterable[str]) -> None:
+    count = 0
+    try:
+        with closing(_opened(path)) as file:
+            for line in lines:
+                file.write(line + "\n")
+                count += 1
+    except OSError as error:
+        if str(path) == "-" and isinstance(error, BrokenPipeError):
+            raise  # the reader has left; click ends quietly
+        raise CommandError(Exit.UNFIT, f"{path}: {error.strerror}") from None
+    note(f"{count:,} lines: {path}")
+
+
+def _opened(path: Path) -> IO[str]:
+    if str(path) == "-":
+        return os.fdopen(os.dup(sys.stdout.fileno()), "w", encoding="utf-8")
+    return path.open("w", encoding="utf-8")
+
+
+export.help = cleandoc(export.help or "").replace("{run_help}", RUN_HELP)

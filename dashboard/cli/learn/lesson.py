@@ -1,0 +1,299 @@
+"""`raftdeck lesson`: a course on live systems."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+import sys
+from collections.abc import Iterator, Sequence
+from dataclasses import asdict, dataclass, field
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from cluster.system.exits import CommandError, Exit
+from dashboard.cli.common import completers
+from dashboard.cli.common.support import json_option, note, print_json, verb
+
+if TYPE_CHECKING:
+    from dashboard.course.clicker import Room
+    from dashboard.course.lab import Lab
+    from dashboard.course.lesson import Lesson
+    from dashboard.course.player import Answer
+    from dashboard.course.terminal import Learner
+
+
+@verb(
+    "lesson",
+    example="raftdeck lesson\nraftdeck lesson raft   # a track\nraftdeck lesson group-commit\n"
+    "raftdeck lesson raft --present   # for a class, with a clicker\n"
+    "raftdeck lesson --copy skeleton   # begin your own Raft node\n"
+    "raftdeck lesson group-commit --print > mine.toml   # edit it, then: raftdeck lesson mine.toml",
+)
+@click.argument(
+    "name",
+    required=False,
+    metavar="[NAME|NUMBER|FILE|TRACK|all]",
+    shell_complete=completers.lessons,
+)
+@click.option("--list", "listing", is_flag=True, help="List the lessons and tracks.")
+@click.option("--print", "printing", is_flag=True, help="Print the file of the lesson.")
+@click.option("--auto", is_flag=True, help="Do not ask and do not wait. Without NAME: all lessons.")
+@click.option("--present", is_flag=True, help="Show a lesson or track to a class, as slides.")
+@click.option("--light", is_flag=True, help="With --present: start with the light theme.")
+@click.option("--large", is_flag=True, help="With --present: start with the large view.")
+@click.option(
+    "--data", type=click.Path(file_okay=False, path_type=Path), metavar="DIR",
+    help="Directory for temporary files, on the disk to be measured. [the state directory]",
+)  # fmt: skip
+@click.option(
+    "--copy", type=click.Choice(["skeleton", "reference"]),
+    help="Write this node of the track own-raft into the current directory.",
+)  # fmt: skip
+@json_option
+def lesson_command(name: str | None, data: Path | None, copy: str | None, **flags: bool) -> int:
+    """Take a lesson: predict what will happen, and then measure it on this machine.
+
+    Without NAME, you choose from the course, and with a TRACK from its lessons, in its order.
+    A lesson starts its own cluster, and removes it at the end.
+    A FILE can run any command of raftdeck, so read a stranger's file first.
+
+    Exits with 1 if an experiment does not give what its lesson expects. Your predictions do not count.
+    """
+    from dashboard.course.lesson import find, find_all, load, tracks
+    from dashboard.course.terminal import Learner, LeftError
+
+    if copy is not None:
+        if name is not None or data is not None or any(flags.values()):
+            raise CommandError(Exit.USAGE, "--copy takes no NAME and no other option")
+        return _copy(copy)
+    if sum(flags[one] for one in ("listing", "printing", "auto", "present")) > 1:
+        raise CommandError(Exit.USAGE, "give only one of --list, --print, --auto and --present")
+    if flags["printing"] or flags["present"]:
+        if name is None or flags["as_json"] or (name == "all" and flags["printing"]):
+            what = "one lesson" + " or track" * flags["present"]
+            raise CommandError(Exit.USAGE, f"this needs the NAME of {what}, and no --json")
+        if flags["present"]:
+            return _present(name, data, light=flags["light"], large=flags["large"])
+        click.echo(find(name).read_bytes(), nl=False)
+        return Exit.HELD
+    waits = sys.stdin.isatty() and sys.stdout.isatty() and not (flags["auto"] or flags["as_json"])
+    lessons = [load(path) for path in find_all("all" if name is None else name)]
+    is_choice = name is None or name in tracks()
+    if flags["listing"] or (name is None and not waits and not flags["auto"]):
+        _list(lessons, as_json=flags["as_json"])
+        return Exit.HELD
+    learner, taken = Learner(waits=waits), dict[str, list["Answer"]]()
+    with (
+        contextlib.suppress(LeftError),
+        contextlib.redirect_stdout(sys.stderr if flags["as_json"] else sys.stdout),
+    ):
+        for lesson in _chosen(lessons, learner) if is_choice and waits else lessons:
+            _take(lesson, learner, data, taken.setdefault(lesson.name, []))
+    if flags["as_json"]:
+        answers = {key: [asdict(answer) for answer in found] for key, found in taken.items()}
+        print_json({"schema": "raftdeck.lesson/1", "lessons": answers})
+    return _judge([answer for found in taken.values() for answer in found])
+
+
+def _copy(which: str) -> int:
+    from dashboard.course.own_raft import copy
+
+    path = copy(which, Path())
+    click.echo(path)
+    note(f"test its first stage: raftdeck test raft-election --bin ./{path}")
+    return Exit.HELD
+
+
+def _list(lessons: Sequence[Lesson], *, as_json: bool) -> None:
+    from dashboard.course.lesson import tracks
+
+    numbers = _numbers()
+    if as_json:
+        keys = ("name", "title", "minutes", "needs")
+        rows = [{key: getattr(lesson, key) for key in keys} for lesson in lessons]
+        named = [
+            {"name": name, "title": track.title, "lessons": track.lessons}
+            for name, track in tracks().items()
+        ]
+        print_json({"schema": "raftdeck.lessons/1", "lessons": rows, "tracks": named})
+        return
+    for lesson in lessons:
+        mark = "*" if lesson.cluster else " "
+        number = numbers.get(lesson.name, "")
+        click.echo(f"{number:>2}  {lesson.name:<20}{mark} {lesson.minutes} min  {lesson.title}")
+    note("* has a cluster, so --present shows it on the dashboard")
+    for name, track in tracks().items():
+        note(f"track {name}: {track.title}")
+
+
+def _numbers() -> dict[str, int]:
+    from dashboard.course.lesson import course
+
+    return {name: number for number, name in enumerate(course(), 1)}
+
+
+def _chosen(lessons: Sequence[Lesson], learner: Learner) -> Iterator[Lesson]:
+    """Yield the lessons that the learner chooses. The one after the last is the default."""
+    from dashboard.course.lesson import find, find_all, load, tracks
+
+    _list(lessons, as_json=False)
+    names, following = [lesson.name for lesson in lessons], 0
+    while following < len(lessons):
+        default = f"{_numbers()[names[following]]} {names[following]}"
+        typed = learner.read(f"Enter: {default} · NUMBER · TRACK · l: list · q: quit> ")
+        if typed in tracks():
+            yield from _chosen([load(path) for path in find_all(typed)], learner)
+            return
+        if typed == "l":
+            _list(lessons, as_json=False)
+            continue
+        try:
+            lesson = load(find(typed)) if typed else lessons[following]
+            _require(lesson)
+        except CommandError as error:
+            note(f"Error: {error}")
+            continue
+        click.echo()
+        yield lesson
+        following = names.index(lesson.name) + 1 if lesson.name in names else following
+
+
+def _take(lesson: Lesson, learner: Learner, data: Path | None, answers: list[Answer]) -> None:
+    from dashboard.course.player import play
+
+    learner.say(lesson.title, "heading")
+    learner.progress("starting a cluster …" if lesson.cluster else "")
+    with _lab(lesson, data) as lab:
+        if lesson.cluster is not None:
+            writer = ", and one client writes to it all the time" * lesson.cluster.has_writer
+            learner.say(
+                f"A cluster of {lesson.cluster.nodes} nodes runs{writer}."
+                f" To watch it in another terminal:\n\n    raftdeck dash {lab.name}"
+            )
+        for answer in play(lesson, lab, learner):
+            answers.append(answer)
+        learner.exercise(lab)
+
+
+def _present(name: str, data: Path | None, *, light: bool, large: bool) -> int:
+    """Present lessons one after another, each with its own cluster. One that fails does not end a track."""
+    from dashboard.cli.everyday.dash import require_terminal
+    from dashboard.course.clicker import Room, single_keys
+    from dashboard.course.lesson import find_all, load
+    from dashboard.course.terminal import LeftError
+
+    lessons = [load(path) for path in find_all(name)]
+    for lesson in lessons:
+        _require(lesson)
+    require_terminal(f"raftdeck lesson {name} --auto")
+    room, shown, is_track = Room(), _Shown(), len(lessons) > 1
+    with single_keys(), contextlib.suppress(LeftError):
+        for number, lesson in enumerate(lessons, 1):
+            way_on = ""
+            if is_track:
+                way_on = "n: next lesson" if number < len(lessons) else "n: end the track"
+                click.clear()
+                room.say(f"Lesson {number} of {len(lessons)}")
+            if lesson.cluster is None:
+                _present_in_terminal(lesson, data, room, shown, way_on)
+            else:
+                room.say(lesson.title, "heading")
+                note(f"starting {lesson.cluster.nodes} nodes")
+                _present_on_dashboard(lesson, data, shown, way_on, light=light, large=large)
+    for failed, error in shown.errors.items():
+        if not is_track or not isinstance(error, CommandError):
+            raise error
+        note(f"Error: the lesson {failed} ended early: {error}")
+    return shown.code or (Exit.FAILED if shown.errors else _judge(shown.answers))
+
+
+@dataclass(slots=True)
+class _Shown:
+    """The results of presented lessons. `code` is the exit code of the last dashboard."""
+
+    answers: list[Answer] = field(default_factory=list)
+    errors: dict[str, Exception] = field(default_factory=dict)
+    code: int = 0
+
+
+def _present_in_terminal(
+    lesson: Lesson, data: Path | None, room: Room, shown: _Shown, way_on: str
+) -> None:
+    try:
+        _take(lesson, room, data, shown.answers)
+    except CommandError as error:
+        if not way_on:
+            raise
+        shown.errors[lesson.name] = error
+        room.say(f"The lesson ends here: {error}", "warning")
+    if way_on:
+        room.pause(way_on)
+
+
+def _present_on_dashboard(
+    lesson: Lesson, data: Path | None, shown: _Shown, way_on: str, *, light: bool, large: bool
+) -> None:
+    """Show a lesson as slides. Raises `LeftError` unless the presenter goes on from the last one."""
+    from dashboard.cli.everyday.dash import look_of, run_app, wall_clock_ms
+    from dashboard.course.terminal import LeftError
+    from dashboard.screen.controller import Controller
+    from dashboard.screen.runner import LiveRunner
+    from dashboard.screen.slide_show import SlideShow
+    from dashboard.sources.live import LiveSource
+
+    with (
+        _lab(lesson, data) as lab,
+        contextlib.closing(LiveSource(lab.cluster.run_dir)) as frames,
+        contextlib.closing(LiveRunner(lab.cluster.run_dir)) as runner,
+    ):
+        data_dir = lab.cluster.spec.data_dir
+        look = look_of(ascii_only=False, light=light, hz=None, data_dir=data_dir)
+        with SlideShow(lesson, lab, way_on=way_on) as slides:
+            question = "its nodes end, and their data is removed"
+            controller = Controller(
+                frames, wall_clock_ms, runner=runner, slides=slides, leave_question=question,
+                large=large,
+            )  # fmt: skip
+            shown.code = run_app(controller, look)
+    shown.answers += slides.answers
+    if slides.error is not None:
+        shown.errors[lesson.name] = slides.error
+    if shown.code or not slides.is_finished:
+        raise LeftError
+
+
+@contextlib.contextmanager
+def _lab(lesson: Lesson, data: Path | None) -> Iterator[Lab]:
+    """Give a lab that is gone afterwards, also if the terminal is closed."""
+    from cluster.bench.children import running
+    from dashboard.cli.measure.bench import scratch
+    from dashboard.course.lab import DISK_BYTES, Lab
+
+    _require(lesson)
+    before = signal.signal(signal.SIGHUP, signal.default_int_handler)
+    try:
+        with (
+            scratch(data) as directory,
+            running(directory, DISK_BYTES, note),
+            Lab(directory, lesson.cluster) as lab,
+        ):
+            if (load := os.getloadavg()[0]) > 2 * (os.cpu_count() or 1):
+                note(f"this machine is busy (load {load:.0f}): times and speeds will vary a lot")
+            yield lab
+    finally:
+        signal.signal(signal.SIGHUP, before)
+
+
+def _require(lesson: Lesson) -> None:
+    from cluster.spec import require_extra
+    from dashboard.course.lesson import EXTRAS
+
+    for extra in lesson.needs:
+        require_extra(extra, EXTRAS[extra])
+
+
+def _judge(answers: Sequence[Answer]) -> int:
+    return Exit.HELD if all(answer.is_expected for answer in answers) else Exit.FAILED

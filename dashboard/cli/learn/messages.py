@@ -1,0 +1,169 @@
+"""`raftdeck messages`: prints the messages of a running cluster, a recording or a simulated seed."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import time
+from collections.abc import Callable, Iterable, Iterator
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+
+from cluster.system.exits import NoClusterError, UsageError
+from cluster.system.names import NUMBERED, NodeNames
+from dashboard.cli.common import completers, encoding
+from dashboard.cli.common.support import cluster_option, json_option, note, verb
+
+if TYPE_CHECKING:
+    from cluster.view.messages import MessageRecord
+
+FOLLOW_S: Final = 0.5
+SETTLE_US: Final = 1_000_000
+"""`--follow` waits this long for the fate of a message. If it comes later, the message is printed again."""
+
+
+@verb(
+    "messages",
+    example="raftdeck messages --kind vote\nraftdeck messages --follow --node n2\n"
+    "raftdeck messages --replay deck --json\nraftdeck messages --seed 196 --kind discard",
+)
+@click.option(
+    "-f", "--follow", is_flag=True, help="Print new messages of every kind, until Ctrl-C."
+)
+@click.option(
+    "--replay", metavar="RUN", shell_complete=completers.clusters, help="Read a recording."
+)
+@click.option("--seed", metavar="SEED", help="Simulate a seed, or the schedule in a file.")
+@click.option("--profile", metavar="NAME", help="The profile of --seed, as for raftdeck sim.")
+@click.option("--node", "nodes", multiple=True, metavar="nN", help="Only from or to this node.")
+@click.option(
+    "--kind", "kinds", multiple=True, metavar="KIND",
+    help="Only this kind and its replies, such as vote, append, sync or heartbeats.",
+)  # fmt: skip
+@click.option("-g", "--group", type=click.IntRange(0), metavar="N", help="Only this Raft group.")
+@click.option("--unfold", is_flag=True, help="Print every heartbeat and append on its own line.")
+@cluster_option
+@json_option
+def messages(**options: Any) -> None:
+    """Print the messages between the nodes, with the reasons for votes and what faults did.
+
+    Votes, rejections and transfers are always recorded. Appends, heartbeats and syncs are recorded in a slow
+    or held cluster, and while --follow or the dashboard's page of messages watches. --node and --kind can be
+    repeated. --json prints one object per line, and folds nothing.
+    """
+    from cluster.view.messages import GAP, filtered, named
+
+    chosen = [name for name in ("follow", "replay", "seed") if options[name] not in (None, False)]
+    if len(chosen) > 1:
+        raise UsageError(f"--{chosen[0]} and --{chosen[1]} exclude each other")
+    if options["profile"] and options["seed"] is None:
+        raise UsageError("--profile needs --seed")
+    names = _names(options)
+    nodes, kinds = _nodes(options["nodes"], names), _kinds(options, names)
+    printed = 0
+    for batch in _batches(options):
+        records = filtered(batch, nodes, kinds, options["group"])
+        printed += sum(record.kind != GAP for record in records)
+        for line in _lines(records if options["as_json"] else named(records, names), options):
+            click.echo(line)
+    if not printed:
+        note("no such message is recorded; appends and heartbeats are recorded only while watched")
+
+
+def _nodes(given: Iterable[str], names: NodeNames) -> list[str]:
+    """Return the nodes as records store them."""
+    words = [name for each in given for name in each.split(",")]
+    for name in words:
+        if not (name.isascii() and len(name) <= 10 and name.removeprefix("n").isdecimal()):
+            raise UsageError(f"--node {name!r}: give the name of a node, such as n2")
+    return [NUMBERED(names.number(name)) for name in words]
+
+
+def _kinds(options: dict[str, Any], names: NodeNames) -> list[str]:
+    from cluster.view.raft_messages import check_kinds
+
+    kinds = [kind for each in options["kinds"] for kind in each.split(",")]
+    if kinds and names == NUMBERED:  # A guest chooses the types of its messages.
+        check_kinds(kinds, "--kind")
+    return kinds
+
+
+def _names(options: dict[str, Any]) -> NodeNames:
+    """Return the names of the nodes whose messages are asked for."""
+    from cluster.local import LocalCluster
+    from dashboard.cli.learn.recordings import open_recording
+
+    if options["replay"] is not None:
+        with open_recording(options["replay"]) as recording:
+            return frame.names if (frame := recording.latest()) else NUMBERED
+    if options["seed"] is None:
+        with (
+            contextlib.suppress(NoClusterError),
+            LocalCluster.attach(options["cluster"]) as cluster,
+        ):
+            return cluster.spec.names
+    return NUMBERED
+
+
+def _batches(options: dict[str, Any]) -> Iterable[list[MessageRecord]]:
+    from cluster.local import LocalCluster
+    from dashboard.cli.learn.recordings import open_recording
+
+    if options["seed"] is not None:
+        return [_simulated(options["seed"], options["profile"])]
+    if options["replay"] is not None:
+        with open_recording(options["replay"]) as recording:
+            return [recording.messages()]
+    with LocalCluster.attach(options["cluster"]) as cluster:
+        if not options["follow"]:
+            return [cluster.messages()]
+    from cluster.supervisor.control import MessageFeed
+
+    feed = click.get_current_context().with_resource(MessageFeed(cluster.run_dir))
+    return followed(feed.take)
+
+
+def _simulated(story: str, profile: str | None) -> list[MessageRecord]:
+    from cluster.sim.campaigns.campaign import SeedFailure
+    from cluster.sim.record import messages_of
+    from cluster.sim.world.plan import DEFAULT_PROFILE, PROFILES
+    from dashboard.cli.testing.sim import _plan
+
+    found = [each for each in PROFILES if each == (profile or DEFAULT_PROFILE)]
+    if not found:
+        raise UsageError(f"--profile {profile!r} is unknown; choose from: {', '.join(PROFILES)}")
+    outcome, records = messages_of(_plan(story, found[0]))
+    if isinstance(outcome, SeedFailure):
+        note(f"the run ends with a failure: {outcome.text}")
+    return records
+
+
+def followed(take: Callable[[], list[MessageRecord]]) -> Iterator[list[MessageRecord]]:
+    """Yield new records in the order of time, each when its fate has had time to become known."""
+    from cluster.view.messages import merged
+
+    waiting: list[MessageRecord] = []
+    while True:
+        waiting = merged(waiting, take())
+        due_us = time.time_ns() // 1000 - SETTLE_US
+        yield [record for record in waiting if record.at_us <= due_us]
+        waiting = [record for record in waiting if record.at_us > due_us]
+        time.sleep(FOLLOW_S)
+
+
+def _lines(records: list[MessageRecord], options: dict[str, Any]) -> Iterator[str]:
+    from cluster.view.messages import MessageRow, fold
+
+    if options["as_json"]:
+        yield from (json.dumps({"schema": "raftdeck.message/1"} | r.encode()) for r in records)
+        return
+    for row in [MessageRow((r,)) for r in records] if options["unfold"] else fold(records):
+        first = row.first
+        moment = datetime.fromtimestamp(first.at_us / 1e6, UTC)
+        if moment.year > 1970:  # virtual time begins at 0, and has no time zone
+            moment = moment.astimezone()
+        group = f"group {first.group}: " if first.group and not row.folded else ""
+        name = f" ({first.id})" if first.fate == "held" else ""
+        yield encoding.shown(f"{moment:%H:%M:%S.%f}  {group}{row.text}{name}")

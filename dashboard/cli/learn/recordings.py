@@ -1,0 +1,301 @@
+"""`raftdeck replay`, `runs` and `mark`."""
+
+from __future__ import annotations
+
+import functools
+import os
+import time
+from collections.abc import Callable, Iterable, Iterator
+from inspect import cleandoc
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+
+from cluster.system.exits import CommandError, Exit
+from dashboard.cli.common import completers, encoding
+from dashboard.cli.common.support import (
+    CONTEXT,
+    LazyGroup,
+    State,
+    cluster_option,
+    json_option,
+    note,
+    only_cluster,
+    print_json,
+    verb,
+)
+
+if TYPE_CHECKING:
+    from cluster.recording.reader import Recording, RunSummary
+
+PAUSE_S_MAX: Final = 2.0
+"""Longest wait between two lines of a replay: hours in which nothing happened are not waited for."""
+
+RUN_HELP: Final = (
+    "RUN is the name of a cluster, its data directory, or the file of a recording. NAME is the newest run"
+    " of a cluster, NAME@1 the oldest that is kept, NAME@2 the next. Without RUN, it is the only cluster."
+)
+
+_LINE_HELP = """A line: time, what, a mark per node, term, commit, words, cause → effect.
+Marks: ^ leads  o follows  v candidate  , pre-vote  = frozen  x down  r starts
+s is far behind  ? silent."""
+
+
+def find_place(run: str) -> tuple[Path, int | None]:
+    """Resolve RUN: where its recording is, and which life is meant (None: the newest)."""
+    from cluster.system.known import known_clusters
+    from cluster.system.paths import default_data_dir
+
+    name, at, number = run.rpartition("@")
+    if not at or not number.isdigit():
+        name, number = run, ""
+    chosen = int(number) if number else None
+    path = Path(name).expanduser()
+    clusters = known_clusters()
+    named = any(known == name for known, _ in clusters)
+    if os.sep in name or name.endswith((".db", ".rec")) or (path.is_dir() and not named):
+        if not path.exists():
+            raise CommandError(Exit.UNKNOWN, f"{path}: no such file or directory")
+        return path.absolute(), chosen
+    for known, data_dir in clusters:
+        if known == name:
+            return data_dir, chosen
+    known_names = ", ".join(sorted(known for known, _ in clusters)) or "none"
+    raise CommandError(
+        Exit.UNKNOWN,
+        f"no recording of {name!r} at {default_data_dir(name)}; known: {known_names};"
+        " or give a data directory",
+    )
+
+
+def run_argument(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Add RUN. Without it, the setting `cluster` counts, and then the only cluster."""
+
+    @functools.wraps(function)
+    def with_run(run: str | None, **options: Any) -> Any:
+        if run is None:
+            state = click.get_current_context().ensure_object(State)
+            run = os.environ.get("RAFTDECK_CLUSTER") or state.file_settings().get("cluster")
+        return function(run=only_cluster() if run is None else run, **options)
+
+    return click.argument("run", required=False, shell_complete=completers.clusters)(with_run)
+
+
+def open_recording(run: str) -> Recording:
+    """Open what RUN names; what of it cannot be read is told on stderr."""
+    from cluster.recording.reader import Recording
+
+    recording = Recording.open(*find_place(run))
+    for words in recording.damage:
+        note(words)
+    return recording
+
+
+@verb(
+    "replay",
+    example="raftdeck replay deck\nraftdeck replay deck@1 --speed 10\nraftdeck replay DIR --json",
+)
+@run_argument
+@click.option(
+    "--speed", type=click.FloatRange(0), default=0.0, metavar="X",
+    help="1: original speed; 2: twice as fast; 0: without waiting. [0]",
+)  # fmt: skip
+@click.option("-g", "--group", type=int, default=0, metavar="N", help="Raft group. [0]")
+@json_option
+def replay(run: str, speed: float, group: int, as_json: bool) -> None:
+    """Print what happened in a recorded cluster: one line per event and per change of roles.
+
+    {run_help}
+    """
+    from cluster.view.narrator import narrate
+
+    with open_recording(run) as recording:
+        lines = narrate(recording.frames_since(0), group)
+        if as_json:
+            _print_summary(recording, [line for _, line in lines])
+            return
+        for line in _paced(lines, speed):
+            click.echo(encoding.shown(line))
+
+
+def _print_summary(recording: Recording, lines: list[str]) -> None:
+    from node.status.metrics import plain
+
+    print_json(
+        {
+            "schema": "raftdeck.replay/1",
+            "cluster": recording.header.name,
+            "run": recording.number,
+            "frames": len(recording),
+            "span_unix_ms": recording.span(),
+            "events": [plain(event) for event in recording.events()],
+            "lines": lines,
+        }
+    )
+
+
+def _paced(lines: Iterable[tuple[int, str]], speed: float) -> Iterator[str]:
+    """Yield the lines at the pace at which they came to be, times `speed`."""
+    last_ms = None
+    for unix_ms, line in lines:
+        if speed and last_ms is not None:
+            time.sleep(min(PAUSE_S_MAX, max(0, unix_ms - last_ms) / 1000 / speed))
+        last_ms = unix_ms
+        yield line
+
+
+@verb("mark", example='raftdeck mark deploy begins\nraftdeck mark "load doubled" --cluster deck')
+@cluster_option
+@click.argument("words", nargs=-1, required=True)
+@json_option
+def mark(cluster: str | None, words: tuple[str, ...], *, as_json: bool) -> None:
+    """Add a note to the events of a running cluster, and to its recording.
+
+    The dashboard goes from mark to mark with ' and ".
+    """
+    from cluster.local import LocalCluster
+    from node.status.metrics import plain
+
+    text = os.fsencode(" ".join(words)).decode(errors="replace")
+    with LocalCluster.attach(cluster) as attached:
+        event = attached.mark(text)
+    if as_json:
+        print_json({"schema": "raftdeck.mark/1"} | plain(event))
+    else:
+        click.echo(f"{event.sequence}: {event.text}")
+
+
+@click.group(
+    "runs",
+    cls=LazyGroup,
+    verbs={},
+    default="ls",
+    context_settings=CONTEXT,
+    epilog="\b\nExample:\n  raftdeck runs",
+)
+def runs() -> None:
+    """List, show and remove recordings."""
+
+
+def _all_runs(cluster: str | None) -> list[tuple[str, Path, RunSummary]]:
+    from cluster.recording.reader import list_recordings
+    from cluster.system.known import known_clusters
+
+    if cluster is not None:
+        place = find_place(cluster)[0]
+        return [(cluster, place, run) for run in list_recordings(place)]
+    found = []
+    for name, place in known_clusters():
+        try:
+            found += [(name, place, run) for run in list_recordings(place)]
+        except CommandError as error:
+            note(f"left out: {error}")
+    return found
+
+
+@verb("ls", example="raftdeck runs ls\nraftdeck runs ls deck --json")
+@click.argument("cluster", shell_complete=completers.clusters, required=False)
+@json_option
+def ls(cluster: str | None, as_json: bool) -> None:
+    """List the recorded runs of one cluster, or of all clusters."""
+    from cluster.view.tables import aligned
+
+    found = _all_runs(cluster)
+    if as_json:
+        print_json({"schema": "raftdeck.runs/1", "runs": [_described(*each) for each in found]})
+        return
+    if not found:
+        note("nothing is recorded; a cluster records unless: raftdeck up --no-record")
+        return
+    rows = [
+        [f"{name}@{run.number}", _moment(run.header.started_unix_ms), f"{run.bytes / 1e6:.1f}",
+         str(place)]
+        for name, place, run in found
+    ]  # fmt: skip
+    click.echo(aligned(["RUN", "BEGAN (UTC)", "MB", "DATA"], rows, frozenset({"MB"})))
+
+
+def _described(name: str, place: Path, run: RunSummary) -> dict[str, Any]:
+    return {
+        "run": f"{name}@{run.number}",
+        "data_dir": str(place),
+        "cluster_id": run.header.cluster_id,
+        "started_unix_ms": run.header.started_unix_ms,
+        "bytes": run.bytes,
+        "files": [str(path) for path in run.paths],
+    }
+
+
+def _moment(unix_ms: int) -> str:
+    return time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime(unix_ms / 1000))
+
+
+@verb("show", example="raftdeck runs show deck\nraftdeck runs show deck@1 --json")
+@run_argument
+@json_option
+def show(run: str, as_json: bool) -> None:
+    """Show a recorded run: its duration, its size, and the events by kind."""
+    from collections import Counter
+
+    with open_recording(run) as recording:
+        span, events = recording.span(), recording.events()
+        kinds = dict(sorted(Counter(event.kind for event in events).items()))
+        document = {
+            "schema": "raftdeck.run/1",
+            "cluster": recording.header.name,
+            "cluster_id": recording.header.cluster_id,
+            "run": recording.number,
+            "started_unix_ms": recording.header.started_unix_ms,
+            "span_unix_ms": span,
+            "frames": len(recording),
+            "events": kinds,
+        }
+    if as_json:
+        print_json(document)
+        return
+    seconds = 0.0 if span is None else (span[1] - span[0]) / 1000
+    click.echo(
+        f"{document['cluster']}@{document['run']}: {seconds:,.1f} s from"
+        f" {_moment(span[0] if span else 0)} UTC, {document['frames']:,} frames"
+    )
+    for kind, count in kinds.items():
+        click.echo(f"  {count:>6,}  {kind}")
+
+
+@verb("prune", example="raftdeck runs prune deck\nraftdeck runs prune deck --keep 0")
+@click.argument("cluster", shell_complete=completers.clusters)
+@click.option(
+    "--keep", type=click.IntRange(0), default=1, metavar="N", help="Keep the N newest runs. [1]"
+)
+@json_option
+def prune(cluster: str, keep: int, as_json: bool) -> None:
+    """Remove old recordings of a cluster, never the one in progress."""
+    from cluster.recording.reader import list_recordings
+    from cluster.recording.schema import RECORDING_DIRECTORY
+    from cluster.recording.writer import delete_recordings
+    from cluster.system.paths import DATA_LOCK_FILE, FileLock
+
+    place, _ = find_place(cluster)
+    if place.name == RECORDING_DIRECTORY:
+        place = place.parent
+    if not place.is_dir():
+        raise CommandError(Exit.USAGE, f"{place}: give a cluster or its data directory")
+    found = list_recordings(place)
+    if FileLock.is_held(place / DATA_LOCK_FILE):
+        keep = max(1, keep)
+    doomed = found[: len(found) - keep] if keep < len(found) else []
+    delete_recordings(doomed)
+    freed = sum(run.bytes for run in doomed)
+    if as_json:
+        kept = len(found) - len(doomed)
+        document = {"removed": len(doomed), "kept": kept, "freed_bytes": freed}
+        print_json({"schema": "raftdeck.pruned/1"} | document)
+    else:
+        click.echo(f"removed {len(doomed)} of {len(found)} runs, {freed / 1e6:.1f} MB")
+
+
+replay.help = cleandoc(replay.help or "").replace("{run_help}", RUN_HELP)
+replay.help = f"{replay.help}\n\n\b\n{_LINE_HELP}"
+for _verb in (ls, show, prune):
+    runs.add_command(_verb)

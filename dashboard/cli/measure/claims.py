@@ -1,0 +1,88 @@
+"""`raftdeck claims`: what the source documents say, and what raftdeck found."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+from typing import Any
+
+import click
+
+from cluster.system.exits import CommandError, Exit
+from dashboard.cli.common import encoding
+from dashboard.cli.common.support import json_option, note, print_json, verb
+from dashboard.cli.measure.bench import data_option, new_file, scratch
+
+_FILE = click.Path(path_type=Path, dir_okay=False)
+
+
+@verb(
+    "claims",
+    example="raftdeck claims --verdict refuted\nraftdeck claims --run --quick cwal\n"
+    "raftdeck claims --run --quick --out mine.json\nraftdeck claims --results mine.json dlog --json",
+)
+@click.argument("source", default="", metavar="[SOURCE]")
+@click.option("--run", is_flag=True, help="Measure on this machine. Stop other work first.")
+@click.option(
+    "--quick", is_flag=True, help="With --run: less data and fewer rounds, at most 20 minutes."
+)
+@click.option(
+    "--out", type=_FILE, callback=new_file, help="With --run: add the results to this file."
+)
+@click.option("--results", type=_FILE, help="Show the results in this file. [those of raftdeck]")
+@click.option(
+    "--markdown", type=_FILE, callback=new_file, help="Also write all claims to this page."
+)
+@click.option(
+    "--verdict",
+    type=click.Choice(["reproduced", "refuted"]),
+    help="Show only claims with this verdict.",
+)
+@data_option
+@json_option
+def claims_command(
+    source: str, *, run: bool, out: Path | None, markdown: Path | None, as_json: bool, **given: Any
+) -> int:
+    """Show the claims of the source documents: reproduced, refuted, or out of reach here.
+
+    Without --run, the verdicts come from the measurements that come with raftdeck. SOURCE is a part of
+    the name of a document. docs/reference/claims.md tells what --run needs.
+
+    Exit codes: 0 every claim has a verdict, 3 a claim was not measured.
+    """
+    from cluster.bench.claims import claims
+    from cluster.bench.claims import page as claims_page
+    from cluster.bench.report import commit
+    from dashboard.cli.measure.claims_run import Runner, measure_all, write_whole
+
+    every = claims.table().claim
+    chosen = [claim for claim in every if source.lower() in claim.source.lower()]
+    if not chosen:
+        known = ", ".join(dict.fromkeys(claim.source for claim in every))
+        raise CommandError(Exit.USAGE, f"no source has {source!r} in its name; there are: {known}")
+    if not run and (out or given["quick"] or given["data"]):
+        raise CommandError(Exit.USAGE, "--quick, --out and --data need --run")
+    if run and given["results"]:
+        raise CommandError(Exit.USAGE, "--results shows a file; with --run, use --out")
+    if markdown and markdown.resolve() == (out or given["results"] or claims.SHIPPED).resolve():
+        raise CommandError(Exit.USAGE, f"--markdown {markdown} would overwrite the results")
+    failures: dict[str, str] = {}
+    if run:
+        stored = claims.read_results(out) if out and out.exists() else {}
+        wanted = {claim.run: claims.table().run[claim.run] for claim in chosen if claim.run}
+        with scratch(given["data"]) as directory:
+            runner = Runner(directory, commit(), given["quick"], note)
+            runs, failures = measure_all(runner, wanted, stored, out)
+    else:
+        runs = stored = claims.read_results(given["results"] or claims.SHIPPED)
+    found = claims.findings(chosen, runs, failures)
+    shown = [finding for finding in found if given["verdict"] in (None, finding.verdict)]
+    if as_json:
+        print_json(claims_page.as_document(shown))
+    else:
+        width = min(110, max(60, shutil.get_terminal_size().columns))
+        click.echo(encoding.shown(claims_page.as_text(shown, width)))
+    if markdown:
+        write_whole(markdown, claims_page.as_markdown(claims.findings(every, stored, {})).encode())
+    is_complete = all(finding.verdict is not claims.Verdict.NOT_MEASURED for finding in found)
+    return Exit.HELD if is_complete else Exit.UNKNOWN

@@ -1,0 +1,165 @@
+"""Runs each command once, and keeps the rows that it prints: for `claims --run` and scripts/performance.py."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Final
+
+from cluster.bench.claims.claims import (
+    Measurement,
+    Run,
+    Verdict,
+    encode_results,
+    judge,
+    rows_of,
+    table,
+)
+from cluster.bench.report import machine
+from cluster.supervisor.children.processes import module_environment
+from cluster.system.exits import CommandError, Exit
+
+PROGRAM: Final = (sys.executable, "-P", "-m", "dashboard.cli.main")
+COMMAND_S_MAX: Final = 3_600.0
+"""The longest command takes ten minutes on a quiet machine."""
+CLEAN_UP_S_MAX: Final = 60.0
+_WITHOUT_FILES: Final = ("sim", "check", "peers")
+"""Benches that have no `--data`."""
+
+
+@dataclass(frozen=True, slots=True)
+class Runner:
+    """Runs commands in `directory`. `commit` is taken once, because writing results changes a checkout."""
+
+    directory: Path
+    commit: str | None
+    quick: bool
+    say: Callable[[str], None]
+    program: Sequence[str] = PROGRAM
+
+    def measure(self, run: Run) -> Measurement:
+        """Run a command, without its optional flags if the machine lacks something. Raises `CommandError`."""
+        words = run.command.split()[1:] + (run.quick.split() if self.quick else [])
+        if run.optional:
+            try:
+                return self._measure(words + run.optional.split())
+            except CommandError as error:
+                if error.exit_code is not Exit.UNFIT:
+                    raise
+        return self._measure(words)
+
+    def _measure(self, words: list[str]) -> Measurement:
+        command = " ".join(("raftdeck", *words))
+        self.say(f"  $ {command}")
+        facts, began = machine(self.directory), time.monotonic()
+        has_data = words[0] != "test" and words[1] not in _WITHOUT_FILES
+        where = ["--data", str(self.directory)] if has_data else []
+        code, output, last_line = self._call([*words, *where, "--json"])
+        try:
+            document = json.loads(output)
+        except ValueError:
+            text = f"`{command}` ended with code {code}, and printed no result. {last_line}"
+            raise CommandError(Exit.UNFIT if code == Exit.UNFIT else Exit.UNKNOWN, text) from None
+        if document.get("verdict") == "unknown":
+            raise CommandError(Exit.UNKNOWN, f"`{command}` could not judge its run; run it again.")
+        if code == Exit.FAILED and "ratios" in document:  # a failed scenario may refute a claim
+            text = f"`{command}` found a wrong result, so its figures do not count; run it to see the failed check."
+            raise CommandError(Exit.FAILED, text)
+        load = facts.pop("load_before"), round(os.getloadavg()[0], 2)
+        today, seconds = datetime.now(UTC).date().isoformat(), round(time.monotonic() - began, 1)
+        return Measurement(command, today, self.commit, seconds, load, facts, rows_of(document))
+
+    def _call(self, words: list[str]) -> tuple[int, bytes, str]:
+        """Return the exit code, the output, and the last line of the progress."""
+        with tempfile.TemporaryFile(dir=self.directory) as output:
+            # With its own process group, the child gets one signal at a Ctrl-C: ours.
+            child = subprocess.Popen(
+                [*self.program, *words], cwd=self.directory, env=module_environment(),
+                stdin=subprocess.DEVNULL, stdout=output, stderr=subprocess.PIPE, process_group=0,
+            )  # fmt: skip
+            timer, line = threading.Timer(COMMAND_S_MAX, _end, [child]), ""
+            assert child.stderr is not None
+            try:
+                timer.start()
+                for raw in child.stderr:
+                    line = raw.decode(errors="replace").strip()
+                    self.say(f"    {line}")
+                child.wait()
+            finally:
+                timer.cancel()
+                _end(child)
+                child.stderr.close()
+            output.seek(0)
+            return child.returncode, output.read(), line
+
+
+def _end(child: subprocess.Popen[bytes]) -> None:
+    """Let a command stop its nodes and remove its files. Kill it if that takes too long."""
+    child.terminate()
+    try:
+        child.wait(CLEAN_UP_S_MAX)
+    except subprocess.TimeoutExpired:
+        child.kill()
+        child.wait()
+
+
+def lost_claims(name: str, old: Measurement, new: Measurement) -> list[str]:
+    """Return the claims of a run that have a verdict with the old measurement, and none with the new one."""
+    return [
+        claim.name
+        for claim in table().claim
+        if claim.run == name
+        and judge(claim, new).verdict is Verdict.NOT_MEASURED
+        and judge(claim, old).verdict is not Verdict.NOT_MEASURED
+    ]
+
+
+def measure_all(
+    runner: Runner, wanted: Mapping[str, Run], stored: dict[str, Measurement], out: Path | None
+) -> tuple[dict[str, Measurement], dict[str, str]]:
+    """Return the new measurements, and the reasons of the failed ones. Add the good ones to `stored` and `out`."""
+    runs, failures = {}, {}
+    for number, (name, run) in enumerate(wanted.items(), 1):
+        runner.say(f"[{number}/{len(wanted)}] {name}")
+        try:
+            runs[name] = runner.measure(run)
+        except CommandError as error:
+            failures[name] = str(error)
+            kept = f" {out} keeps the earlier result." if name in stored else ""
+            runner.say(f"  not measured: {error}{kept}")
+            continue
+        if name in stored and (lost := lost_claims(name, stored[name], runs[name])):
+            runner.say(
+                f"  {out} keeps the earlier result, because this run lacks: {', '.join(lost)}"
+            )
+            continue
+        stored[name] = runs[name]
+        if out:
+            write_whole(out, encode_results(stored))
+    return runs, failures
+
+
+def write_whole(path: Path, content: bytes) -> None:
+    """Replace a file in one step, so that a full disk or Ctrl-C leaves the old one."""
+    draft = path.with_name(f".{path.name}.new")
+    try:
+        if path.exists() and not path.is_file():
+            path.write_bytes(content)  # a pipe or a device must stay what it is
+        else:
+            draft.write_bytes(content)
+            draft.replace(path)
+    except OSError as error:
+        raise CommandError(Exit.UNFIT, f"{path}: {error.strerror}") from None
+    finally:
+        with contextlib.suppress(OSError):  # it is gone after a success
+            draft.unlink()

@@ -1,0 +1,1 @@
+"""The commands that back up, inspect and repair stored data."""

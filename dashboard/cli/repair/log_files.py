@@ -1,0 +1,165 @@
+"""The parts that all commands of `raftdeck wal` use: finding the log, errors, and progress."""
+
+from __future__ import annotations
+
+import os
+import re
+import sys
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Any, Final
+
+import click
+from click.core import ParameterSource
+
+from cluster.system.exits import CommandError, Exit, is_of_output
+from dashboard.cli.common.support import note, only_cluster, print_json, setting_option
+from wal.errors import OtherFormatError, WalError
+from wal.filesystem import OsFilesystem, ReadFile
+from wal.segment import LOCK_NAME, SEALED_NAME, segment_number, spare_number
+from wal.tools.show import Document
+
+_SILENT_S: Final = 1.0
+"""Work that is done by then shows no progress."""
+_EVERY_S: Final = 0.2
+
+
+def directory_argument(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Add DIR, which may also be the name of a node of `--cluster`."""
+
+    def remember(context: click.Context, _: click.Parameter, cluster: str | None) -> None:
+        context.meta["cluster"] = cluster
+
+    def resolve(context: click.Context, _: click.Parameter, given: str) -> str:
+        if context.resilient_parsing or not re.fullmatch(r"[nN][0-9]+", given):
+            return given
+        is_asked = context.get_parameter_source("cluster") is ParameterSource.COMMANDLINE
+        if os.path.lexists(given) and not is_asked:
+            return given
+        return _node_directory(context.meta["cluster"] or only_cluster(), given.lower())
+
+    cluster = setting_option("cluster", "-c", is_eager=True, expose_value=False, callback=remember)
+    return click.argument("directory", metavar="DIR", callback=resolve)(cluster(function))
+
+
+def _node_directory(cluster: str, node: str) -> str:
+    from cluster.operate.stored import find_stored
+    from cluster.spec import load_spec
+
+    data_dir = find_stored(cluster).data_dir
+    directory = data_dir / node
+    if node == "n0" and (spec := load_spec(data_dir)):  # no other name needs an intact spec
+        directory = spec.node_dir(spec.names.number(node))
+    if not directory.is_dir():
+        there = ", ".join(sorted(path.name for path in data_dir.glob("n[0-9]*"))) or "none"
+        raise CommandError(Exit.USAGE, f"{data_dir} has no directory of {node}; it has: {there}")
+    note(f"{node}: {directory}")
+    return str(directory)
+
+
+def log_directory(given: str) -> str:
+    """Return the directory of the log that a person means: `given`, or `wal` in it."""
+    fs = OsFilesystem()
+    given = given.rstrip("/") or "/"
+    inner = f"{given}/wal"
+    directory = inner if fs.exists(inner) else given
+    try:
+        names = fs.listdir(directory)
+    except NotADirectoryError:
+        hint = f"for a CWal file there is: raftdeck wal cwal verify {given}"
+        raise CommandError(
+            Exit.USAGE, f"{given}: a file, and no node's data directory; {hint}"
+        ) from None
+    except OSError as error:
+        raise CommandError(Exit.USAGE, f"{directory}: {error.strerror}") from None
+    marks = (LOCK_NAME, SEALED_NAME)
+    if not any(segment_number(name) or spare_number(name) or name in marks for name in names):
+        raise CommandError(Exit.USAGE, f"{directory}: no log here; name a node's data directory")
+    return directory
+
+
+@contextmanager
+def told(where: str) -> Iterator[None]:
+    """Turn what reading a log may raise into the error of a command.
+
+    `where` is named if the error does not say which file it was.
+    """
+    try:
+        yield
+    except OtherFormatError as error:
+        raise CommandError(Exit.UNFIT, str(error)) from None
+    except WalError as error:
+        raise CommandError(Exit.FAILED, str(error)) from None
+    except OSError as error:
+        if is_of_output(error):
+            raise
+        raise CommandError(Exit.USAGE, f"{error.filename or where}: {error.strerror}") from None
+
+
+class WatchedFilesystem(OsFilesystem):
+    """The real file system; says on standard error how much was read of it. Use `with`.
+
+    Only long work says anything, and only to a terminal.
+    """
+
+    def __init__(self, what: str) -> None:
+        """`what` is being done."""
+        super().__init__()
+        self._what = what
+        self._began = time.monotonic()
+        self._next = self._began + _SILENT_S
+        self._bytes = 0
+        self._shown = False
+
+    def __enter__(self) -> WatchedFilesystem:
+        """Return it."""
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        """Take the line away."""
+        if self._shown:
+            sys.stderr.write("\r\x1b[K")
+            sys.stderr.flush()
+
+    def open_read(self, path: str) -> ReadFile:
+        """See `ReadFilesystem.open_read`."""
+        return _WatchedFile(super().open_read(path), self.advance)
+
+    def advance(self, count: int) -> None:
+        """Count bytes."""
+        self._bytes += count
+        now = time.monotonic()
+        if now >= self._next and sys.stderr.isatty():
+            self._next = now + _EVERY_S
+            self._shown = True
+            megabytes = self._bytes / 1e6
+            speed = megabytes / (now - self._began)
+            sys.stderr.write(f"\r\x1b[K{self._what}: {megabytes:,.0f} MB, {speed:,.0f} MB/s")
+            sys.stderr.flush()
+
+
+class _WatchedFile:
+    """`ReadFile` whose reads are counted."""
+
+    def __init__(self, file: ReadFile, advance: Callable[[int], None]) -> None:
+        self._file = file
+        self._advance = advance
+        self.size = file.size
+        self.close = file.close
+
+    def pread(self, length: int, offset: int) -> bytes:
+        piece = self._file.pread(length, offset)
+        self._advance(len(piece))
+        return piece
+
+
+def print_document(
+    document: Document, lines: Callable[[Document], Iterator[str]], *, as_json: bool
+) -> None:
+    """Print a document as JSON, or as lines for a person."""
+    if as_json:
+        print_json(document)
+    else:
+        for line in lines(document):
+            click.echo(line)

@@ -1,0 +1,267 @@
+"""`raftdeck snapshot save|restore|status` and `raftdeck recover`."""
+
+from __future__ import annotations
+
+import shlex
+import sys
+import time
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+
+from cluster.system.exits import CommandError, Exit
+from dashboard.cli.common import completers
+from dashboard.cli.common.support import (
+    CONTEXT,
+    LazyGroup,
+    attach,
+    cluster_option,
+    json_option,
+    note,
+    print_json,
+    verb,
+    yes_option,
+)
+from dashboard.cli.repair.log_files import WatchedFilesystem
+
+if TYPE_CHECKING:
+    from cluster.operate.backup.archive import Backup, GroupTotals
+    from cluster.operate.backup.survivors import LostCluster
+    from cluster.spec import ClusterSpec
+
+TIMEOUT_S: Final = 60.0
+
+file_argument = click.argument("file", type=click.Path(path_type=Path))
+
+
+@click.group(
+    "snapshot",
+    cls=LazyGroup,
+    verbs={},
+    context_settings=CONTEXT,
+    epilog="\b\nExample:\n  raftdeck snapshot save deck.backup",
+)
+def snapshot() -> None:
+    """Save a running cluster to a file, and restore it as a new cluster."""
+
+
+@verb("save", example="raftdeck snapshot save deck.backup\nraftdeck snapshot save /mnt/$(date +%F)")
+@file_argument
+@click.option(
+    "--timeout",
+    type=float,
+    default=TIMEOUT_S,
+    metavar="S",
+    help="Give up after S seconds without progress. [60]",
+)
+@cluster_option
+@json_option
+def save(file: Path, timeout: float, cluster: str | None, as_json: bool) -> None:
+    """Save all keys of a running cluster to FILE, which must not exist.
+
+    The file has every write that was acknowledged before the command. Writes go on meanwhile. Each group
+    is saved as it was at one moment; with several groups, these moments differ.
+    """
+    from cluster.operate.backup.archive import Backup
+    from cluster.operate.backup.save import save as save_cluster
+    from cluster.view.dlog import reports
+
+    running = attach(cluster)
+    if any(each.total for each in reports(running.last_frame()).values()):
+        note("warning: a backup has no records of distributed logs; see: raftdeck dlog consume")
+    totals = save_cluster(running, file.absolute(), timeout)
+    _print_backup(Backup(file), totals, as_json=as_json)
+
+
+@verb("status", example="raftdeck snapshot status deck.backup --json")
+@file_argument
+@json_option
+def status(file: Path, as_json: bool) -> None:
+    """Check every checksum of a backup, and show what it has.
+
+    Exit codes: 0 intact, 1 damaged, 2 no backup, 4 written by a newer version.
+    """
+    from cluster.operate.backup.archive import Backup
+
+    with WatchedFilesystem("checking") as fs:
+        backup = Backup(file, fs)
+        totals = backup.check()
+    _print_backup(backup, totals, as_json=as_json)
+
+
+def _print_backup(backup: Backup, totals: list[GroupTotals], *, as_json: bool) -> None:
+    from dataclasses import asdict
+
+    spec = backup.spec
+    if as_json:
+        document = {
+            "schema": "raftdeck.snapshot/1",
+            "file": str(backup.path),
+            "bytes": backup.size,
+            "unix_ms": backup.unix_ms,
+            "name": spec.name,
+            "cluster_id": spec.cluster_id,
+            "nodes": len(spec.node_ids),
+            "keys": sum(each.keys for each in totals),
+            "groups": [asdict(each) for each in totals],
+        }
+        print_json(document)
+        return
+    at = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(backup.unix_ms / 1000))
+    keys = sum(each.keys for each in totals)
+    click.echo(f"{backup.path}: intact, {backup.size / 1e6:,.1f} MB, saved {at}")
+    click.echo(f"cluster {spec.name}, {len(spec.node_ids)} nodes, id {spec.cluster_id}")
+    where = f"revision {totals[0].revision:,}"
+    if len(totals) > 1:
+        where = (
+            f"{len(totals)} groups, revisions {', '.join(f'{each.revision:,}' for each in totals)}"
+        )
+    click.echo(f"{keys:,} keys, {where}")
+
+
+@verb(
+    "restore",
+    example="raftdeck snapshot restore deck.backup --name deck2\n"
+    "raftdeck snapshot restore deck.backup --data ./deck -n 5",
+)
+@file_argument
+@click.option("--name", metavar="NAME", help="Name of the new cluster. [the old one]")
+@click.option(
+    "--data", type=click.Path(path_type=Path), metavar="DIR",
+    help="Its data directory. It must not exist, or be empty. [as for `up`]",
+)  # fmt: skip
+@click.option("-n", "--nodes", type=int, metavar="N", help="Number of nodes. [as many as before]")
+@json_option
+def restore(
+    file: Path, name: str | None, data: Path | None, nodes: int | None, as_json: bool
+) -> None:
+    """Make a new, stopped cluster from a backup. `raftdeck up` starts it.
+
+    It has the keys and settings of the old cluster, and an id of its own. So nodes and clients of the old
+    cluster can't connect to it, and both may run.
+    """
+    from cluster.operate.backup.archive import Backup
+    from cluster.operate.backup.restore import create_cluster, new_cluster
+    from cluster.system.paths import default_data_dir
+
+    with WatchedFilesystem("restoring") as fs:
+        backup = Backup(file, fs)
+        name = name or backup.spec.name
+        place = data.expanduser().absolute() if data else default_data_dir(name)
+        count = len(backup.spec.node_ids) if nodes is None else nodes
+        spec = new_cluster(backup.spec, name, place, count)
+        create_cluster(spec, backup.states())
+    _print_made(spec, "restored", as_json=as_json)
+
+
+def _print_made(spec: ClusterSpec, what: str, *, as_json: bool, **more: Any) -> None:
+    from cluster.system.paths import default_data_dir
+
+    if as_json:
+        document = {
+            "schema": f"raftdeck.{what}/1",
+            "name": spec.name,
+            "cluster_id": spec.cluster_id,
+            "nodes": spec.nodes,
+            "data_dir": str(spec.data_dir),
+        }
+        print_json(document | more)
+        return
+    usual = spec.data_dir == default_data_dir(spec.name)
+    where = f"--name {spec.name}" if usual else f"--data {shlex.quote(str(spec.data_dir))}"
+    click.echo(f"cluster {spec.name}: {what}, {spec.nodes} nodes, new id {spec.cluster_id}")
+    click.echo(f"data: {spec.data_dir}")
+    note(f"start it: raftdeck up {where}")
+
+
+for _verb in (save, restore, status):
+    snapshot.add_command(_verb)
+
+
+# ---- unsafe recovery ---------------------------------------------------------------------------
+
+
+@verb("recover", example="raftdeck recover deck\nraftdeck recover ./deck -n 3 --yes")
+@click.argument("cluster", metavar="NAME|DIR", shell_complete=completers.clusters)
+@click.option("-n", "--nodes", type=int, metavar="N", help="Number of nodes. [as many as before]")
+@yes_option
+@json_option
+def recover(cluster: str, nodes: int | None, yes: bool, as_json: bool) -> None:
+    """Make a stopped cluster usable again after most of its nodes were lost for good. UNSAFE.
+
+    Writes that were acknowledged may be lost: those that only the lost nodes had. First look for the lost
+    directories, and for a backup.
+
+    The command shows which nodes are left and where their logs end, and asks. Then it makes a new
+    cluster in place of the old one, from the latest log that is left. Lost nodes that come back can't join
+    it. The old data stays in DIR.before-recovery.
+    """
+    from cluster.operate.backup.survivors import LostCluster
+    from cluster.operate.stored import find_stored
+    from cluster.spec import load_spec
+
+    place = find_stored(cluster).data_dir
+    with WatchedFilesystem("reading") as fs, LostCluster(place, fs) as lost:
+        members = lost.spec.node_ids
+        if lost.has_quorum:
+            raise CommandError(
+                Exit.FAILED,
+                f"{len(lost.able)} of {len(members)} nodes can start, so nothing needs to be given up:"
+                f" raftdeck up --most --data {shlex.quote(str(place))}",
+            )
+        _warn(lost)
+        if not yes:
+            _ask()
+        aside = lost.recover(len(members) - len(lost.spec.leaving) if nodes is None else nodes)
+        made = load_spec(place)
+    assert made is not None, "it was just made"
+    left = [each.node for each in lost.nodes if each.log is not None]
+    _print_made(made, "recovered", as_json=as_json, left=left, old_data_dir=str(aside))
+    note("Writes that only the lost nodes had are lost. Tell those who use this cluster.")
+    note(f"When you no longer need the old data: raftdeck rm {shlex.quote(str(aside))}")
+
+
+def _warn(lost: LostCluster) -> None:
+    """Show what is left, and what recovery means."""
+    from cluster.view.tables import aligned
+
+    count = lost.spec.groups
+    latest = [lost.latest(group).node for group in range(count)]
+    rows = []
+    for each in lost.nodes:
+        written = last = "–"
+        if each.log is not None:
+            written = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(each.written_unix_s))
+            end = each.ends[0]
+            last = f"term {end.term}, index {end.index:,}"
+            if count > 1:
+                last = f"{latest.count(each.node)} of {count} groups"
+        rows.append([f"n{each.node}", written, last])
+    heads = ["NODE", "LAST RAN", "LAST ENTRY" if count == 1 else "HAS THE LATEST LOG OF"]
+    note(aligned(heads, rows))
+    for each in lost.nodes:
+        if each.trouble:
+            note(f"n{each.node}: {each.trouble}")
+    chosen = ", ".join(f"n{node}" for node in sorted(set(latest)))
+    note(
+        f"\nUNSAFE: too few voters can start. Recovery takes the"
+        f" latest log that is left ({chosen}).\n"
+        "Every write behind its last entry is LOST, also if a client was told that it had succeeded.\n"
+        "That entry may be much older than the time when the node last ran.\n"
+        "If you can get the directory of a lost node back, do that instead.\n"
+    )
+    if any(lost.spec.data_dir.glob("n*/dlog")):
+        note("ALL records of the distributed logs are LOST too. The logs come back empty.\n")
+    if any(lost.spec.data_dir.glob("archive/*.parquet")):
+        note(
+            "The archive stays with the old data. Copy its Parquet files before you remove that.\n"
+        )
+
+
+def _ask() -> None:
+    """Return if a person agrees; else end the verb."""
+    if not sys.stdin.isatty():
+        raise CommandError(Exit.USAGE, "there is no terminal to ask on; add --yes to recover")
+    if not click.confirm("Give these writes up, and make a new cluster?", err=True):
+        raise CommandError(Exit.FAILED, "nothing was changed")

@@ -1,0 +1,448 @@
+"""`raftdeck wal`: looks into the log of a node, and repairs it. No cluster is needed."""
+
+from __future__ import annotations
+
+import json
+import re
+import shutil
+import time
+from collections.abc import Iterator, Mapping
+from contextlib import closing, nullcontext
+from dataclasses import asdict
+from itertools import islice
+from typing import Final
+
+import click
+
+from cluster.system.exits import CommandError, Exit
+from dashboard.cli.common.support import CONTEXT, LazyGroup, LazyVerb, json_option, note, verb
+from dashboard.cli.repair.log_files import (
+    WatchedFilesystem,
+    directory_argument,
+    log_directory,
+    print_document,
+    told,
+)
+from wal import checksum
+from wal.errors import CorruptLogError, IdentityMismatchError, LockedError, WalError
+from wal.filesystem import OsFilesystem
+from wal.group_log import GroupLog
+from wal.recovery import Recovered, recover
+from wal.sealed import read_sealed
+from wal.segment import position_at, segment_name, segment_number, spare_number
+from wal.tools.follow import Follower, newest
+from wal.tools.repair import Repair, RepairError, damage_text, repair, salvage
+from wal.tools.show import Document, Shower, group_of, place_document
+from wal.tools.survey import Sight, Snapshot, recovered, walk
+
+VERBS: Final[Mapping[str, LazyVerb]] = {
+    "verify": LazyVerb("dashboard.cli.repair.wal", "verify", "Check every checksum of a log."),
+    "stat": LazyVerb(
+        "dashboard.cli.repair.wal", "stat", "Show the owner, the size and the groups."
+    ),
+    "dump": LazyVerb("dashboard.cli.repair.wal", "dump", "Print one line per frame."),
+    "tail": LazyVerb(
+        "dashboard.cli.repair.wal", "tail", "Print the newest frames, and follow new ones."
+    ),
+    "repair": LazyVerb("dashboard.cli.repair.wal", "repair_command", "Rebuild a damaged log."),
+    "convert": LazyVerb(
+        "dashboard.cli.repair.cwal", "convert", "Convert a log to a CWal file, or back."
+    ),
+    "cwal": LazyVerb("dashboard.cli.repair.cwal", "cwal", "Print and check CWal files."),
+}
+
+POLL_S: Final = 0.2
+"""How often a followed log is looked at."""
+_PLACE: Final = re.compile(r"(\d+)(?:\.wal)?(?::(\d+))?")
+
+group_option = click.option("--group", type=int, metavar="N", help="Only the records of one group.")
+hex_option = click.option(
+    "--hex", "as_hex", is_flag=True, help="Also print the body in hex, up to 4 KiB."
+)
+
+
+@click.group(
+    "wal",
+    cls=LazyGroup,
+    verbs=VERBS,
+    context_settings=CONTEXT,
+    epilog="\b\nExample:\n  raftdeck wal verify ~/.local/state/raftdeck/clusters/deck/n1",
+)
+def wal() -> None:
+    """Print, check, convert and repair the write-ahead log of a node.
+
+    DIR is a node's data directory, the wal directory in it, or the name of a node (n2). All but repair
+    only read, and may be used while the node runs.
+
+    Exit codes: 0 intact, 1 damaged, 2 usage or no log, 4 written in a format not readable here.
+    """
+
+
+# ---- verify ----------------------------------------------------------------------------------
+
+
+@verb("verify", example="raftdeck wal verify --reference ./data/n1")
+@directory_argument
+@click.option("--reference", is_flag=True, help="Compute every CRC with crcmod, the reference.")
+@json_option
+def verify(directory: str, *, reference: bool, as_json: bool) -> int:
+    """Check every checksum, and that no durable data is missing.
+
+    A torn tail, which was never acknowledged, is reported and is no damage.
+    """
+    directory = log_directory(directory)
+    with (
+        told(directory),
+        checksum.only_reference() if reference else nullcontext(),
+        WatchedFilesystem("verifying") as fs,
+    ):
+        implementation = {"checksum": checksum.active()}
+        try:
+            found = recovered(fs, directory)
+        except (CorruptLogError, IdentityMismatchError) as error:
+            damage = _damage_document(directory, error) | implementation
+            print_document(damage, _damage_lines, as_json=as_json)
+            return int(Exit.FAILED)
+    print_document(_intact_document(found) | implementation, _intact_lines, as_json=as_json)
+    return int(Exit.HELD)
+
+
+def _damage_document(directory: str, error: CorruptLogError | IdentityMismatchError) -> Document:
+    damage: Document = dict.fromkeys(("reason", "stored", "computed", "at", "evidence"))
+    if isinstance(error, IdentityMismatchError):
+        damage["reason"] = str(error)
+    else:
+        damage["reason"] = error.reason
+        if error.position:
+            damage["at"] = place_document(error.position)
+        if error.evidence is not None:
+            damage["evidence"] = place_document(error.evidence)
+        cause = error.cause
+        if cause is not None and cause.stored is not None and cause.computed is not None:
+            damage |= {"stored": f"{cause.stored:08x}", "computed": f"{cause.computed:08x}"}
+    return {
+        "schema": "raftdeck.wal.verify/1",
+        "directory": directory,
+        "verdict": "damaged",
+        "damage": damage,
+    }
+
+
+def _damage_lines(document: Document) -> Iterator[str]:
+    damage = document["damage"]
+    at, evidence = damage["at"], damage["evidence"]
+    yield f"damaged    {document['directory']}"
+    if at is not None:
+        yield f"where      {at['segment']}, byte {at['byte']}"
+    yield f"what       {damage['reason']}"
+    if evidence is not None:
+        yield f"evidence   {evidence['segment']}, byte {evidence['byte']}, was written later"
+
+
+def _intact_document(found: Recovered) -> Document:
+    torn = found.torn
+    return {
+        "schema": "raftdeck.wal.verify/1",
+        "directory": found.directory,
+        "verdict": "intact",
+        "segments": len(found.segments),
+        "frames": found.frames,
+        "unstarted": [segment_name(number) for number in found.unstarted],
+        "end": place_document(found.end) if found.end else None,
+        "clean_stop": found.sealed,
+        "torn_tail": None
+        if torn is None
+        else {"at": place_document(torn.position), "bytes": torn.bytes, "reason": torn.reason},
+    }
+
+
+def _unstarted_lines(document: Document) -> Iterator[str]:
+    for name in document["unstarted"]:
+        yield f"unstarted  {name} holds nothing of this log; the next start removes it"
+
+
+def _intact_lines(document: Document) -> Iterator[str]:
+    end, torn = document["end"], document["torn_tail"]
+    yield f"intact     {document['directory']}"
+    files = "1 segment" if document["segments"] == 1 else f"{document['segments']} segments"
+    yield f"frames     {document['frames']} in {files}"
+    yield from _unstarted_lines(document)
+    if end is not None:
+        how = "; stopped cleanly" if document["clean_stop"] else ""
+        yield f"end        {end['segment']}, byte {end['byte']}{how}"
+    if torn is not None:
+        at = torn["at"]
+        yield (
+            f"torn tail  {at['segment']}, byte {at['byte']}: never acknowledged"
+            f" ({torn['reason']}); the next start cuts it"
+        )
+    yield f"checksum   CRC-32C by {document['checksum']}"
+
+
+# ---- stat ------------------------------------------------------------------------------------
+
+
+@verb("stat", example="raftdeck wal stat --json ./data/n1")
+@directory_argument
+@json_option
+def stat(directory: str, *, as_json: bool) -> None:
+    """Show the owner, the size and the groups of a log."""
+    directory = log_directory(directory)
+    with told(directory), WatchedFilesystem("reading") as fs:
+        found = recovered(fs, directory)
+        segments, spares = [], []
+        for name in fs.listdir(directory):
+            if segment_number(name) is not None:
+                segments.append(_size(fs, f"{directory}/{name}"))
+            elif spare_number(name) is not None:
+                spares.append(_size(fs, f"{directory}/{name}"))
+    identity = found.identity
+    document = _intact_document(found) | {
+        "schema": "raftdeck.wal.stat/1",
+        "node": None if identity is None else identity.node,
+        "cluster": None if identity is None else identity.cluster_id.hex(),
+        "segments": len(segments),
+        "segment_bytes": sum(segments),
+        "spares": len(spares),
+        "spare_bytes": sum(spares),
+        "groups": [_group_document(number, log) for number, log in sorted(found.groups.items())],
+    }
+    print_document(document, _stat_lines, as_json=as_json)
+
+
+def _size(fs: OsFilesystem, path: str) -> int:
+    try:
+        file = fs.open_read(path)
+    except FileNotFoundError:
+        return 0  # given back or used again meanwhile
+    with closing(file):
+        return file.size()
+
+
+def _group_document(number: int, log: GroupLog) -> Document:
+    return {
+        "group": number,
+        "term": log.term,
+        "vote": log.vote,
+        "released": log.released_index,
+        "last": log.last_index,
+        "batches": len(log.batches),
+        "bytes": sum(ref.size for ref in log.batches),
+    }
+
+
+def _stat_lines(document: Document) -> Iterator[str]:
+    if document["node"] is not None:
+        yield f"owner      n{document['node']} of cluster {document['cluster']}"
+    yield f"segments   {document['segments']}, {document['segment_bytes']} bytes"
+    yield f"spares     {document['spares']}, {document['spare_bytes']} bytes"
+    yield f"frames     {document['frames']}"
+    yield from _unstarted_lines(document)
+    if document["end"] is not None:
+        how = "; stopped cleanly" if document["clean_stop"] else ""
+        yield f"end        {document['end']['segment']}, byte {document['end']['byte']}{how}"
+    if document["torn_tail"] is not None:
+        at = document["torn_tail"]["at"]
+        yield f"torn tail  {at['segment']}, byte {at['byte']}"
+    for group in document["groups"]:
+        yield (
+            f"group {group['group']:<4} term {group['term']}, vote {group['vote']},"
+            f" released {group['released']}, last {group['last']},"
+            f" {group['batches']} batches, {group['bytes']} bytes"
+        )
+
+
+# ---- dump ------------------------------------------------------------------------------------
+
+
+def _position(ctx: click.Context, option: click.Parameter, value: str) -> int:
+    """Take a position as `dump` prints it."""
+    match = _PLACE.fullmatch(value)
+    if match is None or int(match[2] or 0) >> 32:
+        raise click.BadParameter(
+            f"{value!r} is not SEGMENT or SEGMENT:BYTE, such as 3:4096", ctx, option
+        )
+    return position_at(int(match[1]), int(match[2] or 0))
+
+
+@verb("dump", example="raftdeck wal dump --group 0 --from 3:4096 --limit 20 ./data/n1")
+@directory_argument
+@group_option
+@click.option(
+    "--from", "start", metavar="POSITION", default="0", callback=_position,
+    help="Start at SEGMENT[:BYTE].",
+)  # fmt: skip
+@click.option("--limit", type=click.IntRange(min=1), metavar="N", help="Stop after N frames.")
+@hex_option
+@json_option
+def dump(
+    directory: str,
+    group: int | None,
+    start: int,
+    limit: int | None,
+    *,
+    as_hex: bool,
+    as_json: bool,
+) -> None:
+    """Print one line per frame. Damaged parts are skipped.
+
+    The columns: position, kind, group, term, index range, bytes, and "ok" or what is wrong; behind
+    "ok" the codec of a compressed body.
+    """
+    directory, damaged = log_directory(directory), False
+
+    def chosen(sights: Iterator[Sight]) -> Iterator[Sight]:
+        nonlocal damaged
+        for sight in sights:
+            damaged = damaged or sight.proved
+            if group is None or sight.header is None or group_of(sight) == group:
+                yield sight
+
+    with told(directory):
+        snapshot, sealed_end = Snapshot(OsFilesystem(), directory), 0
+        try:
+            sealed_end = read_sealed(snapshot, directory) or 0
+        except CorruptLogError as error:
+            note(f"Error: {error.reason}")
+            damaged = True
+        sights = islice(chosen(walk(snapshot, directory, start, sealed_end)), limit)
+        show = Shower(snapshot, directory, as_hex=as_hex)
+        if as_json:
+            _dump_document(directory, (show.document(sight) for sight in sights))
+        else:
+            for sight in sights:
+                for line in show.lines(sight):
+                    click.echo(line)
+    if damaged:
+        raise CommandError(Exit.FAILED, f'{directory}: damaged; run "raftdeck wal verify"')
+
+
+def _dump_document(directory: str, frames: Iterator[Document]) -> None:
+    """Print one document, frame by frame: a log may hold millions."""
+    start = {"schema": "raftdeck.wal.dump/1", "directory": directory}
+    click.echo(f'{json.dumps(start)[:-1]}, "frames": [', nl=False)
+    try:
+        for place, frame in enumerate(frames):
+            click.echo((",\n" if place else "\n") + json.dumps(frame), nl=False)
+    except (WalError, OSError):
+        click.echo("\n]}")  # a document still, of what came before
+        raise
+    click.echo("\n]}")
+
+
+# ---- tail --------------------------------------------------------------------------------------
+
+
+@verb("tail", example="raftdeck wal tail -f --group 0 ./data/n1")
+@directory_argument
+@click.option("-n", "--lines", "count", type=click.IntRange(0, 100_000), default=10, metavar="N",
+              help="Start with the N newest frames. [10]")  # fmt: skip
+@click.option("-f", "--follow", is_flag=True, help="Print new frames as they come, until Ctrl-C.")
+@click.option("--idle", type=float, metavar="S", help="Stop after S seconds without a new frame.")
+@group_option
+@hex_option
+@click.option("--jsonl", is_flag=True, help="Print one JSON document per frame.")
+def tail(
+    directory: str,
+    count: int,
+    group: int | None,
+    idle: float | None,
+    *,
+    follow: bool,
+    as_hex: bool,
+    jsonl: bool,
+) -> None:
+    """Print the newest frames of a log. With --follow, also print new ones."""
+    fs, directory = OsFilesystem(), log_directory(directory)
+    show = Shower(fs, directory, as_hex=as_hex)
+
+    def emit(sight: Sight) -> None:
+        if group is not None and group_of(sight) != group:
+            return
+        if jsonl:
+            click.echo(json.dumps(show.document(sight)))
+        else:
+            for line in show.lines(sight):
+                click.echo(line)
+
+    with told(directory):
+        sights = newest(fs, directory, max(count, 1))
+        for sight in sights[len(sights) - count if count < len(sights) else 0 :] if count else ():
+            emit(sight)
+        if follow or idle is not None:
+            whole = [sight for sight in sights if sight.damage is None]
+            follower = Follower(fs, directory, whole[-1] if whole else None)
+            for sight in _followed(follower, idle):
+                emit(sight)
+
+
+def _followed(follower: Follower, idle: float | None) -> Iterator[Sight]:
+    """Yield what is added until nothing is for `idle` seconds, or Ctrl-C."""
+    gaps, heard = 0, time.monotonic()
+    while idle is None or time.monotonic() - heard <= idle:
+        for sight in follower.added():
+            heard = time.monotonic()
+            yield sight
+        if follower.gaps > gaps:
+            gaps = follower.gaps
+            note("some segments were given back before they were seen")
+        time.sleep(POLL_S)
+
+
+# ---- repair ------------------------------------------------------------------------------------
+
+
+@verb("repair", example="raftdeck wal repair --dry-run ./data/n1")
+@directory_argument
+@click.option("--dry-run", is_flag=True, help="Show what would be kept and lost; change nothing.")
+@json_option
+def repair_command(directory: str, *, dry_run: bool, as_json: bool) -> int:
+    """Rebuild a damaged log from the frames that can still be read.
+
+    raftdeck keeps the damaged log in DIR.damaged-N. It does not change an intact log, or a log with
+    only a torn tail: the next start cuts that off. If the repair is interrupted, run it again: the
+    node refuses to start before.
+
+    The lost entries may have been acknowledged to clients. If a majority of the cluster is healthy,
+    do not repair the log: leave this node stopped. After a repair the node starts only when you
+    accept the loss; its error message says how.
+    """
+    directory = log_directory(directory)
+    with told(directory), WatchedFilesystem("reading") as fs:
+        try:
+            done = _rehearsed(fs, directory) if dry_run else repair(fs, directory)
+        except (RepairError, LockedError) as error:
+            raise CommandError(Exit.FAILED, str(error)) from None
+    if done.damage and not dry_run:
+        shutil.rmtree(f"{directory}.repaired", ignore_errors=True)
+    document = {"schema": "raftdeck.wal.repair/1", "directory": directory, "dry_run": dry_run}
+    print_document(document | asdict(done), _repair_lines, as_json=as_json)
+    return int(Exit.FAILED if done.damage and dry_run else Exit.HELD)
+
+
+def _rehearsed(fs: WatchedFilesystem, directory: str) -> Repair:
+    done = Repair()
+    try:
+        recover(fs, directory)
+    except (CorruptLogError, IdentityMismatchError) as error:
+        done.damage = damage_text(error)
+        salvage(fs, directory, done)
+    return done
+
+
+def _repair_lines(document: Document) -> Iterator[str]:
+    if not document["damage"]:
+        yield f"intact     {document['directory']}: nothing to repair"
+        return
+    yield f"damage     {document['damage']}"
+    yield f"frames     {document['frames_kept']} readable, {document['frames_damaged']} not"
+    for loss in document["losses"]:
+        yield f"lost       group {loss['group']}: entries {loss['first']} to {loss['last']}"
+    if not document["losses"]:
+        yield "lost       no entries, as far as the readable frames tell"
+    if document["dry_run"]:
+        yield "dry run    nothing was changed"
+    else:
+        yield f"original   {document['copy']}"
+        yield f"repaired   {document['directory']}"
+        yield "next       the node refuses a log that became shorter; its error says how to accept the loss"

@@ -1,0 +1,1 @@
+"""The commands for settings, completion, diagnosis and bug reports."""

@@ -1,0 +1,28 @@
+"""`raftdeck completion`: prints click's script for a shell. `completers` has the names it offers."""
+
+from __future__ import annotations
+
+import click
+from click.shell_completion import get_completion_class
+
+from dashboard.cli.common.support import verb
+
+
+@verb(
+    "completion",
+    example='eval "$(raftdeck completion bash)"    # in ~/.bashrc\n'
+    'eval "$(raftdeck completion zsh)"     # in ~/.zshrc, after compinit\n'
+    "raftdeck completion fish | source     # in ~/.config/fish/config.fish",
+)
+@click.argument("shell", type=click.Choice(["bash", "zsh", "fish"]))
+@click.pass_context
+def completion(context: click.Context, /, shell: str) -> None:
+    """Print the script that completes commands on Tab.
+
+    It completes verbs, options, clusters, scenarios and nodes.
+    """
+    kind = get_completion_class(shell)
+    assert kind is not None
+    script = kind(context.find_root().command, {}, "raftdeck", "_RAFTDECK_COMPLETE").source()
+    # click's script for fish cuts an offer at its first comma, and "n1,n2" has one.
+    click.echo(script.replace('string split ","', 'string split --max 1 ","'))

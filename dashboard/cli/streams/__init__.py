@@ -1,0 +1,1 @@
+"""The commands for distributed logs and SQL."""

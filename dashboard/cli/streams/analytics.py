@@ -1,0 +1,557 @@
+"""`raftdeck sql`, `raftdeck archive …` and `raftdeck view …`. They import Arrow only when they run."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import signal
+import sys
+import threading
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+
+from cluster.analytics.catalog import DIRECTORY, KINDS, Catalog, Table, View, id_of
+from cluster.client.types import ClientError
+from cluster.dlog.admin import Admin
+from cluster.spec import require_extra
+from cluster.system.exits import CommandError, Exit
+from cluster.system.text import Decoder, printable
+from cluster.view.tables import aligned
+from dashboard.cli.common.support import (
+    CONTEXT,
+    LazyGroup,
+    attach,
+    cluster_option,
+    confirm_removal,
+    note,
+    verb,
+    yes_option,
+)
+from dashboard.cli.streams.dlog_support import Options, common, log_argument, open_admin, show
+from dashboard.cli.streams.sql_output import RAW_CSV, write_result
+from node.lifeline import die_with_parent
+from wal.common.quantities import read_quantity
+
+if TYPE_CHECKING:
+    from cluster.analytics.warehouse import Warehouse
+
+_SHORT_S: Final = 1.0
+"""CPU time. A short query keeps its priority, because a busy machine would starve it."""
+_FORMATS: Final = ("table", "csv", "json", "parquet", "chart")
+_DURATION_MS_MAX: Final = 999_999 * 86_400_000
+_SQL_EXAMPLES: Final = """raftdeck sql "SELECT key, count(*) FROM orders GROUP BY key" --format chart
+raftdeck sql "SELECT value FROM orders AS OF OFFSET 100 MATCHING 'pizza'"
+raftdeck sql "SELECT * FROM orders JOIN 'prices.csv' USING (dish)" -o bills.parquet"""
+
+
+@contextlib.contextmanager
+def _admin(options: Options) -> Iterator[Admin]:
+    require_extra("analytics", "datafusion")
+    with open_admin(options) as admin:
+        yield admin
+
+
+@verb("sql", example=_SQL_EXAMPLES)
+@click.argument("query", required=False)
+@click.option(
+    "-f",
+    "--format",
+    "form",
+    type=click.Choice(_FORMATS),
+    help="json has one line for each row. chart draws the last column. [table, or as FILE ends]",
+)
+@click.option(
+    "-o",
+    "--output",
+    type=click.Path(dir_okay=False, path_type=Path),
+    metavar="FILE",
+    help="Write the result to a file.",
+)
+@click.option(
+    "--raw", is_flag=True, help="With csv: put no ' before text that looks like a formula."
+)
+@click.option(
+    "--threads", type=click.IntRange(1, 256), metavar="N", help="Threads of a query. [all cores]"
+)
+@common
+def sql(query: str | None, form: str | None, output: Path | None, **options: Any) -> None:
+    """Query logs with SQL (docs/how-to/analytics.md).
+
+    Each log is a table. It has the columns partition, offset, time, appended, key and value, and one for each
+    field of JSON values. After a second of CPU time, a query uses only idle cores, so that appends come first.
+    --timeout is for the answers of nodes; Ctrl-C ends a long query.
+
+    Without QUERY it reads queries that end with a semicolon. There, \\d lists the tables.
+    """  # noqa: D301 - the user types one backslash
+    suffix = output.suffix.removeprefix(".").replace("jsonl", "json") if output else ""
+    form = "json" if options["as_json"] else form or (suffix if suffix in _FORMATS else "table")
+    if (form == "parquet" and output is None) or (output and query is None):
+        raise click.UsageError("parquet needs --output, and --output needs a QUERY")
+    form = RAW_CSV if form == "csv" and options["raw"] else form
+    for number in (signal.SIGTERM, signal.SIGHUP):  # Python's handlers would wait for the engine
+        if signal.getsignal(number) is not signal.SIG_IGN:
+            signal.signal(number, signal.SIG_DFL)
+    if query is not None:
+        _go_on_in_new_session()
+    with _admin(options):
+        from cluster.analytics.warehouse import Warehouse
+
+        with Warehouse(
+            attach(options["cluster"]), threads=options["threads"], timeout=options["timeout"]
+        ) as warehouse:
+            if query is None:
+                _prompt(warehouse, form)
+            elif output is None:
+                _answer(warehouse, query, form, sys.stdout.buffer)
+            else:
+                _answer_to_file(warehouse, query, form, output)
+                note(f"wrote {output}")
+
+
+def _go_on_in_new_session() -> None:
+    """Return in a child, so that `step_back` can lower its session. The parent waits, and ends as the child."""
+    parent = os.getpid()
+    if not (child := os.fork()):
+        os.setsid()
+        if not die_with_parent(parent):
+            os._exit(Exit.FAILED)
+        return
+    signal.signal(signal.SIGINT, lambda number, _: os.kill(child, number))
+    code = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
+    os._exit(code if code >= 0 else 128 - code)
+
+
+def _answer_to_file(warehouse: Warehouse, query: str, form: str, path: Path) -> None:
+    """A query that fails leaves an older file as it was."""
+    new = (
+        path
+        if path.is_char_device() or path.is_fifo()
+        else path.with_name(f".{path.name}.{os.getpid()}")
+    )
+    try:
+        with new.open("wb") as file:
+            _answer(warehouse, query, form, file)
+        new.replace(path)
+    except OSError as error:
+        raise CommandError(Exit.UNFIT, f"{path}: {error.strerror or error}") from None
+    finally:
+        if new != path:
+            new.unlink(missing_ok=True)
+
+
+def _answer(warehouse: Warehouse, query: str, form: str, file: Any) -> None:
+    from cluster.analytics.warehouse import step_back
+
+    ended, limit = threading.Event(), time.process_time() + _SHORT_S
+
+    def watch() -> None:
+        while not ended.wait(0.1):
+            if time.process_time() > limit:
+                step_back()
+
+    threading.Thread(target=watch, daemon=True).start()
+    try:
+        write_result(warehouse, query, form, file)
+    finally:
+        ended.set()
+
+
+def _prompt(warehouse: Warehouse, form: str) -> None:
+    """At a terminal, an error or Ctrl-C ends only the query. In a script, the first error ends all."""
+    is_person, lines = sys.stdin.isatty(), list[str]()
+    script = _script()
+    if is_person:
+        import readline  # noqa: F401 - it gives `input` its editing and history
+
+        note("end a query with ; and leave with Ctrl-D")
+        note("\\d lists the tables, and \\d NAME the columns")
+    while True:
+        try:
+            lines.append(input("   > " if lines else "sql> ") if is_person else next(script))
+            text = re.sub(r";\s*--[^'\n]*\Z", ";", "\n".join(lines).strip())
+            text = "\\d" if text.lower().rstrip(";") in ("help", "show tables") else text
+            if text in ("\\q", "exit", "quit"):
+                return
+            if not text or text.startswith("\\") or text.endswith(";"):
+                lines, began = [], time.monotonic()
+                _command(warehouse, text, form)
+                if is_person and text.endswith(";"):
+                    note(f"({time.monotonic() - began:.2f} s)")
+        except (EOFError, StopIteration):
+            _command(warehouse, "\n".join(lines).strip(), form)
+            return
+        except (ClientError, KeyboardInterrupt) as error:
+            if not is_person:
+                raise
+            lines = []
+            note(printable(f"Error: {error}", keep="\n") if isinstance(error, ClientError) else "")
+
+
+def _script() -> Iterator[str]:
+    """Yield the lines of stdin as they come, so that a program can wait for each answer."""
+    decoder, rest = Decoder("stdin"), ""
+    while True:
+        block = sys.stdin.buffer.readline()
+        *lines, rest = (rest + decoder.decode(block, final=not block)).split("\n")
+        yield from lines
+        if not block:
+            yield rest
+            return
+
+
+def _command(warehouse: Warehouse, text: str, form: str) -> None:
+    if text == "\\d":
+        click.echo("\n".join(warehouse.logs()))
+    elif text.startswith("\\d "):
+        _answer(warehouse, f'DESCRIBE "{text[3:].strip(" ;")}"', form, sys.stdout.buffer)
+    elif text.strip(";"):
+        _answer(warehouse, text, form, sys.stdout.buffer)
+
+
+# ---- the archive --------------------------------------------------------------------------
+
+
+def _warn(options: Options) -> Mapping[str, str]:
+    """Say if no archiver runs, or what holds it up."""
+    from cluster.analytics.main import status
+
+    cluster = attach(options["cluster"])
+    problems = status(cluster.spec.data_dir / DIRECTORY)
+    if problems is None and not cluster.spec.has_archiver:
+        note(
+            "no archiver runs. Start one: raftdeck archive run; or start the cluster with --archive"
+        )
+    for name, text in (problems or {}).items():
+        note(f"{name}: {text}")
+    return problems or {}
+
+
+def _names(text: str | None) -> tuple[str, ...] | None:
+    return (
+        None
+        if text is None
+        else tuple(dict.fromkeys(x.strip() for x in text.split(",") if x.strip()))
+    )
+
+
+def _words(table: Table) -> str:
+    words = ["trims the log" if table.trim else "does not trim", f"every {table.segment_s:g} s"]
+    words += [f"sorted by {','.join(table.sort_by)}"] if table.sort_by else []
+    words += [f"bloom filters on {','.join(table.bloom)}"] if table.bloom else []
+    return "; ".join([*words, "full-text index"] if table.search else words)
+
+
+@verb(
+    "add",
+    example="raftdeck archive add orders\nraftdeck archive add orders --sort-by key --search --no-trim",
+)
+@log_argument
+@click.option(
+    "--column",
+    "columns",
+    multiple=True,
+    metavar="NAME:TYPE",
+    help=f"A field of the JSON values: {', '.join(KINDS)}. [as in the first records]",
+)
+@click.option(
+    "--sort-by", metavar="COLUMNS", help="Sort each segment; also rewrite the old ones. [offset]"
+)
+@click.option(
+    "--bloom", metavar="COLUMNS", help="New segments get bloom filters for these too. [key]"
+)
+@click.option("--search/--no-search", default=None, help="Keep a full-text index. [--no-search]")
+@click.option(
+    "--trim/--no-trim",
+    default=None,
+    help="Delete archived records on the nodes. Then only SQL and views can read them. [--trim]",
+)
+@click.option(
+    "--segment-s",
+    type=click.FloatRange(0, 86_400),
+    metavar="S",
+    help="Write a segment after S seconds. [10]",
+)
+@common
+def add(name: str, columns: Sequence[str], **options: Any) -> None:
+    """Archive a log, or change how."""
+    typed: dict[str, Any] = dict(column.rpartition(":")[::2] for column in columns)
+    if not set(typed.values()) <= set(KINDS):
+        raise click.UsageError(f"--column takes NAME:TYPE, and TYPE is one of {', '.join(KINDS)}")
+    settings = {x: options[x] for x in ("search", "trim", "segment_s")}
+    settings |= {x: _names(options[x]) for x in ("sort_by", "bloom")}
+    with _admin(options) as admin:
+        from cluster.analytics.tables import archive
+
+        table = archive(admin, name, typed, **{x: y for x, y in settings.items() if y is not None})
+    fields = ", ".join(f"{x}:{kind}" for x, kind in (table.columns or {}).items())
+    fields = "those of the first records" if table.columns is None else fields or "none"
+    show(options, f"{name}: {_words(table)}\ncolumns from JSON: {printable(fields)}", table=table)
+    _warn(options)
+
+
+@verb("ls", example="raftdeck archive ls")
+@common
+def ls(**options: Any) -> int:
+    """List the archived logs.
+
+    WAITING counts the offsets that only the nodes have. It exits with 1 if the archiver has a problem.
+    """
+    rows = []
+    with _admin(options) as admin:
+        catalog = Catalog(admin)
+        tables = catalog.tables()
+        for log in (log for log in admin.logs() if id_of(log) in tables):
+            spans, found = admin.offsets(log.name), catalog.segments(id_of(log))
+            waiting = sum(
+                max(0, x.stop - max([x.start, *(each.end for each in found[n])]))
+                for n, x in spans.items()
+            )
+            segments = [segment for own in found.values() for segment in own]
+            sums = {"rows": sum(x.rows for x in segments), "bytes": sum(x.size for x in segments)}
+            rows.append(
+                {
+                    "log": log.name,
+                    "segments": len(segments),
+                    **sums,
+                    "waiting": waiting,
+                    "settings": _words(tables[id_of(log)]),
+                }
+            )
+    problems = _warn(options)
+    show(options, _listing(rows), tables=rows, problems=problems)
+    if not rows:
+        note("no log is archived; see: raftdeck archive add --help")
+    return Exit.FAILED if problems else Exit.HELD
+
+
+def _listing(rows: list[dict[str, Any]]) -> str:
+    cells = [[f"{x:,}" if isinstance(x, int) else str(x) for x in row.values()] for row in rows]
+    return aligned([name.upper() for name in rows[0]], cells) if rows else ""
+
+
+@verb("run", example="raftdeck archive run")
+@cluster_option
+def run(cluster: str | None) -> None:
+    """Be the archiver, until Ctrl-C.
+
+    It writes the segments, and keeps the views up to date. `raftdeck up --archive` does that for you.
+    """
+    require_extra("analytics", "datafusion")
+    from cluster.analytics import main
+
+    running = attach(cluster)
+    if running.spec.has_archiver:
+        raise CommandError(Exit.FAILED, "this cluster has an archiver already")
+    note(f"archiving to {running.spec.data_dir / DIRECTORY}, until Ctrl-C")
+    os.nice(main.NICE)
+    main.run(running, note)
+
+
+# ---- views --------------------------------------------------------------------------------
+
+
+def _duration(_: click.Context, __: click.Parameter, text: str | None) -> int | None:
+    if text is None:
+        return None
+    try:
+        milliseconds = read_quantity(text, "s") * 1_000
+    except ValueError as error:
+        raise click.BadParameter(str(error)) from None
+    if not 0 <= milliseconds <= _DURATION_MS_MAX:
+        raise click.BadParameter("give a time such as 500ms, 10s, 5m, 1h or 7d")
+    return round(milliseconds)
+
+
+_VIEW_EXAMPLES: Final = """raftdeck view create sales --from orders --window 1m --by dish --aggregate 'sum(price)'
+raftdeck view create visits --from orders --session 30m --by key
+raftdeck view create paid --from orders --join payments --by id --within 10s"""
+
+
+@verb("create", example=_VIEW_EXAMPLES)
+@click.argument("name")
+@click.option(
+    "--from",
+    "source",
+    metavar="LOG",
+    help="The log to read, from its first record on.",
+)
+@click.option("--window", callback=_duration, metavar="TIME", help="Windows of this length.")
+@click.option(
+    "--every",
+    callback=_duration,
+    metavar="TIME",
+    help="With --window: a window begins so often (sliding). [they do not overlap]",
+)
+@click.option(
+    "--session",
+    callback=_duration,
+    metavar="TIME",
+    help="Windows that end after a pause of this length.",
+)
+@click.option("--join", metavar="LOG", help="Pairs of records of both logs that are equal in --by.")
+@click.option(
+    "--within",
+    callback=_duration,
+    metavar="TIME",
+    help="With --join: the most by which their times differ.",
+)
+@click.option("--by", default="", metavar="COLUMNS", help="Fields of the JSON values, or key.")
+@click.option(
+    "--aggregate",
+    "aggregates",
+    multiple=True,
+    metavar="F(COLUMN)",
+    help="sum, min, max or avg of a field. Each window also has a count.",
+)
+@click.option(
+    "--lateness",
+    callback=_duration,
+    default="1s",
+    metavar="TIME",
+    help="Wait so long for records that are out of order. Later ones are dropped. [1s]",
+)
+@common
+def create(
+    name: str, source: str | None, join: str | None, aggregates: Sequence[str], **options: Any
+) -> None:
+    """Create a view: a log of results that grows.
+
+    A window is written when a record has come that is newer than its end plus the lateness.
+    """
+    sizes = [x for x in ("window", "session", "within") if options[x] is not None]
+    if (
+        len(sizes) != 1
+        or (join is None) == (sizes == ["within"])
+        or (options["every"] is not None and sizes != ["window"])
+    ):
+        raise click.UsageError(
+            "give --window (perhaps with --every), or --session, or --join with --within"
+        )
+    if source is None:
+        raise click.UsageError("give the log to read with --from")
+    parsed = [
+        re.fullmatch(r'\s*(\w+)\s*\(\s*"?([^"*\s].*?)"?\s*\)\s*', text) for text in aggregates
+    ]
+    if not all(parsed):
+        raise click.UsageError(
+            "--aggregate takes a function and a field, such as 'sum(price)'. A count is always there"
+        )
+    kinds: dict[str, Any] = {
+        "window": "tumble" if options["every"] is None else "slide",
+        "session": "session",
+        "within": "join",
+    }
+    view = View(
+        name, kinds[sizes[0]], (source,) if join is None else (source, join), options[sizes[0]], options["every"] or 0,
+        _names(options["by"]) or (), tuple((x[1].lower(), x[2]) for x in parsed if x), options["lateness"],
+    )  # fmt: skip
+    with _admin(options) as admin:
+        from cluster.analytics.source import first_columns
+        from cluster.analytics.views import create_view
+
+        view = create_view(admin, view)
+        known = first_columns(admin, admin.log(source))
+    used = {*view.keys, *(column for _, column in view.aggregates)} - {"key"}
+    if known is not None and (
+        unknown := sorted(x for x in used if not {x, f"value.{x}"} & known.keys())
+    ):
+        note(f"warning: the first records of {source} have no field {', '.join(unknown)}")
+    show(options, f"created the view {name}", view=view)
+    _warn(options)
+
+
+@verb("ls", example="raftdeck view ls")
+@common
+def list_views(**options: Any) -> int:
+    """List the views.
+
+    BEHIND counts the offsets that a view has yet to read, and LATE the records that it has dropped. MISSED
+    counts the offsets that were trimmed before it came, and results of over 4 MiB.
+    """
+    rows = []
+    with _admin(options) as admin:
+        from cluster.analytics.views import state_of
+
+        names = {log.name for log in admin.logs()}
+        for view in Catalog(admin).views():
+            row: dict[str, Any] = {
+                "view": view.name,
+                "kind": view.kind,
+                "from": ",".join(view.logs),
+            }
+            if not names.issuperset({view.name, view.state_log, *view.logs}):
+                rows.append(row | dict.fromkeys(("behind", "late", "missed", "watermark"), "–"))
+                continue
+            state = state_of(admin, view)
+            for text in state.warnings(view.name):
+                note(f"warning: {printable(text)}")
+            spans = zip(state.offsets, map(admin.offsets, view.logs), strict=True)
+            behind = sum(
+                max(0, x.stop - offsets.get(n, 0)) for offsets, own in spans for n, x in own.items()
+            )
+            watermark = (
+                time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime(state.watermark // 1000))
+                if state.watermark
+                else "–"
+            )
+            rows.append(
+                row
+                | {
+                    "behind": behind,
+                    "late": state.late,
+                    "missed": state.missed,
+                    "watermark": watermark,
+                }
+            )
+    problems = _warn(options)
+    show(options, _listing(rows), views=rows, problems=problems)
+    if not rows:
+        note("there is no view; see: raftdeck view create --help")
+    return Exit.FAILED if problems else Exit.HELD
+
+
+@verb("rm", example="raftdeck view rm sales")
+@click.argument("name")
+@yes_option
+@common
+def rm(name: str, yes: bool, **options: Any) -> None:
+    """Remove a view with its results."""
+    with _admin(options) as admin:
+        from cluster.analytics.views import drop_view
+
+        if not yes:
+            confirm_removal(f"Remove the view {name} with its results?")
+        drop_view(admin, name)
+    show(options, f"removed {name}", name=name)
+
+
+@click.group(
+    "archive",
+    cls=LazyGroup,
+    verbs={},
+    context_settings=CONTEXT,
+    epilog="\b\nExample:\n  raftdeck archive add orders",
+)
+def archive_group() -> None:
+    """Move the records of logs into Parquet files (docs/how-to/analytics.md)."""
+
+
+@click.group(
+    "view",
+    cls=LazyGroup,
+    verbs={},
+    context_settings=CONTEXT,
+    epilog="\b\nExample:\n  raftdeck view create sales --from orders --window 1m",
+)
+def view_group() -> None:
+    """Keep windows and joins of logs up to date (docs/how-to/analytics.md)."""
+
+
+for _group, _verbs in ((archive_group, (add, ls, run)), (view_group, (create, list_views, rm))):
+    for _verb in _verbs:
+        _group.add_command(_verb)

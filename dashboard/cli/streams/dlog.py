@@ -1,0 +1,389 @@
+"""`raftdeck dlog …`: the verbs of the distributed log."""
+
+from __future__ import annotations
+
+import os
+import threading
+from collections.abc import Mapping, Sequence
+from typing import Any, BinaryIO, Final
+
+import click
+import msgspec
+
+from cluster.dlog import coordinators, schemas
+from cluster.dlog.errors import LogError
+from cluster.system.text import read_stream
+from cluster.view.tables import aligned
+from dashboard.cli.common.support import (
+    CONTEXT,
+    LazyGroup,
+    LazyVerb,
+    confirm_removal,
+    note,
+    verb,
+    yes_option,
+)
+from dashboard.cli.streams.dlog_groups import groups, transactions
+from dashboard.cli.streams.dlog_records import consume, produce
+from dashboard.cli.streams.dlog_support import (
+    NATURAL,
+    Options,
+    common,
+    log_argument,
+    open_admin,
+    partitions_option,
+    settings_of,
+    show,
+)
+from node.dlog.catalog import HASHES, PARTITIONS_MAX, LogSpec
+from node.dlog.copysets import RULES
+from node.dlog.host import names
+from node.dlog.ids import TWITTER
+from node.dlog.messages import Report
+from node.dlog.quorums import COPIES_MAX
+from node.limits import MIB
+
+_COPIES: Final = click.IntRange(1, COPIES_MAX)
+
+
+def _alterable(function: Any) -> Any:
+    def nodes(_: click.Context, __: click.Parameter, text: str | None) -> tuple[int, ...] | None:
+        if text is None or text == "all":
+            return None if text is None else ()
+        try:
+            return tuple(int(each.strip().lower().removeprefix("n")) for each in text.split(","))
+        except ValueError:
+            raise click.BadParameter("give `all`, or a list such as n1,n2,n4") from None
+
+    for option in (
+        click.option("--retain-bytes", type=NATURAL, metavar="B", help="Trim each partition to about B bytes. 0: never."),
+        click.option("--retain-s", type=NATURAL, metavar="S", help="Trim records after S seconds. 0: never."),
+        click.option("--nodes", callback=nodes, metavar="LIST", help="The nodes that store records: n1,n2,n4 or all."),
+    ):  # fmt: skip
+        function = option(function)
+    return function
+
+
+def _given(options: Options, *wanted: str) -> dict[str, Any]:
+    return {name: options[name] for name in wanted if options[name] is not None}
+
+
+@verb(
+    "create",
+    example="raftdeck dlog create orders\nraftdeck dlog create clicks --partitions 8 --copysets cidon",
+)
+@log_argument
+@click.option(
+    "--partitions",
+    type=click.IntRange(1, PARTITIONS_MAX),
+    default=1,
+    metavar="P",
+    help="Number of partitions. [1]",
+)
+@click.option("-N", "--copies", "n", type=_COPIES, metavar="N", help="Copies of a record. [3]")
+@click.option(
+    "-W",
+    "--write-quorum",
+    "w",
+    type=_COPIES,
+    metavar="W",
+    help="Durable copies before the answer. [most of N]",
+)
+@click.option(
+    "-R",
+    "--read-quorum",
+    "r",
+    type=_COPIES,
+    metavar="R",
+    help="Copies that a consumer must find. [1]",
+)
+@click.option(
+    "--copysets", type=click.Choice(RULES), help="How the N nodes are chosen. [partition]"
+)
+@click.option(
+    "--block", type=click.IntRange(1), metavar="K", help="With sticky: offsets per copyset. [32768]"
+)
+@click.option(
+    "--scatter", type=click.IntRange(1, 14), metavar="S", help="With cidon: the scatter width. [2]"
+)
+@click.option(
+    "--coordinate", is_flag=True, help="The sequencer stores nothing. It needs N + 1 nodes."
+)
+@click.option("--compact", is_flag=True, help="Keep only the last record of each key.")
+@_alterable
+@common
+def create(name: str, partitions: int, **options: Any) -> None:
+    """Create a log, and say what it promises.
+
+    docs/explanation/dlog.md explains the choices.
+    """
+    how = _given(options, "n", "w", "r", "copysets", "block", "scatter")
+    for option, rule in (("block", "sticky"), ("scatter", "cidon")):
+        if option in how and how.get("copysets") != rule:
+            raise click.UsageError(f"--{option} is only for --copysets {rule}")
+    with open_admin(options) as admin:
+        log = admin.create(
+            name,
+            partitions,
+            replication=admin.replication(options["nodes"], **how),
+            sequencer_stores=not options["coordinate"],
+            **_given(options, "nodes", "retain_s", "retain_bytes", "compact"),
+        )
+        promised = log.promises(tuple(admin.members()))
+    lines = [f"created {name}: {settings_of(log)}", *promised.lines()]
+    show(options, "\n".join(lines), log=log, promises=promised)
+
+
+@verb("ls", example="raftdeck dlog ls")
+@common
+def ls(**options: Any) -> None:
+    """List the logs."""
+    with open_admin(options) as admin:
+        logs = admin.logs()
+    rows = [[x.name, str(sum(not p.closed for p in x.partitions)), settings_of(x)] for x in logs]
+    show(options, aligned(("LOG", "PARTITIONS", "SETTINGS"), rows) if rows else "", logs=logs)
+    if not logs:
+        note("there is no log yet; create one with: raftdeck dlog create NAME")
+
+
+@verb("describe", example="raftdeck dlog describe orders\nraftdeck dlog describe orders --epochs")
+@log_argument
+@partitions_option
+@click.option("--epochs", is_flag=True, help="Also list the epochs that have records.")
+@common
+def describe(name: str, partitions: Sequence[int], epochs: bool, **options: Any) -> None:
+    """Show the partitions of a log. END is the offset of the next record."""
+    with open_admin(options) as admin:
+        reports, log = admin.describe(name, partitions or None), admin.log(name)
+        promised = log.promises(tuple(admin.members()))
+    lines = [f"{name}: {settings_of(log)}", *promised.lines(), "", _table(log, reports)]
+    lines += [f"partition {n}: {x.now.problem}" for n, x in reports.items() if x.now.problem]
+    lines += [
+        f"partition {n}: a transaction is open from offset {x.now.released - x.now.unstable} on; consumers wait there"
+        for n, x in reports.items()
+        if x.now.unstable
+    ]
+    rows = [
+        [
+            str(number),
+            str(x.number),
+            f"n{x.sequencer}",
+            str(x.start),
+            "open" if x.end is None else str(x.end),
+            names(x.placement.nodes),
+        ]
+        for number, report in reports.items()
+        for x in report.epochs
+    ]
+    if epochs:
+        lines += [
+            "",
+            aligned(("PARTITION", "EPOCH", "SEQUENCER", "START", "END", "NODE SET"), rows),
+        ]
+    found = [
+        msgspec.to_builtins(x.now) | {"epochs": [*map(msgspec.structs.asdict, x.epochs)]}
+        for x in reports.values()
+    ]
+    show(options, "\n".join(lines), log=log, promises=promised, partitions=found)
+
+
+def _table(log: LogSpec, reports: Mapping[int, Report]) -> str:
+    rows = []
+    for number, report in reports.items():
+        keys, now = log.partitions[number], report.now
+        share = f"{100 * keys.low / HASHES:.3g}-{100 * keys.high / HASHES:.3g} %"
+        epoch = now.epochs[-1][0] if now.epochs else 0
+        cells = number, share, now.phase, f"n{now.sequencer}", epoch, now.start, now.released
+        rows.append([*map(str, cells), names(now.nodes)])
+    return aligned(
+        ("PARTITION", "KEYS", "STATE", "SEQUENCER", "EPOCH", "START", "END", "NODE SET"), rows
+    )
+
+
+@verb("seal", example="raftdeck dlog seal orders")
+@log_argument
+@partitions_option
+@click.option(
+    "--accept-loss",
+    is_flag=True,
+    help="Do not wait for removed nodes. The last records may vanish.",
+)
+@common
+def seal(name: str, partitions: Sequence[int], accept_loss: bool, **options: Any) -> None:
+    """Seal the open epochs, and begin new ones. Producers continue."""
+    with open_admin(options) as admin:
+        reports = admin.seal(name, partitions or None, accept_loss=accept_loss)
+        show(
+            options, _table(admin.log(name), reports), partitions=[x.now for x in reports.values()]
+        )
+
+
+@verb("trim", example="raftdeck dlog trim orders --before 1\nraftdeck dlog trim orders --keep 10")
+@log_argument
+@partitions_option
+@click.option(
+    "--before", type=NATURAL, metavar="OFFSET", help="Delete the records below this offset."
+)
+@click.option(
+    "--keep", type=NATURAL, metavar="N", help="Keep the last N offsets of each partition."
+)
+@common
+def trim(
+    name: str, partitions: Sequence[int], before: int | None, keep: int | None, **options: Any
+) -> None:
+    """Delete the oldest records for good. For trimming by time or size, see `alter`."""
+    if (before is None) == (keep is None):
+        raise click.UsageError("give either --before or --keep")
+    with open_admin(options) as admin:
+        ends = {n: x.now.released for n, x in admin.describe(name, partitions or None).items()}
+        for number, end in ends.items():
+            if end < (before or 0):
+                raise LogError(f"partition {number} ends at offset {end}; nothing was trimmed")
+        wanted = {n: before or 0 if keep is None else max(0, end - keep) for n, end in ends.items()}
+        starts = {number: admin.trim(name, number, offset) for number, offset in wanted.items()}
+    lines = (f"partition {number} begins at offset {start}" for number, start in starts.items())
+    show(options, "\n".join(lines), starts=starts)
+
+
+@verb("compact", example="raftdeck dlog create prices --compact\nraftdeck dlog compact prices")
+@log_argument
+@partitions_option
+@common
+def compact(name: str, partitions: Sequence[int], **options: Any) -> None:
+    """Compact a log now, and wait until every replica is done.
+
+    It also compacts the active segment of a Kafka topic, and ignores min.compaction.lag.ms.
+    """
+    with open_admin(options) as admin:
+        ends = admin.compact(name, partitions or None)
+    lines = (f"partition {number} is compacted below offset {end}" for number, end in ends.items())
+    show(options, "\n".join(lines), ends=ends)
+
+
+@verb(
+    "alter",
+    example="raftdeck dlog alter orders --retain-s 3600\nraftdeck dlog alter orders --nodes all",
+)
+@log_argument
+@_alterable
+@common
+def alter(name: str, **options: Any) -> None:
+    """Change what a log keeps, or its nodes. Other nodes begin a new epoch."""
+    if not (given := _given(options, "nodes", "retain_s", "retain_bytes")):
+        raise click.UsageError("give --nodes, --retain-s or --retain-bytes")
+    with open_admin(options) as admin:
+        log = admin.alter(name, **given)
+    show(options, f"{name}: {settings_of(log)}", log=log)
+
+
+@verb("split", example="raftdeck dlog split orders 0")
+@log_argument
+@click.argument("partition", type=int)
+@common
+def split(name: str, partition: int, **options: Any) -> None:
+    """End a partition, and give its keys to two new ones."""
+    with open_admin(options) as admin:
+        log = admin.split(name, partition)
+        show(options, _table(log, admin.describe(name, range(len(log.partitions)))), log=log)
+
+
+@verb("merge", example="raftdeck dlog merge orders 1 2")
+@log_argument
+@click.argument("first", type=int)
+@click.argument("second", type=int)
+@common
+def merge(name: str, first: int, second: int, **options: Any) -> None:
+    """End two partitions, and give their keys to a new one."""
+    with open_admin(options) as admin:
+        log = admin.merge(name, first, second)
+        show(options, _table(log, admin.describe(name, range(len(log.partitions)))), log=log)
+
+
+@verb("rm", example="raftdeck dlog rm orders")
+@log_argument
+@yes_option
+@common
+def rm(name: str, yes: bool, **options: Any) -> None:
+    """Remove a log with all its records."""
+    with open_admin(options) as admin:
+        admin.log(name)
+        if not yes:
+            confirm_removal(f"Remove the log {name} with all its records?")
+        admin.remove(name)
+    show(options, f"removed {name}", name=name)
+
+
+@verb("schema", example="raftdeck dlog schema orders order.avsc\nraftdeck dlog schema orders")
+@click.argument("subject")
+@click.argument("file", type=click.File("rb"), required=False)
+@click.option(
+    "--rule",
+    type=click.Choice(schemas.COMPATIBILITIES),
+    default="backward",
+    help="How it must fit all earlier versions. [backward]",
+)
+@common
+def schema(
+    subject: str, file: BinaryIO | None, rule: schemas.Compatibility, **options: Any
+) -> None:
+    """Register an Avro schema, or list the versions. SUBJECT is usually the name of a log."""
+    with open_admin(options) as admin:
+        if file is None:
+            found = schemas.versions(admin.map, subject)
+        else:
+            text = read_stream(file, getattr(file, "name", "-"), limit=MIB)
+            found = [schemas.register(admin.map, subject, text, rule)]
+    table = aligned(("ID", "VERSION", "SCHEMA"), [[*map(str, each)] for each in found])
+    show(options, table, versions=[each._asdict() for each in found])
+
+
+@verb("coordinator", example="raftdeck dlog coordinator")
+@common
+def coordinator(**options: Any) -> None:
+    """Run a coordinator of unique ids, until Ctrl-C. Start several, and see `raftdeck dlog ids`."""
+    with open_admin(options) as admin:
+        admin.logs()  # fails if there is no quorum
+        note("it runs until Ctrl-C; ask it with: raftdeck dlog ids")
+        coordinators.serve(
+            admin.map, threading.Event(), lambda n: show(options, f"coordinator {n}", number=n)
+        )
+
+
+@verb("ids", example="raftdeck dlog ids --key anna -n 3")
+@click.option("--key", default="", help="It decides which coordinator is asked first.")
+@click.option(
+    "-n",
+    "--count",
+    type=click.IntRange(1, coordinators.IDS_MAX),
+    default=1,
+    metavar="N",
+    help="How many. [1]",
+)
+@common
+def ids(key: str, count: int, **options: Any) -> None:
+    """Get unique ids from a coordinator."""
+    with open_admin(options) as admin, coordinators.Ids(admin.map) as client:
+        taken = list(client.take(os.fsencode(key), count))
+    number = TWITTER.unpack(taken[0])[1]
+    note(f"from coordinator {number}")
+    show(options, "\n".join(map(str, taken)), ids=taken, coordinator=number)
+
+
+_LAB: Final = LazyVerb(
+    "dashboard.cli.measure.bench_dlog", "lab_command", "Destroy nodes, and count the lost records."
+)
+
+
+@click.group(
+    "dlog",
+    cls=LazyGroup,
+    verbs={"lab": _LAB},
+    context_settings=CONTEXT,
+    epilog="\b\nExample:\n  raftdeck dlog produce orders hello\n  raftdeck dlog consume orders",
+)
+def dlog() -> None:
+    """Write and read distributed logs (docs/explanation/dlog.md)."""
+
+
+for _verb in (create, ls, describe, produce, consume, seal, trim, compact, alter, split, merge, rm, schema, coordinator, ids, groups, transactions):  # fmt: skip
+    dlog.add_command(_verb)

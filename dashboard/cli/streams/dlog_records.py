@@ -1,0 +1,317 @@
+"""`raftdeck dlog produce` and `raftdeck dlog consume`."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import select
+import sys
+import time
+from collections.abc import Iterator, Sequence
+from typing import Any, BinaryIO, Final
+
+import click
+import msgspec
+
+from cluster.client.types import ClientError, IndefiniteError, NoQuorumError
+from cluster.dlog.admin import Admin
+from cluster.dlog.changes import LogExistsError, NoSuchLogError
+from cluster.dlog.consumer import Consumer, Start
+from cluster.dlog.errors import DataLossError, GapError, LogError, RebalancedError
+from cluster.dlog.group_consumer import GroupConsumer
+from cluster.dlog.producer import Producer
+from cluster.dlog.reader import Entry
+from cluster.dlog.transactional import TransactionalProducer
+from cluster.system.exits import Exit
+from cluster.system.text import PIECE_BYTES, RecordSplitter, TextError, printable
+from dashboard.cli.common.support import (
+    note,
+    verb,
+)
+from dashboard.cli.streams.dlog_support import (
+    NATURAL,
+    SCHEMA,
+    Options,
+    common,
+    copies_in_words,
+    log_argument,
+    open_admin,
+    partitions_option,
+    show,
+)
+from node.dlog.records import RECORD_BYTES_MAX, Record
+
+_PROGRESS_S: Final = 2.0
+
+
+@verb(
+    "produce",
+    example="raftdeck dlog produce orders --input orders.txt\nraftdeck dlog produce orders anna:pizza bob:soup --separator :",
+)
+@log_argument
+@click.argument("values", nargs=-1, metavar="[VALUE]...")
+@click.option(
+    "--input",
+    "source",
+    type=click.File("rb"),
+    metavar="FILE",
+    help="Each line is a record. [stdin]",
+)
+@click.option(
+    "--raw",
+    is_flag=True,
+    help="Store each line byte for byte, up to its newline. Use it for binary data.",
+)
+@click.option("--separator", metavar="TEXT", help="Split each line at TEXT into key and value.")
+@click.option(
+    "-p",
+    "--partition",
+    type=int,
+    metavar="P",
+    help="Write to this partition. [by key; without keys, one partition for each batch]",
+)
+@click.option(
+    "--schema", type=NATURAL, default=0, metavar="ID", help="Mark the records with this id."
+)
+@click.option(
+    "--transaction",
+    metavar="ID",
+    help="Write all records or none, within 60 s. It fences other producers with this ID.",
+)
+@common
+def produce(name: str, values: Sequence[str], source: BinaryIO | None, **options: Any) -> None:
+    """Append records to a log. If there is no such log, it is created.
+
+    Text is stored as UTF-8, without byte order marks, Windows line ends and blank lines. From the
+    first line that is not text, lines are stored byte for byte.
+    """
+    if values and source:
+        raise click.UsageError("give values or --input, not both")
+    separator, sent = os.fsencode(options["separator"] or ""), 0
+
+    def record_of(line: bytes) -> Record:
+        key, value = line.split(separator, 1) if separator and separator in line else (None, line)
+        return Record(value, key, schema=options["schema"])
+
+    pieces = (
+        [[*map(os.fsencode, values)]]
+        if values
+        else _lines(source or sys.stdin.buffer, raw=options["raw"])
+    )
+    if options["transaction"] is not None:
+        _produce_atomically(name, ([*map(record_of, lines)] for lines in pieces), options)
+        return
+    with (
+        open_admin(options) as admin,
+        Producer(admin.endpoints, _created(admin, name), timeout=admin.timeout) as producer,
+    ):
+        began = told = time.monotonic()
+        try:
+            for lines in pieces:
+                producer.wait_for_room()
+                producer.check()
+                producer.send_many(map(record_of, lines), options["partition"])
+                sent += len(lines)
+                if lines and time.monotonic() > told + _PROGRESS_S and sent > 10_000:
+                    told = time.monotonic()
+                    note(f"{producer.acknowledged:,} records so far")
+            producer.flush()
+        except ClientError as error:
+            more = isinstance(error, IndefiniteError)
+            try:
+                producer.flush()
+            except ClientError as later:
+                more |= isinstance(later, IndefiniteError)
+            doubt = ", and more may be" if more else ""
+            error.add_note(f"{producer.acknowledged:,} records were written{doubt}")
+            raise
+        except KeyboardInterrupt:
+            note(f"interrupted: {producer.acknowledged:,} of {sent:,} records were acknowledged")
+            raise
+    seconds = round(time.monotonic() - began, 3)
+    show(
+        options,
+        f"{sent:,} record{'s' * (sent != 1)} written to {name} in {seconds:.2f} s",
+        records=sent,
+        seconds=seconds,
+    )
+
+
+def _produce_atomically(name: str, pieces: Iterator[list[Record]], options: Options) -> None:
+    sent = 0
+    with (
+        open_admin(options) as admin,
+        TransactionalProducer(
+            admin.endpoints, options["transaction"], expire_s=60, timeout=admin.timeout
+        ) as producer,
+    ):
+        _created(admin, name)
+        with producer.transaction():
+            for records in pieces:
+                producer.send_many(name, records, options["partition"])
+                sent += len(records)
+    show(options, f"{sent:,} record{'s' * (sent != 1)} committed to {name}", records=sent)
+
+
+def _created(admin: Admin, name: str) -> str:
+    try:
+        admin.log(name)
+    except NoSuchLogError:
+        with contextlib.suppress(LogExistsError):
+            note(f"created {name}: {copies_in_words(admin.create(name))}")
+    return name
+
+
+def _lines(source: BinaryIO, *, raw: bool) -> Iterator[list[bytes]]:
+    """Yield the records that have come, at least once a second. Report what was not read as text."""
+    splitter = RecordSplitter(source.name, limit=RECORD_BYTES_MAX, raw=raw)
+    if source.isatty():
+        note("type one record per line; end with Ctrl-D")
+    while True:
+        if not select.select([source], [], [], 1.0)[0]:
+            yield []
+            continue
+        block, was_text = os.read(source.fileno(), PIECE_BYTES), not splitter.binary_from
+        was_recoded = splitter.recoded_from
+        try:
+            records = splitter.split(block)
+        except TextError as error:
+            raise LogError(str(error)) from None
+        if splitter.recoded_from and not was_recoded:
+            note(f"note: the input is read as {splitter.recoded_from}; --raw keeps the bytes")
+        if was_text and splitter.binary_from:
+            note(
+                f"note: line {splitter.binary_from} is not UTF-8 text, so it and all later lines are"
+                " stored byte for byte; save a text as UTF-8, or add --raw for binary data"
+            )
+        yield records
+        if not block:
+            break
+    if splitter.blank.count:
+        note(f"note: skipped {splitter.blank.describe('without text')}; --raw stores them")
+
+
+@verb(
+    "consume",
+    example="raftdeck dlog consume orders\nraftdeck dlog consume orders --from latest --follow --long\nraftdeck dlog consume orders --group kitchen",
+)
+@log_argument
+@partitions_option
+@click.option(
+    "--from",
+    "start",
+    default="earliest",
+    metavar="WHERE",
+    help="earliest, latest or an offset. A group that has offsets ignores it. [earliest]",
+)
+@click.option("-f", "--follow", is_flag=True, help="Wait for new records.")
+@click.option("-n", "--count", type=click.IntRange(1), metavar="N", help="End after N records.")
+@click.option(
+    "-l", "--long", is_flag=True, help="Print partition, offset, epoch and key, with tabs."
+)
+@click.option(
+    "-g",
+    "--group",
+    metavar="NAME",
+    help="Share the partitions with this group, and continue at its offsets.",
+)
+@click.option(
+    "--uncommitted", is_flag=True, help="Also print the records of open and aborted transactions."
+)
+@common
+def consume(
+    name: str, partitions: Sequence[int], start: Any, count: int | None, **options: Any
+) -> int:
+    """Print the records of a log, one per line.
+
+    With --json, each line is a document. It exits with 1 if records are lost. A terminal gets
+    control characters as escapes; a file or a pipe gets the bytes as they are.
+    """
+    if start not in ("earliest", "latest") and not start.isdecimal():
+        raise click.UsageError("--from takes earliest, latest or an offset")
+    if options["group"] is not None and (partitions or start.isdecimal() or options["uncommitted"]):
+        raise click.UsageError(
+            "a group chooses partitions and offsets itself, and reads only committed records"
+        )
+    left, code, follow = count or sys.maxsize, Exit.HELD, options["follow"]
+    line_of = _terminal_line if sys.stdout.isatty() else _line
+    with (
+        open_admin(options) as admin,
+        _consumer(admin, name, partitions, start, options) as consumer,
+    ):
+        while left and not consumer.has_ended:
+            try:
+                entries = consumer.poll()
+                _print(b"".join(line_of(x, options) + b"\n" for x in entries[:left]))
+                rest, left = entries[left:], max(0, left - len(entries))
+                if isinstance(consumer, GroupConsumer):
+                    consumer.commit(rest)
+            except (GapError, NoQuorumError, RebalancedError) as error:
+                if isinstance(error, NoQuorumError) and not follow:
+                    raise
+                note(str(error))
+                code = Exit.FAILED if isinstance(error, DataLossError) else code
+        if left and not options["uncommitted"]:
+            _note_hidden(admin, name, partitions)
+    return code
+
+
+def _print(lines: bytes) -> None:
+    """Write all, before a group commits it. With PYTHONUNBUFFERED, one write may take only a part."""
+    rest = memoryview(lines)
+    while rest:
+        rest = rest[sys.stdout.buffer.write(rest) :]
+    sys.stdout.buffer.flush()
+
+
+def _note_hidden(admin: Admin, name: str, partitions: Sequence[int]) -> None:
+    with contextlib.suppress(ClientError):  # the records are printed already
+        for number, report in admin.describe(name, partitions or None).items():
+            if report.now.released and report.now.start == report.now.released:
+                note(
+                    f"partition {number}: all records are trimmed; if they are archived, see: raftdeck sql"
+                )
+            if report.now.unstable:
+                note(
+                    f"partition {number}: {report.now.unstable:,} offsets wait for an open transaction; --uncommitted shows them"
+                )
+
+
+def _consumer(
+    admin: Admin, name: str, partitions: Sequence[int], start: Any, options: Options
+) -> Consumer | GroupConsumer:
+    shared = {"follow": options["follow"], "timeout": admin.timeout}
+    if options["group"] is not None:
+        return GroupConsumer(admin.endpoints, name, options["group"], start=start, **shared)
+    numbers = partitions or range(len(admin.log(name).partitions))
+    where: Start = dict.fromkeys(numbers, int(start)) if start.isdecimal() else start
+    committed = not options["uncommitted"]
+    return Consumer(
+        admin.endpoints, name, where, partitions=partitions or None, committed=committed, **shared
+    )
+
+
+def _terminal_line(entry: Entry, options: Options) -> bytes:
+    """Return a record in a form that a terminal shows and does not obey."""
+    line = _line(entry, options)
+    shown = printable(line, keep="\n\t").encode()
+    if options["as_json"] and shown != line:  # JSON has its own escapes
+        return json.dumps(json.loads(line), separators=(",", ":")).encode()
+    return shown
+
+
+def _line(entry: Entry, options: Options) -> bytes:
+    if options["as_json"]:
+        document = msgspec.structs.asdict(entry)
+        document["schema_id"], document["schema"] = entry.schema, SCHEMA
+        for field in ("key", "value"):
+            try:
+                document[field] = None if document[field] is None else document[field].decode()
+            except UnicodeDecodeError:
+                document[f"{field}_base64"] = document.pop(field)
+        return msgspec.json.encode(document)
+    if options["long"]:
+        place = entry.partition, entry.offset, entry.epoch
+        return b"%d\t%d\t%d\t%s\t%s" % (*place, entry.key or b"", entry.value or b"")
+    return entry.value or b""

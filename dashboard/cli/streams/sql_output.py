@@ -1,0 +1,120 @@
+"""Writes the result of `raftdeck sql` in each format. It imports Arrow only when it runs."""
+
+from __future__ import annotations
+
+import shutil
+from typing import TYPE_CHECKING, Any, Final
+
+import msgspec
+
+from cluster.system.exits import CommandError, Exit
+from cluster.system.text import printable
+from dashboard.cli.common.support import note
+from dashboard.presenter.sql import CELL_MAX, chart_lines, table_lines
+from dashboard.sources.queries import first_rows, values_of
+
+if TYPE_CHECKING:
+    from cluster.analytics.warehouse import Warehouse
+
+TABLE_ROWS_MAX: Final = 1_000
+RAW_CSV: Final = "raw csv"
+"""The format `csv` with `--raw`."""
+_FORMULA: Final = r"^(?:\s*[=+@-]|[\t\r])"
+_HARMLESS: Final = r"^(?:[+-][\d.,]+(?:[eE][+-]?\d+)?|-)$"
+
+
+def write_result(warehouse: Warehouse, query: str, form: str, file: Any) -> None:
+    """Write the result to a binary file, and its warnings to stderr."""
+    warehouse.warnings = []
+    try:
+        if form in ("table", "chart"):
+            _write_table(warehouse, query, form, file)
+        else:
+            with warehouse.stream(query) as batches:
+                _write_batches(batches, form, _Terminal(file) if file.isatty() else file)
+        file.flush()
+    finally:  # a warning may explain an error, such as the sum of a text column
+        for text in warehouse.warnings:
+            note(f"warning: {printable(text)}")
+
+
+def _write_table(warehouse: Warehouse, query: str, form: str, file: Any) -> None:
+    columns, rows = first_rows(warehouse, query, TABLE_ROWS_MAX)
+    shown, width = rows[:TABLE_ROWS_MAX], shutil.get_terminal_size().columns
+    cell_max = CELL_MAX if file.isatty() and len(columns) > 2 else None
+    lines = (
+        table_lines(columns, shown, cell_max)
+        if form == "table"
+        else chart_lines(columns, shown, width)
+    )
+    file.write("".join(f"{line}\n" for line in lines).encode())
+    file.flush()
+    if len(rows) > TABLE_ROWS_MAX:
+        note(f"these are the first {TABLE_ROWS_MAX:,} rows; for all, use --format csv or json")
+
+
+class _Terminal:
+    """Shows control characters as codes. Each write has whole rows."""
+
+    closed = False
+
+    def __init__(self, file: Any) -> None:
+        self._file = file
+
+    def write(self, content: bytes) -> None:
+        self._file.write(printable(bytes(content), keep="\n\t").encode())
+
+
+def _write_batches(batches: Any, form: str, file: Any) -> None:
+    import pyarrow as pa
+    import pyarrow.csv
+    import pyarrow.parquet
+
+    if form == "json":
+        encoder = msgspec.json.Encoder(enc_hook=str)
+        for batch in batches:
+            rows = zip(*map(values_of, batch.columns), strict=True)
+            file.write(
+                encoder.encode_lines([dict(zip(batch.schema.names, x, strict=True)) for x in rows])
+            )
+        return
+    kind = pyarrow.parquet.ParquetWriter if form == "parquet" else pyarrow.csv.CSVWriter
+    guard, schema = _Guard(), batches.schema
+    try:
+        if form == "csv":
+            names = guard.column(pa.array(schema.names)).to_pylist()
+            types = (guard.column(pa.nulls(0, x)).type for x in schema.types)
+            schema = pa.schema(list(zip(names, types, strict=True)))
+        with kind(file, schema) as writer:
+            for batch in batches:
+                writer.write_batch(
+                    pa.record_batch([*map(guard.column, batch.columns)], schema)
+                    if form == "csv"
+                    else batch
+                )
+    except (pa.ArrowInvalid, pa.ArrowNotImplementedError) as error:
+        raise CommandError(Exit.USAGE, f"this result cannot be {form}: {error}") from None
+    if guard.count:
+        note(
+            f"cells that a spreadsheet would run as formulas now begin with ': {guard.count:,}; --raw turns that off"
+        )
+
+
+class _Guard:
+    """Puts an apostrophe before text that a spreadsheet would run as a formula, as OWASP advises."""
+
+    def __init__(self) -> None:
+        self.count = 0
+
+    def column(self, cells: Any) -> Any:
+        import pyarrow as pa
+        import pyarrow.compute as pc
+
+        if pa.types.is_primitive(cells.type) or pa.types.is_decimal(cells.type):
+            return cells
+        cells = cells.cast(pa.string())
+        is_formula = pc.and_not(
+            *(pc.match_substring_regex(cells, x) for x in (_FORMULA, _HARMLESS))
+        )
+        self.count += is_formula.true_count
+        return pc.if_else(is_formula, pc.binary_join_element_wise("'", cells, ""), cells)

@@ -1,0 +1,1 @@
+"""The commands that run scenarios, simulations and loads, and check histories."""

@@ -1,0 +1,381 @@
+"""`raftdeck check`: judge a history of any system."""
+
+from __future__ import annotations
+
+import sys
+from io import BufferedReader
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, cast
+
+import click
+
+from cluster.system.exits import CommandError, Exit
+from cluster.system.text import printable
+from dashboard.cli.common.support import json_option, note, print_json, verb
+
+if TYPE_CHECKING:
+    from cluster.check.budget import Budget
+    from cluster.check.history import History
+    from cluster.check.judge import Judgement, Rules
+
+CHECK_SCHEMA = "raftdeck.check/1"
+MODELS = (
+    "register",
+    "cas",
+    "kv-append",
+    "list-append",
+    "set",
+    "queue",
+    "counter",
+    "bank",
+    "watch",
+    "lock",
+    "log",
+    "rw-register",
+    "eventual-set",
+    "eventual-counter",
+    "kafka",
+    "echo",
+    "unique-ids",
+)
+LEVELS = (
+    "read-uncommitted",
+    "read-committed",
+    "snapshot-isolation",
+    "serializable",
+    "strict-serializable",
+)
+FORMATS = ("json", "edn", "log")
+EXPORTS = ("jsonl", "edn", "elle", "porcupine")
+
+
+@verb(
+    "check",
+    example="raftdeck check history.jsonl --model register\n"
+    "raftdeck check history.edn --model list-append --json\n"
+    "raftdeck check etcd.log --model cas --html why.html\n"
+    "raftdeck check ~/.local/state/raftdeck/clusters/deck",
+)
+@click.argument(
+    "file", type=click.Path(path_type=Path, readable=False, allow_dash=True), metavar="FILE|DIR"
+)
+@click.option(
+    "--model",
+    "-m",
+    type=click.Choice(MODELS),
+    help="Data type that the history used. [as its first line says]",
+)
+@click.option("--format", "format_", type=click.Choice(FORMATS), help="Format of FILE. [detected]")
+@click.option(
+    "--by", type=click.Choice(("auto", "witness", "zones", "wgl")), default="auto",
+    help="Method to check linearizability. [auto: the fastest that applies]",
+)  # fmt: skip
+@click.option(
+    "--consistency", type=click.Choice(LEVELS),
+    help="Level that transactions must satisfy. [as the first line says, or strict-serializable]",
+)  # fmt: skip
+@click.option(
+    "--total",
+    type=int,
+    metavar="N",
+    help="Sum of all accounts, for the model bank. [as in the first read]",
+)
+@click.option(
+    "--timeout", type=click.FloatRange(min=0, min_open=True), default=600.0, metavar="S",
+    help="After S seconds the answer is: unknown. [600]",
+)  # fmt: skip
+@click.option(
+    "--memory", type=click.IntRange(min=1), default=4096, metavar="MIB",
+    help="Above this much memory the answer is: unknown. [4096]",
+)  # fmt: skip
+@click.option(
+    "--html",
+    type=click.Path(path_type=Path),
+    metavar="FILE",
+    help="Write a page that shows the failure.",
+)
+@click.option(
+    "--export", type=(click.Choice(EXPORTS), click.Path(path_type=Path)), multiple=True,
+    metavar="FORMAT FILE", help=f"Also write the history as {', '.join(EXPORTS)}.",
+)  # fmt: skip
+@json_option
+def check(
+    file: Path, model: str | None, format_: str | None, *, html: Path | None,
+    export: tuple[tuple[str, Path], ...], as_json: bool, **chosen: Any,
+) -> int:  # fmt: skip
+    """Check the history of requests in FILE: pass, fail or unknown. `-` is standard input.
+
+    FILE is JSON (ours, elle-cli's, Porcupine-style), Jepsen's EDN, or the log text of jepsen.util.
+    Operations whose outcome is unknown may have happened at any time, or never.
+
+    If you give a cluster's data directory, raftdeck checks the log of each node and compares the
+    logs. The cluster may be running. If you give the directory of a run of `raftdeck test`, it
+    checks that run again.
+
+    Exit codes: 0 pass, 1 fail, 2 no such file or no history, 3 unknown.
+    """
+    from cluster.check.budget import Budget
+
+    budget = Budget(chosen["timeout"], chosen["memory"])
+    if (file / "evidence.json").is_file() or (file / "repro.sh").is_file():
+        return _check_run(file, budget, html, as_json=as_json)
+    if file.is_dir():
+        return _check_logs(file, budget, as_json=as_json)
+    document, judgement = _check_history(file, model, format_, chosen, export, budget=budget)
+    if html is not None:
+        document["html"] = _draw(html, file, judgement, budget)
+    if as_json:
+        print_json(document)
+    else:
+        _tell(document)
+    for warning in document["warnings"]:
+        note(f"note: {printable(warning)}")
+    return int(judgement.verdict.exit_code)
+
+
+def _rules(chosen: dict[str, Any], budget: Budget, header: dict[str, Any]) -> Rules:
+    from cluster.check.data_types.cycles import Consistency
+    from cluster.check.judge import Rules
+    from cluster.check.linearizable.methods import Method
+
+    level = chosen["consistency"] or header.get("consistency", Consistency.STRICT.value)
+    if level not in LEVELS:
+        raise CommandError(
+            Exit.USAGE,
+            f"the history's level {level!r} is unknown; add --consistency {'|'.join(LEVELS)}",
+        )
+    return Rules(
+        budget, Method(chosen["by"]), Consistency(level), chosen["total"], needs_reads=True
+    )
+
+
+def _check_history(
+    file: Path, model: str | None, format_: str | None, chosen: dict[str, Any],
+    export: tuple[tuple[str, Path], ...], *, budget: Budget,
+) -> tuple[dict[str, Any], Judgement]:  # fmt: skip
+    """Read, export and judge, all within the budget."""
+    from cluster.check.budget import OutOfBudgetError
+    from cluster.check.history import HistoryError
+    from cluster.check.judge import judge, undecided
+
+    document: dict[str, Any] = {
+        "schema": CHECK_SCHEMA, "file": str(file), "model": model, "verdict": "unknown",
+        "operations": None, "checks": [], "warnings": [],
+    }  # fmt: skip
+    read_s = None
+    budget.doing = lambda: f"opening {file}"
+    try:
+        with budget.enforced():
+            history, model, header = _read(file, model, format_, budget)
+            document["model"] = model
+            read_s = round(budget.elapsed, 3)
+            document["operations"] = _counts(history)
+            document["warnings"] = history.warnings
+            level = chosen["consistency"] or header.get("consistency")
+            for kind, path in export:
+                _export(history, kind, path, model, budget, level=level)
+            budget.doing = lambda: f"judging {len(history.operations):,} operations"
+            judgement = judge(history, model, _rules(chosen, budget, header))
+    except OutOfBudgetError as error:
+        judgement = undecided(str(error))
+    except HistoryError as error:
+        raise CommandError(Exit.USAGE, printable(f"{file}: {error}")) from None
+    document["verdict"] = judgement.verdict.value
+    document["checks"] = [finding.document() for finding in judgement.findings]
+    document["seconds"] = {"read": read_s, "all": round(budget.elapsed, 3)}
+    return document, judgement
+
+
+def _read(
+    file: Path, model: str | None, format_: str | None, budget: Budget
+) -> tuple[History, str, dict[str, Any]]:
+    """Read a history from a file, a pipe or standard input; without a model, it says its own."""
+    from cluster.check.formats.detect import Format, read_history
+    from cluster.check.formats.read_json import header_of, model_of
+
+    chosen = None if format_ is None else Format(format_)
+
+    def read(stream: BufferedReader) -> tuple[History, str, dict[str, Any]]:
+        header = header_of(stream.peek())
+        named = model or model_of(stream.peek())
+        if named not in MODELS:
+            raise CommandError(
+                Exit.USAGE, f"the data type is unknown; add --model {'|'.join(MODELS)}"
+            )
+        return read_history(stream, chosen, budget), named, header
+
+    try:
+        if str(file) == "-":
+            return read(cast("BufferedReader", sys.stdin.buffer))
+        if file.is_char_device():
+            raise CommandError(
+                Exit.USAGE, f"{file}: a device; give a file, or - for standard input"
+            )
+        with file.open("rb") as stream:
+            return read(stream)
+    except FileNotFoundError:
+        raise CommandError(Exit.USAGE, f"{file}: no such file") from None
+    except OSError as error:
+        raise CommandError(Exit.UNFIT, f"{file}: cannot be read: {error.strerror}") from None
+
+
+def _counts(history: History) -> dict[str, int]:
+    from cluster.check.history import Status
+
+    return {
+        "all": len(history.operations),
+        "ok": history.count(Status.OK),
+        "failed": history.count(Status.FAIL),
+        "unknown": history.count(Status.INFO),
+    }
+
+
+def _check_run(directory: Path, budget: Budget, html: Path | None, *, as_json: bool) -> int:
+    """Judge a run of `raftdeck test` again. Its own files do not change."""
+    from cluster.chaos.judges import judge_directory
+    from cluster.chaos.report import page
+    from cluster.check.budget import OutOfBudgetError
+
+    try:
+        with budget.enforced():
+            result = judge_directory(directory, budget)
+        if html is not None:
+            html.write_text(page(result), encoding="utf-8", errors="backslashreplace")
+    except OutOfBudgetError as error:
+        raise CommandError(Exit.UNKNOWN, f"unknown: {error}") from None
+    except OSError as error:
+        raise CommandError(Exit.UNFIT, f"{html}: cannot be written: {error.strerror}") from None
+    if as_json:
+        print_json(result.document())
+    else:
+        click.echo(f"{result.verdict}  {directory}")
+        _tell_checks(result.document())
+    return int(result.verdict.exit_code)
+
+
+def _check_logs(directory: Path, budget: Budget, *, as_json: bool) -> int:
+    """Judge the logs in a data directory."""
+    from cluster.check.budget import OutOfBudgetError
+    from cluster.check.fsck import check_directory
+    from cluster.check.judge import undecided
+    from cluster.check.verdict import worst
+
+    budget.doing = lambda: f"judging the logs in {directory}"
+    try:
+        with budget.enforced():
+            findings = check_directory(directory)
+    except OutOfBudgetError as error:
+        findings = undecided(str(error)).findings
+    except OSError as error:
+        raise CommandError(Exit.UNFIT, f"{directory}: cannot be read: {error.strerror}") from None
+    if not findings:
+        raise CommandError(
+            Exit.USAGE, f"{directory}: no node's log in it; give a data directory, or a history"
+        )
+    verdict = worst(findings)
+    document = {
+        "schema": CHECK_SCHEMA,
+        "file": str(directory),
+        "model": "logs",
+        "verdict": verdict.value,
+        "checks": [finding.document() for finding in findings],
+    }
+    if as_json:
+        print_json(document)
+    else:
+        click.echo(f"{verdict.value}  {directory}")
+        _tell_checks(document)
+    return int(verdict.exit_code)
+
+
+def _export(
+    history: History, kind: str, path: Path, model: str, budget: Budget, *, level: str | None
+) -> None:
+    """Write a history whole, or not at all."""
+    from cluster.check.formats.exports import export_history
+
+    budget.doing = lambda: f"writing {path}"
+    is_whole = False
+    try:
+        with path.open("w", encoding="utf-8", errors="backslashreplace") as stream:
+            count = export_history(history, kind, stream, model, consistency=level)
+        is_whole = True
+    except OSError as error:
+        raise CommandError(Exit.UNFIT, f"{path}: cannot be written: {error.strerror}") from None
+    finally:
+        if not is_whole and path.is_file():
+            path.unlink()
+    note(f"{count:,} lines: {path}")
+
+
+def _draw(path: Path, file: Path, judgement: Judgement, budget: Budget) -> str | None:
+    """Draw the failure. The verdict stands even if no time or memory is left for the picture."""
+    from cluster.check.budget import OutOfBudgetError
+    from cluster.check.linearizable.picture import draw
+
+    if judgement.counterexample is None:
+        note(f"nothing to draw: {judgement.verdict.value}")
+        return None
+    budget.doing = lambda: f"drawing {path}"
+    try:
+        with budget.enforced():
+            page = draw(judgement.counterexample, file.name)
+        path.write_text(page, encoding="utf-8", errors="backslashreplace")
+    except OutOfBudgetError as error:
+        note(f"no picture: {error}")
+        return None
+    except OSError as error:
+        raise CommandError(Exit.UNFIT, f"{path}: cannot be written: {error.strerror}") from None
+    note(f"drawn: {path}")
+    return str(path)
+
+
+def _tell(document: dict[str, Any]) -> None:
+    """Print the verdict for a person."""
+    counts = document["operations"]
+    model = f"  ({document['model']})" if document["model"] else ""
+    click.echo(printable(f"{document['verdict']}  {document['file']}{model}"))
+    if counts is not None:
+        click.echo(
+            f"  {counts['all']:,} operations: {counts['ok']:,} ok, {counts['failed']:,} failed,"
+            f" {counts['unknown']:,} of unknown outcome; {document['seconds']['all']:.2f} s"
+        )
+    _tell_checks(document)
+
+
+def _tell_checks(document: dict[str, Any]) -> None:
+    for found in document["checks"]:
+        headline = f"  {found['name']}: {found['verdict']}: {found['reason']}"
+        for text in (headline, *(f"    {line}" for line in found["lines"])):
+            # Further lines are indented, so that text of a history cannot look like a verdict.
+            click.echo(printable(text, keep="\n\t").replace("\n", "\n    "))
+
+
+@verb("check", example="raftdeck bench check --quick\nraftdeck bench check --labelled DIR --json")
+@click.option("--quick", is_flag=True, help="One round: under a minute.")
+@click.option(
+    "--operations", type=click.IntRange(100), default=100_000, metavar="N", help="[100000]"
+)
+@click.option(
+    "--labelled", type=click.Path(path_type=Path, exists=True, file_okay=False), metavar="DIR",
+    help="Also check the histories that DIR/VERDICTS.tsv names.",
+)  # fmt: skip
+@json_option
+def check_bench_command(quick: bool, operations: int, labelled: Path | None, as_json: bool) -> int:
+    """Measure how long it takes to check 100,000 operations over 100 keys, by each way.
+
+    Goals: 10 s by the committed order, 60 s by search, and the verdict that each labelled history
+    has, within 10 s.
+    """
+    from cluster.bench.check import Settings, check_bench, sections
+    from cluster.check.history import HistoryError
+    from dashboard.cli.measure.bench import conclude_page
+
+    settings = Settings(operations, rounds=1 if quick else 5, labelled=labelled)
+    try:
+        report = check_bench(settings, note)
+    except HistoryError as error:
+        raise CommandError(Exit.USAGE, printable(f"{labelled}: {error}")) from None
+    except OSError as error:
+        raise CommandError(Exit.UNFIT, f"{error.filename}: {error.strerror}") from None
+    return conclude_page(report, sections(report), None, as_json=as_json)

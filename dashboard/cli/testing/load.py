@@ -1,0 +1,242 @@
+"""`raftdeck load`: writes and reads for a while, and reports rate and latency."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+import click
+
+from cluster.system.exits import CommandError, Exit
+from dashboard.cli.common.support import (
+    attach,
+    cluster_option,
+    json_option,
+    mode_option,
+    note,
+    print_json,
+    verb,
+    why_no_quorum,
+)
+
+if TYPE_CHECKING:
+    from cluster.client.types import ReadMode
+    from cluster.load.history import LoadHistory
+    from cluster.load.run import Load, LoadReport
+    from cluster.load.workload import Workload
+
+KEYS_MAX: Final = 10_000_000
+"""Their names are held in memory: 50 bytes each, 500 MB."""
+
+
+@verb(
+    "load",
+    example="raftdeck load --seconds 10\nraftdeck load --ops 5000 --input ./photos --json\n"
+    "raftdeck load --outstanding 1000 --bulk 250 --reads 90\n"
+    "raftdeck load --rate 2000\n"
+    "raftdeck load --history h.jsonl && raftdeck check h.jsonl",
+)
+@click.option(
+    "--seconds", type=click.FloatRange(min=0.1), metavar="S", help="Stop after S seconds. [10]"
+)
+@click.option("--ops", type=click.IntRange(min=1), metavar="N", help="Stop after N operations.")
+@click.option(
+    "--rate",
+    type=click.FloatRange(0.1, 1e6),
+    metavar="N",
+    help="Start N operations per second, however fast the answers come. [as many as possible]",
+)
+@click.option(
+    "--outstanding",
+    type=click.IntRange(1, 16_384),
+    metavar="N",
+    help="Operations that wait for an answer at the same time. [64; with --rate: at most 16384]",
+)
+@click.option(
+    "--reads",
+    type=click.IntRange(0, 100),
+    metavar="%",
+    help="Percentage of reads. They read keys of this run, so it begins with writes. [0; with --history: 50]",
+)
+@click.option(
+    "--keys",
+    type=click.IntRange(1, KEYS_MAX),
+    default=10_000,
+    metavar="N",
+    help="How many different keys. [10000]",
+)
+@click.option(
+    "--value-bytes",
+    type=click.IntRange(min=0),
+    default=1024,
+    metavar="N",
+    help="Size of each value. [1024]",
+)
+@click.option(
+    "--input",
+    "source",
+    type=click.Path(path_type=Path),
+    metavar="PATH",
+    help="Take the values from the files of a directory, or from the lines of a file.",
+)
+@click.option(
+    "--bulk",
+    type=click.IntRange(1, 16_384),
+    default=1,
+    metavar="N",
+    help="Submit N writes or N reads together, which is fastest. [1]",
+)
+@click.option(
+    "--history",
+    type=click.Path(path_type=Path),
+    metavar="FILE",
+    help="Save every request and answer in FILE, for: raftdeck check FILE.",
+)
+@click.option(
+    "--timeout", type=float, default=5.0, metavar="S", help="Seconds to wait for each answer. [5]"
+)
+@mode_option
+@cluster_option
+@json_option
+def load(
+    seconds: float | None, ops: int | None, *, rate: float | None, outstanding: int | None,
+    reads: int | None, keys: int, value_bytes: int, source: Path | None, bulk: int,
+    history: Path | None, timeout: float, mode: ReadMode | None, cluster: str | None, as_json: bool,
+) -> None:  # fmt: skip
+    """Write and read continuously; print the rate and the latency of acknowledged operations.
+
+    Exits with 0 if the cluster acknowledged at least one operation, with 6 if it acknowledged none.
+    With --history each run uses new keys, so that `raftdeck check` knows every write to them.
+
+    Without --rate, a new operation starts when an old one is answered. With --rate, operations start
+    at fixed times. Their latency counts from these times, so it also shows how long an operation had
+    to wait while the cluster was slow.
+    """
+    from cluster.load.run import OUTSTANDING_MAX, Interrupted, Load, LoadPlan
+
+    if outstanding is None:
+        outstanding = 64 if rate is None else OUTSTANDING_MAX
+    if bulk > outstanding:
+        raise CommandError(
+            Exit.USAGE, f"--bulk {bulk} is more than --outstanding {outstanding}; raise the latter"
+        )
+    found = attach(cluster)
+    workload = _workload(source, keys, value_bytes)
+    with _recorded(history) as record, found.client() as client:
+        plan = LoadPlan(
+            workload if record is None else workload.below(record.prefix),
+            outstanding,
+            (0 if history is None else 50) if reads is None else reads,
+            seconds if seconds is not None or ops is not None else 10.0,
+            ops,
+            timeout,
+            bulk=bulk,
+            rate=rate,
+            mode=mode,
+        )
+        run = Load(client, plan, record)
+        try:
+            with _progress(run, record) as tick:
+                report = run.run(tick)
+        except Interrupted as end:
+            _print(end.report, as_json=as_json)
+            raise click.exceptions.Exit(int(Exit.INTERRUPTED)) from None
+        _print(report, as_json=as_json)
+    if not report.acked:
+        raise CommandError(
+            Exit.NO_QUORUM,
+            f"nothing was acknowledged: {why_no_quorum(found, report.last_error or 'no answer')}",
+        )
+
+
+@contextmanager
+def _recorded(path: Path | None) -> Iterator[LoadHistory | None]:
+    """Open the history's file; close it whatever happens, and say where it is."""
+    from cluster.load.history import LoadHistory
+
+    if path is None:
+        yield None
+        return
+    if path.is_char_device() or path.is_dir():
+        raise CommandError(Exit.USAGE, f"{path}: no place for a history; give a file")
+    try:
+        history = LoadHistory(path.open("w", encoding="utf-8"))
+    except OSError as error:
+        raise _unwritten(path, error) from None
+    try:
+        yield history
+    finally:
+        history.close()
+        note(f"history: raftdeck check {path}")
+    if history.failure is not None:
+        raise _unwritten(path, history.failure)
+
+
+def _unwritten(path: Path, error: OSError) -> CommandError:
+    return CommandError(
+        Exit.UNFIT, f"{path}: cannot be written: {error.strerror}; the history is not whole"
+    )
+
+
+def _workload(source: Path | None, keys: int, value_bytes: int) -> Workload:
+    from cluster.load.workload import WorkloadError, read_input, synthetic
+
+    try:
+        return synthetic(keys, value_bytes) if source is None else read_input(source)
+    except WorkloadError as error:
+        raise CommandError(Exit.USAGE, str(error)) from None
+
+
+@contextmanager
+def _progress(run: Load, record: LoadHistory | None) -> Iterator[Callable[[float], object]]:
+    """Give what a load calls ten times a second: it saves the history and draws the progress line.
+
+    The line is drawn on a terminal only, and removed at the end. A history that cannot be written
+    ends the load.
+    """
+    drawn = sys.stderr.isatty()
+
+    def tick(seconds: float) -> None:
+        if record is not None:
+            record.flush()
+            if record.failure is not None:
+                run.stop()
+        if drawn:
+            rate = run.acked / seconds if seconds > 0 else 0
+            sys.stderr.write(f"\r{seconds:5.1f} s  {run.acked:,} acked  {rate:,.0f} ops/s \x1b[K")
+            sys.stderr.flush()
+
+    try:
+        yield tick
+    finally:
+        if drawn:
+            sys.stderr.write("\r\x1b[K")
+            sys.stderr.flush()
+
+
+def _print(report: LoadReport, *, as_json: bool) -> None:
+    from dashboard.presenter.text import byte_rate
+
+    if as_json:
+        print_json(report.encode())
+        return
+    mb = report.mb_per_s
+    rate = f"{mb:,.2f} MB/s" if mb >= 1 else byte_rate(mb * 1e6)
+    click.echo(f"{report.ops_per_s:,.0f} ops/s, {rate} acknowledged")
+    if report.p50_ms is not None and report.p99_ms is not None and report.max_ms is not None:
+        click.echo(
+            f"latency p50 {report.p50_ms:.2f} ms, p99 {report.p99_ms:.2f} ms,"
+            f" longest {report.max_ms:.1f} ms"
+        )
+    note(
+        f"{report.acked:,} of {report.operations:,} operations acknowledged in {report.seconds:.1f} s:"
+        f" {report.workload}"
+    )
+    note(f"{report.definite:,} failed, {report.indefinite:,} of unknown outcome")
+    if report.unsent:
+        note(f"{report.unsent:,} were not sent in time: the cluster is too slow for this rate")
+    if report.last_error:
+        note(f"last error: {report.last_error}")

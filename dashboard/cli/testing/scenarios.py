@@ -1,0 +1,350 @@
+"""`raftdeck test`: run scenarios, judge them, and write their reports."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import random
+import shlex
+from collections.abc import Callable, Sequence
+from functools import partial
+from itertools import pairwise
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, get_args
+
+import click
+from msgspec.structs import replace
+
+from cluster.chaos.client_apis import check_apis
+from cluster.chaos.scenario import (
+    SECONDS_MAX,
+    GuestKind,
+    Scenario,
+    WorkloadKind,
+    check,
+    load,
+    names,
+    parse_command,
+    stages,
+    warnings,
+)
+from cluster.check.verdict import Verdict
+from cluster.system.exits import CommandError, Exit, is_interrupt, is_of_output
+from dashboard.cli.common import completers, guests
+from dashboard.cli.common.support import attach, json_option, note, on_option, print_json, verb
+from node.config import ENGINES, GUESTS_MAX
+
+if TYPE_CHECKING:
+    from cluster.chaos.judges import Result
+    from cluster.local import LocalCluster
+
+
+@verb(
+    "test",
+    example="raftdeck test --list\nraftdeck test one-way-leader\n"
+    "raftdeck test all --junit results.xml\nraftdeck test random --seconds 900\n"
+    "raftdeck test mine.toml --simulated --repeat 100\n"
+    "raftdeck test --bin ./node.py -w lin-kv --time-limit 20 --nemesis partition,kill",
+)
+@click.argument(
+    "wanted", nargs=-1, metavar="NAME|FILE|all ...", shell_complete=completers.scenarios
+)
+@click.option("--list", "listing", is_flag=True, help="List the scenarios that come with raftdeck.")
+@click.option(
+    "--nodes",
+    "--node-count",
+    "--node",
+    "-n",
+    "size",
+    multiple=True,
+    callback=guests.read_nodes,
+    metavar="N",
+    help=f"Number of nodes, 1 to {GUESTS_MAX}. Names such as n1,n2,n3 are counted.",
+)
+@click.option(
+    "--seconds",
+    "--time-limit",
+    "length",
+    type=click.FloatRange(1, SECONDS_MAX),
+    metavar="S",
+    help="Stretch each scenario to this length. [without a scenario: 60]",
+)
+@click.option(
+    "--workload",
+    "-w",
+    "kind",
+    type=click.Choice((*get_args(WorkloadKind), *get_args(GuestKind))),
+    help="What the clients do. Those from echo on are for --bin. [without a scenario: lin-kv]",
+)
+@click.option(
+    "--rate",
+    type=click.FloatRange(0, 1e6),
+    metavar="N",
+    help="Operations per second; 0: as fast as the cluster answers, but none with --bin. [without a scenario: 5]",
+)
+@click.option("--engine", type=click.Choice(ENGINES), help="Where the nodes keep the keys.")
+@click.option(
+    "--concurrency",
+    callback=guests.read_concurrency,
+    metavar="N",
+    help="Number of clients; 2n: two for each node. [without a scenario: 1n]",
+)
+@click.option(
+    "--seed",
+    "first",
+    type=click.IntRange(0, 1 << 62),
+    metavar="N",
+    help="Seed for every random choice. [random]",
+)
+@click.option(
+    "--repeat",
+    "--test-count",
+    type=click.IntRange(1),
+    default=1,
+    metavar="N",
+    help="Run each scenario with N seeds in a row. [1]",
+)
+@click.option(
+    "--simulated", is_flag=True, help="Run in the simulator: faster, and exactly repeatable."
+)
+@click.option(
+    "--cluster",
+    "-c",
+    "running",
+    metavar="NAME|DIR",
+    shell_complete=completers.clusters,
+    help="Break this running cluster, and write test keys to it. [a new one]",
+)
+@click.option(
+    "--out",
+    type=click.Path(path_type=Path),
+    default="raftdeck-runs",
+    metavar="DIR",
+    help="Where each run gets its directory. [raftdeck-runs]",
+)
+@click.option(
+    "--junit",
+    type=click.Path(path_type=Path, dir_okay=False),
+    metavar="FILE",
+    help="Also write the verdicts as JUnit XML.",
+)
+@guests.program_options
+@guests.test_options
+@on_option("the nodes")
+@json_option
+def test(wanted: tuple[str, ...], *, listing: bool, as_json: bool, **given: Any) -> int:  # fmt: skip
+    """Run scenarios: faults on a real cluster under load. Check each run and write its report.
+
+    An option replaces what the scenario's file says. docs/how-to/chaos.md explains how to write one.
+
+    With --bin, the nodes are your own program, the flags of `maelstrom test` apply, and no scenario is
+    needed. Arguments after -- go to the program. See docs/how-to/own-node.md.
+
+    Exit codes: 0 pass, 1 fail, 2 a wrong file or option, 3 unknown (a fault had no effect, for example).
+    """
+    if listing:
+        return _list(as_json=as_json)
+    given["command"] = guests.command_of(given)
+    _check_options(wanted, given)
+    cluster = attach(given["running"]) if given["running"] else None
+    if cluster is not None and cluster.spec.guests:
+        text = "a test of your own node needs new nodes without state: use --bin, not --cluster"
+        raise CommandError(Exit.USAGE, text)
+    scenarios = [one for name in wanted for one in _chosen(name, given, cluster)]
+    if not wanted:
+        scenarios = [guests.scenario_of_flags(given)]
+    guests.check_program(scenarios, given["command"])
+    if given["simulated"]:
+        from cluster.sim.scenario import differences
+
+        for text in dict.fromkeys(text for one in scenarios for text in differences(one)):
+            note(f"warning: in the simulator: {text}")
+    try:
+        runs = _run_all(scenarios, given, cluster, note if as_json else click.echo)
+    except OSError as error:
+        if is_of_output(error):
+            raise
+        raise CommandError(
+            Exit.UNFIT, f"{error.filename or given['out']}: {error.strerror}"
+        ) from None
+    verdicts = [run["verdict"] for run in runs]
+    verdict = next(one for one in (Verdict.FAIL, Verdict.UNKNOWN, Verdict.PASS) if one in verdicts)
+    if as_json:
+        print_json({"schema": runs[0]["schema"], "verdict": verdict.value, "runs": runs})
+    elif len(runs) > 1:
+        counts = ", ".join(f"{verdicts.count(one)} {one}" for one in Verdict)
+        click.echo(f"{counts}; reports: {given['out']}")
+    elif verdict is Verdict.PASS:
+        click.echo(f"        report: {runs[0]['report']}")
+    if verdict is Verdict.PASS and given["command"] and wanted:
+        _name_next_stage(wanted[-1], given["command"])
+    return int(verdict.exit_code)
+
+
+def _check_options(wanted: Sequence[str], given: dict[str, Any]) -> None:
+    """Raise `CommandError` if the options do not fit together."""
+    if given["command"] and (given["simulated"] or given["running"] or given["on"]):
+        text = "--bin starts new processes on this machine: no --simulated, --cluster or --on"
+        raise CommandError(Exit.USAGE, text)
+    if not wanted and not given["command"]:
+        text = "name a scenario, a file, or all; see: raftdeck test --list"
+        if given["kind"] in get_args(GuestKind):
+            text = f"the workload {given['kind']} needs your own node; name it with --bin"
+        raise CommandError(Exit.USAGE, text)
+    real_only = ("running", "kind", "rate", "concurrency", "engine")
+    if given["simulated"] and any(given[name] is not None for name in real_only):
+        text = "--simulated has its own nodes and clients: no --cluster, --workload, --rate, --concurrency, --engine"
+        raise CommandError(Exit.USAGE, text)
+    if given["running"] and given["engine"]:
+        raise CommandError(Exit.USAGE, "a running cluster has its engine: no --engine")
+    if given["on"] and (given["simulated"] or given["running"]):
+        raise CommandError(Exit.USAGE, "--on starts real nodes: no --simulated, no --cluster")
+
+
+def _stages_in_order() -> list[str]:
+    return sorted(stages(), key=lambda name: load(name).title)  # each title has the stage's number
+
+
+def _name_next_stage(passed: str, command: Sequence[str]) -> None:
+    if following := dict(pairwise(_stages_in_order())).get(passed):
+        program, *arguments = command
+        words = [following, "--bin", program, *(["--", *arguments] if arguments else [])]
+        note(f"the next stage: raftdeck test {shlex.join(words)}")
+
+
+def _list(*, as_json: bool) -> int:
+    from cluster.chaos.scenario import SCENARIOS, STAGES
+
+    titles = {name: load(name).title for name in names()}
+    if as_json:
+        print_json({"schema": "raftdeck.scenarios/1", "scenarios": titles})
+    else:
+        click.echo("\n".join(f"{name:<28} {title}" for name, title in titles.items()))
+        note(f"their files: {SCENARIOS}")
+        note(f"for your own Raft, with --bin: {', '.join(_stages_in_order())}")
+        note(f"their files: {STAGES}")
+    return int(Exit.HELD)
+
+
+def _loaded(name: str, given: dict[str, Any]) -> list[Scenario]:
+    """Return the scenarios of one argument. With `--bin`, it may have been meant for the program."""
+    try:
+        return [load(one) for one in (names() if name == "all" else [name])]
+    except CommandError as error:
+        if not given["command"] or name.endswith(".toml") or not os.path.isfile(name):
+            raise
+        text = f"{error}\n{guests.misplaced(given['program'], name, 'a scenario')}"
+        raise CommandError(Exit.USAGE, text) from None
+
+
+def _chosen(name: str, given: dict[str, Any], cluster: LocalCluster | None) -> list[Scenario]:
+    """Return the scenarios of one argument, with the options applied."""
+    chosen = []
+    traffic = {key: given[key] for key in ("kind", "rate") if given[key] is not None}
+    for found in _loaded(name, given):
+        shape = replace(
+            found.cluster,
+            nodes=given["size"] or found.cluster.nodes,
+            engine=given["engine"] or found.cluster.engine,
+        )
+        if cluster is not None:
+            if any(parse_command(step.do).verb.name == "remove" for step in found.step if step.do):
+                text = f"{found.name} removes nodes for good, so it needs a cluster of its own"
+                raise CommandError(Exit.USAGE, text)
+            shape = replace(shape, nodes=len(cluster.frame().nodes), groups=cluster.spec.groups)
+        if name == "all" and shape.nodes < shape.nodes_min:
+            note(f"left out: {found.name} needs at least {shape.nodes_min} nodes")
+            continue
+        if shape.hold and (cluster or given["simulated"] or shape.nodes != found.cluster.nodes):
+            text = f"{found.name} is played by hand, on {found.cluster.nodes} new real nodes"
+            if name != "all":
+                raise CommandError(Exit.USAGE, f"{text}: no --cluster, --simulated or --nodes")
+            note(f"left out: {text}")
+            continue
+        mix = found.mix
+        if given["on"] or (cluster is not None and cluster.spec.on):
+            mix = {line: weight for line, weight in mix.items() if not _needs_files(line)}
+            if any(_needs_files(step.do) for step in found.step):
+                text = f"{found.name} damages the files of stopped nodes, which works only on this machine"
+                if name != "all":
+                    raise CommandError(Exit.USAGE, text)
+                note(f"left out: {text}")
+                continue
+        scenario = replace(
+            found, mix=mix, cluster=shape, workload=replace(found.workload, **traffic)
+        )
+        try:
+            scenario = guests.with_flags(scenario, given)
+        except CommandError as error:
+            if name != "all" or not scenario.has_guests:
+                raise
+            note(f"left out: {found.name}: {error}")
+            continue
+        chosen.append(scenario.lasting(given["length"] or scenario.seconds))
+        check(chosen[-1])
+        if cluster is None and not given["simulated"]:
+            check_apis(scenario)
+        for text in warnings(chosen[-1]):
+            note(f"warning: {text}")
+    return chosen
+
+
+def _needs_files(line: str) -> bool:
+    return bool(line) and parse_command(line).verb.group == "file"
+
+
+def _run_all(
+    scenarios: Sequence[Scenario],
+    given: dict[str, Any],
+    cluster: LocalCluster | None,
+    show: Callable[[str], None],
+) -> list[dict[str, Any]]:
+    """Run every scenario with every seed. Return the documents of the runs. Raises OSError."""
+    from cluster.chaos.evidence import new_directory
+    from cluster.chaos.report import conclude, junit
+    from cluster.chaos.run import run_scenario
+    from cluster.sim.scenario import simulate_scenario
+
+    run: Callable[..., Result] = (
+        simulate_scenario
+        if given["simulated"]
+        else partial(
+            run_scenario,
+            cluster=cluster,
+            on=given["on"],
+            bin=given["command"],
+            log=guests.logged(given),
+        )
+    )
+    first = random.SystemRandom().randrange(1_000_000) if given["first"] is None else given["first"]
+    total = len(scenarios) * given["repeat"]
+    is_told = total == 1 or guests.logged(given)
+    runs: list[dict[str, Any]] = []
+
+    def write_junit() -> None:
+        """The file is never green before all runs have ended."""
+        if given["junit"]:
+            given["junit"].write_bytes(junit(runs, missing=total - len(runs)))
+
+    write_junit()
+    for seed in range(first, first + given["repeat"]):
+        for scenario in scenarios:
+            if total == 1 or not given["simulated"]:
+                note(f"[{len(runs) + 1}/{total}] {scenario.name}, seed {seed}: {scenario.title}")
+            directory = new_directory(given["out"], scenario.name, seed)
+            try:
+                result = run(scenario, seed, directory, note if is_told else lambda _: None)
+            except BaseException as error:
+                if not is_interrupt(error) and not isinstance(error, CommandError):
+                    raise
+                note(f"ended early; what was recorded is in {directory}")
+                if cluster is not None:
+                    with contextlib.suppress(CommandError):  # its faults end by themselves too
+                        cluster.act("heal", "all")
+                with contextlib.suppress(CommandError):  # it may have ended before it began
+                    conclude(directory)
+                raise
+            show(str(result))
+            runs.append(result.document())
+            write_junit()
+    return runs

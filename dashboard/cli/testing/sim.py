@@ -1,0 +1,451 @@
+"""`raftdeck sim`: simulated clusters, one per seed."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import sys
+import tempfile
+from collections.abc import Callable
+from concurrent.futures import BrokenExecutor
+from dataclasses import asdict, replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+
+from cluster.sim.world.plan import DEFAULT_PROFILE, PROFILES, Plan, Profile, draw_plan
+from cluster.system.exits import CommandError, Exit
+from dashboard.cli.common.support import (
+    CONTEXT,
+    LazyGroup,
+    json_option,
+    note,
+    on_option,
+    print_json,
+    verb,
+)
+
+if TYPE_CHECKING:
+    from cluster.sim.campaigns.campaign import Campaign, SeedFailure
+    from cluster.sim.campaigns.corpus import OnPart
+    from cluster.sim.campaigns.parallel import Jobs, Task
+    from cluster.sim.campaigns.shrink import Shrunk
+    from cluster.sim.world.world import World
+
+SEEDS: Final = 100
+KEPT_MAX: Final = 3
+"""Failing seeds that are made smaller and kept; the others are only reported."""
+_MARKS_SEEDS: Final = 500
+"""In so many seeds every mark must have come."""
+
+_PROFILE: Final = click.option(
+    "--profile", type=click.Choice(PROFILES), default=DEFAULT_PROFILE, show_default=True,
+    help="How a cluster is drawn: lite (short, alike), swarm (all sizes), soak (long), dlog (with a log) or transactions.",
+)  # fmt: skip
+_JOBS: Final = click.option(
+    "--jobs", type=click.IntRange(1, 256), metavar="N", help="Processes. [the machine's cores]"
+)
+_CRASH_POINTS: Final = click.option(
+    "--crash-points", is_flag=True, help="Instead: stop one node at one operation of its disk."
+)
+_STORY: Final = click.argument("story", metavar="SEED|FILE")
+
+
+@click.group(
+    "sim",
+    cls=LazyGroup,
+    verbs={},
+    context_settings=CONTEXT,
+    epilog="\b\nExample:\n  raftdeck sim run --seeds 1000",
+)
+def sim() -> None:
+    """Run clusters on a simulated network and simulated disks, with faults.
+
+    A seed decides everything that happens, to the byte, on every machine. A seed that fails can be
+    replayed, watched on the dashboard, and tried on real processes.
+    """
+
+
+@verb(
+    "run",
+    example="raftdeck sim run --seeds 1000 --jobs 2\n"
+    "raftdeck sim run --corpus corpus.json --seeds 1000\n"
+    "raftdeck sim run --seeds 1000000 --on ray --resume night.json",
+)
+@click.option(
+    "--seeds", type=click.IntRange(min=1), default=SEEDS, metavar="N", help="How many seeds. [100]"
+)
+@click.option("--seed", "first", type=int, default=1, metavar="FIRST", help="The first seed. [1]")
+@_PROFILE
+@_JOBS
+@_CRASH_POINTS
+@click.option(
+    "--out", type=click.Path(file_okay=False, path_type=Path), metavar="DIR",
+    default=Path("raftdeck-sim"), help="Where failing seeds are kept, made smaller. [raftdeck-sim]",
+)  # fmt: skip
+@click.option("--no-shrink", is_flag=True, help="Only report failing seeds; keep nothing.")
+@click.option("--fail-fast", is_flag=True, help="Stop soon after the first seed that fails.")
+@click.option(
+    "--resume", type=click.Path(dir_okay=False, path_type=Path), metavar="FILE",
+    help="Save the progress in FILE, and continue from it.",
+)  # fmt: skip
+@click.option(
+    "--corpus", type=click.Path(path_type=Path), metavar="FILE",
+    help="Run the seeds in FILE first. Save new seeds that increase coverage.",
+)  # fmt: skip
+@on_option("the seeds")
+@json_option
+def run_command(seeds: int, first: int, profile: Profile, jobs: int | None, **options: Any) -> None:
+    """Run many seeds, and report those that fail.
+
+    Exits with 1 if a seed fails. A failing seed is made smaller: raftdeck removes faults,
+    operations and nodes as long as it still fails in the same way.
+    """
+    from cluster.sim.campaigns.parallel import Task, run_task
+    from cluster.supervisor.hosts.connection import pool_on
+
+    task = Task(first, seeds, profile, options["crash_points"])
+    corpus, resume = options["corpus"], options["resume"]
+    if corpus is not None and (resume or task.crash_points):
+        raise click.UsageError("--corpus does not go with --resume or --crash-points")
+
+    def run(on_chunk: OnPart) -> tuple[Campaign, dict[str, Any]]:
+        if corpus is not None:
+            return _with_corpus(corpus, task, workers, on_chunk, options["fail_fast"])
+        fail_fast = options["fail_fast"]
+        total = run_task(task, workers, on_chunk, progress=resume, fail_fast=fail_fast)
+        return total, {}
+
+    keep = None if options["no_shrink"] or task.crash_points else options["out"]
+    with pool_on(options["on"], jobs) as pool:
+        if pool is not None:
+            note(f"Ray has {pool.cpus} CPUs; the first results come when its workers have started")
+        workers: Jobs = pool or jobs or _cores()
+        total, story, kept = _campaign(run, seeds, keep, resume or corpus, workers)
+    missing = total.coverage.missing() if not task.crash_points else []
+    if options["as_json"]:
+        print_json(_document(total, first, kept) | ({"corpus_file": story} if story else {}))
+    else:
+        if total.seeds:
+            click.echo(_summary(total, first))
+        _tell(story, kept)
+    if missing and total.seeds >= _MARKS_SEEDS:
+        note("never seen: " + "; ".join(mark.value for mark in missing))
+    sys.exit(Exit.FAILED if total.failures else Exit.HELD)
+
+
+@verb("minimise", example="raftdeck sim minimise corpus.json")
+@click.argument("corpus", type=click.Path(path_type=Path), metavar="FILE")
+@_JOBS
+@json_option
+def minimise_command(corpus: Path, jobs: int | None, *, as_json: bool) -> None:
+    """Keep only the seeds of a corpus that its coverage needs."""
+    from cluster.sim.campaigns.corpus import minimise, read_corpus
+
+    if not corpus.exists():
+        raise CommandError(
+            Exit.USAGE, f"{corpus}: no such file; raftdeck sim run --corpus makes one"
+        )
+
+    def run(on_chunk: OnPart) -> tuple[Campaign, dict[str, Any]]:
+        seeds = read_corpus(corpus)
+        before = len(seeds.seeds)
+        total = minimise(seeds, corpus, jobs or _cores(), on_chunk)
+        return total, _corpus_story(corpus, total, before, len(seeds.seeds))
+
+    total, story, _ = _campaign(run, 0, None, corpus)
+    if as_json:
+        print_json(_document(total, 0, []) | {"corpus_file": story})
+    else:
+        _tell(story, [])
+    sys.exit(Exit.FAILED if total.failures else Exit.HELD)
+
+
+@verb(
+    "replay",
+    example="raftdeck sim replay 196\nraftdeck sim replay 196 --without 2,5\n"
+    "raftdeck sim replay raftdeck-sim/lite-196/schedule.json",
+)
+@_STORY
+@_PROFILE
+@_CRASH_POINTS
+@click.option("--without", default="", metavar="N,…", help="Leave out these faults, by number.")
+@json_option
+def replay_command(
+    story: str, profile: Profile, *, crash_points: bool, without: str, as_json: bool
+) -> None:
+    """Run one seed or schedule again, and print every change of state."""
+    from cluster.sim.campaigns.campaign import SeedFailure, traced
+
+    outcome, text = traced(_world(story, profile, _numbers(without), crash_points=crash_points))
+    failed = isinstance(outcome, SeedFailure)
+    if as_json:
+        document = {"schema": "raftdeck.sim-run/1", "verdict": "fail" if failed else "pass"}
+        print_json(document | {"replayed": story, "outcome": asdict(outcome)})
+    else:
+        click.echo(text, nl=False)
+    if isinstance(outcome, SeedFailure):
+        _tell_failure(outcome, story)
+    sys.exit(Exit.FAILED if failed else Exit.HELD)
+
+
+@verb("watch", example="raftdeck sim watch 196\nraftdeck sim watch 196 --record run-196")
+@_STORY
+@_PROFILE
+@click.option(
+    "--record", type=click.Path(file_okay=False, path_type=Path), metavar="DIR",
+    help="Only write the recording to DIR; open it with: raftdeck dash --replay DIR.",
+)  # fmt: skip
+def watch_command(story: str, profile: Profile, *, record: Path | None) -> None:
+    """Show one seed or schedule on the dashboard."""
+    plan = _plan(story, profile)
+    if record is not None:
+        _require_new(record)
+        code = _record(plan, record, story)
+        click.echo(f"recorded; see: raftdeck dash --replay {record}")
+        sys.exit(code)
+    from dashboard.cli.everyday.dash import dash
+
+    with tempfile.TemporaryDirectory(prefix="raftdeck-sim-") as name:
+        code = _record(plan, Path(name), story)
+        dash.main(["--replay", name], standalone_mode=False, obj=click.get_current_context().obj)
+    sys.exit(code)
+
+
+@verb("real", example="raftdeck sim real 196 run-196")
+@_STORY
+@click.argument("directory", type=click.Path(file_okay=False, path_type=Path), metavar="DIR")
+@_PROFILE
+@json_option
+def real_command(story: str, directory: Path, profile: Profile, *, as_json: bool) -> None:
+    """Try the faults of one seed or schedule on real processes.
+
+    Their report goes to DIR.
+    """
+    from cluster.chaos.run import run_scenario
+    from cluster.sim.real import scenario_of
+
+    plan = _plan(story, profile)
+    if plan.dlog_groups:
+        raise CommandError(Exit.USAGE, "a world with a log cannot run on real processes")
+    _require_new(directory)
+    directory.mkdir(parents=True, exist_ok=True)
+    found = run_scenario(scenario_of(plan), plan.seed, directory, note)
+    if as_json:
+        print_json(found.document())
+    else:
+        click.echo(str(found))
+    sys.exit(found.verdict.exit_code)
+
+
+for _command in (run_command, replay_command, watch_command, real_command, minimise_command):
+    sim.add_command(_command)
+
+
+def _cores() -> int:
+    return os.cpu_count() or 1
+
+
+def _campaign(
+    run: Callable[[OnPart], tuple[Campaign, dict[str, Any]]],
+    seeds: int,
+    out: Path | None,
+    place: Path | None,
+    jobs: Jobs = 1,
+) -> tuple[Campaign, dict[str, Any], list[str]]:
+    """Run a campaign, report its failures as they come, and keep the first few in `out`."""
+    from cluster.sim.campaigns.corpus import CorpusError
+    from cluster.sim.campaigns.parallel import ProgressError
+    from cluster.sim.campaigns.progress import Progress
+
+    kept: list[Callable[[], str]] = []
+    progress = Progress(seeds, note)
+
+    def on_chunk(total: Campaign, failed: list[SeedFailure]) -> None:
+        for failure in failed:
+            note(str(failure))
+            if out is not None and len(kept) < KEPT_MAX:
+                kept.append(_keep(out, failure, jobs))
+        progress.tell(total)
+
+    try:
+        return *run(on_chunk), [finish() for finish in kept]
+    except BrokenExecutor:
+        text = "a worker was killed, perhaps for lack of memory; run it again with fewer --jobs"
+        raise CommandError(Exit.UNFIT, text) from None
+    except (ProgressError, CorpusError) as error:
+        raise CommandError(Exit.USAGE, str(error)) from None
+    except OSError as error:
+        where = place or error.filename
+        raise CommandError(
+            Exit.UNFIT, f"{where}: {error.strerror}; nothing is kept there"
+        ) from None
+
+
+def _with_corpus(
+    path: Path, task: Task, jobs: Jobs, on_chunk: OnPart, fail_fast: bool
+) -> tuple[Campaign, dict[str, Any]]:
+    """Replay the seeds of a corpus, then run fresh ones and save those that increase coverage."""
+    from cluster.sim.campaigns.campaign import Campaign
+    from cluster.sim.campaigns.corpus import grow, in_order, read_corpus, replay, write_corpus
+
+    corpus = read_corpus(path)
+    before = len(corpus.seeds)
+    replayed, reached = replay(task.profile, corpus.of(task.profile), jobs, on_chunk)
+    corpus.put(task.profile, in_order(task.profile, reached))
+    write_corpus(path, corpus)
+    total = Campaign()
+    if not (fail_fast and replayed.failures):
+        total = grow(corpus, path, task, jobs, on_chunk, fail_fast=fail_fast)
+    total.failures[:0] = replayed.failures
+    return total, _corpus_story(path, replayed, before, len(corpus.seeds))
+
+
+def _corpus_story(path: Path, replayed: Campaign, before: int, after: int) -> dict[str, Any]:
+    counts = {"replayed": replayed.seeds, "failed": len(replayed.failures)}
+    return {"path": str(path), "before": before, "after": after, **counts}
+
+
+def _tell(story: dict[str, Any], kept: list[str]) -> None:
+    if story:
+        click.echo(
+            f"corpus {story['path']}: {story['replayed']} seeds replayed, {story['failed']} failed;"
+            f" it held {story['before']} seeds and now holds {story['after']}"
+        )
+    for path in kept:
+        click.echo(f"kept: {path}")
+
+
+def _keep(out: Path, failure: SeedFailure, jobs: Jobs) -> Callable[[], str]:
+    """Shrink a failing seed: here and now, or on a pool beside the campaign. The result waits for that."""
+    from cluster.sim.campaigns.artefacts import described, keep_original, keep_shrunk
+    from cluster.sim.campaigns.shrink import shrink
+
+    profile = failure.profile or DEFAULT_PROFILE
+    directory, plan = out / f"{profile}-{failure.seed}", draw_plan(failure.seed, profile)
+
+    def write(work: Callable[..., Any], *arguments: object) -> Any:
+        try:
+            return work(directory, *arguments)
+        except OSError as error:
+            text = f"{directory}: {error.strerror}; give --out DIR"
+            raise CommandError(Exit.UNFIT, text) from None
+
+    def finish(shrunk: Shrunk) -> str:
+        note(described(write(keep_shrunk, shrunk)).rstrip())
+        return str(directory)
+
+    write(keep_original, plan, failure, note)
+    if isinstance(jobs, int):
+        kept = finish(shrink(plan, failure))
+        return lambda: kept
+    task = jobs.submit(shrink, plan, failure)
+    return lambda: finish(task.result())
+
+
+def _world(story: str, profile: Profile, without: list[int], *, crash_points: bool) -> World:
+    """Return the world of a seed or schedule, with its trace on; say which faults it will have."""
+    from cluster.sim.campaigns.campaign import without_faults
+    from cluster.sim.world.world import World
+
+    if crash_points:
+        from cluster.sim.campaigns.crash_points import CrashPointWorld, draw_point
+
+        point = draw_point(_seed(story))
+        note(str(point))
+        return CrashPointWorld(point, tracing=True)
+    plan = _plan(story, profile)
+    if unknown := set(without) - {fault.number for fault in plan.faults}:
+        raise CommandError(Exit.USAGE, f"--without: there is no fault {min(unknown)}")
+    for fault in plan.faults:
+        note(f"{'without ' if fault.number in without else ''}{fault}")
+    return World(without_faults(plan, without), tracing=True)
+
+
+def _seed(story: str) -> int:
+    if not story.lstrip("-").isdecimal():
+        raise CommandError(Exit.USAGE, f"{story!r} is no seed; a seed is a number")
+    return int(story)
+
+
+def _plan(story: str, profile: Profile) -> Plan:
+    """Draw the plan of a seed, or read a schedule. CommandError if it is neither."""
+    from cluster.sim.world.plan_file import ScheduleError, decode_plan
+    from cluster.system.text import parse_json, read_text
+
+    if story.lstrip("-").isdecimal():
+        return draw_plan(int(story), profile)
+    schedule = Path(story)
+    if not schedule.is_file():
+        raise CommandError(Exit.USAGE, f"{story}: neither a seed (a number) nor a schedule's file")
+    try:
+        text = read_text(schedule)
+        parse_json(text, schedule)  # names the line of an error, and limits the nesting
+        return decode_plan(text)
+    except ScheduleError as error:
+        raise CommandError(Exit.USAGE, f"{schedule}: {error}") from None
+    except OSError as error:
+        raise CommandError(Exit.UNFIT, f"{schedule}: {error.strerror}") from None
+
+
+def _require_new(directory: Path) -> None:
+    if directory.exists() and any(directory.iterdir()):
+        raise CommandError(Exit.USAGE, f"{directory} is not empty; give a new directory")
+
+
+def _tell_failure(failure: SeedFailure, story: str) -> None:
+    """Report a failure. A schedule may differ from its seed's plan, so its hint names the file."""
+    text = str(failure)
+    if not story.lstrip("-").isdecimal():
+        text = f"{text.removesuffix(failure.command)}raftdeck sim replay {shlex.quote(story)}"
+    note(text)
+
+
+def _record(plan: Plan, directory: Path, story: str) -> int:
+    """Run a plan and record it."""
+    from cluster.sim.campaigns.campaign import SeedFailure
+    from cluster.sim.record import record_run
+
+    try:
+        outcome = record_run(plan, directory)
+    except OSError as error:
+        raise CommandError(Exit.UNFIT, f"{directory}: {error.strerror}") from None
+    if isinstance(outcome, SeedFailure):
+        _tell_failure(outcome, story)
+        return Exit.FAILED
+    return Exit.HELD
+
+
+def _numbers(text: str) -> list[int]:
+    try:
+        return [int(number) for number in text.split(",") if number]
+    except ValueError:
+        raise click.BadParameter(f"--without {text!r}: numbers by commas, as 2,5") from None
+
+
+def _summary(campaign: Campaign, first: int) -> str:
+    return (
+        f"seeds {first} to {first + campaign.seeds - 1}: {len(campaign.failures)} failed;"
+        f" {campaign.operations:,} operations ({campaign.acked:,} acknowledged,"
+        f" {campaign.unknown:,} unknown), {campaign.faults:,} faults, {campaign.elections:,}"
+        f" elections, {campaign.turns:,} turns, {campaign.virtual_ns / 1e9:,.0f} virtual s;"
+        f" {campaign.ms_per_seed:.0f} ms of CPU per seed"
+    )
+
+
+def _document(campaign: Campaign, first: int, kept: list[str]) -> dict[str, Any]:
+    values = asdict(replace(campaign, brought={}))
+    del values["brought"]
+    values["failures"] = [
+        {**asdict(failure), "command": failure.command} for failure in campaign.failures
+    ]
+    coverage = campaign.coverage
+    values["coverage"] = {
+        "turns": sorted(map(list, coverage.turns)),
+        "faults": sorted(map(list, coverage.faults)),
+        "marks": {mark.value: coverage.marks[mark] for mark in sorted(coverage.marks, key=str)},
+        "missing": [mark.value for mark in coverage.missing()],
+    }
+    verdict = "fail" if campaign.failures else "pass"
+    return {"schema": "raftdeck.sim/1", "verdict": verdict, "first": first, "kept": kept, **values}

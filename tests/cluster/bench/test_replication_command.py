@@ -1,0 +1,169 @@
+"""`raftdeck bench replication` end to end, tiny: the document, and nothing left. No figure is judged."""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import subprocess
+import sys
+import threading
+import time
+from pathlib import Path
+
+import pytest
+
+from cluster.bench.failover.peers import EtcdSide
+from cluster.bench.paper import run as paper
+from cluster.bench.peers.etcd import find_etcd
+from cluster.bench.replication.contestants import BareSide, Case, OurSide
+from cluster.bench.replication.run import Settings, replication
+from cluster.system.exits import Exit
+
+pytestmark = pytest.mark.process
+
+RAFTDECK = [
+    sys.executable,
+    "-c",
+    "import sys; from dashboard.cli.main import main; sys.exit(main())",
+]
+
+
+def processes_naming(text: Path) -> list[int]:
+    """Pids of living processes with a path on their command line, this one excepted."""
+    found = []
+    for entry in Path("/proc").iterdir():
+        if not entry.name.isdigit() or int(entry.name) == os.getpid():
+            continue
+        try:
+            command = (entry / "cmdline").read_bytes()
+            state = (entry / "stat").read_text().rpartition(")")[2].split()[0]
+        except (FileNotFoundError, ProcessLookupError):
+            continue
+        if os.fsencode(text) in command and state != "Z":
+            found.append(int(entry.name))
+    return found
+
+
+def none_left(text: Path, timeout_s: float = 90.0) -> list[int]:
+    """Wait until no process names a path; return those that stay."""
+    deadline = time.monotonic() + timeout_s
+    pause = threading.Event()
+    while (left := processes_naming(text)) and time.monotonic() < deadline:
+        pause.wait(0.05)
+    return left
+
+
+def test_both_sides_count_what_they_write_and_reads_write_nothing(home: Path) -> None:
+    case = Case(1_000, 8, 8)
+    with OurSide(1, home / "ours") as ours, BareSide(1, home / "bare") as bare:
+        for sample in (ours.write(case, 80_000), bare.measure(case, 0.05)):
+            assert 1 < sample.wal_mb_per_s / sample.mb_per_s < 1.2  # type: ignore[operator]  # both tell it
+            assert sample.cpu_leader
+        reads = ours.measure(case, 0.05, reads=True)
+    assert (reads.ops_per_s > 0, reads.wal_mb_per_s, reads.trouble) == (True, 0, "")
+
+
+@pytest.mark.long("scale")
+def test_a_tiny_bench_runs_every_part_and_leaves_nothing(home: Path) -> None:
+    """`home` is in the path of every socket and every file."""
+    data = home / "data"
+    data.mkdir()
+    settings = Settings(
+        data,
+        nodes=(3,),
+        value_bytes=(100,),
+        outstanding=(64,),
+        rounds=1,
+        seconds=0.1,
+        state_bytes=16 << 20,
+    )
+    report = replication(settings, print)
+    document = json.loads(json.dumps(report.document()))
+    assert {row["section"] for row in document["rows"]} == set(settings.parts)
+    assert len([ratio for ratio in report.ratios if ratio.goal]) == 7
+    assert all(ratio["value"] > 0 for ratio in document["ratios"])
+    assert not processes_naming(home)
+    assert not list(data.iterdir())
+
+
+@pytest.mark.long("scale")
+@pytest.mark.skipif(find_etcd() is None, reason="not installed: etcd")
+def test_the_other_products_are_measured_and_named(home: Path) -> None:
+    pytest.importorskip("pysyncobj", reason="not installed: pysyncobj")
+    (row,) = replication(Settings(home, ("peers",), rounds=1, seconds=1), print).rows
+    assert all(
+        row[name]["ops_per_s"] > 0 and row["versions"][name] for name in ("etcd", "pysyncobj")
+    )
+    assert not processes_naming(home)
+
+
+@pytest.mark.long("scale")
+@pytest.mark.skipif(find_etcd() is None, reason="not installed: etcd")
+def test_etcd_recovers_from_each_failover_case(home: Path) -> None:
+    with EtcdSide(find_etcd(), home / "etcd") as etcd:
+        assert etcd.measure("stall") is None
+        for case in ("kill", "freeze", "transfer"):
+            leader = etcd.members.frame().leader()
+            assert etcd.measure(case).gap_ms > 0
+            assert etcd.members.frame().leader() != leader
+            assert len(processes_naming(home)) == 3
+    assert not processes_naming(home)
+    assert not (home / "etcd").exists()
+
+
+@pytest.mark.long("scale")
+def test_the_papers_smr_syncs_each_entry_and_group_commit_does_not(home: Path) -> None:
+    points: list[paper.Point] = []
+    report = paper.smr_vs_wal(paper.Settings(home, (1, 3), 1, 0.1), print, points.append)
+    for row in report.section("measured"):
+        assert row["per_entry"]["entries_per_fsync"] <= 1.1
+        if row["batch"] > 1:
+            assert min(row[side]["entries_per_fsync"] for side in ("grouped", "logs")) > 10
+    assert len(points) == 2 * 3 * 3
+    assert not processes_naming(home)
+
+
+def start_and_await_both_sides(home: Path) -> subprocess.Popen[str]:
+    """Start the verb; return when its bare pipe runs, which is started last."""
+    command = [*RAFTDECK, "bench", "replication", "--quick", "--data", str(home / "data")]
+    process = subprocess.Popen(
+        command,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+        start_new_session=True,
+        env=os.environ | {"TMPDIR": str(home)},  # where the bare pipe's sockets are
+    )
+    deadline = time.monotonic() + 60
+    pause = threading.Event()
+    while process.poll() is None and time.monotonic() < deadline:
+        if list((home / "data").glob("bench-*/bare-3/n3.ring")):
+            return process
+        pause.wait(0.02)
+    process.kill()
+    raise AssertionError(process.communicate()[1])
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+@pytest.mark.long("scale")
+def test_an_interrupted_bench_cleans_up(home: Path, number: signal.Signals) -> None:
+    process = start_and_await_both_sides(home)
+    # As a terminal does: the whole foreground group gets it.
+    os.killpg(process.pid, number)
+    out, errors = process.communicate(timeout=50)
+    assert process.returncode == Exit.INTERRUPTED, errors
+    assert not out
+    assert "Traceback" not in errors
+    assert not none_left(home)
+    assert not list((home / "data").iterdir())
+    assert not list(home.glob("bare-*"))
+
+
+@pytest.mark.long("scale")
+def test_no_process_outlives_a_bench_that_was_killed(home: Path) -> None:
+    process = start_and_await_both_sides(home)
+    assert len(processes_naming(home)) >= 9, "supervisor, nodes, client; leader, followers, client"
+    process.kill()
+    process.communicate(timeout=50)
+    assert not none_left(home)

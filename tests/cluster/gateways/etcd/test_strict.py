@@ -1,0 +1,131 @@
+"""What a port accepts and refuses, with and without `--strict`. No process runs: the member is a machine in memory."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+from aetcd.rpc import rpc_pb2 as pb
+
+from cluster.client.types import FOLLOWER
+from cluster.gateways.etcd.calls import Call
+from cluster.gateways.etcd.messages import CallError
+from cluster.gateways.etcd.services import Services
+from node.kv.model import Compact, Put, Select
+from tests.support.replicas import Replicas
+
+GET = {"request_range": {"key": b"k"}}
+STALE_GET = {"request_range": {"key": b"k", "serializable": True}}
+
+
+class Machine:
+    """Stands in for a `Member`."""
+
+    def __init__(self) -> None:
+        self.replicas = Replicas()
+        self.replicas.do(Put(b"k", b"1"))
+        self.has_leader, self.leaderless = True, asyncio.Event()
+        self.until_leaderless = self.leaderless.wait
+        self.before_a_range = lambda: None
+
+    def header(self, revision=0):
+        return {"revision": revision}
+
+    async def finds_leader(self):
+        return self.has_leader
+
+    async def write(self, request):
+        if not self.has_leader:
+            raise TimeoutError
+        return self.replicas.do(request)
+
+    async def read(self, request, mode=FOLLOWER):
+        if mode is FOLLOWER and not self.has_leader:
+            raise TimeoutError
+        if isinstance(request, Select):
+            self.before_a_range()
+        return self.replicas.read(request)
+
+
+@pytest.fixture
+def member():
+    return Machine()
+
+
+@pytest.fixture
+def ask(member, tmp_path):
+    def run(path, request, *, strict=True, **more):
+        calls = Services(member, tmp_path, strict=strict).calls
+        method = calls.methods[f"/etcdserverpb.{path}"]
+        sent = request if method.takes_stream else method.request_type(**request)
+        return asyncio.run(asyncio.wait_for(calls.run(Call(method, sent, **more)), 30))
+
+    return run
+
+
+def nest(*ops):
+    return {"request_txn": {"success": ops}}
+
+
+@pytest.mark.parametrize(
+    ("path", "request_", "code", "details"),
+    [
+        ("KV/Put", {"key": b"k", "value": bytes(1_572_864)}, "INVALID_ARGUMENT", "etcdserver: request is too large"),
+        ("KV/Put", {"key": b"k", "value": bytes(3 << 20)}, "RESOURCE_EXHAUSTED", "grpc: received message larger than max (3145736 vs. 2097152)"),
+        ("KV/Txn", {"success": [*[GET] * 63, nest(*[GET] * 65)]}, "INVALID_ARGUMENT", "etcdserver: too many operations in txn request"),
+    ],
+)  # fmt: skip
+def test_only_a_strict_port_has_the_limits_of_etcd(ask, path, request_, code, details):
+    with pytest.raises(CallError) as caught:
+        ask(path, request_)
+    assert (caught.value.code.name, caught.value.details) == (code, details)
+    assert ask(path, request_, strict=False).header.revision
+
+
+def test_a_transaction_is_decoded_to_the_depth_that_the_manual_names(ask):
+    op = {"request_put": {"key": b"deep"}}
+    for _ in range(48):
+        op = nest(op)
+    sent = pb.TxnRequest(**op["request_txn"])
+    assert pb.TxnRequest.FromString(sent.SerializeToString()) == sent
+    assert ask("KV/Txn", op["request_txn"]).SerializeToString()
+
+
+def test_a_read_only_transaction_needs_no_log_and_a_serializable_one_no_quorum(ask, member):
+    index = member.replicas.index
+    compare = {"key": b"k", "target": "VALUE", "value": b"1"}
+    assert ask("KV/Txn", {"compare": [compare], "success": [GET]}).succeeded
+    assert member.replicas.index == index
+    member.has_leader = False
+    assert ask("KV/Txn", {"success": [STALE_GET]}).responses[0].response_range.count == 1
+    with pytest.raises(CallError, match="request timed out"):
+        ask("KV/Txn", {"success": [STALE_GET], "failure": [GET]})
+    with pytest.raises(CallError, match="no leader"):
+        ask("KV/Txn", {"success": [STALE_GET]}, requires_leader=True)
+
+
+@pytest.mark.parametrize("compacts", [False, True])
+def test_a_read_only_transaction_sees_one_revision_while_others_write(ask, member, compacts):
+    def write():
+        revision = member.replicas.do(Put(b"k")).revision
+        if compacts:
+            member.replicas.do(Compact(revision))
+
+    member.before_a_range = write
+    response = ask("KV/Txn", {"success": [GET, GET]})
+    seen = [op.response_range.kvs[0].mod_revision for op in response.responses]
+    assert seen == [response.header.revision] * 2
+
+
+def test_a_keep_alive_stream_that_requires_a_leader_ends_without_one(ask, member):
+    async def requests():
+        yield pb.LeaseKeepAliveRequest(ID=7)
+        await asyncio.Event().wait()
+
+    async def send(response):
+        assert response.TTL == 60
+        member.leaderless.set()
+
+    ask("Lease/LeaseGrant", {"ID": 7, "TTL": 60})
+    with pytest.raises(CallError, match="no leader"):
+        ask("Lease/LeaseKeepAlive", requests(), send=send, requires_leader=True)

@@ -1,0 +1,95 @@
+"""Copies the topic `in` to `out` exactly once, as Kafka's documentation shows it. It runs until it is killed.
+
+python -m tests.cluster.gateways.kafka.kafka_copier LIBRARY SERVERS NAME
+"""
+
+from __future__ import annotations
+
+import signal
+import sys
+
+import confluent_kafka as confluent
+import kafka
+
+TIMEOUT_MS = 6_000
+
+
+def with_confluent(servers, name):
+    common = {"bootstrap.servers": servers, "log_level": 2}
+    consumer = confluent.Consumer(
+        common | {"group.id": "copy", "auto.offset.reset": "earliest", "enable.auto.commit": False}
+        | {"session.timeout.ms": TIMEOUT_MS, "heartbeat.interval.ms": 500}
+        # If a kill takes the Metadata request of its subscription, it joins only after the next refresh.
+        | {"topic.metadata.refresh.interval.ms": 3_000, "metadata.max.age.ms": 900_000}
+    )  # fmt: skip
+    # A timeout fences the producer. So only the copier that will be killed has a short one.
+    short = {"transaction.timeout.ms": TIMEOUT_MS} if name == "dies" else {}
+    # After a new bootstrap, librdkafka waits for ever for the group's coordinator, which it has discarded.
+    recovery = {"metadata.recovery.strategy": "none"}
+    producer = confluent.Producer(common | {"transactional.id": name} | short | recovery)
+    producer.init_transactions()
+    messages: list = []
+    consumer.subscribe(["in"], on_revoke=lambda *_: messages.clear())
+    while True:
+        messages.clear()
+        while len(messages) < 50 and (message := consumer.poll(0.01)):
+            messages += [] if message.error() else [message]
+        if not messages:
+            continue
+        producer.begin_transaction()
+        ends = {message.partition(): message.offset() + 1 for message in messages}
+        positions = [confluent.TopicPartition("in", *each) for each in ends.items()]
+        try:
+            for message in messages:
+                producer.produce("out", message.value(), message.value())
+            group = consumer.consumer_group_metadata()
+            retried(producer.send_offsets_to_transaction, positions, group)
+            retried(producer.commit_transaction)
+        except confluent.KafkaException as error:
+            if error.args[0].fatal():
+                raise
+            retried(producer.abort_transaction)  # such as after a rebalance
+            starts = {message.partition(): message.offset() for message in reversed(messages)}
+            for each in starts.items():
+                consumer.seek(confluent.TopicPartition("in", *each))
+        else:
+            print(flush=True)
+
+
+def retried(call, *arguments):
+    while True:
+        try:
+            return call(*arguments)
+        except confluent.KafkaException as error:
+            if not error.args[0].retriable():
+                raise
+
+
+def with_kafka_python(servers, name):
+    consumer = kafka.KafkaConsumer(
+        "in", bootstrap_servers=servers, group_id="copy", auto_offset_reset="earliest", enable_auto_commit=False,
+        isolation_level="read_committed", session_timeout_ms=TIMEOUT_MS, heartbeat_interval_ms=500,
+    )  # fmt: skip
+    producer = kafka.KafkaProducer(
+        bootstrap_servers=servers, transactional_id=name, transaction_timeout_ms=TIMEOUT_MS
+    )
+    producer.init_transactions()
+    while True:
+        # Version 3.0.13 drops a request if its coordinator refuses the connection, and then waits for ever.
+        signal.alarm(15)
+        if polled := consumer.poll(1_000):
+            producer.begin_transaction()
+            for message in (message for messages in polled.values() for message in messages):
+                producer.send("out", message.value, message.value)
+            offsets = {
+                x: kafka.OffsetAndMetadata(own[-1].offset + 1, "", -1) for x, own in polled.items()
+            }
+            producer.send_offsets_to_transaction(offsets, consumer.group_metadata())
+            producer.commit_transaction()
+            print(flush=True)
+
+
+if __name__ == "__main__":
+    {"confluent-kafka": with_confluent, "kafka-python": with_kafka_python}[sys.argv[1]](
+        *sys.argv[2:]
+    )

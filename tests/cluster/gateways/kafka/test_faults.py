@@ -1,0 +1,207 @@
+"""Kafka's own faults, as real clients feel them, and the answers of a broker that is cut off."""
+
+import json
+import secrets
+import socket
+import time
+
+import confluent_kafka as confluent
+import pytest
+from kafka import errors
+from kafka.protocol.consumer import FetchRequest, HeartbeatRequest
+from kafka.protocol.producer import InitProducerIdRequest, ProduceRequest
+from kafka.record import MemoryRecordsBuilder
+
+from cluster.system.exits import UsageError
+from dashboard.cli.main import main
+from tests.cluster.gateways.kafka.consumers import consumer_of, values_of
+from tests.cluster.gateways.kafka.raw import ask, coordinator_of
+from tests.cluster.gateways.requests import proof
+from tests.support.dlog import (
+    WAIT_S,
+    launched,
+    leaders,
+    numbered,
+    read,
+    settled_leaders,
+    write,
+)
+from tests.support.hand import PATIENT
+
+pytestmark = [pytest.mark.process, pytest.mark.long("kafka")]
+NOT_LEADER = errors.NotLeaderForPartitionError.errno
+
+
+@pytest.fixture(scope="module")
+def shared(module_home):
+    """Only a fault may move a leader."""
+    settings = {"kafka": True, "kafka_port": 0, "strict": True, **PATIENT}
+    with launched(module_home, dlog_groups=2, **settings) as both:
+        yield both
+
+
+@pytest.fixture
+def cluster(shared):
+    yield shared[0]
+    shared[0].node.heal()
+    shared[0].wait_for("healthy=all", WAIT_S)
+
+
+@pytest.fixture
+def admin(shared):
+    return shared[1]
+
+
+@pytest.fixture
+def topic(admin):
+    name = admin.create(f"topic-{secrets.token_hex(4)}", 2).name
+    yield name
+    admin.remove(name)
+
+
+def produce_at(cluster, node, topic, value):
+    """Send one record to one broker, with acks=1. Return the error code."""
+    batch = MemoryRecordsBuilder(2, 0, 1_024)
+    batch.append(time.time_ns() // 1_000_000, None, b"%d" % value)
+    batch.close()
+    topics = [{"name": topic, "partition_data": [{"index": 0, "records": bytes(batch.buffer())}]}]
+    answer = ask(cluster, node, ProduceRequest, 7, acks=1, timeout_ms=1_000, topic_data=topics)
+    return answer.responses[0].partition_responses[0].error_code
+
+
+def fetch_at(cluster, node, topic):
+    topics = [{"topic": topic, "partitions": [{"partition": 0, "partition_max_bytes": 1_024}]}]
+    answer = ask(cluster, node, FetchRequest, 4, replica_id=-1, topics=topics)
+    return answer.responses[0].partitions[0].error_code
+
+
+def test_a_rebalance_revokes_and_assigns_only_in_the_chosen_group(cluster, admin, topic):
+    write(admin, numbered(0, 1), topic)
+    events, servers = [], cluster.kafka_bootstrap()
+    with consumer_of(servers, topic) as chosen, consumer_of(servers, f"{topic}-other") as other:
+        chosen.subscribe(
+            [topic],
+            on_assign=lambda *_: events.append("assign"),
+            on_revoke=lambda *_: events.append("revoke"),
+        )
+        other.subscribe([topic])
+        assert values_of(chosen, 1) == values_of(other, 1) == [0]
+        assert proof(cluster, cluster.client.rebalance("all", group="nobody")) == 0
+        assert proof(cluster, cluster.client.rebalance("all", group=topic)) == 1
+        assert values_of(chosen, 1) == [0], "what was not committed comes again"
+        assert events == ["assign", "revoke", "assign"]
+        assert other.poll(0) is None
+        assert proof(cluster, cluster.client.rebalance("all")) == 2
+        assert values_of(other, 1) == [0]
+
+
+def test_an_expired_transaction_cannot_commit(cluster, admin, topic, capfd):
+    settings = {"bootstrap.servers": cluster.kafka_bootstrap(), "log_level": 0}
+    chosen, other = (confluent.Producer(settings | {"transactional.id": x}) for x in "ab")
+    for value, producer in enumerate((chosen, other)):
+        producer.init_transactions(WAIT_S)
+        producer.begin_transaction()
+        producer.produce(topic, b"%d" % value, partition=0)
+        assert producer.flush(WAIT_S) == 0
+    words = ["client", "expire-transaction", "all", "--id", "a", "--json"]
+    assert main([*words, "--cluster", cluster.spec.name]) == 0
+    assert json.loads(capfd.readouterr().out)["notes"] == ["transactions expired: 1"]
+    with pytest.raises(confluent.KafkaException, match=r"FENCED|INVALID_PRODUCER_EPOCH"):
+        chosen.commit_transaction(WAIT_S)
+    other.commit_transaction(WAIT_S)
+    assert read(admin, topic) == [1]
+    assert proof(cluster, cluster.client.expire_transaction("all")) == 0
+
+
+def test_a_leader_stays_away_until_the_fault_ends_and_a_producer_follows_it(cluster, admin, topic):
+    first, second = settled_leaders(cluster, admin, topic)
+    servers = {"bootstrap.servers": cluster.kafka_bootstrap(), "log_level": 0}
+    producer = confluent.Producer(servers | {"enable.idempotence": True})
+
+    def send(value):
+        producer.produce(topic, b"%d" % value, partition=0)
+        assert producer.flush(WAIT_S) == 0
+
+    send(0)
+    assert proof(cluster, cluster.client.move_leader(second, topic=topic, partition=0)) == 0
+    fault = cluster.client.move_leader("all", topic=topic, partition=0, seconds=WAIT_S)
+    assert proof(cluster, fault) == 1
+    send(1)
+    idle_until = time.monotonic() + 1  # an idle group would return after one heartbeat
+    while time.monotonic() < idle_until:
+        assert fetch_at(cluster, first, topic) == NOT_LEADER
+    assert produce_at(cluster, first, topic, -1) == NOT_LEADER
+    moved, stayed = leaders(admin, topic)
+    assert (moved != first, stayed) == (True, second)
+    assert producer.list_topics(topic, WAIT_S).topics[topic].partitions[0].leader == moved
+    cluster.client.heal()
+    settled_leaders(cluster, admin, topic)
+    send(2)
+    assert read(admin, topic) == [0, 1, 2]
+
+
+def test_only_a_successful_reply_is_lost(cluster, admin, topic, monkeypatch):
+    leader, _ = settled_leaders(cluster, admin, topic)
+    cluster.wait_for(lambda _: not produce_at(cluster, leader, topic, 0), WAIT_S)
+    fault = cluster.client.lose_reply("all", "Produce,InitProducerId", times=1, seconds=WAIT_S)
+    assert produce_at(cluster, leader % 3 + 1, topic, -1) == NOT_LEADER
+    fields = {"transactional_id": "late", "transaction_timeout_ms": 0}
+    assert ask(cluster, leader, InitProducerIdRequest, 0, **fields).error_code
+    assert proof(cluster, fault) == 0
+    connect = socket.create_connection
+    monkeypatch.setattr(socket, "create_connection", lambda address, _: connect(address, 1))
+    with pytest.raises(TimeoutError):
+        produce_at(cluster, leader, topic, 1)
+    cluster.wait_for(lambda _: proof(cluster, fault) == 1, WAIT_S)
+    assert read(admin, topic) == [0, 1]
+    cluster.client.heal()
+
+
+def test_a_missing_topic_or_partition_is_named(cluster, topic):
+    with pytest.raises(UsageError, match="move-leader: there is no log 'nothing'"):
+        cluster.client.move_leader("all", topic="nothing")
+    with pytest.raises(UsageError, match="has no partition 2"):
+        cluster.client.move_leader("all", topic=topic, partition=2)
+
+
+def test_a_broker_that_is_cut_off_acknowledges_nothing(cluster, admin, topic):
+    node, _ = settled_leaders(cluster, admin, topic)
+    group = next(x for x in map(str, range(99)) if coordinator_of(cluster, x, [1, 2, 3]) == node)
+    cluster.wait_for(lambda _: not produce_at(cluster, node, topic, 0), WAIT_S)
+    cluster.net.isolate(node, seconds=WAIT_S)
+
+    def is_deposed(_):
+        code = produce_at(cluster, node, topic, -1)
+        assert code, "the record was acknowledged"
+        return code == NOT_LEADER
+
+    cluster.wait_for(is_deposed, WAIT_S)
+    assert fetch_at(cluster, node, topic) == NOT_LEADER
+    beat = ask(cluster, node, HeartbeatRequest, 0, group_id=group, member_id="nobody")
+    assert beat.error_code == errors.NotCoordinatorError.errno
+
+    others = [each for each in (1, 2, 3) if each != node]
+    coordinator_of(cluster, group, others)
+    cluster.wait_for(lambda _: any(not produce_at(cluster, x, topic, 1) for x in others), WAIT_S)
+    cluster.net.heal()
+    assert set(read(admin, topic)) == {0, 1}
+
+
+def test_the_workload_of_a_scenario_can_use_kafkas_ports(raftdeck, tmp_path):
+    """Failing Produce holds the transactions open. Otherwise there are moments without one to expire."""
+    steps = [
+        (2, "client fail all Produce --odds 100", "strike"),
+        (3, "client expire-transaction all", ""),
+        (4, "client heal all", "writes"),
+        (6, "client move-leader all --for 1s", ""),
+        (8, "client lose-reply all EndTxn", "strike"),
+        (9, "client rebalance all", ""),
+        (10, "node kill n1 --for 1s", ""),
+    ]
+    text = 'title = "Kafka."\nseconds = 12\ncluster = { nodes = 3 }\n'
+    text += 'workload = { kind = "log", api = "kafka", rate = 0, concurrency = 3 }\n'
+    for at, line, expected in steps:
+        text += f'[[step]]\nat = {at}\ndo = "{line}"\nexpect = "{expected}"\n'
+    (tmp_path / "kafka.toml").write_text(text)
+    result = raftdeck.play(tmp_path / "kafka.toml")
+    assert [bool(x.strikes) for x in result.evidence.faults.values()] == [True] * 6

@@ -1,0 +1,33 @@
+"""Runs and judges a workload without processes."""
+
+import io
+import itertools
+
+from cluster.check.budget import Budget
+from cluster.check.formats.detect import read_history
+from cluster.guest.workloads import (
+    WORKLOADS,
+    Options,
+    drive,
+    judge_workload,
+    recorder_for,
+)
+
+NAMES = ("n0", "n1", "n2", "n3")
+
+
+def judged(text, options, budget=None):
+    judgement = judge_workload(read_history(text.encode()), options, budget or Budget())
+    return judgement.verdict, {finding.judge: finding for finding in judgement.findings}
+
+
+def answered_by(answer, name, operations=40, *, second=None, **chosen):
+    answers = answer, second or answer
+    options = Options(workload=name, nodes=NAMES[:2], **chosen)
+    stream = io.StringIO()
+    workload = WORKLOADS[name](options, recorder_for(options, stream, itertools.count().__next__))
+    for number in range(operations):
+        drive(workload.operate(workload.clients[number % 2]), answers[number % 2])
+    for client in workload.clients:
+        drive(workload.final(client), answers[client.number % 2])
+    return stream.getvalue(), options

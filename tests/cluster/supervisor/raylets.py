@@ -1,0 +1,94 @@
+"""A Ray cluster on this machine. Each raylet is a host with its own address, disk and, if possible, clock."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import secrets
+import socket
+import subprocess
+import sys
+from pathlib import Path
+
+import psutil
+
+from cluster.system.closing import Closing
+from tests.support.waiting import wait_until
+
+HEAD = "127.0.0.2"
+
+
+def free_port() -> int:
+    with socket.create_server(("", 0)) as listener:
+        return int(listener.getsockname()[1])
+
+
+class Raylets(Closing):
+    """The first host is the head. `environment` lets a program find the cluster."""
+
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
+        self.hosts: dict[str, psutil.Popen] = {}
+        self._port, self.client_port = free_port(), free_port()
+        self.environment = {
+            "RAY_ADDRESS": f"{HEAD}:{self._port}",
+            "RAY_AUTH_TOKEN": secrets.token_hex(32),
+        }
+
+    def disk(self, host: str) -> Path:
+        return self._directory / host
+
+    def start(self, host: str, cpus: int = 1) -> None:
+        self.disk(host).mkdir(exist_ok=True)
+        options = [f"--address={HEAD}:{self._port}"]
+        if host == HEAD:
+            options = ["--head", f"--port={self._port}", f"--temp-dir={self._directory / 'ray'}"]
+            options += [f"--ray-client-server-port={self.client_port}", "--include-dashboard=false"]
+        options += [f"--node-ip-address={host}", f"--num-cpus={cpus}", "--disable-usage-stats"]
+        options += ["--object-store-memory=100000000", "--min-worker-port=0", "--max-worker-port=0"]
+        command = [sys.executable, "-m", "ray.scripts.scripts", "start", "--block", *options]
+        own_clock = ["unshare", "--time", "--fork", f"--monotonic={1000 * int(host[-1])}"]
+        with contextlib.suppress(OSError):  # there is no such program
+            if (
+                subprocess.run([*own_clock, "true"], capture_output=True, check=False).returncode
+                == 0
+            ):
+                command = own_clock + command
+        variables = {"XDG_STATE_HOME": str(self.disk(host)), "PYTHONUNBUFFERED": "1"}
+        output = self.disk(host) / "ray.log"
+        with output.open("wb") as file:
+            self.hosts[host] = process = psutil.Popen(
+                command,
+                env=os.environ | self.environment | variables,
+                stdout=file,
+                stderr=file,
+                cwd=self.disk(host),
+            )
+        wait_until(lambda: "block forever" in output.read_text() or process.poll() is not None, 120)
+        assert process.poll() is None, output.read_text()
+
+    def kill_raylet(self, host: str) -> None:
+        """Kill only Ray's raylet. Its workers, and their nodes, must end by themselves."""
+        children = self.hosts[host].children(recursive=True)
+        (raylet,) = (child for child in children if child.name() == "raylet")
+        raylet.kill()
+
+    def is_working(self, host: str) -> bool:
+        """Tell whether a task runs there. Ray names the process of a worker after its task."""
+        with contextlib.suppress(psutil.Error):  # a process has just ended
+            children = self.hosts[host].children(recursive=True)
+            return any("ray::_call" in " ".join(child.cmdline()) for child in children)
+        return False
+
+    def kill(self, host: str) -> None:
+        """Kill every process of a host."""
+        process = self.hosts.pop(host)
+        with contextlib.suppress(psutil.Error):  # it has ended
+            for each in [process, *process.children(recursive=True)]:
+                with contextlib.suppress(psutil.Error):  # it has ended with its parent
+                    each.kill()
+        process.wait()
+
+    def close(self) -> None:
+        for host in list(self.hosts):
+            self.kill(host)

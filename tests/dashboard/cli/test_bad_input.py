@@ -1,0 +1,368 @@
+"""Every wrong input that a person can give `raftdeck`: exit code, clear words, nothing broken."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+
+from cluster.local import LocalCluster
+from cluster.spec import ClusterSpec
+from cluster.supervisor.children.processes import NodeProgram
+from cluster.system.exits import Exit
+from cluster.view.frames import ClusterFrame
+from node.limits import KEY_BYTES_MAX, VALUE_BYTES_MAX
+from tests.support.hand import SMALL
+from tests.support.paths import PLANTED, ROOT
+
+pytestmark = pytest.mark.process
+
+RAFTDECK = [
+    sys.executable,
+    "-c",
+    "import sys; from dashboard.cli.main import main; sys.exit(main())",
+]
+WAIT_S = 60.0
+SEGMENTS = ("--segment-bytes", str(1 << 20), "--fill-step-bytes", str(64 << 10))
+
+
+class Done:
+    """A command that has ended."""
+
+    def __init__(self, done: subprocess.CompletedProcess[bytes]) -> None:
+        self.code = done.returncode
+        self.out = done.stdout
+        self.err = done.stderr.decode()
+        assert "Traceback" not in self.err, self.err
+
+    def must(self, code: Exit, *parts: str) -> Done:
+        """It ended so, and said so in one last line that holds these parts."""
+        assert self.code == code, (self.code, self.err)
+        last = self.err.strip().splitlines()[-1] if self.err.strip() else ""
+        for part in parts:
+            assert part in last, self.err
+        return self
+
+
+def raftdeck(*arguments: object, stdin: bytes = b"", timeout_s: float = 90.0) -> Done:
+    """Run a command. Unless it says otherwise, it has time for a start or an election on a busy machine."""
+    if arguments[0] in ("up", "kv") and "--timeout" not in arguments:
+        arguments += ("--timeout", WAIT_S)
+    done = subprocess.run(
+        [*RAFTDECK, *map(str, arguments)],
+        input=stdin,
+        capture_output=True,
+        timeout=timeout_s,
+        check=False,
+        cwd=ROOT,
+    )
+    return Done(done)
+
+
+@pytest.fixture
+def deck(home: Path) -> Iterator[LocalCluster]:
+    """Three running nodes, small segments."""
+    spec = ClusterSpec(name="deck", data_dir=home / "data", nodes=3, wal=SMALL)
+    with LocalCluster.launch(spec) as cluster:
+        cluster.wait_ready(WAIT_S)
+        yield cluster
+
+
+@pytest.fixture(scope="module")
+def templates(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Where data directories are kept for the tests that spoil a copy of them."""
+    return tmp_path_factory.mktemp("templates")
+
+
+@pytest.fixture
+def stopped(home: Path, templates: Path) -> Callable[..., Path]:
+    """Make the data directory of a cluster with some data, which was ended cleanly."""
+
+    def make(name: str = "deck", nodes: int = 1) -> Path:
+        data, template = home / name, templates / f"{name}-{nodes}"
+        if template.exists():
+            shutil.copytree(template, data)
+            return data
+        spec = ClusterSpec(name=name, data_dir=data, nodes=nodes, wal=SMALL)
+        with LocalCluster.launch(spec) as cluster:
+            cluster.wait_ready(WAIT_S)
+            with cluster.client() as client:
+                for number in range(5):
+                    value = b"value %d " % number * 300
+                    assert client.put(b"key %d" % number, value, WAIT_S).code == 0
+        shutil.copytree(data, template)
+        return data
+
+    return make
+
+
+def hashes(data: Path) -> dict[str, str]:
+    """What a refusal must leave as it was: all but logs, locks, and what living nodes note (`log-ends`).
+
+    Node 3, where there is one, is in good health, and runs until the others have refused.
+    """
+    return {
+        str(path.relative_to(data)): hashlib.sha256(path.read_bytes()).hexdigest()
+        for path in sorted(data.rglob("*"))
+        if path.is_file()
+        and not path.name.startswith(("LOCK", "node.log", "supervisor.log"))
+        and not {data / "n3", data / "recording", data / "log-ends"} & set(path.parents)
+        and path != data / "log-ends" / "n3"
+    }
+
+
+def living(home: Path) -> list[str]:
+    """Command lines of the processes that name the test's directory."""
+    found = []
+    for entry in Path("/proc").iterdir():
+        if entry.name.isdigit() and int(entry.name) != os.getpid():
+            try:
+                command = (entry / "cmdline").read_bytes().replace(b"\0", b" ").decode()
+                state = (entry / "stat").read_text().rpartition(")")[2].split()[0]
+            except (FileNotFoundError, ProcessLookupError):
+                continue
+            if str(home) in command and state != "Z":
+                found.append(command)
+    return found
+
+
+# --- a running cluster, wrong words ---------------------------------------------------
+
+
+@pytest.mark.long("dashboard")
+def test_wrong_selectors_names_keys_and_values(deck: LocalCluster, home: Path) -> None:
+    for selector in ("n9", "boss", "n1,n9"):
+        done = raftdeck("node", "kill", selector).must(Exit.USAGE)
+        assert "n1" in done.err
+        assert "n3" in done.err
+        assert "leader" in done.err
+    raftdeck("node", "explode", "n1").must(Exit.USAGE, "kill")
+    raftdeck("fly").must(Exit.USAGE, "unknown command 'fly'", "raftdeck --help")
+    raftdeck("status", "--cluster", "nobody").must(Exit.NO_CLUSTER, "nobody", "deck")
+    raftdeck("status", "--cluster", home / "nowhere").must(Exit.NO_CLUSTER, "nowhere", "deck")
+    assert raftdeck("kv", "put", "k", "v").code == 0
+
+    longest = "k" * KEY_BYTES_MAX
+    raftdeck("kv", "put", longest + "k", "v").must(Exit.USAGE, str(KEY_BYTES_MAX))
+    raftdeck("kv", "put", "", "v").must(Exit.USAGE, str(KEY_BYTES_MAX))
+    raftdeck("kv", "get", longest + "k").must(Exit.USAGE, str(KEY_BYTES_MAX))
+    largest = os.urandom(VALUE_BYTES_MAX)
+    raftdeck("kv", "put", "k", stdin=largest + b"x").must(Exit.USAGE, str(VALUE_BYTES_MAX))
+    assert raftdeck("kv", "get", "k").out == b"v", "what was refused changed nothing"
+    assert raftdeck("kv", "put", longest, stdin=largest).code == 0
+    assert raftdeck("kv", "get", longest).out == largest
+    raftdeck("kv", "get", "absent").must(Exit.FAILED, "absent")
+    assert len(deck.wait_ready(WAIT_S).nodes) == 3
+
+
+@pytest.mark.long("dashboard")
+def test_a_directory_or_name_in_use_is_unfit_and_its_cluster_goes_on(
+    deck: LocalCluster, home: Path
+) -> None:
+    assert raftdeck("kv", "put", "k", "before").code == 0
+    assert raftdeck("node", "pause", "all").code == 0  # an election would write to the logs
+    before = hashes(home / "data")
+    same = raftdeck("up", "-d", "-n", "3", "--name", "deck", "--data", home / "data")
+    same.must(Exit.UNFIT, "deck", "raftdeck down")
+    other = raftdeck("up", "-d", "-n", "3", "--name", "other", "--data", home / "data")
+    other.must(Exit.UNFIT, str(home / "data"))
+    elsewhere = raftdeck("up", "-d", "-n", "3", "--name", "deck", "--data", home / "data2")
+    elsewhere.must(Exit.UNFIT, "deck")
+    assert hashes(home / "data") == before
+    assert raftdeck("node", "resume", "all").code == 0
+    assert raftdeck("kv", "get", "k").out == b"before"
+    assert raftdeck("kv", "put", "k", "v").code == 0
+
+
+@pytest.mark.long("faults")
+def test_without_a_quorum_a_put_ends_in_time_and_says_what_became_of_it(
+    deck: LocalCluster,
+) -> None:
+    assert raftdeck("kv", "put", "k", "before").code == 0
+    deck.wait_for(lambda frame: len(frame.caught_up()) == 3, 60)
+    assert raftdeck("node", "kill", "n1,n2").code == 0
+    raftdeck("kv", "put", "k", "lost", "--timeout", "2").must(
+        Exit.NO_QUORUM, "applied", "the quorum is lost: 1 of 3", "n1 killed, n2 killed",
+        "raftdeck node start n1",
+    )  # fmt: skip
+    raftdeck("kv", "get", "k", "--timeout", "1").must(
+        Exit.NO_QUORUM, "nothing was read: the quorum is lost"
+    )
+    local = raftdeck("kv", "get", "k", "--local", "--node", "n3")
+    assert local.out == b"before", "without a quorum nothing more is applied"
+    assert raftdeck("node", "start", "n1,n2").code == 0
+    assert raftdeck("kv", "get", "k", "--timeout", WAIT_S).out in (b"before", b"lost")
+    assert raftdeck("kv", "put", "k", "after", "--timeout", WAIT_S).code == 0
+    assert raftdeck("kv", "get", "k").out == b"after"
+
+
+def test_no_cluster_at_all() -> None:
+    raftdeck("status").must(Exit.NO_CLUSTER, "no cluster is running", "raftdeck up")
+    raftdeck("kv", "put", "k", "v").must(Exit.NO_CLUSTER, "raftdeck up")
+    raftdeck("down").must(Exit.NO_CLUSTER)
+    raftdeck("node", "kill", "leader").must(Exit.NO_CLUSTER)
+
+
+# --- data directories that are wrong --------------------------------------------------
+
+
+def refused_up(data: Path, name: str, nodes: int, code: Exit, *parts: str) -> Done:
+    """`up` refuses, names these, changes no data and leaves nothing running."""
+    before = hashes(data)
+    done = raftdeck("up", "-d", "-n", nodes, "--name", name, "--data", data, *SEGMENTS)
+    done.must(code, *parts)
+    assert hashes(data) == before
+    assert living(data.parent) == []
+    return done
+
+
+def damage(segment: Path, what: bytes) -> int:
+    data = bytearray(segment.read_bytes())
+    place = data.index(what)
+    data[place] ^= 1
+    segment.write_bytes(data)
+    return place
+
+
+def test_a_damaged_segment_fails_and_is_named_with_its_byte(stopped: Callable[..., Path]) -> None:
+    data = stopped()
+    place = damage(data / "n1" / "wal" / "00000001.wal", b"value 2 ")
+    done = refused_up(data, "deck", 1, Exit.FAILED, "00000001.wal", "byte", "raftdeck wal verify")
+    named = int(done.err.split("byte ")[1].split(":")[0].split()[0])
+    assert named <= place < named + 4_096
+
+
+@pytest.mark.long("dashboard")
+def test_the_directories_of_two_nodes_exchanged_are_a_usage_error(
+    stopped: Callable[..., Path],
+) -> None:
+    data = stopped(nodes=3)
+    (data / "n1").rename(data / "spare")
+    (data / "n2").rename(data / "n1")
+    (data / "spare").rename(data / "n2")
+    refused_up(data, "deck", 3, Exit.USAGE, "belongs to node", "under their own names")
+
+
+def test_a_node_directory_of_another_cluster_is_a_usage_error(stopped: Callable[..., Path]) -> None:
+    data, other = stopped("deck"), stopped("other")
+    shutil.rmtree(data / "n1")
+    shutil.copytree(other / "n1", data / "n1")
+    refused_up(data, "deck", 1, Exit.USAGE, "belongs to cluster")
+
+
+def test_a_cluster_directory_under_another_name_or_size_is_a_usage_error(
+    stopped: Callable[..., Path],
+) -> None:
+    data = stopped()
+    refused_up(data, "other", 1, Exit.USAGE, "name = deck", "not other")
+    refused_up(data, "deck", 3, Exit.USAGE, "nodes = 1", "not 3")
+
+
+def test_a_directory_that_holds_something_else_is_a_usage_error(home: Path) -> None:
+    data = home / "precious"
+    data.mkdir()
+    (data / "letter.txt").write_text("precious")
+    refused_up(data, "deck", 1, Exit.USAGE, "letter.txt", "empty directory")
+
+
+@pytest.mark.parametrize("name", ["CLUSTER.json", "n1/IDENTITY.json"])
+def test_a_newer_format_is_unfit_and_says_what_to_do(
+    stopped: Callable[..., Path], name: str
+) -> None:
+    data = stopped()
+    document = json.loads((data / name).read_text())
+    (data / name).write_text(json.dumps(document | {"format": 9}))
+    refused_up(data, "deck", 1, Exit.UNFIT, name, "9 is newer", "update raftdeck")
+
+
+# --- a full disk ----------------------------------------------------------------------
+
+
+def is_full(frame: ClusterFrame) -> bool:
+    """Say whether the disk is full for every node."""
+    return all(part.snapshot and part.snapshot.wal.disk_full for part in frame.nodes)
+
+
+@pytest.mark.long("faults")
+def test_a_full_disk_refuses_puts_answers_gets_and_loses_nothing(home: Path) -> None:
+    flag = home / "full"
+    spec = ClusterSpec(
+        name="deck",
+        data_dir=home / "data",
+        nodes=3,
+        wal=SMALL,
+    )
+    planted = NodeProgram("full_disk_node", (str(PLANTED),), {"full_flag": str(flag)})
+    filler = os.urandom(200_000)
+    with LocalCluster.launch(spec, planted) as cluster:
+        cluster.wait_ready(WAIT_S)
+        assert raftdeck("kv", "put", "kept", "safe").code == 0
+        flag.touch()
+        acked = []
+        for number in range(30):
+            if raftdeck("kv", "put", f"k{number}", "--timeout", "2", stdin=filler).code == 0:
+                acked.append(number)
+            if is_full(cluster.frame()):  # a put may also fail because of an election
+                break
+        cluster.wait_for(is_full, 60)
+        for _ in range(3):
+            refused = raftdeck("kv", "put", "refused", "x", "--timeout", "60")
+            refused.must(Exit.FAILED, "disk", "not applied")
+        assert raftdeck("kv", "get", "kept").out == b"safe"
+        flag.unlink()
+        deadline = time.monotonic() + 60
+        while raftdeck("kv", "put", "again", "works", "--timeout", "4").code != 0:
+            assert time.monotonic() < deadline
+        assert raftdeck("kv", "get", "again").out == b"works"
+        raftdeck("kv", "get", "refused").must(Exit.FAILED, "absent")
+        for number in acked:
+            assert raftdeck("kv", "get", f"k{number}").out == filler
+        cluster.act("kill", "all")
+        cluster.act("start", "all")
+        cluster.wait_ready(WAIT_S)
+        assert raftdeck("kv", "get", "kept").out == b"safe"
+        assert raftdeck("kv", "get", "again").out == b"works"
+
+
+# --- Ctrl-C ---------------------------------------------------------------------------
+
+
+def leftovers(home: Path) -> list[str]:
+    """Sockets, locks that are held, and files of the run directory."""
+    return [str(path.relative_to(home)) for path in (home / "raftdeck").rglob("*")]
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+@pytest.mark.long("dashboard")
+def test_ctrl_c_ends_a_foreground_cluster_and_leaves_its_data_alone(
+    home: Path, number: signal.Signals
+) -> None:
+    data = home / "data"
+    command = [*RAFTDECK, "up", "-n", "3", "--data", str(data), *SEGMENTS, "--timeout", "60"]
+    with subprocess.Popen(
+        command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, cwd=ROOT
+    ) as up:
+        assert up.stdout is not None
+        assert up.stderr is not None
+        assert "leads" in up.stdout.readline()
+        assert raftdeck("kv", "put", "k", "kept").code == 0
+        assert len(living(home)) >= 4
+        up.send_signal(number)
+        words = up.stderr.read()
+        assert up.wait(40) == Exit.INTERRUPTED, words
+    assert words.strip().splitlines()[-1].endswith(str(data))
+    assert living(home) == []
+    assert leftovers(home) == []
+    assert not (data / "LOCK").exists()
+    assert raftdeck("up", "-d", "-n", "3", "--data", data, *SEGMENTS).code == 0
+    assert raftdeck("kv", "get", "k").out == b"kept"
+    assert raftdeck("down").code == 0

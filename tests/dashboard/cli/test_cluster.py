@@ -1,0 +1,472 @@
+"""The command line with a cluster of real nodes: the verbs, their answers, their refusals."""
+
+import base64
+import contextlib
+import json
+import os
+import signal
+import subprocess
+import sys
+
+import pytest
+
+from cluster.client.types import Range
+from cluster.local import LocalCluster
+from cluster.spec import ClusterSpec
+from cluster.supervisor.children.processes import NodeProgram, module_environment
+from cluster.system.exits import Exit
+from cluster.system.paths import list_runs
+from cluster.view.frames import ProcessState
+from node.config import policy_from
+
+pytestmark = pytest.mark.process
+
+END_S = 120
+"""A program that has not ended by then hangs, on the slowest machine too."""
+SMALL = policy_from({"segment_bytes": 1 << 20, "fill_step_bytes": 64 << 10})
+SMALL_FLAGS = ("--segment-bytes", str(1 << 20), "--fill-step-bytes", str(64 << 10))
+
+
+@pytest.fixture
+def held(call):
+    """As `call`, for what must hold: returns the JSON document."""
+
+    def run(*arguments):
+        code, out, err = call(*arguments, "--json")
+        assert code == 0, err
+        return json.loads(out)
+
+    return run
+
+
+@contextlib.contextmanager
+def three_nodes(data_dir):
+    """Three real nodes with small segments."""
+    spec = ClusterSpec(name="deck", data_dir=data_dir, nodes=3, wal=SMALL)
+    with LocalCluster.launch(spec) as cluster:
+        cluster.wait_ready()
+        yield cluster
+
+
+@pytest.fixture(scope="module")
+def shared(module_home, tmp_path_factory):
+    with three_nodes(tmp_path_factory.mktemp("shared") / "data") as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def three(shared):
+    """The cluster that many tests share: all nodes run, and no key is there, at their start."""
+    states = {part.process.state for part in shared.frame().nodes}
+    if ProcessState.FROZEN in states:
+        shared.act("resume", "frozen")
+    if states - {ProcessState.RUNNING, ProcessState.FROZEN}:
+        shared.act("start", "down")
+    shared.wait_ready()
+    with shared.client() as client:
+        for item in list(client.scan(Range())):
+            client.delete(item.key)
+    return shared
+
+
+@pytest.fixture
+def own_three(home, tmp_path):
+    """A cluster that a test may ruin."""
+    with three_nodes(tmp_path / "data") as cluster:
+        yield cluster
+
+
+def start_cli(*arguments):
+    return subprocess.Popen(
+        [sys.executable, "-P", "-m", "dashboard.cli.main", *map(str, arguments)],
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+        env=module_environment(),
+    )
+
+
+# --- the whole story ------------------------------------------------------------------
+
+
+@pytest.mark.long("dashboard")
+def test_a_cluster_survives_the_loss_of_its_leader(call, held, home, living, tmp_path):
+    up = held("up", "-n", "5", "--detach", "--data", tmp_path / "data", *SMALL_FLAGS)
+    assert (up["name"], up["nodes"], up["schema"]) == ("deck", 5, "raftdeck.up/1")
+    frame = held("status")
+    assert frame["schema"] == "raftdeck.frame/1"
+    assert [part["process"]["state"] for part in frame["nodes"]] == ["running"] * 5
+    assert [part["snapshot"]["groups"][0]["term"] for part in frame["nodes"]] == [
+        frame["nodes"][0]["snapshot"]["groups"][0]["term"]
+    ] * 5
+    assert held("kv", "put", "colour", "blue")["code"] == "OK"
+
+    killed = held("node", "kill", "leader")
+    assert killed["nodes"] == [frame["leader"]]
+    assert held("kv", "put", "colour", "green")["code"] == "OK"
+    [dead] = killed["nodes"]
+    after = held("status", "--wait", "leader=1,healthy=4,down=1")
+    assert after["leader"] != dead
+    assert after["nodes"][dead - 1]["process"]["state"] == "killed"
+    assert after["nodes"][dead - 1]["snapshot"] is None
+
+    assert held("node", "start", f"n{dead}")["states"] == {f"n{dead}": "running"}
+    held("status", "--wait", "leader=1,caughtup=5")
+    assert call("kv", "get", "colour", "--node", f"n{dead}")[1] == b"green"
+    assert held("ls")["clusters"][0]["name"] == "deck"
+    assert held("down")["data_dir"] == str(tmp_path / "data")
+    assert living(str(home)) == []
+    assert list_runs() == []
+    assert not list((tmp_path / "data").rglob("*LOCK*")) or all(
+        path.parent.name == "wal" for path in (tmp_path / "data").rglob("*LOCK*")
+    )
+
+    again = held("up", "-n", "5", "--detach", "--data", tmp_path / "data")
+    assert again["cluster_id"] == up["cluster_id"]
+    assert call("kv", "get", "colour")[1] == b"green"
+    held("down")
+
+
+def test_a_reader_that_leaves_early_does_not_end_a_detached_cluster(call, home, tmp_path):
+    with start_cli("up", "-n", "1", "--detach", "--data", tmp_path / "data") as up:
+        up.stdout.close()
+        up.wait(timeout=END_S)
+    assert call("status", "--wait", "leader=1")[0] == 0
+    assert call("down")[0] == 0
+
+
+# --- foreground -----------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+def test_an_interrupted_up_ends_the_cluster_and_says_where_the_data_is(
+    home, tmp_path, living, number
+):
+    with start_cli("up", "-n", "3", "--data", tmp_path / "data") as up:
+        assert up.stdout.readline().startswith("cluster deck: 3 nodes up")
+        assert up.stderr.readline() == "Ctrl-C ends the cluster; its data stays.\n"
+        assert up.stderr.readline().startswith("n1 started (pid ")
+        up.send_signal(number)
+        _, errors = up.communicate(timeout=END_S)
+        assert up.returncode == 130
+    assert errors.splitlines()[-1] == f"data: {tmp_path / 'data'}"
+    assert living(str(home)) == []
+    assert list_runs() == []
+
+
+def test_an_up_that_is_interrupted_early_leaves_nothing_behind(home, tmp_path, living, eventually):
+    """Interrupt it at moments spread over its start, the first of them before Python is ready."""
+    for number in range(6):
+        with start_cli("up", "-n", "3", "--data", tmp_path / "data") as up:
+            with pytest.raises(subprocess.TimeoutExpired):
+                up.wait(timeout=0.15 * number + 0.02)
+            up.send_signal(signal.SIGINT)
+            up.communicate(timeout=END_S)
+            assert up.returncode != 0
+        assert eventually(lambda: not living(str(home)))
+    assert list_runs() == []
+
+
+def test_a_foreground_up_notices_that_its_supervisor_was_killed(
+    call, home, tmp_path, living, eventually
+):
+    with start_cli("up", "-n", "3", "--data", tmp_path / "data", "--json") as up:
+        supervisor = json.loads(up.stdout.readline())["supervisor_pid"]
+        assert call("node", "pause", "n2")[0] == 0
+        os.kill(supervisor, signal.SIGKILL)
+        _, errors = up.communicate(timeout=END_S)
+        assert up.returncode == 4
+    assert f"the supervisor (pid {supervisor}) was killed" in errors
+    assert "Traceback" not in errors
+    assert eventually(lambda: not living(str(home)))
+    assert list_runs() == []
+
+
+def test_a_foreground_up_ends_after_down(call, home, tmp_path):
+    with start_cli("up", "-n", "1", "--data", tmp_path / "data") as up:
+        assert up.stdout.readline().startswith("cluster deck: 1 nodes up")
+        assert call("down")[0] == 0
+        _, errors = up.communicate(timeout=END_S)
+        assert up.returncode == 0, errors
+    assert errors.splitlines()[-1] == f"data: {tmp_path / 'data'}"
+
+
+def test_down_cleans_up_after_a_dead_supervisor(call, own_three, home, living, eventually):
+    os.kill(own_three.supervisor_pid, signal.SIGKILL)
+    os.waitpid(own_three.supervisor_pid, 0)
+    code, out, _ = call("down")
+    assert code == 0
+    assert b"its supervisor had died; removed its run directory" in out
+    assert list_runs() == []
+    assert call("down")[0] == Exit.NO_CLUSTER
+    assert eventually(lambda: not living(str(home))), "the kernel ends the nodes"
+
+
+# --- looking --------------------------------------------------------------------------
+
+
+def test_status_works_without_a_leader_and_waiting_in_vain_exits_with_6(call, three):
+    three.act("pause", "majority")
+    code, out, _ = call("status")
+    assert code == 0
+    lines = out.decode().splitlines()
+    assert len(lines) == 4
+    assert "‖ FROZEN" in lines[1]
+    code, out, err = call("status", "--wait", "leader=1,up=3", "--timeout", "0.3", "--json")
+    assert code == 6
+    assert json.loads(out)["schema"] == "raftdeck.frame/1"
+    assert "up is 1, wanted =3" in err
+    code, _, err = call("kv", "put", "k", "v", "--timeout", "0.5")
+    assert code == 6
+    assert "applied" in err
+    three.act("resume", "frozen")
+    assert call("status", "--wait", "leader=1,healthy=all", "--timeout", "20")[0] == 0
+
+
+def test_leader_show_prints_the_leader(call, held, three):
+    leader = three.wait_ready().leader()
+    assert call("leader", "show")[1] == f"n{leader}\n".encode()
+    shown = held("leader", "show")
+    assert (shown["leader"], shown["group"]) == (leader, 0)
+    assert call("leader", "show", "--group", "1")[0] == 2
+    three.act("kill", "all")
+    code, _, err = call("leader", "show")
+    assert code == 6
+    assert "no node leads group 0" in err
+
+
+def test_logs_of_a_running_and_of_a_stopped_cluster(call, own_three):
+    code, out, _ = call("logs", "n2")
+    assert code == 0
+    assert b"first start: began a new, empty log" in out
+    lines = call("logs")[1].splitlines()
+    assert {line[:5] for line in lines} == {b"n1 | ", b"n2 | ", b"n3 | "}
+    assert call("logs", "n9")[0] == 2
+    own_three.down()
+    code, out, _ = call("logs", "n2", "-n", "1", "--cluster", own_three.spec.data_dir)
+    assert code == 0
+    [last] = out.splitlines()
+    assert b"n2 stopped (exit 0 (clean))" in last
+
+
+def test_several_running_clusters_must_be_told_apart(call, held, three, tmp_path):
+    other = ClusterSpec(name="other", data_dir=tmp_path / "other", nodes=1)
+    with LocalCluster.launch(other):
+        code, _, err = call("status")
+        assert code == 5
+        assert "choose one of deck, other with --cluster" in err
+        assert held("status", "--cluster", "other")["name"] == "other"
+        assert held("status", "-c", three.spec.data_dir)["name"] == "deck"
+        assert [run["name"] for run in held("ls")["clusters"]] == ["deck", "other"]
+
+
+# --- nodes ----------------------------------------------------------------------------
+
+
+def test_an_unknown_selector_names_the_valid_ones(call, three):
+    code, out, err = call("node", "kill", "leeder")
+    assert (code, out) == (2, b"")
+    assert "choose from: n1, n2, n3, leader" in err
+    assert len(three.wait_ready().healthy()) == 3
+
+
+def test_random_says_what_it_picked(call, held, three):
+    result = held("node", "pause", "random", "--seed", "5")
+    [node] = result["nodes"]
+    assert result["notes"] == [f"random picked n{node} (--seed 5)"]
+    code, out, err = call("node", "resume", "random", "--seed", "5")
+    assert (code, out) == (0, f"resume: n{node} running\n".encode())
+    assert err == f"random picked n{node} (--seed 5)\n"
+
+
+# --- keys -----------------------------------------------------------------------------
+
+
+def test_keys_and_values_are_bytes_in_and_bytes_out(call, held, three, tmp_path, monkeypatch):
+    raw = bytes(range(256)) * 100
+    path = tmp_path / "raw"
+    path.write_bytes(raw)
+    revision = held("kv", "put", "raw", "--file", path)["revision"]
+    assert call("kv", "get", "raw") == (0, raw, "")
+    item = held("kv", "get", "raw")["item"]
+    assert base64.b64decode(item["value_base64"]) == raw
+    assert (item["key"], item["version"], item["mod_revision"]) == ("raw", 1, revision)
+
+    with path.open("rb") as stdin:
+        monkeypatch.setattr(sys, "stdin", os.fdopen(os.dup(stdin.fileno())))
+        assert call("kv", "put", "piped")[0] == 0
+        sys.stdin.close()
+    assert call("kv", "get", "piped")[1] == raw
+    odd = os.fsdecode(b"\xff\x00"[:1]) + "/ü"
+    assert call("kv", "put", odd, "")[0] == 0
+    assert call("kv", "get", odd)[1] == b""
+
+
+def test_a_terminal_gets_a_newline_behind_a_value_and_a_pipe_does_not(call, three, monkeypatch):
+    assert call("kv", "put", "k", "v")[0] == 0
+    assert call("kv", "get", "k")[1] == b"v"
+    monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
+    assert call("kv", "get", "k")[1] == b"v\n"
+
+
+def test_a_range_of_many_pages_is_printed_whole(call, held, three):
+    """A page ends at 1 MiB. The limit of the second one was negative."""
+    with three.client() as client:
+        client.put_many([(b"%d" % number, bytes(300 << 10)) for number in range(9)])
+    assert held("kv", "range")["count"] == 9
+    assert held("kv", "range", "--limit", "7")["count"] == 7
+
+
+def test_cas_changes_only_what_it_expects(call, held, three):
+    assert held("kv", "cas", "--absent", "lock", "me")["code"] == "OK"
+    code, out, err = call("kv", "cas", "--absent", "lock", "you", "--json")
+    assert code == 1
+    assert json.loads(out)["code"] == "CONFLICT"
+    assert "was not changed: it is me" in err
+    assert held("kv", "cas", "lock", "me", "you")["code"] == "OK"
+    assert call("kv", "cas", "lock", "me", "them")[0] == 1
+    assert call("kv", "cas", "nothing", "a", "b")[0] == 1
+    assert call("kv", "get", "lock")[1] == b"you"
+
+
+def test_a_deleted_key_is_absent(call, held, three):
+    held("kv", "put", "k", "v")
+    assert held("kv", "del", "k")["code"] == "OK"
+    assert held("kv", "del", "k")["code"] == "ABSENT"
+    code, out, err = call("kv", "get", "k")
+    assert (code, out) == (1, b"")
+    assert err == "Error: key 'k' is absent\n"
+    assert json.loads(call("kv", "get", "k", "--json")[1])["found"] is False
+
+
+def test_ranges_are_ordered_and_bounded(call, held, three):
+    for number in range(12):
+        held("kv", "put", f"a{number:02d}", f"v{number}")
+    held("kv", "put", "b", "last")
+    assert call("kv", "range", "a03", "a05")[1] == b"a03\tv3\na04\tv4\n"
+    assert len(call("kv", "range", "--prefix", "a")[1].splitlines()) == 12
+    assert call("kv", "get", "--prefix", "a")[:2] == call("kv", "range", "--prefix", "a")[:2]
+    assert call("kv", "range", "--limit", "2")[1] == b"a00\tv0\na01\tv1\n"
+    found = held("kv", "range")
+    assert found["count"] == 13
+    assert found["items"][-1]["value"] == "last"
+
+
+def test_every_mode_of_reads_returns_the_value(call, three):
+    assert call("kv", "put", "k", "v")[0] == 0
+    for mode in ("linearizable", "lease", "follower", "stale:0.5"):
+        assert call("kv", "get", "k", "--mode", mode)[1] == b"v"
+    assert call("kv", "get", "k", "--mode", "fresh")[0] == 2
+
+
+def test_a_local_read_needs_no_leader(call, three):
+    assert call("kv", "put", "k", "v")[0] == 0
+    three.wait_for(lambda frame: len(frame.caught_up()) == 3, 60)
+    three.act("pause", "n1,n2")
+    assert call("kv", "get", "k", "--local", "--node", "n3")[1] == b"v"
+    assert call("kv", "get", "k", "--timeout", "0.5")[0] == 6
+    assert call("kv", "get", "k", "--node", "all")[0] == 2
+    assert "n1 does not lead" in call("kv", "get", "k", "--node", "n1", "--mode", "lease")[2]
+
+
+def test_load_measures_what_was_acknowledged(call, held, three, tmp_path):
+    report = held("load", "--ops", "500", "--value-bytes", "100", "--keys", "50", "--reads", "20")
+    assert report["schema"] == "raftdeck.load/1"
+    assert report["operations"] == report["acked"] == 500
+    assert 0 < report["reads"] < 500
+    assert (report["definite"], report["indefinite"]) == (0, 0)
+    assert 0 < report["p50_ms"] <= report["p99_ms"] <= report["max_ms"]
+    assert held("kv", "range")["count"] == 50
+    (tmp_path / "in").mkdir()
+    (tmp_path / "in" / "one.txt").write_text("1")
+    assert held("load", "--ops", "1", "--input", tmp_path / "in")["acked"] == 1
+    assert call("kv", "get", "one.txt")[1] == b"1"
+    assert call("load", "--input", tmp_path / "none", "--ops", "1")[0] == 2
+    three.act("kill", "all")
+    code, _, err = call("load", "--ops", "3", "--timeout", "0.3")
+    assert code == 6
+    assert "nothing was acknowledged" in err
+
+
+# --- refusals: a clear error, the right code, nothing lost -----------------------------
+
+
+def test_a_directory_in_use_is_refused(call, three):
+    data = three.spec.data_dir
+    code, _, err = call("up", "--name", "deck", "--data", data, "--detach")
+    assert code == 4
+    assert f"supervisor pid {three.supervisor_pid}" in err
+    code, _, err = call("up", "--name", "two", "--data", data, "--detach")
+    assert code == 4
+    assert f"held by cluster 'deck' (supervisor pid {three.supervisor_pid})" in err
+    assert len(three.wait_ready().healthy()) == 3
+
+
+def disk_is_full(frame):
+    [node] = frame.nodes
+    return node.snapshot.wal.disk_full
+
+
+def test_a_full_disk_refuses_puts_serves_reads_and_recovers(call, home, tmp_path, planted):
+    flag = tmp_path / "full"
+    spec = ClusterSpec(
+        name="deck",
+        data_dir=tmp_path / "data",
+        nodes=1,
+        wal=SMALL,
+    )
+    program = NodeProgram("full_disk_node", (str(planted),), {"full_flag": str(flag)})
+    value = tmp_path / "value"
+    value.write_bytes(os.urandom(200_000))
+    with LocalCluster.launch(spec, program) as cluster:
+        cluster.wait_ready()
+        assert call("kv", "put", "kept", "safe")[0] == 0
+        flag.touch()
+        while not disk_is_full(cluster.frame()):
+            call("kv", "put", "large", "--file", value, "--timeout", "1")
+        code, _, err = call("kv", "put", "refused", "x", "--timeout", "3")
+        assert code == 1, err
+        assert "disk" in err.lower()
+        assert "not applied" in err
+        assert call("kv", "get", "kept", "--node", "n1")[1] == b"safe"
+        flag.unlink()
+        cluster.wait_for(lambda frame: not disk_is_full(frame), 60)
+        assert call("kv", "put", "after", "x")[0] == 0
+        assert call("kv", "get", "kept")[1] == b"safe"
+        assert call("kv", "get", "refused")[0] == 1
+
+
+def test_a_mark_is_among_the_events_afterwards(call, held, three):
+    document = held("mark", "load", "doubled")
+    assert (document["schema"], document["kind"]) == ("raftdeck.mark/1", "mark")
+    assert three.events(since=document["sequence"] - 1)[0].text == "load doubled"
+    code, out, _ = call("mark", "and halved")
+    assert (code, out.decode().split(": ")[1]) == (0, "and halved\n")
+    code, _, err = call("mark")
+    assert code == 2
+    assert "WORDS" in err
+
+
+NO_EVERYDAY_VERB_NEEDS = {
+    "asyncio", "cluster.supervisor.children.processes", "difflib", "hashlib", "importlib.metadata", "logging",
+    "node.faults", "psutil", "shutil", "wal.log", "wal.recovery",
+}  # fmt: skip
+FRAMES, FAULTS, CLIENT = "node.status.metrics", "cluster.faults.actions", "cluster.client.api"
+
+
+@pytest.mark.parametrize(
+    ("line", "needed"),
+    [("kv put imports few", CLIENT), ("status", FRAMES), ("net heal", FAULTS)],
+)
+def test_an_everyday_verb_imports_only_what_it_needs(three, line, needed):
+    program = (
+        "import sys; before = set(sys.modules); from dashboard.cli.main import main;"
+        " print(main(sys.argv[1:]), *sys.modules.keys() - before)"
+    )
+    answer = subprocess.run(
+        [sys.executable, "-P", "-c", program, *line.split(), f"--cluster={three.spec.data_dir}"],
+        env=module_environment(), capture_output=True, text=True, check=True,
+    )  # fmt: skip
+    code, *loaded = answer.stdout.splitlines()[-1].split()
+    assert code == "0", answer.stderr
+    assert {*NO_EVERYDAY_VERB_NEEDS, FRAMES, FAULTS, CLIENT} & set(loaded) == {needed}

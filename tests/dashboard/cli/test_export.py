@@ -1,0 +1,183 @@
+"""`raftdeck export --cast`: what a terminal shows at the film's end is the dashboard's screen."""
+
+from __future__ import annotations
+
+import json
+import re
+import threading
+from xml.etree import ElementTree
+
+import pytest
+from click.testing import CliRunner
+
+from cluster.recording.reader import Recording
+from cluster.recording.schema import RECORDING_DIRECTORY, RunHeader
+from cluster.recording.writer import Recorder
+from cluster.system.exits import CommandError
+from dashboard.cli.common.support import State
+from dashboard.cli.learn.export import export
+from dashboard.presenter.view import Size
+from dashboard.screen.film import Film
+from tests.dashboard.scenes import START_MS, frames_of
+
+FRAMES = frames_of("frozen", 5)
+TOKEN = re.compile(
+    r"\x1b\[(?P<row>\d+);(?P<column>\d+)H|(?P<erase>\x1b\[2K)|(?P<clear>\x1b\[2J)"
+    r"|(?P<style>\x1b\[[0-9;]*m)|(?P<cursor>\x1b\[\?25[hl])|(?P<text>[^\x1b]+)"
+)
+
+
+class Grid:
+    """A terminal that knows what a film may use, and refuses everything else."""
+
+    def __init__(self, width: int, height: int) -> None:
+        self.width = width
+        self.rows = [[" "] * width for _ in range(height)]
+        self.at = (0, 0)
+        self.cursor = True
+
+    def take(self, text: str) -> None:
+        place = 0
+        while place < len(text):
+            found = TOKEN.match(text, place)
+            assert found, f"not understood: {text[place : place + 20]!r}"
+            place = found.end()
+            if found["row"]:
+                self.at = (int(found["row"]) - 1, int(found["column"]) - 1)
+            elif found["erase"]:
+                self.rows[self.at[0]] = [" "] * self.width
+            elif found["clear"]:
+                self.rows = [[" "] * self.width for _ in self.rows]
+            elif found["cursor"]:
+                self.cursor = found["cursor"].endswith("h")
+            elif found["text"]:
+                row, column = self.at
+                assert column + len(found["text"]) <= self.width, "it would wrap"
+                assert found["text"].isprintable()
+                self.rows[row][column : column + len(found["text"])] = found["text"]
+                self.at = (row, column + len(found["text"]))
+
+    @property
+    def text(self) -> str:
+        return "\n".join("".join(row).rstrip() for row in self.rows)
+
+
+@pytest.fixture(scope="module")
+def data_dir(tmp_path_factory):
+    place = tmp_path_factory.mktemp("data")
+    header = RunHeader("0" * 32, "demo", 1, 99, START_MS)
+    recorder = Recorder(place / RECORDING_DIRECTORY, header, 16 << 20)
+    told = 0
+    for frame in FRAMES:
+        new = [event for event in frame.events if event.sequence > told]
+        while not recorder.record(frame.encode(), new):
+            threading.Event().wait(0.001)
+        told = frame.events[-1].sequence
+    recorder.close()
+    return place
+
+
+def played(data_dir, path, *options, hz=5.0):
+    arguments = [str(data_dir), "--cast", str(path), "--hz", str(hz), *options]
+    done = CliRunner().invoke(export, arguments, obj=State(), catch_exceptions=False)
+    assert done.exit_code == 0, done.output
+    head, *lines = [json.loads(line) for line in path.read_text().splitlines()]
+    grid = Grid(head["width"], head["height"])
+    for _, code, text in lines:
+        if code == "o":
+            grid.take(text)
+    return head, lines, grid
+
+
+def as_shown(data_dir, size, hz=5.0, **look):
+    """The same screen, made without a film."""
+    film, picture = Film(size, mode="replay", **look), ""
+    with Recording.open(data_dir) as recording:
+        for frame in recording.thinned(round(1000 / hz)):
+            picture = film(frame)
+    return picture
+
+
+@pytest.mark.parametrize("size", [Size(120, 36), Size(80, 24), Size(200, 60)])
+def test_the_last_frame_on_a_terminal_is_the_dashboard(data_dir, tmp_path, size):
+    head, lines, grid = played(
+        data_dir, tmp_path / "a", "--size", f"{size[0]}x{size[1]}", "-i", "2"
+    )
+    assert (head["version"], head["idle_time_limit"]) == (2, 2.0)
+    assert grid.text.rstrip() == as_shown(data_dir, size)
+    assert "FROZEN" in grid.text
+    assert "▲ LEADER" in grid.text
+    assert grid.cursor, "the terminal is given back"
+    times = [moment for moment, _, _ in lines]
+    assert times == sorted(times)
+    assert times[-1] == (FRAMES[-1].unix_ms - START_MS) / 1000
+    chapters = [text for _, code, text in lines if code == "m"]
+    assert chapters == [event.text for event in FRAMES[-1].events]
+
+
+@pytest.mark.parametrize(
+    ("options", "look"),
+    [
+        (("--mono",), {}),
+        (("--light",), {"theme": "light"}),
+        (("--ascii",), {"ascii_only": True}),
+    ],
+)
+@pytest.mark.long("dashboard")
+def test_a_film_looks_as_it_is_asked_to(data_dir, tmp_path, options, look):
+    _, lines, grid = played(data_dir, tmp_path / "a", *options)
+    whole = "".join(text for _, code, text in lines if code == "o")
+    assert grid.text.rstrip() == as_shown(data_dir, Size(120, 36), **look | {"theme": ""})
+    assert ("\x1b[1;38;2" in whole) == ("--mono" not in options)
+    assert grid.text.isascii() == ("--ascii" in options)
+
+
+def test_plain_means_tables_and_fewer_pictures_are_a_smaller_film(data_dir, tmp_path):
+    _, _, grid = played(data_dir, tmp_path / "a", "--plain")
+    assert "─ EVENTS" not in grid.text, "the table, not the dashboard"
+    assert "n3" in grid.text
+    played(data_dir, tmp_path / "many", hz=10)
+    _, lines, _ = played(data_dir, tmp_path / "few", hz=0.5)
+    assert (tmp_path / "few").stat().st_size < (tmp_path / "many").stat().st_size / 2
+    shown = {moment for moment, code, _ in lines if code == "o"}
+    assert {5.2, 5.3, 7.4, 9.0, 14.0} <= shown, "each event and the end are shown all the same"
+
+
+def picture_at(data_dir, path, *options):
+    """Return the words of an SVG picture, as they stand in it."""
+    arguments = [str(data_dir), "--svg", str(path), *options]
+    done = CliRunner().invoke(export, arguments, obj=State(), catch_exceptions=False)
+    assert done.exit_code == 0, done.output
+    root = ElementTree.fromstring(path.read_text(encoding="utf-8"))
+    return " ".join(" ".join(root.itertext()).replace("\xa0", " ").split())
+
+
+def test_a_picture_keeps_its_columns_in_a_viewer_that_ignores_text_lengths(data_dir, tmp_path):
+    picture_at(data_dir, tmp_path / "a.svg")
+    text = (tmp_path / "a.svg").read_text(encoding="utf-8")
+    root = ElementTree.fromstring(text)
+    assert root.get("{http://www.w3.org/XML/1998/namespace}space") == "preserve"
+    piece = next(each for each in root.iter() if "FROZEN" in (each.text or ""))
+    font_px = float(text.partition("font-size: ")[2].partition("px")[0])
+    advance_px = font_px * 1233 / 2048  # of DejaVu Sans Mono and Menlo
+    assert float(piece.get("textLength")) / len(piece.text) == pytest.approx(advance_px, abs=0.01)
+
+
+def test_a_picture_shows_the_dashboard_at_a_moment_and_fetches_nothing(data_dir, tmp_path):
+    path = tmp_path / "a.svg"
+    end = picture_at(data_dir, path)
+    assert "FROZEN" in end
+    assert "2:14.000" in end, "the clock of the event list"
+    text = path.read_text(encoding="utf-8")
+    assert "url(http" not in text
+    assert "@font-face" not in text
+    assert len(text) < 200_000
+    assert "FROZEN" not in picture_at(data_dir, path, "--at", "2:05.3", "--size", "80x24")
+
+
+def test_a_picture_needs_a_moment_that_can_be_read(data_dir, tmp_path):
+    arguments = [str(data_dir), "--svg", str(tmp_path / "a.svg"), "--at", "noon"]
+    with pytest.raises(CommandError, match="minutes:seconds"):
+        CliRunner().invoke(
+            export, arguments, obj=State(), catch_exceptions=False, standalone_mode=False
+        )

@@ -1,0 +1,83 @@
+"""What the screen says, as plain text: every scene at three sizes with three cluster sizes.
+
+`RAFTDECK_GOLDENS=write scripts/test tests/dashboard/presenter/test_goldens.py` writes them anew; read the
+difference before it is committed.
+"""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+import pytest
+
+from dashboard.presenter.screen import Beside, compose, screen_text
+from dashboard.presenter.text import width_of
+from dashboard.presenter.view import Size
+from tests.dashboard.scenes import SCENES, frames_of, picture_of, view_of
+
+GOLDENS = Path(__file__).parent / "goldens"
+SIZES = (Size(80, 24), Size(120, 36), Size(200, 50))
+NODES = (3, 5, 11)
+
+
+def screen_of(scene: str, nodes: int, size: Size, *, ascii_only: bool = False, page="main") -> str:
+    view = view_of(scene, page=page)
+    rows = compose(picture_of(frames_of(scene, nodes)), view, size, Beside())
+    assert len(rows) == size.height
+    assert {width_of(row) for row in rows} == {size.width}
+    return screen_text(rows, ascii_only=ascii_only)
+
+
+@pytest.mark.parametrize("scene", SCENES)
+def test_a_scene_looks_as_it_did(scene):
+    parts = [
+        f"=== {scene}, {nodes} nodes, {size.width}x{size.height}\n{screen_of(scene, nodes, size)}"
+        for size in SIZES
+        for nodes in NODES
+    ]
+    parts.append(f"=== {scene}, overview\n{screen_of(scene, 5, SIZES[1], page='overview')}")
+    text = "\n".join(parts)
+    golden = GOLDENS / f"{scene}.txt"
+    if os.environ.get("RAFTDECK_GOLDENS") == "write":
+        golden.parent.mkdir(exist_ok=True)
+        golden.write_text(text, encoding="utf-8")
+    assert text == golden.read_text(encoding="utf-8")
+
+
+@pytest.mark.parametrize("scene", SCENES)
+@pytest.mark.long("dashboard")
+def test_ascii_is_really_ascii_and_loses_no_cell(scene):
+    for size in SIZES:
+        unicode = screen_of(scene, 5, size)
+        text = screen_of(scene, 5, size, ascii_only=True)
+        assert text.isascii()
+        assert text.count("?") == unicode.count("?"), "a sign has no ASCII of its own"
+        lengths = [len(line) for line in unicode.splitlines()]
+        assert [len(line) for line in text.splitlines()] == lengths
+
+
+SAYS = {
+    "election": ("NO LEADER", "CANDIDATE", "PRE-VOTE", "KILLED"),
+    "frozen": ("FROZEN", "SIGSTOP", "1 frozen"),
+    "minority": ("KILLED", "CRASHED", "2 down", "MARGIN 0", "exit 3", "SIGKILL"),
+    "partition": ("CUT OFF", "╳"),
+    "noquorum": ("NO QUORUM", "NO LEADER", "KILLED"),
+    "recovering": ("STARTING", "1 starting", "55,108"),
+    "replay": ("REPLAY",),
+    "readonly": ("READ-ONLY", "no faults"),
+    "stale": ("SILENT 4s",),
+    "healthy": ("LIVE", "LEADER", "margin 2"),
+}
+
+
+@pytest.mark.parametrize("scene", SCENES)
+def test_a_scene_says_in_words_what_is_the_matter(scene):
+    text = screen_of(scene, 5, Size(120, 36))
+    assert not [word for word in SAYS[scene] if word not in text], text
+
+
+def test_a_dead_node_shows_its_last_indexes_and_no_invented_rate():
+    lines = screen_of("minority", 5, Size(120, 36), page="overview").splitlines()
+    row = next(line for line in lines if "KILLED" in line)
+    assert row.split("SIGKILL")[1].split()[:11] == ["7", "–", "211,158", "24,522", "4.1s", *"–" * 6]

@@ -1,0 +1,157 @@
+"""Calls and command lines of earlier releases keep their meaning."""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+import subprocess
+import sys
+from collections import deque
+
+import pytest
+
+import wal
+from cluster.compat import OldNodeVerbs
+from cluster.local import LocalCluster
+from cluster.spec import ClusterSpec
+from dashboard.cli.main import main
+from dashboard.compat import run_any_release
+from dashboard.course.lesson import course
+from tests.support.homes import fresh_home
+
+
+def test_a_positional_spec_means_what_its_release_meant(tmp_path):
+    first = ClusterSpec("a", tmp_path, 3, 4, "ab" * 16, 20)
+    assert (first.groups, first.cluster_id, first.heartbeat_ms) == (4, "ab" * 16, 20)
+    assert first.members == ()
+    second = ClusterSpec("a", tmp_path, 3, (1, 2, 4), (), 4)
+    assert (second.groups, second.members, second.last_node) == (1, (1, 2, 4), 4)
+    with pytest.raises(TypeError, match="groups"):
+        ClusterSpec("a", tmp_path, 3, 4, groups=2)
+
+
+def test_the_program_of_a_spec_is_neither_stored_nor_read(tmp_path):
+    text = ClusterSpec("a", tmp_path, entry_module="mine").to_json()
+    assert "entry_" not in text
+    planted = json.dumps(json.loads(text) | {"entry_module": "mine"})
+    assert ClusterSpec.from_json(planted, tmp_path).entry_module == "node"
+
+
+def test_a_positional_policy_means_what_its_release_meant_or_is_refused():
+    head = (1 << 20, 1 << 16, "append", 2)
+    first = wal.SyncPolicy(*head, 1 << 18, 7, 1 << 24, "group")
+    second = wal.SyncPolicy(*head, 0, 1 << 18, 7, 1 << 24)
+    assert (first.job_records_max, first.reserve_bytes) == (7, wal.SyncPolicy().reserve_bytes)
+    assert (second.job_records_max, second.reserve_bytes) == (7, 0)
+    with pytest.raises(TypeError, match="job_bytes_max in one release and reserve_bytes"):
+        wal.SyncPolicy(*head, 1 << 18)
+
+
+def test_a_program_for_the_first_log_runs(tmp_path):
+    where = wal.OsFilesystem(), str(tmp_path), wal.LogIdentity(b"x" * 16, 1)
+    options = wal.OpenOptions(make_driver=wal.inline_driver, begun=True)
+    assert options.begun
+    with pytest.raises(wal.LostLogError):
+        wal.Log.open(*where, options)
+    log, _ = wal.Log.open(*where, dataclasses.replace(options, known_end=0))
+    log.append([wal.batch_record(0, 1, index, [b"x"]) for index in (1, 2, 3)]).wait()
+    assert dataclasses.asdict(log.stats())["entries"] == 3
+    log.seal_and_close()
+    log, found = wal.Log.open(*where, options)
+    log.seal_and_close()
+    batches = found.groups[0].batches
+    assert [batches[at].base_index for at in (0, 1, -1, -3)] == [1, 2, 3, 1]
+    with pytest.raises(IndexError):
+        batches[3]
+    assert wal.GroupLog(0, 0, b"", 0, 0, deque(batches)) == found.groups[0]
+    assert dataclasses.replace(where[2], node=2).node == 2
+
+
+@pytest.mark.parametrize("verb", ["kill", "stop", "start", "restart", "pause", "resume"])
+def test_the_old_verbs_of_a_cluster_act(verb):
+    cluster = OldNodeVerbs()
+    cluster.act = lambda *given, **named: (given, named)
+    assert getattr(cluster, verb)("random", 7) == ((verb, "random"), {"seed": 7})
+
+
+@pytest.mark.process
+def test_a_program_for_the_first_cluster_runs(tmp_path):
+    from cluster.client import Client
+
+    (tmp_path / "own_node.py").write_text(
+        f"import runpy; open({str(tmp_path / 'ran')!r}, 'w').close()\n"
+        "runpy.run_module('node', run_name='__main__')"
+    )
+    spec = ClusterSpec(
+        "old", tmp_path / "d", 1, 2, entry_module="own_node", entry_paths=(tmp_path,)
+    )
+    with fresh_home(), LocalCluster.launch(spec) as cluster:
+        assert cluster.wait_ready().groups == 2
+        assert (tmp_path / "ran").exists()
+        with Client(cluster.endpoints()) as client:
+            client.put(b"key", b"value")
+        assert "7 ms" in cluster.disk("slow", "n1", None, {"delay_ms": 7}).notes[0]
+        assert cluster.kill("n1").nodes == (1,)
+
+
+@pytest.mark.parametrize(
+    ("old", "today"),
+    [
+        ("sim", ["sim run --seed=1 --"]),
+        (
+            "--config sim sim --seeds 5 --json",
+            ["--config sim sim run --seeds=5 --seed=1 --json --"],
+        ),
+        ("sim --seed 0 --seeds 2 --trace", ["sim replay -- 0", "sim replay -- 1"]),
+        ("sim --trace --without 2,5", ["sim replay --without=2,5 -- 1"]),
+        ("sim --schedule 7 --trace", ["sim replay -- ./7"]),
+        ("sim --seed 4 --record r", ["sim watch --record=r -- 4"]),
+        ("sim --seed 4 --watch", ["sim watch -- 4"]),
+        ("sim --real d --profile soak", ["sim real --profile=soak -- 1 d"]),
+        ("sim --corpus c --minimise", ["sim minimise -- c"]),
+        ("sim run --seeds 5", ["sim run --seeds 5"]),
+        ("sim --help", ["sim --help"]),
+        ("sim --without 2", []),
+        ("sim --seeds many", []),
+        ("sim --seeds 0", []),
+        ("sim --seeds 2k", ["sim run --seeds=2000 --seed=1 --"]),
+        ("replay --plain deck", ["replay deck"]),
+        ("kv put replay --plain", ["kv put replay --plain"]),
+        ("lesson --step 6 --only --auto", ["lesson group-commit --auto"]),
+        ("lesson --step 11", ["lesson page-cache", "lesson all-together"]),
+    ],
+)
+def test_an_old_command_line_becomes_todays(old, today):
+    ran = []
+    code = run_any_release(lambda line: ran.append(" ".join(line)) or 0, old.split())
+    assert (ran, code) == (today, 0 if today else 2)
+
+
+def test_every_step_of_the_workshop_has_a_lesson():
+    ran = []
+    run_any_release(lambda line: ran.append(line[1]) or 0, ["lesson", "--step", "1"])
+    assert len(ran) == 10
+    assert set(ran) <= course().keys()
+
+
+def test_a_schedule_runs_as_in_an_old_repro_script(tmp_path, capsys):
+    from cluster.sim.plan import draw_plan
+    from cluster.sim.plan_file import encode_plan
+
+    file = tmp_path / "schedule.json"
+    file.write_text(encode_plan(draw_plan(1, "lite")))
+    assert main(["sim", "--schedule", str(file)]) == 0
+    assert capsys.readouterr().out == f"{file}: holds\n"
+    assert main(["sim", "--schedule", str(file), "--json"]) == 0
+    assert json.loads(capsys.readouterr().out)["schedule"] == str(file)
+
+
+@pytest.mark.process
+@pytest.mark.parametrize(
+    ("module", "word"),
+    [("wal", "verify"), ("cluster.sim", "replay"), ("scripts.durable_kv", "put")],
+)
+def test_an_old_module_runs(module, word, pytestconfig):
+    command = [sys.executable, "-m", module, "--help"]
+    done = subprocess.run(command, cwd=pytestconfig.rootpath, capture_output=True, check=True)
+    assert word.encode() in done.stdout

@@ -1,0 +1,85 @@
+"""Each release, taken from git history, stores data. The present code opens it and continues with it."""
+
+import json
+import subprocess
+import sys
+from contextlib import contextmanager
+
+import pytest
+
+from cluster.client.types import Range
+from cluster.local import LocalCluster
+from cluster.recording.reader import list_recordings
+from cluster.spec import load_spec
+from cluster.supervisor.children.processes import module_environment
+from node.config import DISK_ENGINES
+from tests.releases.history import KEYS, RELEASES, store_with
+
+pytestmark = [pytest.mark.process, pytest.mark.long("packaging")]
+
+
+def raftdeck(*words):
+    command = [sys.executable, "-P", "-m", "dashboard.cli.main", *map(str, words)]
+    done = subprocess.run(
+        command, env=module_environment(), stdin=subprocess.DEVNULL,
+        capture_output=True, text=True, timeout=120, check=False,
+    )  # fmt: skip
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
+@contextmanager
+def with_all_keys(data):
+    with LocalCluster.launch(load_spec(data)) as cluster:
+        cluster.wait_ready()
+        with cluster.client() as client:
+            assert {x.key: x.value for x in client.scan(Range(b"key/", b"key0"))} == KEYS
+            client.put(b"new", b"value")
+            assert client.get(b"new").item.value == b"value"
+        yield
+    assert not any("rebuilt from" in path.read_text() for path in data.glob("n*/node.log"))
+
+
+def check_first_formats(stored):
+    data = stored / "memory"
+    runs = len(list_recordings(data))
+    with with_all_keys(data):
+        assert "the keys are stored" in raftdeck("replay", f"{data}@1")
+    assert len(list_recordings(data)) == runs + 1
+    raftdeck("check", data)
+    raftdeck("check", stored / "history.jsonl", "--model", "register")
+    raftdeck("sim", "replay", stored / "schedule.json")
+    for option, name in (("--corpus", "corpus.json"), ("--resume", "progress.json")):
+        raftdeck("sim", "run", "--seeds", 1, "--jobs", 1, option, stored / name)
+
+
+def test_what_the_first_release_stored_opens(tmp_path):
+    store_with("b343ef3", tmp_path)
+    originals = {path: path.read_bytes() for path in tmp_path.glob("memory/recording/*")}
+    check_first_formats(tmp_path)
+    assert {path: path.read_bytes() for path in originals} == originals
+
+
+@pytest.mark.parametrize("release", RELEASES[1:])
+def test_what_a_later_release_stored_opens(release, tmp_path):
+    store_with(release, tmp_path)
+    check_first_formats(tmp_path)
+    for engine in DISK_ENGINES:
+        with with_all_keys(tmp_path / engine):
+            if engine == "ledger":
+                check_logs(lambda *words: raftdeck(*words, "--cluster", "ledger"))
+    raftdeck("snapshot", "restore", tmp_path / "ledger.backup", "--data", tmp_path / "copy")
+    with with_all_keys(tmp_path / "copy"):
+        assert raftdeck("kv", "get", "leased").strip() == "yes"
+
+
+def check_logs(run):
+    assert run("kv", "get", "leased").strip() == "yes"
+    run("dlog", "produce", "bills", "new", "--transaction", "shop")
+    bills = run("dlog", "consume", "bills").splitlines()
+    assert bills == ["plain", "committed", "committed too", "new"]
+    assert json.loads(run("dlog", "consume", "orders", "--group", "kitchen"))["dish"] == "soup"
+    run("dlog", "produce", "orders", '{"dish": "tea", "price": 2}')
+    assert run("sql", "SELECT sum(price) FROM orders", "--format", "csv").split()[-1] == "15"
+    assert "pizza" in run("sql", "SELECT value FROM orders MATCHING 'pizza'")
+    assert run("ledger", "verify").count("intact") == 3

@@ -1,0 +1,31 @@
+"""Parses the command lines that pages show."""
+
+from __future__ import annotations
+
+import click
+
+from dashboard.cli.main import raftdeck
+
+
+def parse(arguments: list[str]) -> None:
+    """Let click read the arguments, and run nothing. Raises `click.UsageError`."""
+    command: click.Command | None = raftdeck
+    context = None
+    while isinstance(command, click.Group):
+        context = click.Context(command, context)
+        if default := getattr(command, "default", None):
+            is_named = arguments and not arguments[0].startswith("-")
+            arguments = arguments if is_named else [default, *arguments]
+        arguments = command.make_parser(context).parse_args(arguments)[1]
+        if not arguments:
+            return
+        _, command, arguments = command.resolve_command(context, arguments)
+    assert command is not None
+    try:
+        command.make_context(command.name, [a for a in arguments if a != "--help"], context).close()
+    except click.MissingParameter:
+        if "--help" not in arguments:
+            raise
+    except click.BadParameter as error:  # the files of a page do not exist here
+        if error.param is None or not isinstance(error.param.type, click.Path | click.File):
+            raise

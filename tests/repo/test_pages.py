@@ -1,0 +1,84 @@
+"""The README and the pages in docs/, followed word for word, each in a copy of the checkout.
+
+The README is part of the default tests; the other pages are the long suite `manual`.
+docs/contributing/contribute.md says what counts as a step, and when an output matches.
+"""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+
+from cluster.bench.report import BenchReport, judge, limit
+from tests.repo.pages import PAGES, Block, Command, name_of, steps_of
+from tests.support.reader import (
+    Person,
+    exit_code_of,
+    pattern_of,
+)
+
+pytestmark = pytest.mark.process
+
+"""One per node of a cluster of five. Any marks match: any node may lead, or be caught in an election."""
+
+
+def has_work(page: Path) -> bool:
+    steps = steps_of(page.read_text(encoding="utf-8"))
+    return any(isinstance(step, Block) or step.is_run for step in steps)
+
+
+def test_every_command_does_what_the_readme_says(person: Person) -> None:
+    assert has_work(PAGES[0])
+    person.follows(PAGES[0].read_text(encoding="utf-8"))
+    person.runs(Command("python test_example.py"))  # the example in Python works a second time
+
+
+@pytest.mark.long("manual")
+@pytest.mark.parametrize("page", [page for page in PAGES[1:] if has_work(page)], ids=name_of)
+def test_every_command_does_what_the_page_says(person: Person, page: Path) -> None:
+    person.follows(page.read_text(encoding="utf-8"))
+
+
+@pytest.mark.long("manual")
+@pytest.mark.parametrize(
+    "page",
+    [
+        "```console\n$ raftdeck status\n```",
+        "```console\n$ echo one\ntwo\n```",
+        "```console\n$ true  # exit code 6\n```",
+        "```python\nimport nothing\n```",
+        "```python\ndef test_it():\n    assert 0\n```",
+        "In `README.md`:\n\n```diff\n no such line\n+new\n```",
+    ],
+)
+def test_a_wrong_page_fails(person: Person, page: str) -> None:
+    with pytest.raises(AssertionError):
+        person.follows(page)
+
+
+def test_a_wrong_output_is_noticed() -> None:
+    wanted = pattern_of(["kill: n5 killed", "…", "  +1.5 x … y"])
+    assert re.fullmatch(wanted, "kill: n3 killed\nmore\n +22.75 x and y\n")
+    assert not re.fullmatch(wanted, "kill: n3 paused\n +22.75 x and y\n")
+    assert not re.fullmatch(wanted, "kill: n3 killed\n")
+
+
+def test_any_node_may_lead() -> None:
+    wanted = pattern_of(["killed o o o o x  not o"])
+    assert re.fullmatch(wanted, "killed x ^ o o o  not o\n")
+    assert not re.fullmatch(wanted, "killed x ^ o o o  not x\n")
+
+
+@pytest.mark.parametrize(
+    ("ratios", "code"),
+    [
+        ([judge("a", 2, 1), judge("no goal", 2, None)], 0),
+        ([judge("a", 0, 1), limit("b", 2, 1)], 0),
+        ([judge("a", None, 1), limit("b", 1, 2)], 3),
+    ],
+)
+def test_a_bench_must_succeed_unless_it_says_that_a_figure_is_missing(ratios, code) -> None:
+    printed = "\n".join(BenchReport("wal", [{}], ratios).ratio_lines())
+    assert exit_code_of(Command("raftdeck bench wal"), printed) == code

@@ -1,0 +1,1 @@
+"""Code that is not about the log. It is here because every package may import `wal`."""
