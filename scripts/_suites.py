@@ -1,6 +1,7 @@
 """The long suites: what each one tests, and which of them guard a promise and so run in CI."""
 
 GUARDS = {
+    "extended": "the slower tests of every part, and the core of guests, manual and packaging",
     "crashes": "kills of all nodes, power cuts, restarts, damaged and full disks, backups",
     "faults": "every fault on real processes, frozen leaders, changes of members",
     "etcd": "etcd's API under faults, and the comparison with a real etcd",

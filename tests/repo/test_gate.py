@@ -84,7 +84,7 @@ def test_an_unknown_long_suite_is_an_error_that_names_the_known_ones(tmp_path: P
     answer = run_pytest(tmp_path, "--long", "restrat")
     assert answer.returncode == pytest.ExitCode.USAGE_ERROR
     assert "no long suite 'restrat'" in answer.stderr
-    assert "the suites are crashes, faults, " in answer.stderr
+    assert "the suites are extended, crashes, faults, " in answer.stderr
 
 
 def test_a_test_in_an_unknown_suite_is_an_error_because_nothing_would_run_it(tmp_path):
