@@ -1,35 +1,181 @@
-"""The hint for a missing extra. It is in the lowest package because the log's compression is an extra too."""
+"""Checks that an extra is installed in supported versions, and installs it into a checkout's own `.venv`.
+
+This is in the lowest package because the log's compression is an extra too. Nodes import it, so it
+imports slow modules only when they are used.
+"""
 
 from __future__ import annotations
 
 import os
 import re
 import sys
+from collections.abc import Mapping, Sequence
+from importlib import invalidate_caches
+from typing import Final, NamedTuple
+
+CORE: Final = ""
+"""In place of an extra: the dependencies that every installation has."""
+NO_INSTALL: Final = "RAFTDECK_NO_INSTALL"
+"""If this environment variable is not empty, nothing is installed. A cluster's processes inherit it."""
+
+_CHECKOUT: Final = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
+# scripts/_setup.py writes these two files into the environment.
+_STAMP: Final = ".raftdeck-stamp"
+_PENDING: Final = ".raftdeck-pending"
+_COLLECTIONS: Final = frozenset({"compression", "engines", "peers"})
+"""Each package of these extras works without the others."""
+_PACKAGE_OF_MODULE: Final = {"nacl": "pynacl", "nats": "nats-py"}
 
 
-def install_hint(extra: str) -> str:
-    """Return the end of an error message: the command that adds an extra to this Python environment.
+class ExtraError(ImportError):
+    """A package is missing or has an unsupported version. The text names it, and what to do."""
 
-    The command names the extra's dependencies, not raftdeck, which is on no package index. So it works
-    whether raftdeck came from a checkout, from git, or from a wheel that has since been deleted.
+    is_missing = True
+    """False if a package is installed, but in an unsupported version."""
+
+
+class Dependency(NamedTuple):
+    """A line of raftdeck's metadata."""
+
+    package: str
+    requirement: str
+    """As for pip: "grpcio<2,>=1.66.2". raftdeck uses only these two operators."""
+
+    def allows(self, version: str) -> bool:
+        """Compare the release numbers with the bounds. A suffix such as "rc1" is ignored."""
+        return all(
+            (_release(version) >= _release(bound)) == (operator == ">=")
+            for operator, bound in re.findall(r"(>=|<)([\d.]+)", self.requirement)
+        )
+
+
+def require(extra: str, module: str | None = None, *, install: bool = True) -> None:
+    """Raise `ExtraError` unless the packages of `extra` are installed in supported versions.
+
+    In a checkout's own `.venv`, missing ones are first installed from the lock, with a line on stderr.
+    That can take a minute, so call this before children start, and with `install=False` while a full
+    screen is shown. `module` is the top-level module that the caller is about to import.
     """
-    import shlex
+    from importlib.util import find_spec
 
-    checkout = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
-    packages = _requirements(extra) or [f"{checkout}[{extra}]"]
-    return f"install raftdeck's extra [{extra}]: {shlex.join([*_installer(), *packages])}"
+    needed = _needed(extra, module)
+    versions = _versions(needed)
+    is_partial = os.path.exists(os.path.join(sys.prefix, _PENDING))
+    if (None in versions.values() or is_partial) and _can_install(needed):
+        if install and not os.environ.get(NO_INSTALL):
+            _install(extra, needed)
+            versions = _versions(needed)
+        invalidate_caches()
+    if wrong := [
+        f"{each.package} {version} is installed, but raftdeck needs {each.requirement}"
+        for each, version in versions.items()
+        if version is not None and not each.allows(version)
+    ]:
+        error = ExtraError("; ".join([*wrong, install_hint(extra)]))
+        error.is_missing = False
+        raise error
+    for each, version in versions.items():
+        if version is None:
+            command = _setup_command(needed) if _can_install(needed) else ()
+            raise ExtraError(f"{each.package} is missing; {install_hint(extra, command)}")
+    if module is not None and find_spec(module) is None:
+        raise ExtraError(f"{module} is missing; {install_hint(extra)}")
 
 
-def _requirements(extra: str) -> list[str]:
-    """Return the dependencies of an extra; none if raftdeck runs from a checkout that is not installed."""
+def declared() -> Mapping[str, Sequence[Dependency]]:
+    """Return the dependencies of `CORE` and of each extra; none if raftdeck itself is not installed."""
     from importlib.metadata import PackageNotFoundError, requires
 
     try:
         lines = requires("raftdeck") or []
     except PackageNotFoundError:
-        return []
-    marker = re.compile(rf"extra *== *['\"]{re.escape(extra)}['\"]")
-    return [line.partition(";")[0].strip() for line in lines if marker.search(line)]
+        return {}
+    found: dict[str, list[Dependency]] = {}
+    for line in lines:
+        requirement, _, marker = line.partition(";")
+        extra = re.search(r"extra *== *['\"](.+?)['\"]", marker)
+        dependency = Dependency(re.split(r"[^\w.-]", requirement)[0], requirement.strip())
+        found.setdefault(extra[1] if extra else CORE, []).append(dependency)
+    return found
+
+
+def install_hint(extra: str, command: Sequence[str] = ()) -> str:
+    """Return the end of an error message: the command that adds an extra to this Python environment.
+
+    The default command names the extra's dependencies, not raftdeck, which is on no package index. So it
+    works whether raftdeck came from a checkout, from git, or from a wheel that has since been deleted.
+    """
+    import shlex
+
+    packages = [each.requirement for each in declared().get(extra, ())] or [f"{_CHECKOUT}[{extra}]"]
+    return (
+        f"install raftdeck's {_title(extra)}: {shlex.join(command or [*_installer(), *packages])}"
+    )
+
+
+def _title(extra: str) -> str:
+    return "dependencies" if extra == CORE else f"extra [{extra}]"
+
+
+def _release(version: str) -> list[int]:
+    numbers = [int(part) for part in re.split(r"[^\d.]", version)[0].split(".") if part]
+    return numbers + [0] * (4 - len(numbers))
+
+
+def _needed(extra: str, module: str | None) -> Sequence[Dependency]:
+    dependencies = declared().get(extra, ())
+    if module is None or extra not in _COLLECTIONS:
+        return dependencies
+    package = _PACKAGE_OF_MODULE.get(module, module.replace("_", "-"))
+    return [each for each in dependencies if each.package == package]
+
+
+def _versions(needed: Sequence[Dependency]) -> dict[Dependency, str | None]:
+    from importlib.metadata import distributions
+
+    versions: dict[Dependency, str | None] = dict.fromkeys(needed)
+    for each in needed:
+        if first := next(iter(distributions(name=each.package)), None):
+            # `Distribution.version` would parse the whole file, with the package's README.
+            text = first.read_text("METADATA") or first.read_text("PKG-INFO") or ""
+            if found := re.search(r"^Version: (\S+)", text, re.MULTILINE):
+                versions[each] = found[1]
+    return versions
+
+
+def _can_install(needed: Sequence[Dependency]) -> bool:
+    """Tell whether the checkout's scripts made this environment, and the lock has these packages."""
+    try:
+        if not os.path.samefile(f"{sys.prefix}/{_STAMP}", f"{_CHECKOUT}/.venv/{_STAMP}"):
+            return False
+        with open(f"{_CHECKOUT}/requirements.lock", encoding="utf-8") as file:
+            lock = file.read()
+    except OSError:
+        return False
+    return bool(needed) and all(f"\n{each.package}==" in lock for each in needed)
+
+
+def _setup_command(needed: Sequence[Dependency]) -> list[str]:
+    script = os.path.join(_CHECKOUT, "scripts", "setup")
+    return [script, *(each.package for each in needed)]
+
+
+def _install(extra: str, needed: Sequence[Dependency]) -> None:
+    import subprocess
+
+    packages = ", ".join(each.package for each in needed)
+    sys.stderr.write(f"raftdeck: installing the {_title(extra)} into .venv: {packages}\n")
+    sys.stderr.flush()
+    done = subprocess.run(
+        [sys.executable, "-I", *_setup_command(needed)],
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        errors="replace",
+        check=False,
+    )
+    if done.returncode != 0:
+        cause = done.stderr.rpartition("raftdeck: error: ")[2].strip()
+        raise ExtraError(f"raftdeck needs its {_title(extra)}: {cause}")
 
 
 def _installer() -> list[str]:
