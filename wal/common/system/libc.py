@@ -1,0 +1,23 @@
+"""Finds functions of the C library that Python does not offer."""
+
+from __future__ import annotations
+
+import ctypes
+import errno
+import os
+from collections.abc import Callable
+from functools import cache
+
+
+@cache
+def find(name: str) -> Callable[..., int] | None:
+    """Return a function that returns an `int`; None if this system lacks it."""
+    return getattr(ctypes.CDLL(None, use_errno=True), name, None)
+
+
+def call(name: str, *arguments: object) -> None:
+    """Call a function that returns 0 on success. Raises OSError, with ENOSYS if this system lacks it."""
+    function = find(name)
+    if function is None or function(*arguments):
+        number = errno.ENOSYS if function is None else ctypes.get_errno()
+        raise OSError(number, f"{name}: {os.strerror(number)}")

@@ -1,0 +1,99 @@
+"""Facts about the machine, and about this process's share of it."""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import os
+import resource
+import sys
+from typing import Final
+
+DESCRIPTORS_MAX: Final = 8_192
+"""How many descriptors a process asks for. macOS starts with 256, and may refuse more than 10,240."""
+
+
+def usable_cpus() -> int:
+    """Return the number of processors on which this process may run."""
+    if sys.platform == "linux" and hasattr(os, "sched_getaffinity"):
+        return len(os.sched_getaffinity(0))
+    return os.cpu_count() or 1
+
+
+def boot_id() -> str | None:
+    """Return a line that is different after each boot; None if the system has none.
+
+    The time of the boot is no substitute: it moves with the clock, and repeats on a machine without one.
+    """
+    try:
+        if sys.platform == "darwin":
+            import ctypes
+
+            from wal.common.system import libc
+
+            text = ctypes.create_string_buffer(64)
+            size = ctypes.byref(ctypes.c_size_t(len(text)))
+            libc.call("sysctlbyname", b"kern.bootsessionuuid", text, size, None, ctypes.c_size_t(0))
+            found = text.value.decode()
+        else:
+            with open("/proc/sys/kernel/random/boot_id", encoding="ascii") as file:
+                found = file.read().strip()
+    except OSError:
+        return None
+    return f"{found}\n" if found else None
+
+
+def raise_descriptor_limit() -> int:
+    """Raise the soft limit of descriptors as far as useful and allowed. Return how many may be used."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    wanted = DESCRIPTORS_MAX if hard == resource.RLIM_INFINITY else min(hard, DESCRIPTORS_MAX)
+    if soft != resource.RLIM_INFINITY and soft < wanted:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
+    return wanted
+
+
+def descriptors_in_use(limit: int) -> int:
+    """Count this process's descriptors. Return `limit` if none is left for counting them."""
+    try:
+        return len(os.listdir("/dev/fd"))
+    except OSError as error:
+        if error.errno in (errno.EMFILE, errno.ENFILE, errno.ENOMEM):
+            return limit
+    return sum(map(os.path.exists, range(limit)))  # no /dev/fd: ask for each number (fstat)
+
+
+def run_only_when_idle() -> None:
+    """Give this process the lowest priority. On Linux, a high `nice` alone still delayed the nodes."""
+    if sys.platform == "linux" and hasattr(os, "SCHED_IDLE"):
+        import psutil
+
+        for thread in psutil.Process().threads():
+            with contextlib.suppress(OSError):  # it has ended
+                os.sched_setscheduler(thread.id, os.SCHED_IDLE, os.sched_param(0))
+        # With "autogroups", Linux first divides the time between sessions, whatever their priorities.
+        if os.getsid(0) == os.getpid():
+            with contextlib.suppress(OSError), open("/proc/self/autogroup", "wb") as file:
+                file.write(b"19")
+    else:
+        os.nice(19)
+
+
+def written_by_this_thread() -> int:
+    """Return the bytes that this thread has written, or 0 if the system does not count them by thread."""
+    try:
+        descriptor = os.open("/proc/thread-self/io", os.O_RDONLY)
+    except OSError:
+        return 0
+    try:
+        return int(os.read(descriptor, 256).split()[3])  # `wchar` of proc(5)
+    finally:
+        os.close(descriptor)
+
+
+def thread_name(pid: int, thread: int) -> str | None:
+    """Return the name of a thread, which psutil does not tell; None if it is unknown."""
+    try:
+        with open(f"/proc/{pid}/task/{thread}/comm", encoding="utf-8", errors="replace") as file:
+            return file.read().removesuffix("\n")
+    except OSError:
+        return None

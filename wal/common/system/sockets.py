@@ -1,0 +1,49 @@
+"""What differs between the sockets of Linux and those of macOS and the BSDs."""
+
+from __future__ import annotations
+
+import os
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    import socket
+
+_IS_LINUX: Final = os.uname().sysname == "Linux"
+
+SOCKET_PATH_BYTES_MAX: Final = 107 if _IS_LINUX else 103
+"""`sockaddr_un.sun_path` has 108 or 104 bytes, and the last one is 0."""
+CAN_RESERVE_PORTS: Final = _IS_LINUX
+"""Whether a bound socket that does not listen can keep a TCP port for a server that comes and goes. Linux lets
+the server bind beside it (SO_REUSEADDR), and refuses connections meanwhile. macOS would need SO_REUSEPORT, and
+lets connections time out: a dead node would look frozen."""
+_TEMPORARY_BYTES_MAX: Final = 31
+"""103 bytes, less `/raftdeck-UID/` (21), a cluster's name (32) and `/supervisor.control` (19)."""
+_ESTABLISHED: Final = {"TCP_INFO": b"\x01"} if _IS_LINUX else {"TCP_CONNECTION_INFO": b"\x04"}
+"""The socket option whose first byte is the state of a connection, and the state of an open one."""
+
+
+def temporary_directory() -> str:
+    """Return the temporary directory for sockets. macOS's own takes about 49 bytes, which is too long."""
+    import tempfile
+
+    usual = os.path.abspath(tempfile.gettempdir())
+    if _IS_LINUX or len(os.fsencode(usual)) <= _TEMPORARY_BYTES_MAX:
+        return usual
+    return "/tmp"  # noqa: S108 - callers make a private directory in it
+
+
+def peer_has_closed(connection: socket.socket) -> bool:
+    """Tell whether the other side has closed a non-blocking TCP connection.
+
+    Linux and macOS tell at once. POSIX tells only after the last bytes were read.
+    """
+    import socket
+
+    try:
+        for name, established in _ESTABLISHED.items():
+            if (option := getattr(socket, name, None)) is not None:
+                return connection.getsockopt(socket.IPPROTO_TCP, option, 1) != established
+        with connection.dup() as copy:  # asyncio's wrapper of a socket has no `recv`
+            return not copy.recv(1, socket.MSG_PEEK)
+    except OSError as error:
+        return isinstance(error, ConnectionError)

@@ -1,0 +1,89 @@
+"""Waits for descriptors of any number, and wakes a thread that waits.
+
+A loop that waits for the same descriptors again and again uses `selectors.DefaultSelector` instead.
+"""
+
+from __future__ import annotations
+
+import os
+import select
+from collections.abc import Iterable
+from typing import Final, Protocol, TypeVar
+
+_FD_SETSIZE: Final = 1024
+_DRAIN_BYTES: Final = 256
+
+
+class _HasFileno(Protocol):
+    def fileno(self) -> int: ...
+
+
+_File = TypeVar("_File", bound=int | _HasFileno)
+
+
+def readable(files: Iterable[_File], timeout_s: float | None) -> list[_File]:
+    """Wait up to `timeout_s` (None: without end). Return the files that have bytes or have ended."""
+    return _ready(list(files), select.POLLIN, timeout_s)
+
+
+def writable(files: Iterable[_File], timeout_s: float | None) -> list[_File]:
+    """Wait up to `timeout_s` (None: without end). Return the files on which a write would not block."""
+    return _ready(list(files), select.POLLOUT, timeout_s)
+
+
+def _ready(files: list[_File], event: int, timeout_s: float | None) -> list[_File]:
+    """Use select(2) where it can be used: on macOS, poll(2) and kqueue do not support terminals."""
+    timeout_s = None if timeout_s is None else max(0, timeout_s)
+    numbers = [_number(file) for file in files]
+    if max(numbers, default=0) < _FD_SETSIZE:
+        if event == select.POLLIN:
+            return select.select(files, [], [], timeout_s)[0]
+        return select.select([], files, [], timeout_s)[1]
+    poll = select.poll()
+    for number in numbers:
+        poll.register(number, event)
+    ready = dict(poll.poll(None if timeout_s is None else timeout_s * 1000))
+    return [file for file, number in zip(files, numbers, strict=True) if number in ready]
+
+
+def _number(file: int | _HasFileno) -> int:
+    return file if isinstance(file, int) else file.fileno()
+
+
+def nonblocking_pipe() -> tuple[int, int]:
+    """Return the read end and the write end of a pipe. Neither blocks, and `exec` closes both."""
+    ends = os.pipe()
+    for end in ends:
+        os.set_blocking(end, False)
+    return ends
+
+
+class Wake:
+    """A pipe with which other threads and signal handlers wake a loop that waits for `fd`."""
+
+    def __init__(self) -> None:
+        self.fd, self.write_fd = nonblocking_pipe()
+
+    def __call__(self) -> None:
+        """Make `fd` readable until the next `drain`. Never blocks."""
+        try:
+            os.write(self.write_fd, b"\0")
+        except BlockingIOError:
+            return  # a full pipe is readable already
+
+    def drain(self) -> None:
+        """Forget all calls so far. Never blocks."""
+        try:
+            while len(os.read(self.fd, _DRAIN_BYTES)) == _DRAIN_BYTES:
+                continue
+        except BlockingIOError:
+            return
+
+    def fileno(self) -> int:
+        """Return `fd`."""
+        return self.fd
+
+    def close(self) -> None:
+        """Close both ends."""
+        os.close(self.write_fd)
+        os.close(self.fd)
