@@ -103,7 +103,7 @@ class ClusterSpec(NodeSettings):
         if not re.fullmatch(r"[a-z-]{0,32}", self.workload):
             raise UsageError(f"workload: {self.workload!r:.40} is not the name of a workload")
         _require("workload_rate", self.workload_rate, 1, 1_000_000)
-        if self.guests and self.on:
+        if self.on and self.kind.runs_program:
             raise UsageError("--on: a program of your own runs only on this machine")
         if self.metrics != "":
             _require("metrics: port", self.metrics_address[1], 0, 65_535)
@@ -139,7 +139,7 @@ class ClusterSpec(NodeSettings):
     @property
     def names(self) -> NodeNames:
         """The names of the nodes, for everything that people read."""
-        return NodeNames(self.nodes if self.guests else 0)
+        return NodeNames(self.nodes if self.kind.counts_from_zero else 0)
 
     @property
     def has_archiver(self) -> bool:
@@ -256,14 +256,9 @@ def prepare_data_dir(spec: ClusterSpec) -> ClusterSpec:
                 else "this machine; leave out --on"
             )
             raise UsageError(f"data directory {spec.data_dir}: its nodes are on {where}")
-        if found.guests != spec.guests:
-            whose = "a program of your own; name it with --bin"
-            whose = (
-                whose
-                if found.guests
-                else "raftdeck's own Raft; use another --name or --data for --bin"
-            )
-            raise UsageError(f"data directory {spec.data_dir}: its nodes ran {whose}")
+        if found.kind is not spec.kind:
+            ran = f"its nodes ran {found.kind.title}; {found.kind.start_advice}"
+            raise UsageError(f"data directory {spec.data_dir}: {ran}")
         for name in _FIXED:
             if (there := getattr(found, name)) != getattr(spec, name):
                 raise UsageError(

@@ -23,15 +23,14 @@ from pathlib import Path
 from typing import Any, Final, Literal, get_args
 
 from node.exits import NodeExit, StartError
+from node.kinds import BUILT_IN, GUEST, NodeKind
 from node.limits import HISTORY_BYTES_MAX, LOG_QUEUE_BYTES_MIN, PARTITIONS_MAX
 from wal.compression import CODECS
 from wal.policy import RECOVERY_MODES, RecoveryMode, SyncPolicy
 
 CONFIG_FORMAT: Final = 1
-NODES_MAX: Final = 15
-"""15 processes of about 40 MB each fit on a desk."""
-GUESTS_MAX: Final = 25
-"""Nodes that run a user's program (`node.guest`)."""
+NODES_MAX: Final = BUILT_IN.nodes_max
+GUESTS_MAX: Final = GUEST.nodes_max
 LATENCY_DISTS: Final = ("constant", "uniform", "exponential")
 NODE_NUMBER_MAX: Final = 0xFFFF_FFFF
 """Numbers are never used again: a replaced node gets the next one."""
@@ -66,7 +65,6 @@ LANES: Final[tuple[Lane, ...]] = (*get_args(PeerLane), "client", "admin")
 
 EntryOption = str | int | float | bool
 
-_NOT_FOR_GUESTS: Final = ("etcd", "kafka", "archive", "telemetry", "tcp_port", "preferred_leader")
 _DEAD_BROKERS: Final = ("listed", "omitted")
 _CLUSTER_ID = re.compile(r"[0-9a-f]{32}")
 _CLUSTER_NAME = re.compile(r"[a-z0-9][a-z0-9_-]{0,31}")
@@ -231,17 +229,20 @@ class NodeSettings:
         if self.latency_dist not in LATENCY_DISTS:
             known = ", ".join(LATENCY_DISTS)
             raise ConfigError(f"latency_dist: {self.latency_dist!r} is not one of {known}")
-        if self.latency_ms and not self.guests:
-            raise ConfigError("latency_ms: only for a program of your own; use: raftdeck net delay")
-        own = {name: getattr(self, name) for name in _NOT_FOR_GUESTS}
-        own |= {"groups": self.groups != 1, "engine": self.engine != "memory"}
-        if self.guests and (given := [name for name, value in own.items() if value]):
-            raise ConfigError(f"{given[0]}: only for raftdeck's own nodes, not with --bin")
+        defaults = {one.name: one.default for one in fields(NodeSettings)}
+        for name, why in self.kind.refused_settings.items():
+            if getattr(self, name) != defaults[name]:
+                raise ConfigError(f"{name}: {why}")
+
+    @property
+    def kind(self) -> NodeKind:
+        """What the nodes can do."""
+        return GUEST if self.guests else BUILT_IN
 
     @property
     def nodes_max(self) -> int:
         """The largest number of nodes."""
-        return GUESTS_MAX if self.guests else NODES_MAX
+        return self.kind.nodes_max
 
     @property
     def pace(self) -> int:

@@ -42,7 +42,6 @@ from typing import Any, Final
 
 import zmq
 
-from cluster.faults.guests import FIXED_MEMBERS
 from cluster.spec import ClusterSpec, prepare_data_dir
 from cluster.supervisor.arguments import integer, options, step, text
 from cluster.supervisor.children.companions import companions_of
@@ -53,14 +52,14 @@ from cluster.supervisor.events import EventLog, MessageEvents
 from cluster.supervisor.guests import Guests
 from cluster.supervisor.hosts.connection import connect
 from cluster.supervisor.hosts.homes import Hosts
-from cluster.supervisor.inject.courses import COURSES
 from cluster.supervisor.inject.damage import put_back
 from cluster.supervisor.inject.faults import Faults
+from cluster.supervisor.inject.procedures import PROCEDURES
 from cluster.supervisor.members import Members
 from cluster.supervisor.observe.messages import MessageCollector
 from cluster.supervisor.observe.observer import Observer
 from cluster.supervisor.observe.publisher import Publisher, recorder_of
-from cluster.supervisor.operations import Operation, Operations, Wanted
+from cluster.supervisor.operations import ActionRequest, Operation, Operations
 from cluster.supervisor.startup import (
     catch_signals,
     make_data_dir,
@@ -160,9 +159,9 @@ class Supervisor:
         self._ports = ports = Ports(spec, run_dir, self._processes, self._events, starter)
         self._operations = Operations(spec, self._processes, self._observer, self._events, ports)
         self._members = Members(spec, self._operations, self._add_node, self._remove_node)
-        self._faults = Faults(self._operations, self._members, run_dir, COURSES)
+        self._faults = Faults(self._operations, self._members, run_dir, PROCEDURES)
         self._guests = Guests(spec, run_dir, self._processes, self._events)
-        describe = guests.describe if spec.guests else raft_messages.describe
+        describe = guests.describe if spec.kind.names_messages else raft_messages.describe
         self._messages = MessageCollector(
             self._processes, self._observer.tell, self._faults.known, describe
         )
@@ -349,7 +348,7 @@ class Supervisor:
         self._next_poll_s = next_ns / 1e9 + WRITE_S
         self._spent_s = spent
         self._polled_s = now
-        self._observer.glance(interval_ns)
+        self._observer.poll_status(interval_ns)
         for process in self._processes.values():
             process.log.rotate()
 
@@ -413,8 +412,8 @@ class Supervisor:
                 payload = plain(self._events.mark(text(args, "text"), effect, step(args)))
             case "guests":
                 payload = self._guests.report()
-            case "add" if self._spec.guests:
-                raise UsageError(f"node add: {FIXED_MEMBERS}")
+            case "add" if why := self._spec.kind.refused_verbs.get("add"):
+                raise UsageError(f"node add: {why}")
             case "add":
                 count = integer(args, "count", None)
                 logs = text({"logs": "protect", **args}, "logs")
@@ -427,7 +426,7 @@ class Supervisor:
             case "act":
                 action, selector = text(args, "action"), text(args, "selector")
                 seed = integer(args, "seed", None)
-                wanted = Wanted(action, selector, seed, step(args), options(args))
+                wanted = ActionRequest(action, selector, seed, step(args), options(args))
                 operation = self._operations.act(wanted)
                 return self._begin(client, request.number, operation)
             case other:

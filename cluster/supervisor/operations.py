@@ -19,7 +19,7 @@ from typing import Any, Final
 
 from cluster.faults.actions import ACTIONS_BY_NAME, Action
 from cluster.faults.fault import with_peers
-from cluster.faults.guests import caveat, check_fits
+from cluster.faults.guests import check_fits
 from cluster.faults.options import Options
 from cluster.spec import KEEPERS_S, ClusterSpec
 from cluster.supervisor.children.ports import Ports
@@ -55,7 +55,7 @@ LEAD_TIMEOUT_S: Final = 2.0
 
 
 @dataclass(frozen=True, slots=True)
-class Wanted:
+class ActionRequest:
     """A verb, a selector of nodes, and options. `step` is the scenario's step that asked for it."""
 
     action: str
@@ -78,7 +78,7 @@ class Operations:
     """Verbs for one node that are carried out elsewhere (`cluster.supervisor.members`)."""
     checks: dict[str, Callable[[tuple[int, ...], Options], None]] = field(default_factory=dict)
     """For some verbs, a check of all selected nodes together, before anything is done."""
-    faults: Callable[[Action, tuple[int, ...], Wanted], Operation] = field(init=False)
+    faults: Callable[[Action, tuple[int, ...], ActionRequest], Operation] = field(init=False)
     """Begins or heals a fault (`cluster.supervisor.inject.faults`)."""
     damaged: set[int] = field(default_factory=set)
     """Nodes whose files are damaged on purpose. Only that fault may start or stop them."""
@@ -107,20 +107,20 @@ class Operations:
 
     # --- acting on a selection --------------------------------------------------------
 
-    def act(self, wanted: Wanted) -> Operation:
+    def act(self, request: ActionRequest) -> Operation:
         """Run a verb on all selected nodes at the same time."""
-        action = wanted.action
+        action = request.action
         verb = ACTIONS_BY_NAME.get(action)
         if verb is None:
             raise UsageError(f"no action {action!r}; choose from: {', '.join(ACTIONS_BY_NAME)}")
         if verb.group == "file" and verb.word != "heal":
             self.spec.require_local(verb.command)
-        options = verb.checked(wanted.options)
-        check_fits(verb, options, guests=self.spec.guests)
+        options = verb.checked(request.options)
+        check_fits(verb, options, self.spec.kind)
         frame: ClusterFrame = yield from self.fresh_frame()
         candidates = tuple(n.node for n in frame.nodes if n.process.state in verb.applies_to)
-        selection = select(wanted.selector, frame, candidates=candidates, seed=wanted.seed)
-        wanted = replace(wanted, options=with_peers(options, frame, wanted.seed))
+        selection = select(request.selector, frame, candidates=candidates, seed=request.seed)
+        request = replace(request, options=with_peers(options, frame, request.seed))
         needs_process = verb.group not in ("net", "clock", "client") and verb.word != "heal"
         busy = self._leaving if action in self.further else self._busy if needs_process else set()
         yield from _until(
@@ -133,7 +133,7 @@ class Operations:
         ]
         skipped = [n for n in selection.nodes if n not in chosen]
         if action == "lead" and len(chosen) > 1:
-            raise UsageError(f"lead: {wanted.selector!r} names several nodes")
+            raise UsageError(f"lead: {request.selector!r} names several nodes")
         if not chosen:
             states = ", ".join(f"{self.spec.names(n)} is {self._state(n)}" for n in skipped)
             raise OperationFailedError(f"{action}: {states}; nothing to do")
@@ -145,8 +145,8 @@ class Operations:
             self.checks[action](tuple(chosen), options)
         busy.update(chosen)
         try:
-            with self.events.credited(chosen, wanted.step):
-                told, fault = yield from self._run(verb, tuple(chosen), wanted)
+            with self.events.credited(chosen, request.step):
+                told, fault = yield from self._run(verb, tuple(chosen), request)
         except CommandError as error:
             if len(chosen) == 1 or verb.group == "net" or isinstance(error, UsageError):
                 raise
@@ -158,20 +158,20 @@ class Operations:
         if self.spec.apis:
             self.ports.see(self.observer.newest_frame(os.getpid()))
             told = [*told, *(yield from self.ports.settle())]
-        told = [*told, caveat(action) if self.spec.guests else ""]
+        told = [*told, self.spec.kind.caveats.get(action, "")]
         outcome["notes"] += [text for text in told if text]
         return outcome | {"fault": fault}
 
-    def _run(self, verb: Action, nodes: tuple[int, ...], wanted: Wanted) -> Operation:
+    def _run(self, verb: Action, nodes: tuple[int, ...], request: ActionRequest) -> Operation:
         """Run a verb on the chosen nodes. Return lines for the user, and the number of the fault or 0."""
         if verb.group == "disk" and not verb.counts:
             up = [node for node in nodes if self.processes[node].state is ProcessState.RUNNING]
             told = yield from together([self.on_disk(node, {"kind": verb.word}) for node in up])
             if verb.word == "heal":
-                yield from self.faults(verb, nodes, wanted)
+                yield from self.faults(verb, nodes, request)
             return told, 0
         if verb.counts or verb.ends_faults:
-            return (yield from self.faults(verb, nodes, wanted))
+            return (yield from self.faults(verb, nodes, request))
         return (yield from self.on_each(verb.name, nodes)), 0
 
     def on_each(self, verb: str, nodes: Iterable[int]) -> Operation:
@@ -317,15 +317,15 @@ class Operations:
             asked, outcome = leads, "leads now"
             yield
 
-    def _until_state(self, node: int, wanted: ProcessState) -> Operation:
+    def _until_state(self, node: int, request: ProcessState) -> Operation:
         process = self.processes[node]
 
         def reached() -> bool:
             self.observer.look()
-            return process.state is wanted or not process.alive
+            return process.state is request or not process.alive
 
         yield from _until(
-            reached, FREEZE_TIMEOUT_S, f"{self.spec.names(node)} does not become {wanted.value}"
+            reached, FREEZE_TIMEOUT_S, f"{self.spec.names(node)} does not become {request.value}"
         )
         if not process.alive:
             raise OperationFailedError(

@@ -22,6 +22,7 @@ import msgspec
 
 from cluster.system.names import NodeNames
 from cluster.view.states import ProcessState as ProcessState  # noqa: PLC0414 - users import it from here
+from node.kinds import BUILT_IN, GUEST, NodeKind
 from node.raft.progress import ProgressState
 from node.raft.quorum import quorum_size
 from node.status.metrics import GroupSnapshot, NodeSnapshot
@@ -228,9 +229,14 @@ class ClusterFrame:
     """Whether the nodes run a user's program. Such a node has a group only after its first status message."""
 
     @property
+    def kind(self) -> NodeKind:
+        """What the nodes can do."""
+        return GUEST if self.guests else BUILT_IN
+
+    @property
     def names(self) -> NodeNames:
         """The names of the nodes, for everything that people read."""
-        return NodeNames(len(self.nodes) if self.guests else 0)
+        return NodeNames(len(self.nodes) if self.kind.counts_from_zero else 0)
 
     def node(self, node: int) -> NodeFrame:
         """Return one node's part; KeyError if there is no such node."""

@@ -11,6 +11,7 @@ import msgspec
 from cluster.view.frames import ClusterFrame, NodeFrame
 from node.guest.services import SERVICES
 from node.guest.wire import RAFTDECK, WAL, is_client
+from node.kinds import GUEST, NodeKind
 
 CLIENTS: Final = "clients"
 """The family of the messages from and to clients."""
@@ -69,9 +70,9 @@ def listed(frame: ClusterFrame) -> tuple[NodeFrame, ...]:
     return tuple(sorted(frame.nodes, key=lambda part: digit(part.node)))
 
 
-def lacks_wal(part: NodeFrame) -> bool:
-    """Tell whether a program is known not to have used the service `wal`, whose log is created on demand."""
-    return part.snapshot is not None and not part.snapshot.wal.segments
+def lacks_wal(part: NodeFrame, kind: NodeKind = GUEST) -> bool:
+    """Tell whether a node is known not to have used the service `wal`, whose log is created on demand."""
+    return not kind.always_logs and part.snapshot is not None and not part.snapshot.wal.segments
 
 
 def describe(kind: str, fields: Mapping[str, Any]) -> tuple[str, str]:

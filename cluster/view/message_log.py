@@ -30,7 +30,7 @@ PAGE_MAX: Final = 4_000
 """Records in one answer."""
 SKEW_US: Final = 5_000
 """How far the estimate of another host's clock may be wrong."""
-PATIENCE_US: Final = 2_000_000
+REPORT_TIMEOUT_US: Final = 2_000_000
 """After this time, the other end's note of a message is no longer expected."""
 LAST_WORDS_US: Final = 200_000
 """The last report of a process may be read this long after its end."""
@@ -180,7 +180,9 @@ class MessageLog:
         """Join arrivals with their messages, as far as the senders have reported."""
         arrivals, self._arrivals = self._arrivals, []
         for node, at_us, note in arrivals:
-            is_known = self.reported_us.get(note.peer, 0) >= at_us or now_us > at_us + PATIENCE_US
+            is_known = (
+                self.reported_us.get(note.peer, 0) >= at_us or now_us > at_us + REPORT_TIMEOUT_US
+            )
             same = self._left[node].get(_content(note.peer, note), ())
             left = [each for each in same if (each.left_us or 0) <= at_us]
             if left and (is_known or now_us > at_us + LAST_WORDS_US):
@@ -210,7 +212,7 @@ class MessageLog:
             if now_us > at_us + LAST_WORDS_US:
                 self._bury(node, at_us, why)
         for node in self._left:
-            since_us = self.reported_us.get(node, 0) - 2 * PATIENCE_US
+            since_us = self.reported_us.get(node, 0) - 2 * REPORT_TIMEOUT_US
             for message in self._left_for(node):
                 if (message.left_us or 0) < since_us:
                     self._close(message, "unknown", now_us, "its arrival was not recorded")

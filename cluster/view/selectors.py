@@ -155,7 +155,11 @@ def _random(
 
 def _leader(frame: view.frames.ClusterFrame, group: int) -> int:
     leader = frame.leader(group)
-    if leader is None and frame.guests and not any(part.group() for part in frame.nodes):
+    if (
+        leader is None
+        and not frame.kind.runs_raft
+        and not any(part.group() for part in frame.nodes)
+    ):
         text = "no node has sent a status message, so raftdeck knows no leader; name a node, such as n1"
         raise CommandError(Exit.FAILED, text)
     if leader is None:

@@ -137,7 +137,7 @@ def ending(process: ProcessTruth) -> str:
 
 def has_roles(frame: ClusterFrame) -> bool:
     """Tell whether leaders and quorums mean something. A user's program shows that with a status message."""
-    return not frame.guests or any(part.group() for part in frame.nodes)
+    return frame.kind.runs_raft or any(part.group() for part in frame.nodes)
 
 
 def standings(frame: ClusterFrame, group: int) -> dict[int, Standing]:
@@ -145,7 +145,7 @@ def standings(frame: ClusterFrame, group: int) -> dict[int, Standing]:
     leader = frame.leader(group)
     return {
         part.node: RUNNING
-        if frame.guests and part.fresh and part.group(group) is None
+        if not frame.kind.runs_raft and part.fresh and part.group(group) is None
         else _standing(part, group, leader, frame.obstacle(part.node, group))
         for part in frame.nodes
     }

@@ -44,7 +44,7 @@ def width_min(frame: ClusterFrame) -> int:
 
 
 def _has_timers(frame: ClusterFrame) -> bool:
-    return cells.is_slow(frame) and not frame.guests
+    return cells.is_slow(frame) and frame.kind.exposes_timers
 
 
 def table_rows(nodes: Sequence[Seen], width: int, *, with_past: bool) -> tuple[Row, ...]:

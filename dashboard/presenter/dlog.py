@@ -64,7 +64,7 @@ def dlog_page(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
 
 
 def _nothing(frame: ClusterFrame, view: View, width: int) -> list[Row]:
-    if frame.guests:
+    if not frame.kind.serves_clients:
         return advice("Only raftdeck's own nodes have distributed logs:", width, "demo")
     if view.mode == "replay":
         return advice("No node reports a log at this moment of the recording.", width)

@@ -44,7 +44,7 @@ def group_page(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
 
 
 def _below(frame: ClusterFrame, width: int) -> list[Row]:
-    if frame.guests:
+    if not frame.kind.runs_raft:
         return []
     if frame.groups == 1:
         words = "One group has all keys. To see several groups, each with its own leader:"

@@ -82,7 +82,8 @@ def _nodes(picture: Picture, frame: ClusterFrame, view: View, height: int) -> _N
     seen = [by_node[part.node] for part in nodes_shown(frame, view, height - 2)]
     logs = [_log(one) for one in seen]
     below = 3 if view.slide else 4
-    most = BOX_ROWS_MAX - frame.guests if any(logs) or has_roles(frame) else 1
+    box_rows = BOX_ROWS_MAX if frame.kind.reports_log else BOX_ROWS_MAX - 1
+    most = box_rows if any(logs) or has_roles(frame) else 1
     rows = max(1, min(most, (height - 1 - below) // max(1, len(seen))))
     return _Nodes(frame, view, seen, logs, rows)
 
@@ -146,7 +147,7 @@ def _figures(
 def _state_columns(nodes: _Nodes) -> list[_Column]:
     """Return name, role, term, vote and timer: below each other as far as a node has rows."""
     frame, view = nodes.frame, nodes.view
-    has_timers = cells.is_slow(frame) and not frame.guests and not _is_about_logs(view)
+    has_timers = cells.is_slow(frame) and frame.kind.exposes_timers and not _is_about_logs(view)
     name_cells = max((len(frame.names(part.node)) for part in frame.nodes), default=0)
     blocks: list[list[Row]] = []
     for seen in nodes.seen:
@@ -219,7 +220,8 @@ def _meanings(nodes: _Nodes) -> list[Row]:
         names = ",".join(nodes.frame.names(seen.part.node) for seen in old)
         found.append(((f"{names}: last known log", "dim"),))
     inside = "term and content" if any(log.state.contents for log in logs) else "its term"
-    entry = "box: entry, term not reported" if nodes.frame.guests else f"box: entry with {inside}"
+    has_terms = nodes.frame.kind.reports_log
+    entry = f"box: entry with {inside}" if has_terms else "box: entry, term not reported"
     return [*found, (("┃", "commit"), (" committed up to here", "dim")), ((entry, "dim"),)]
 
 

@@ -82,7 +82,7 @@ def link_rows(picture: Picture, _: View, size: Size) -> tuple[Row, ...]:
     frame = picture.frame
     if frame is None:
         return box(title, [], size.width, size.height)
-    if frame.guests:
+    if not frame.kind.reports_latency:
         title[1] = (
             " row hears column" if has_roles(frame) else " faults from column to row",
             "dim",
@@ -132,7 +132,7 @@ def _notes(frame: ClusterFrame) -> list[str]:
         return ["– no fault", f"dropped {scaled(dropped, 7)}"]
     return [
         f"╳ silent >{_silent_ms(frame) / 1000:.3g} s",
-        *([] if frame.guests else [f"~ slow >{SLOW_MS:.0f} ms"]),
+        *([f"~ slow >{SLOW_MS:.0f} ms"] if frame.kind.reports_latency else []),
         "? never heard",
         "· none expected",
         f"dropped {scaled(dropped, 7)}",
@@ -148,7 +148,7 @@ def link_page(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     if frame is None or view.selected not in known:
         return box([("Links", "title")], [], *size)
     if len(known) == 1:
-        can_grow = view.mode != "replay" and not frame.guests
+        can_grow = view.mode != "replay" and "add" not in frame.kind.refused_verbs
         command = f"node add 2 -c {frame.name}" if can_grow else "demo"
         rows = advice("A single node has no links. To see some:", size.width - 2, command)
         return box([("Links", "title")], rows, *size)
@@ -185,7 +185,7 @@ def _matrix(frame: ClusterFrame, view: View, ends: tuple[int, int], size: Size) 
     rows += [(), *paragraph("   ".join(["ok heard"] * has_roles(frame) + signs), inner)]
     rows += paragraph(f"Messages {', '.join(notes[len(signs) :])}", inner)
     words = "row hears column" if has_roles(frame) else "faults from column to row"
-    if not frame.guests:
+    if frame.kind.reports_latency:
         words += ", round trip in ms"
         rows += paragraph("A round trip includes the time that the peer needs to answer.", inner)
     return box([("Links", "title"), (f"  {words}", "dim")], rows, *size, "↑↓ row · ←→ column")
@@ -214,7 +214,7 @@ def _direction(
     text, style = link_cell(frame, here, there)
     values: list[tuple[str, Span | str]] = [("state", (_in_words(frame, there, text), style))]
     values += [*faults, ("last heard", heard)]
-    if not frame.guests:
+    if frame.kind.reports_latency:
         is_old = link.rtt_ns >= 0 and link.heard_ago_ns > _silent_ms(frame) * 1e6
         values.append(("round trip", f"was {rtt}" if is_old else rtt))
     state = part.group(group)

@@ -51,7 +51,7 @@ def log_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     inner, room = size.width - 2, size.height - 2
     scale = _scale(picture, frame, view.group, max(8, inner - NAME_CELLS - 2))
     nodes = nodes_shown(frame, view, room)
-    legend = "" if frame.guests else " digit: term ·"  # a status has no terms of entries
+    legend = " digit: term ·" if frame.kind.reports_log else ""
     if len(nodes) < len(frame.nodes):
         legend = f" {frame.names(nodes[0].node)}-{frame.names(nodes[-1].node)} shown ·"
     title.append((f" {legend} ┃ commit", "dim"))

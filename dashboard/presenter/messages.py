@@ -182,12 +182,12 @@ def _notes(picture: Picture, view: View, traffic: Traffic) -> list[Span]:
     if is_held(frame := picture.frame):
         hidden = traffic.held - sum(line.records[0].fate == "held" for line in traffic.lines)
         rest = f", {hidden:,} filtered out" if hidden else ""
-        timers = "run" if frame is not None and frame.guests else "stand"
+        timers = "stand" if frame is None or frame.kind.exposes_timers else "run"
         notes.append((f"‖ HOLD: timers {timers}, {traffic.held:,} held{rest}", "frozen"))
     if traffic.load and view.mode == "live":
         notes.append((traffic.load, "warn"))
     legend = ["─> arrived  ┄> under way  ‖ held  ╳ lost", "← role, term, and election timer", ""]
-    if frame is not None and frame.guests:
+    if frame is not None and frame.kind.names_messages:
         legend[1:] = "← role and term" if has_roles(frame) else "", GUEST_FILTER
     return [*notes, *((words, "dim") for words in legend)][:HEAD_ROWS]
 

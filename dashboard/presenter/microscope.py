@@ -73,8 +73,10 @@ def microscope_page(
     if picture.frame is not None and any(part.process.host for part in picture.frame.nodes):
         words = "the files are on the hosts of Ray: this page needs a cluster on this machine"
         return box(title, [fit([(f" {words}", "warn")], size.width - 2)], *size)
-    guests = picture.frame.nodes if picture.frame is not None and picture.frame.guests else ()
-    if any(part.node == view.selected and lacks_wal(part) for part in guests):
+    frame = picture.frame
+    if frame and any(
+        lacks_wal(one, frame.kind) for one in frame.nodes if one.node == view.selected
+    ):
         words = f"{picture.names(view.selected)} has not used the service wal"
         return box(title, [fit([(f" {words}", "dim")], size.width - 2)], *size)
     if sight is None or sight.node != view.selected:

@@ -62,7 +62,7 @@ def node_page(
     ]
     if node_files is None or node_files.node != part.node:
         node_files = NodeFiles(part.node)
-    if frame.guests:
+    if frame.kind.runs_program:
         node_files = replace(node_files, threads=())  # they are the host's
     inner, room = size.width - 2, size.height - 2
     crash = part.process.last_log[-4:] if part.process.state is ProcessState.CRASHED else ()
@@ -79,7 +79,7 @@ def _columns(seen: cells.Seen, files: NodeFiles, inner: int) -> list[Row]:
     frame, view, part = seen.frame, seen.view, seen.part
     number = 1 + (inner >= TWO_COLUMNS) + (inner >= THREE_COLUMNS)
     width = inner // number
-    raft = "The program's status" if frame.guests else f"Raft group {view.group}"
+    raft = f"Raft group {view.group}" if frame.kind.runs_raft else "The program's status"
     threads = [(one.name, f"{one.cpu_ms / 1000:,.1f} s") for one in files.threads]
     sections = [
         (raft, labelled(_raft(part, frame, view.group), width - 1)),
@@ -114,7 +114,7 @@ def _process(part: NodeFrame, frame: ClusterFrame) -> Values:
     since = duration(frame.unix_ms - process.since_unix_ms)
     whose = "by a command" if process.cause == "user" else "by itself"
     where = f" on {process.host}" if process.host else ""
-    where += " (the program's host)" * (frame.guests and bool(process.pid))
+    where += " (the program's host)" * (frame.kind.runs_program and bool(process.pid))
     values: Values = [
         ("state", f"{process.state.value}{f' ({why})' if why else ''} for {since}"),
         ("changed", whose),
@@ -130,7 +130,7 @@ def _process(part: NodeFrame, frame: ClusterFrame) -> Values:
         ("memory", UNKNOWN if process.rss_bytes is None else byte_size(process.rss_bytes)),
         ("last report", (reported, "text" if part.fresh else "stale")),
     ]
-    if snapshot is not None and not frame.guests:
+    if snapshot is not None and frame.kind.reports_latency:
         values += [
             ("loop lag p99", f"{snapshot.loop_lag_p99_ns / 1e6:.1f} ms"),
             ("stalls", f"{snapshot.stalls:,}, longest {duration(snapshot.stall_longest_ns / 1e6)}"),
@@ -142,19 +142,19 @@ def _raft(part: NodeFrame, frame: ClusterFrame, group: int) -> Values:
     """Return a group's state on a node. A user's program reports only a part of it."""
     state, names = part.last_group(group), frame.names
     if state is None:
-        return [("state", f"{UNKNOWN} no {'status message' if frame.guests else 'report'}")]
+        return [("state", f"{UNKNOWN} no {'report' if frame.kind.runs_raft else 'status message'}")]
     known = [
         ("role", state.role.replace("_", "-") + " (quiescent)" * state.quiescent),
         ("term", str(state.term)),
         ("voted for", names(state.vote) if state.vote else UNKNOWN),
         ("leader", names(state.leader) if state.leader else UNKNOWN),
         ("last index", count(state.last)),
-        *([] if frame.guests else [("durable index", count(state.durable))]),
+        *([("durable index", count(state.durable))] if frame.kind.reports_log else []),
         ("commit index", count(state.commit)),
         ("applied index", count(state.applied)),
-        ("campaigns", count(state.elections) + ("" if frame.guests else ", with PreVotes")),
+        ("campaigns", count(state.elections) + (", with PreVotes" if frame.kind.runs_raft else "")),
     ]
-    if not frame.guests:
+    if frame.kind.reports_log:
         runs = list(zip(state.log[0::2], state.log[1::2], strict=False))[-RUNS_SHOWN:]
         known += [
             ("log begins at", f"{state.start + 1:,}" + " (snapshot)" * bool(state.start)),
@@ -163,7 +163,7 @@ def _raft(part: NodeFrame, frame: ClusterFrame, group: int) -> Values:
     if part.snapshot is None or not part.fresh:
         last = [(label, (text, "stale")) for label, text in known]
         return [("state", ("as last reported", "warn")), *last]
-    if not frame.guests:
+    if frame.kind.exposes_timers:
         due = "heartbeat in" if state.role == "leader" else "election in"
         known += [
             (due, UNKNOWN if state.timer_ns < 0 else duration(state.timer_ns / 1e6)),
@@ -183,7 +183,7 @@ def _raft(part: NodeFrame, frame: ClusterFrame, group: int) -> Values:
 def _wal(seen: cells.Seen) -> Values:
     """Return the figures of the log. Its rates are those of the first screen."""
     frame, part = seen.frame, seen.part
-    if frame.guests and lacks_wal(part):
+    if lacks_wal(part, frame.kind):
         return [("wal", f"{UNKNOWN} the program has not used this service")]
     if part.snapshot is None:
         return [("state", "no report; w shows its files")]

@@ -149,7 +149,7 @@ def _brief(seen: Seen, cell: int) -> str:
 def _chosen(inner: int, frame: ClusterFrame) -> tuple[list[_Column], int]:
     """Return the columns that fit, and the number of cells for the small chart."""
     columns = list(_COLUMNS)
-    if frame.guests:
+    if not frame.kind.exposes_timers:
         columns = _guest_columns(frame)
     elif is_slow(frame):
         columns[-1] = replace(columns[-1], width=TIMER_WIDTH, rank=0)

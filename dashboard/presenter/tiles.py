@@ -113,7 +113,8 @@ def _batching(seen: Seen) -> _Tile:
 
 def _written(frame: ClusterFrame) -> _Tile:
     titles = ("Written to disk", "Written")
-    if frame.guests and all(lacks_wal(part) for part in frame.nodes if part.snapshot):
+    reporting = [part for part in frame.nodes if part.snapshot]
+    if reporting and all(lacks_wal(part, frame.kind) for part in reporting):
         return _Tile(titles, (UNKNOWN, "dim"), "no node uses wal")
     rates = [part.rates.wal_bytes_per_s for part in frame.nodes if part.fresh and part.rates]
     if not rates:

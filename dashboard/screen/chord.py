@@ -26,7 +26,7 @@ def _refusal(action: Action, part: NodeFrame | None, frame: ClusterFrame | None)
         return ""
     if part.process.state not in action.applies_to:
         return f"{frame.names(part.node)} is {part.process.state.value}"
-    if frame.guests and action.group == "disk" and action.word != "heal" and lacks_wal(part):
+    if action.group == "disk" and action.word != "heal" and lacks_wal(part, frame.kind):
         return f"{frame.names(part.node)} has not used the service wal"
     return ""
 

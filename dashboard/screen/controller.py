@@ -25,7 +25,7 @@ from dashboard.screen.deck import Part, Request
 from dashboard.screen.dialogs import Dialog, Prompt, Question
 from dashboard.screen.event_list import EventList
 from dashboard.screen.faults import Faults
-from dashboard.screen.guests import REFUSED, keys_for_guests
+from dashboard.screen.guests import key_refusal, keys_for
 from dashboard.screen.keymap import PAGES, sections_on
 from dashboard.screen.keys import Key, Reader
 from dashboard.screen.pages.messages import Messages
@@ -34,6 +34,7 @@ from dashboard.screen.tour import Slides, Tour
 from dashboard.screen.undo import Runner
 from dashboard.sources.source import FrameSource
 from dashboard.sources.timeline import Timeline
+from node.kinds import BUILT_IN, NodeKind
 
 NOTICE_MS: Final = 6_000
 
@@ -140,9 +141,9 @@ class Controller:
         return None if self.frame is None else self.frame.leader(self.view.group)
 
     @property
-    def has_guests(self) -> bool:
-        """Whether the nodes are a user's program."""
-        return self.frame is not None and self.frame.guests
+    def kind(self) -> NodeKind:
+        """What the nodes can do."""
+        return self.frame.kind if self.frame else BUILT_IN
 
     @property
     def names(self) -> NodeNames:
@@ -247,7 +248,7 @@ class Controller:
     def offered(self, keys: Iterable[Key]) -> tuple[Key, ...]:
         """Return those of some commands that work here."""
         usable = tuple(key for key in keys if not self.refusal(key))
-        return keys_for_guests(usable) if self.has_guests else usable
+        return keys_for(self.kind, usable)
 
     def refusal(self, key: Key) -> str:
         """Say why a command cannot work here; empty if it can."""
@@ -256,7 +257,7 @@ class Controller:
             if self.view.mode == "replay":
                 return f"{what}: in a recording nothing can be changed"
             return f"{what}: this dashboard is read-only"
-        return self.refused.get(key.command) or REFUSED.get(key.command, "") * self.has_guests
+        return self.refused.get(key.command) or key_refusal(self.kind, key.command)
 
     def press(self, name: str) -> None:
         """Run the command that a key has on the open page."""

@@ -14,6 +14,7 @@ from dashboard.screen.event_list import EventList
 from dashboard.screen.tour import Slides, Tour
 from dashboard.sources.source import FrameSource
 from dashboard.sources.timeline import Timeline
+from node.kinds import NodeKind
 
 Request = Literal["leave", "screenshot", "theme", "redraw", "suspend"]
 """What only the app can do."""
@@ -46,8 +47,8 @@ class Deck(Protocol):
         """The leader of the shown group at the cursor."""
 
     @property
-    def has_guests(self) -> bool:
-        """Whether the nodes are a user's program."""
+    def kind(self) -> NodeKind:
+        """What the nodes can do."""
 
     @property
     def names(self) -> NodeNames:

@@ -108,7 +108,7 @@ class DeckScreen(Screen[None], inherit_bindings=False):
                 part = self.get_child_by_id(name)
                 part.display, part.styles.height = height > 0, height
         playing = view.mode, not view.speed, deck.tour and deck.tour.is_over
-        state = view.page, playing, deck.features, deck.has_guests, size.width
+        state = view.page, playing, deck.features, deck.kind, size.width
         if state != self._bars_for:
             self._bars_for = state
             self._show_tabs(size.width)

@@ -13,7 +13,7 @@ from dashboard.presenter.view import UndoStep
 from dashboard.screen.chord import absence, action_for, chord_view, options_for, selector_for
 from dashboard.screen.deck import Deck
 from dashboard.screen.dialogs import Menu, Question
-from dashboard.screen.guests import verbs_for_guests
+from dashboard.screen.guests import verbs_for
 from dashboard.screen.keys import Key, move_node
 from dashboard.screen.undo import Runner, UndoList
 
@@ -31,7 +31,7 @@ class Faults:
         """The verbs that this dashboard offers."""
         if "act" not in self._deck.features:
             return ()
-        return verbs_for_guests(self.actions) if self._deck.has_guests else self.actions
+        return verbs_for(self._deck.kind, self.actions)
 
     @property
     def keyed(self) -> Sequence[Action]:
@@ -82,7 +82,7 @@ class Faults:
 
     def ask_or_act(self, action: Action, selector: str, cause: str) -> None:
         """Run a verb, after a question if nothing undoes it."""
-        if self._deck.has_guests and (why := refusal(action.name)):
+        if why := refusal(action.name, self._deck.kind):
             self._deck.say(f"{action.name}: {why}")
         elif action.asks:
             words = (action.effect or action.help).removesuffix(".")

@@ -1,4 +1,4 @@
-"""Which keys and verbs the dashboard does not offer if the nodes are a user's program, and why."""
+"""Which keys and verbs the dashboard does not offer for a kind of node, and why."""
 
 from __future__ import annotations
 
@@ -10,33 +10,41 @@ from cluster.faults.actions import Action
 from cluster.faults.guests import refusal
 from cluster.view.frames import HOLD
 from dashboard.screen.keys import Key
+from node.kinds import NodeKind
 
 _NO_WRITES: Final = (
     "the dashboard cannot write to a program; up --bin -w WORKLOAD sends it requests"
 )
-_ONE_GROUP: Final = "a program has no groups"
-REFUSED: Final[Mapping[str, str]] = {
-    "time out": refusal("timeout"),
+_NEED_CLIENTS: Final[Mapping[str, str]] = {
     "write": _NO_WRITES,
     "load": _NO_WRITES,
     "keys": "raftdeck cannot read the keys of a program",
     "dlog": "the distributed log needs raftdeck's own nodes, not a program",
     "sql": "SQL needs raftdeck's own nodes, not a program",
-    "groups": _ONE_GROUP,
-    "previous group": _ONE_GROUP,
-    "next group": _ONE_GROUP,
 }
-"""By the command of a key."""
 
 
-def keys_for_guests(keys: Iterable[Key]) -> tuple[Key, ...]:
-    """Return the keys with the help that is true of a program."""
+def key_refusal(kind: NodeKind, command: str) -> str:
+    """Return why the command of a key cannot work; "" if it can."""
+    if command == "time out":
+        return refusal("timeout", kind)
+    if command in ("groups", "previous group", "next group"):
+        return "" if kind.runs_raft else "a program has no groups"
+    return "" if kind.serves_clients else _NEED_CLIENTS.get(command, "")
+
+
+def keys_for(kind: NodeKind, keys: Iterable[Key]) -> tuple[Key, ...]:
+    """Return the keys with the help that is true of these nodes."""
+    if kind.exposes_timers:
+        return tuple(keys)
     words = "hold all messages, and release them; timers keep running"
     return tuple(replace(key, help=words) if key.command == "hold network" else key for key in keys)
 
 
-def verbs_for_guests(actions: Iterable[Action]) -> tuple[Action, ...]:
-    """Return the verbs that work on a program."""
+def verbs_for(kind: NodeKind, actions: Iterable[Action]) -> tuple[Action, ...]:
+    """Return the verbs that work on these nodes."""
+    usable = tuple(action for action in actions if not refusal(action.name, kind))
+    if kind.exposes_timers:
+        return usable
     words = "its messages wait, but its timers keep running"
-    usable = (action for action in actions if not refusal(action.name))
     return tuple(replace(one, effect=words) if one.name == HOLD else one for one in usable)

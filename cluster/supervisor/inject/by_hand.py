@@ -1,4 +1,4 @@
-"""The courses of the verbs that drive a cluster by hand: deliver, drop or copy held messages, and time out."""
+"""The procedures of the verbs that drive a cluster by hand: deliver, drop or copy held messages, and time out."""
 
 from __future__ import annotations
 

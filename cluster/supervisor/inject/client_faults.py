@@ -1,4 +1,4 @@
-"""The courses of the faults between clients and ports. The ports apply them: `cluster.gateways.faults`.
+"""The procedures of the faults between clients and ports. The ports apply them: `cluster.gateways.faults`.
 
 Leases, history, groups, transactions and partitions belong to the whole cluster. So the supervisor acts on them itself.
 """
@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final
 
 from cluster.faults.apis import ERRORS, apis_for
 from cluster.faults.client_rules import ClientRule, Tally
-from cluster.supervisor.inject.faults import Course, Faults, Running
+from cluster.supervisor.inject.faults import Faults, Procedure, Running
 from cluster.supervisor.operations import LEAD_TIMEOUT_S, Operation, together
 from cluster.system.exits import OperationFailedError, UsageError
 
@@ -274,7 +274,7 @@ def _in_thread(fault: Running, work: Callable[[], object]) -> Operation:
         raise OperationFailedError(f"{fault.verb.command}: {error}; see: raftdeck status") from None
 
 
-_STEPS: Final[dict[str, Course]] = {
+_STEPS: Final[dict[str, Procedure]] = {
     "compact": _compact,
     "expire-lease": _expire_leases,
     "expire-transaction": _expire_transactions,

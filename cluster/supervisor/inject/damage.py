@@ -38,7 +38,7 @@ _OUTPUT: Final = "node.log*"
 
 
 def damage_files(faults: Faults, fault: Running) -> Operation:
-    """The course of a fault of files."""
+    """The procedure of a fault of files."""
     operations = faults.operations
     if fault.verb.word == "swap" and len(fault.nodes) != 2:
         raise UsageError("file swap needs two nodes, as in: raftdeck file swap n1,n2")

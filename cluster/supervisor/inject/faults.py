@@ -3,8 +3,8 @@
 Theory of operation. The supervisor owns every fault, so a fault ends even if the program that asked for it
 is dead. If the supervisor dies, the nodes die with it, and so do their faults.
 
-A fault has a *course*: a generator that strikes, waits until the fault is over, and repairs. The courses are
-in `courses`, `damage` and `client_faults`. The request for a fault is answered as soon as the fault stands.
+A fault has a *procedure*: a generator that strikes, waits until the fault is over, and repairs. The procedures are
+in `procedures`, `damage` and `client_faults`. The request for a fault is answered as soon as the fault stands.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from cluster.faults.actions import ACTIONS_BY_NAME, Action
 from cluster.faults.client_rules import ClientRule, Tally
 from cluster.faults.fault import ActiveFault
 from cluster.supervisor.members import Members
-from cluster.supervisor.operations import Operation, Operations, Wanted, together
+from cluster.supervisor.operations import ActionRequest, Operation, Operations, together
 from cluster.system.exits import CommandError, OperationFailedError, UnfitEnvironmentError
 from cluster.view.frames import HOLD, FaultTruth
 from node.config import lane_endpoint
@@ -40,12 +40,12 @@ ENDED_MAX: Final = 500
 
 @dataclass(slots=True)
 class Running(ActiveFault):
-    """A fault, and how far its course is."""
+    """A fault, and how far its procedure is."""
 
     stands: bool = False
     """Whether the request can be answered."""
     rests: bool = False
-    """Whether the course only waits for the end."""
+    """Whether the procedure only waits for the end."""
     error: CommandError | None = None
     client_rule: ClientRule | None = field(default=None, kw_only=True)
     tally: Tally | None = field(default=None, kw_only=True)
@@ -65,20 +65,24 @@ class Running(ActiveFault):
         self.rests = False
 
 
-Course = Callable[["Faults", Running], Operation]
+Procedure = Callable[["Faults", Running], Operation]
 
 
 class Faults:
     """All faults of one supervisor. Main thread."""
 
     def __init__(
-        self, operations: Operations, members: Members, run_dir: Path, courses: Mapping[str, Course]
+        self,
+        operations: Operations,
+        members: Members,
+        run_dir: Path,
+        procedures: Mapping[str, Procedure],
     ) -> None:
-        """`courses` has the course of each verb, by its name or by its group."""
+        """`procedures` has the procedure of each verb, by its name or by its group."""
         self.operations = operations
         self.members = members
         self.run_dir = run_dir
-        self._courses = courses
+        self._procedures = procedures
         self._running: dict[int, tuple[Running, Operation]] = {}
         self._ended: deque[FaultTruth] = deque(maxlen=ENDED_MAX)
         self._number = 0
@@ -87,7 +91,7 @@ class Faults:
         operations.observer.faults = self.standing
         if operations.spec.hold:  # its first step writes the rules, before any node starts
             hold = ACTIONS_BY_NAME[HOLD]
-            self._begin(hold, tuple(operations.processes), Wanted(hold.name, "all"))
+            self._begin(hold, tuple(operations.processes), ActionRequest(hold.name, "all"))
 
     def standing(self) -> tuple[FaultTruth, ...]:
         """Return the faults that have not ended."""
@@ -101,11 +105,11 @@ class Faults:
 
     @property
     def next_ns(self) -> int:
-        """When a course needs its next step (monotonic); 0 if one is at work."""
+        """When a procedure needs its next step (monotonic); 0 if one is at work."""
         faults = (fault for fault, _ in self._running.values())
         return min((fault.until_ns if fault.rests else 0 for fault in faults), default=FOREVER)
 
-    def carry_out(self, verb: Action, nodes: tuple[int, ...], wanted: Wanted) -> Operation:
+    def carry_out(self, verb: Action, nodes: tuple[int, ...], request: ActionRequest) -> Operation:
         """Begin a fault and wait until it stands, or heal. Return lines for the user, and its number."""
         if verb.ends_faults:
             return (yield from self._heal(verb, nodes)), 0
@@ -113,7 +117,7 @@ class Faults:
             raise OperationFailedError(
                 f"{STANDING_MAX} faults stand already; end them: raftdeck node heal all",
             )
-        fault = self._begin(verb, nodes, wanted)
+        fault = self._begin(verb, nodes, request)
         while not fault.stands and fault.ended_unix_ms is None:
             yield
         if fault.error is not None:
@@ -122,34 +126,34 @@ class Faults:
             return [self._truth(fault).proof], fault.number
         return list(fault.notes), fault.number
 
-    def _begin(self, verb: Action, nodes: tuple[int, ...], wanted: Wanted) -> Running:
+    def _begin(self, verb: Action, nodes: tuple[int, ...], request: ActionRequest) -> Running:
         self._number += 1
-        seed = random.SystemRandom().randrange(1 << 32) if wanted.seed is None else wanted.seed
+        seed = random.SystemRandom().randrange(1 << 32) if request.seed is None else request.seed
         now = time.monotonic_ns()
         names = self.operations.spec.names
         fault = Running(
-            self._number, verb, nodes, wanted.options, seed, now, _unix_ms(), names=names
+            self._number, verb, nodes, request.options, seed, now, _unix_ms(), names=names
         )
-        course = self._courses.get(verb.name) or self._courses[verb.group]
-        self._running[fault.number] = fault, course(self, fault)
+        procedure = self._procedures.get(verb.name) or self._procedures[verb.group]
+        self._running[fault.number] = fault, procedure(self, fault)
         self._step(fault.number)
         return fault
 
     def step(self) -> None:
-        """Run one step of every course."""
+        """Run one step of every procedure."""
         for number in list(self._running):
             self._step(number)
 
     def close(self) -> None:
-        """Give up all courses, because the cluster goes down."""
-        for _, course in self._running.values():
-            course.close()
+        """Give up all procedures, because the cluster goes down."""
+        for _, procedure in self._running.values():
+            procedure.close()
         self._running.clear()
 
     def _step(self, number: int) -> None:
-        fault, course = self._running[number]
+        fault, procedure = self._running[number]
         try:
-            next(course)
+            next(procedure)
             self.count(fault)
             return
         except CommandError as error:
@@ -185,7 +189,7 @@ class Faults:
         fault.read_tally()
         return fault.truth(tuple(self.operations.processes), time.monotonic_ns())
 
-    # --- for the courses ----------------------------------------------------------------
+    # --- for the procedures ----------------------------------------------------------------
 
     def count(self, fault: Running) -> None:
         """Take the strikes that the nodes have reported. Each life of a node counts from 0."""
@@ -194,12 +198,12 @@ class Faults:
                 if number == fault.number:
                     fault.strikes[snapshot.node, snapshot.pid, snapshot.incarnation] = strikes
 
-    def announced(self, fault: Running, course: Operation) -> Operation:
-        """Run a course between two events: one names the fault, the other its proof."""
+    def announced(self, fault: Running, procedure: Operation) -> Operation:
+        """Run a procedure between two events: one names the fault, the other its proof."""
         events, text = self.operations.events, self._truth(fault).text
         events.add("fault", text, cause="user", node=fault.nodes[0])
         try:
-            yield from course
+            yield from procedure
         finally:
             self.count(fault)
             proof = self._truth(fault).proof
@@ -244,7 +248,7 @@ class Faults:
         from cluster.client.connections import Endpoints
 
         spec, run_dir = self.operations.spec, self.run_dir
-        nodes = {NodeId(n): lane_endpoint(run_dir, n, "client") for n in self.members.wanted}
+        nodes = {NodeId(n): lane_endpoint(run_dir, n, "client") for n in self.members.request}
         return Endpoints(
             bytes.fromhex(spec.cluster_id), nodes, spec.groups, run_dir, slow=spec.slow
         )

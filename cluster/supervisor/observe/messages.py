@@ -17,7 +17,7 @@ from cluster.supervisor.children.processes import NodeProcess
 from cluster.system.exits import UsageError
 from cluster.system.names import NodeNames
 from cluster.view.frames import FaultTruth, ProcessState
-from cluster.view.message_log import PATIENCE_US, Describe, MessageLog
+from cluster.view.message_log import REPORT_TIMEOUT_US, Describe, MessageLog
 from cluster.view.raft_messages import describe as describe_raft
 from node.lanes.ring import Report
 from wal.common.quantities import MS, SECOND
@@ -93,7 +93,7 @@ class MessageCollector:
 
     def close(self) -> None:
         """Settle the last fates for the recording. No further report will come."""
-        later_us = self._now_us() + PATIENCE_US
+        later_us = self._now_us() + REPORT_TIMEOUT_US
         self.log.match(later_us + 1)
         self.log.expire(later_us)
 

@@ -1,6 +1,6 @@
 """Collects the status of all nodes and processes into one frame.
 
-Runs in the supervisor's main thread and never blocks. `glance` begins a look: it keeps a standing
+Runs in the supervisor's main thread and never blocks. `poll_status` begins a look: it keeps a standing
 request with every node, which sends its status of each common instant (`node.lanes.admin`); `receive`
 takes it. `poll` asks every node for an answer at once, for verbs that wait for a state. `frame` merges.
 A node that does not answer keeps its last snapshot, whose age grows; a node that ended has only its last groups.
@@ -146,7 +146,7 @@ class Observer:
         if (sent := self._pool.request(node, "status", args)) is not None:
             self._outstanding[node] = (sent, now)
 
-    def glance(self, interval_ns: int) -> None:
+    def poll_status(self, interval_ns: int) -> None:
         """Check every process, and make sure that every node sends its status at each instant.
 
         Instants are the multiples of `interval_ns` on the monotonic clock.

@@ -210,7 +210,7 @@ class Messages:
             self._deck.say("this needs a held message: h holds the network")
         elif self._held():
             self._deck.say("select a held message (‖) first, with ↑ and ↓")
-        elif self._deck.has_guests:
+        elif not self._deck.kind.exposes_timers:
             self._deck.say("no held message is shown")
         else:
             self._deck.say(

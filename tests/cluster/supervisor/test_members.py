@@ -9,8 +9,8 @@ from types import SimpleNamespace
 import pytest
 
 from cluster.faults.actions import ACTIONS_BY_NAME
-from cluster.supervisor.inject.courses import COURSES
 from cluster.supervisor.inject.faults import Running
+from cluster.supervisor.inject.procedures import PROCEDURES
 from cluster.supervisor.log_guard import check_logs, danger_to
 from cluster.supervisor.members import Members
 from cluster.system.exits import UnavailableError
@@ -125,11 +125,11 @@ def test_a_node_joins_only_if_the_logs_go_on_or_may_stop(verb, given, monkeypatc
     changes = []
     members.change = lambda *change: changes.append(change) or (6,)
     fault = Running(1, ACTIONS_BY_NAME["churn"], (1, 4, 5), given, 0, time.monotonic_ns(), 0)
-    faults = SimpleNamespace(members=members, announced=lambda _, course: course)
-    course = members.add(1, **given) if verb == "add" else COURSES["churn"](faults, fault)
+    faults = SimpleNamespace(members=members, announced=lambda _, procedure: procedure)
+    procedure = members.add(1, **given) if verb == "add" else PROCEDURES["churn"](faults, fault)
     if given:
-        next(course)
+        next(procedure)
     else:
         with pytest.raises(UnavailableError, match=r"no node can join.*log orders would stop"):
-            next(course)
+            next(procedure)
     assert (changes, fault.stands) == (([(1, ())], verb == "churn") if given else ([], False))

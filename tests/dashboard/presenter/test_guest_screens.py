@@ -14,12 +14,11 @@ from cluster.view.tables import headline
 from dashboard.presenter.fault_menu import menu_rows
 from dashboard.presenter.screen import compose, screen_text
 from dashboard.presenter.view import PAGES, Size
-from dashboard.screen.guests import REFUSED
 from dashboard.screen.keymap import KEYS
 from dashboard.screen.palette import entries_for
 from node.status.metrics import WalSnapshot
-from tests.dashboard import conftest
 from tests.dashboard.presenter.page_data import BESIDE
+from tests.dashboard.rig import Rig
 from tests.dashboard.scenes import START_MS, frame_of, parts_of, picture_of, view_of
 
 SIZES = Size(80, 24), Size(120, 36)
@@ -40,8 +39,8 @@ def guest_rig(monkeypatch):
     def make(*, with_status=True, faults=(), **options):
         frames = [guests(with_status=with_status, nodes=3, ms=ms) for ms in (0, 1000, 2000)]
         frames = [replace(frame, faults=faults) for frame in frames]
-        monkeypatch.setattr(conftest, "frames_of", lambda *_, **__: frames)
-        return conftest.Rig(**options)
+        monkeypatch.setattr("tests.dashboard.rig.frames_of", lambda *_, **__: frames)
+        return Rig(**options)
 
     return make
 
@@ -128,7 +127,10 @@ def test_the_table_shows_the_status_and_the_work_of_the_service_wal(size, large)
         assert leader[: titles.index(title) + len(title)].split()[-1] == value
 
 
-@pytest.mark.parametrize("command", REFUSED)
+@pytest.mark.parametrize(
+    "command",
+    ["time out", "write", "load", "keys", "dlog", "sql", "groups", "previous group", "next group"],
+)
 def test_a_key_that_cannot_work_is_not_offered_and_says_why(guest_rig, command):
     rig, key = guest_rig(), next(key for key in KEYS if key.command == command)
     if key.when == "act":

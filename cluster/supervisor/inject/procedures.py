@@ -1,4 +1,4 @@
-"""The course of each kind of fault: strike, wait, repair. `cluster.supervisor.inject.faults` runs them.
+"""The procedure of each kind of fault: strike, wait, repair. `cluster.supervisor.inject.faults` runs them.
 
 A node applies the faults of its disk, links and clock itself, and counts their strikes. It also cuts its own
 power, so that it can report which data was lost. If it cannot do that (it is frozen or too busy), the
@@ -19,7 +19,7 @@ from cluster.supervisor.children.processes import NodeProcess
 from cluster.supervisor.inject.by_hand import pass_on, time_out
 from cluster.supervisor.inject.client_faults import at_the_ports
 from cluster.supervisor.inject.damage import damage_files
-from cluster.supervisor.inject.faults import Course, Faults, Running
+from cluster.supervisor.inject.faults import Faults, Procedure, Running
 from cluster.supervisor.operations import Operation, Operations, together
 from cluster.system.exits import (
     CommandError,
@@ -299,11 +299,11 @@ def _cut(operations: Operations, node: int, args: Mapping[str, Any]) -> Operatio
     return f"{operations.spec.names(node)}: {effect} (--seed {args['seed']})"
 
 
-def _announced(course: Course) -> Course:
-    return lambda faults, fault: faults.announced(fault, course(faults, fault))
+def _announced(procedure: Procedure) -> Procedure:
+    return lambda faults, fault: faults.announced(fault, procedure(faults, fault))
 
 
-COURSES: Final[Mapping[str, Course]] = {
+PROCEDURES: Final[Mapping[str, Procedure]] = {
     "node": _once,
     "lead": _lead,
     "kill": _down,
