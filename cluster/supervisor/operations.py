@@ -33,10 +33,12 @@ from cluster.system.exits import (
     UsageError,
     exit_of_node,
 )
+from cluster.system.features import require
 from cluster.system.names import NUMBERED
 from cluster.system.paths import DATA_LOCK_FILE, FileLock
 from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.selectors import Selection, select
+from wal.common.system.features import FEATURES
 
 Operation = Generator[None, None, Any]
 """A generator that yields while it waits, and returns the reply. Raises `CommandError` to refuse."""
@@ -115,6 +117,8 @@ class Operations:
             raise UsageError(f"no action {action!r}; choose from: {', '.join(ACTIONS_BY_NAME)}")
         if verb.group == "file" and verb.word != "heal":
             self.spec.require_local(verb.command)
+        if verb.command in FEATURES:
+            require(verb.command)
         options = verb.checked(request.options)
         check_fits(verb, options, self.spec.kind)
         frame: ClusterFrame = yield from self.fresh_frame()
@@ -317,15 +321,15 @@ class Operations:
             asked, outcome = leads, "leads now"
             yield
 
-    def _until_state(self, node: int, request: ProcessState) -> Operation:
+    def _until_state(self, node: int, state: ProcessState) -> Operation:
         process = self.processes[node]
 
         def reached() -> bool:
             self.observer.look()
-            return process.state is request or not process.alive
+            return process.state is state or not process.alive
 
         yield from _until(
-            reached, FREEZE_TIMEOUT_S, f"{self.spec.names(node)} does not become {request.value}"
+            reached, FREEZE_TIMEOUT_S, f"{self.spec.names(node)} does not become {state.value}"
         )
         if not process.alive:
             raise OperationFailedError(

@@ -25,7 +25,7 @@ RUNS_SHOWN: Final = 8
 
 @dataclass(frozen=True, slots=True)
 class ThreadTime:
-    """One thread of a process, from /proc."""
+    """One thread of a process."""
 
     name: str
     cpu_ms: int
@@ -33,7 +33,7 @@ class ThreadTime:
 
 @dataclass(frozen=True, slots=True)
 class NodeFiles:
-    """What was read about a node in addition to the frames: /proc, file names and sizes, its log file."""
+    """What was read about a node in addition to the frames: threads, file names and sizes, its log file."""
 
     node: int
     threads: tuple[ThreadTime, ...] = ()

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import gc
 import os
-import select
 import signal
 import termios
 import time
@@ -22,6 +21,7 @@ from dashboard.screen.dialogs import Dialog
 from dashboard.screen.look import Look, StyledApp
 from dashboard.screen.svg import self_contained
 from dashboard.screen.themes import THEMES
+from wal.common.system.waiting import writable
 
 __all__ = ["DeckApp", "Look"]
 
@@ -105,7 +105,7 @@ class DeckApp(StyledApp[int]):
 
         Textual queues 30 writes. Then it blocks the event loop, and no signal could end the dashboard.
         """
-        if select.select([], [STDOUT], [], 0)[1]:
+        if writable([STDOUT], 0):
             for screen in self.screen_stack if self.is_running else ():
                 if isinstance(screen, DeckScreen):
                     screen.paint()
