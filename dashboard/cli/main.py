@@ -8,7 +8,8 @@ from typing import Final
 
 import click
 
-from dashboard.cli.common.support import CONTEXT, LazyGroup, LazyVerb, State, run
+from dashboard.cli.common.commands import CONTEXT, LazyGroup, LazyVerb
+from dashboard.cli.common.running import State, run
 from dashboard.compat import run_any_release
 
 _SECTIONS: Final = {

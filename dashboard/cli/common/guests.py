@@ -15,7 +15,8 @@ from msgspec.structs import replace
 from cluster.chaos.kinds import SECONDS_MAX, GuestKind, LatencyDist, NemesisKind
 from cluster.system.exits import UsageError
 from cluster.system.suggestions import choices
-from dashboard.cli.common.support import NODE_ARGUMENTS, note
+from dashboard.cli.common.commands import NODE_ARGUMENTS
+from dashboard.cli.common.output import note
 from node.config import GUESTS_MAX
 
 if TYPE_CHECKING:

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import click
 
-from dashboard.cli.common.support import attach, cluster_option, verb
+from dashboard.cli.common.clusters import attach
+from dashboard.cli.common.commands import verb
+from dashboard.cli.common.options import cluster_option
 
 
 @verb(

@@ -8,7 +8,9 @@ import socket
 import click
 
 from cluster.system.exits import CommandError, Exit
-from dashboard.cli.common.support import cluster_option, note, verb
+from dashboard.cli.common.commands import verb
+from dashboard.cli.common.options import cluster_option
+from dashboard.cli.common.output import note
 
 
 @verb("serve", example="raftdeck serve\nraftdeck serve --cluster deck --port 0 --allow-faults")

@@ -13,7 +13,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from dashboard.cli.everyday.dash import data_dir_of, look_of, wall_clock_ms
+from dashboard.cli.common.screens import data_dir_of, look_of, wall_clock_ms
 from dashboard.screen.app import DeckApp
 from dashboard.screen.controller import Controller
 from dashboard.screen.runner import LiveRunner

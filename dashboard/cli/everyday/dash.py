@@ -2,26 +2,25 @@
 
 from __future__ import annotations
 
-import os
-import signal
-import sys
-import time
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 import click
 
 from cluster.system.exits import CommandError, Exit
 from dashboard.cli.common import completers
-from dashboard.cli.common.encoding import needs_ascii
-from dashboard.cli.common.support import cluster_option, note, verb
+from dashboard.cli.common.commands import verb
+from dashboard.cli.common.options import cluster_option
+from dashboard.cli.common.screens import (
+    data_dir_of,
+    look_of,
+    require_terminal,
+    run_app,
+    wall_clock_ms,
+)
 
 if TYPE_CHECKING:
-    from dashboard.screen.app import DeckApp, Look
-
-TICKS_DEFAULT: Final = 10
-TICKS_FAR: Final = 4
-"""Over ssh: a slow line must not fall behind the picture."""
+    from dashboard.screen.app import Look
 
 
 @verb(
@@ -89,7 +88,7 @@ def dash(
 
 
 def _replay(run: str, look: Look, *, large: bool) -> int:
-    from dashboard.cli.learn.recordings import open_recording
+    from dashboard.cli.common.recorded import open_recording
     from dashboard.screen.controller import Controller
     from dashboard.sources.replay import ReplaySource
 
@@ -102,62 +101,3 @@ def _replay(run: str, look: Look, *, large: bool) -> int:
         return run_app(controller, look)
     finally:
         source.close()
-
-
-def data_dir_of(run_dir: Path) -> Path | None:
-    """Return where a cluster's data is: its lock says so, even if its supervisor hangs."""
-    from cluster.system.paths import FileLock
-
-    holder = FileLock.read_holder(run_dir)
-    return None if holder is None else Path(holder.data_dir)
-
-
-def wall_clock_ms() -> int:
-    """Return the wall clock, as frames have it."""
-    return time.time_ns() // 1_000_000
-
-
-def require_terminal(instead: str) -> None:
-    """Refuse to draw where nobody sees it."""
-    if (
-        sys.stdin.isatty()
-        and sys.stdout.isatty()
-        and os.environ.get("TERM", "") not in ("", "dumb")
-    ):
-        return
-    raise CommandError(Exit.USAGE, f"the dashboard needs a terminal; without one: {instead}")
-
-
-def look_of(
-    *, ascii_only: bool, light: bool, hz: int | None, data_dir: Path | None, shots: Path = Path()
-) -> Look:
-    """Return the look that options and environment ask for."""
-    from dashboard.screen.app import Look
-
-    # Textual takes an empty NO_COLOR for a wish, too; by its definition only a non-empty one is.
-    if os.environ.get("NO_COLOR") == "":
-        del os.environ["NO_COLOR"]
-    theme = "mono" if os.environ.get("NO_COLOR") else ("light" if light else "dark")
-    far = "SSH_TTY" in os.environ
-    ascii_only = ascii_only or needs_ascii()
-    ticks = hz or (TICKS_FAR if far else TICKS_DEFAULT)
-    return Look(
-        theme=theme, ascii_only=ascii_only, tick_s=1 / ticks, data_dir=data_dir, shots_dir=shots
-    )
-
-
-def run_app(controller: object, look: Look) -> int:
-    """Run the application until it is left; return the exit code."""
-    from dashboard.screen.app import DeckApp
-    from dashboard.screen.controller import Controller
-
-    assert isinstance(controller, Controller)
-    app: DeckApp = DeckApp(controller, look)
-    result = app.run()
-    if app.terminal_lost:
-        return 128 + signal.SIGHUP
-    if app.return_code:
-        raise CommandError(Exit.UNFIT, "the dashboard failed; the cluster goes on without it")
-    if controller.picture.problem:
-        note(controller.picture.problem)
-    return result or 0

@@ -16,7 +16,9 @@ import click
 from click.core import ParameterSource
 
 from cluster.system.exits import CommandError, Exit, is_interrupt
-from dashboard.cli.common.support import json_option, note, print_json, verb
+from dashboard.cli.common.commands import verb
+from dashboard.cli.common.options import json_option
+from dashboard.cli.common.output import note, print_json
 
 if TYPE_CHECKING:
     from cluster.chaos.demo.report import Report
@@ -272,7 +274,7 @@ def _on_screen(
     """Start a cluster, show the tour on it, and end it when the dashboard is left."""
     from cluster.chaos.demo.waves import LOG_POLICY
     from cluster.local import LocalCluster
-    from dashboard.cli.everyday.dash import look_of, run_app, wall_clock_ms
+    from dashboard.cli.common.screens import look_of, run_app, wall_clock_ms
     from dashboard.screen.controller import Controller
     from dashboard.screen.live_tour import LiveTour
     from dashboard.screen.runner import LiveRunner

@@ -13,19 +13,10 @@ import click
 
 from cluster.system.exits import CommandError, Exit
 from cluster.system.text import printable
-from dashboard.cli.common.support import (
-    CONTEXT,
-    LazyGroup,
-    LazyVerb,
-    attach,
-    cluster_option,
-    json_option,
-    mode_option,
-    note,
-    print_json,
-    verb,
-    why_no_quorum,
-)
+from dashboard.cli.common.clusters import attach, why_no_quorum
+from dashboard.cli.common.commands import LazyVerb, verb, verb_group
+from dashboard.cli.common.options import cluster_option, json_option, mode_option
+from dashboard.cli.common.output import note, print_json
 
 if TYPE_CHECKING:
     from cluster.client.api import Client
@@ -80,11 +71,11 @@ def lease_id(_ctx: click.Context, _param: click.Parameter, text: str | None) -> 
     raise click.BadParameter(f"{text!r} is no hexadecimal id; see: raftdeck kv lease ls")
 
 
-@click.group(
+@verb_group(
     "kv",
-    cls=LazyGroup,
+    example="raftdeck kv put colour blue",
     verbs={
-        name: LazyVerb("dashboard.cli.connect.endpoints", name, text)
+        name: LazyVerb("dashboard.cli.everyday.kv_store", name, text)
         for name, text in {
             "txn": "Compare and change keys at one revision.",
             "watch": "Print every change of some keys, in order.",
@@ -93,8 +84,6 @@ def lease_id(_ctx: click.Context, _param: click.Parameter, text: str | None) -> 
             "compact": "Forget the history before a revision.",
         }.items()
     },
-    context_settings=CONTEXT,
-    epilog="\b\nExample:\n  raftdeck kv put colour blue",
 )
 def kv() -> None:
     """Read and write keys; reads are linearizable unless --mode or --local says otherwise."""

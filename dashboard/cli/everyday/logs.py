@@ -13,7 +13,9 @@ import click
 from cluster.system.exits import CommandError, Exit
 from cluster.system.text import printable
 from dashboard.cli.common import completers
-from dashboard.cli.common.support import attach, cluster_option, verb
+from dashboard.cli.common.clusters import attach
+from dashboard.cli.common.commands import verb
+from dashboard.cli.common.options import cluster_option
 
 TAIL_BYTES_MAX: Final = 8 << 20
 FOLLOW_S: Final = 0.2

@@ -16,8 +16,11 @@ import click
 
 from cluster import view
 from cluster.compat import with_old_fields
+from dashboard.cli.common.clusters import attach
+from dashboard.cli.common.commands import verb
 from dashboard.cli.common.encoding import needs_ascii
-from dashboard.cli.common.support import attach, cluster_option, json_option, note, print_json, verb
+from dashboard.cli.common.options import cluster_option, json_option
+from dashboard.cli.common.output import note, print_json
 
 if TYPE_CHECKING:
     from cluster.view.frames import ClusterFrame

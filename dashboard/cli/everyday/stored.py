@@ -8,14 +8,9 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from dashboard.cli.common import completers
-from dashboard.cli.common.support import (
-    confirm_removal,
-    json_option,
-    note,
-    print_json,
-    verb,
-    yes_option,
-)
+from dashboard.cli.common.commands import verb
+from dashboard.cli.common.options import confirm_removal, json_option, yes_option
+from dashboard.cli.common.output import note, print_json
 
 if TYPE_CHECKING:
     from cluster.operate.stored import Removed, StoredCluster

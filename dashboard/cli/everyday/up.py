@@ -15,17 +15,16 @@ import click
 from cluster.system.exits import CommandError, Exit, is_interrupt
 from cluster.system.pidfd import pidfd_open
 from dashboard.cli.common import guests
-from dashboard.cli.common.support import (
-    attach,
+from dashboard.cli.common.clusters import attach
+from dashboard.cli.common.commands import verb
+from dashboard.cli.common.options import (
     cluster_option,
     json_option,
     node_options,
-    note,
     on_option,
-    print_json,
     setting_option,
-    verb,
 )
+from dashboard.cli.common.output import note, print_json
 
 if TYPE_CHECKING:
     from cluster.local import LocalCluster

@@ -9,7 +9,10 @@ from typing import Final
 import click
 
 from cluster.faults.actions import Group
-from dashboard.cli.common.support import attach, cluster_option, json_option, note, print_json, verb
+from dashboard.cli.common.clusters import attach
+from dashboard.cli.common.commands import verb
+from dashboard.cli.common.options import cluster_option, json_option
+from dashboard.cli.common.output import note, print_json
 from dashboard.cli.inject.nodes import group_of
 
 _HELPS: Final[dict[Group, str]] = {

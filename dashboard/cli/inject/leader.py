@@ -10,25 +10,16 @@ from cluster.view.elections import explain, who_elected
 from cluster.view.frames import ClusterFrame
 from cluster.view.guests import listed
 from cluster.view.tables import leaders, leaders_table, lost_quorum
-from dashboard.cli.common.support import (
-    CONTEXT,
-    LazyGroup,
-    attach,
-    cluster_option,
-    json_option,
-    note,
-    print_json,
-    verb,
-)
+from dashboard.cli.common.clusters import attach
+from dashboard.cli.common.commands import verb, verb_group
+from dashboard.cli.common.options import cluster_option, json_option
+from dashboard.cli.common.output import note, print_json
 
 
-@click.group(
+@verb_group(
     "leader",
-    cls=LazyGroup,
-    verbs={},
+    example="raftdeck leader\nraftdeck node lead n2   # hand the leadership over",
     default="show",
-    context_settings=CONTEXT,
-    epilog="\b\nExample:\n  raftdeck leader\n\n\b\nTo hand a leadership over:\n  raftdeck node lead n2",
 )
 def leader() -> None:
     """Show the leaders of groups, and explain elections."""

@@ -16,17 +16,10 @@ from cluster.faults.outcome import outcome
 from cluster.system.names import NUMBERED, NodeNames
 from cluster.view.selectors import describe_selectors
 from dashboard.cli.common import completers
-from dashboard.cli.common.support import (
-    CONTEXT,
-    LazyGroup,
-    Verb,
-    attach,
-    cluster_option,
-    json_option,
-    note,
-    print_json,
-    verb,
-)
+from dashboard.cli.common.clusters import attach
+from dashboard.cli.common.commands import CONTEXT, LazyGroup, Verb, verb
+from dashboard.cli.common.options import cluster_option, json_option
+from dashboard.cli.common.output import note, print_json
 from node.config import NODES_MAX
 
 if TYPE_CHECKING:

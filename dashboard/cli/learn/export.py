@@ -14,8 +14,9 @@ from typing import IO, TYPE_CHECKING, Any, Final
 import click
 
 from cluster.system.exits import CommandError, Exit
-from dashboard.cli.common.support import note, verb
-from dashboard.cli.learn.recordings import RUN_HELP, open_recording, run_argument
+from dashboard.cli.common.commands import verb
+from dashboard.cli.common.output import note
+from dashboard.cli.common.recorded import RUN_HELP, open_recording, run_argument
 
 if TYPE_CHECKING:
     from dashboard.presenter.text import Row

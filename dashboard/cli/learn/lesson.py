@@ -15,7 +15,9 @@ import click
 
 from cluster.system.exits import CommandError, Exit
 from dashboard.cli.common import completers
-from dashboard.cli.common.support import json_option, note, print_json, verb
+from dashboard.cli.common.commands import verb
+from dashboard.cli.common.options import json_option
+from dashboard.cli.common.output import note, print_json
 
 if TYPE_CHECKING:
     from dashboard.course.clicker import Room
@@ -180,7 +182,7 @@ def _take(lesson: Lesson, learner: Learner, data: Path | None, answers: list[Ans
 
 def _present(name: str, data: Path | None, *, light: bool, large: bool) -> int:
     """Present lessons one after another, each with its own cluster. One that fails does not end a track."""
-    from dashboard.cli.everyday.dash import require_terminal
+    from dashboard.cli.common.screens import require_terminal
     from dashboard.course.clicker import Room, single_keys
     from dashboard.course.lesson import find_all, load
     from dashboard.course.terminal import LeftError
@@ -237,7 +239,7 @@ def _present_on_dashboard(
     lesson: Lesson, data: Path | None, shown: _Shown, way_on: str, *, light: bool, large: bool
 ) -> None:
     """Show a lesson as slides. Raises `LeftError` unless the presenter goes on from the last one."""
-    from dashboard.cli.everyday.dash import look_of, run_app, wall_clock_ms
+    from dashboard.cli.common.screens import look_of, run_app, wall_clock_ms
     from dashboard.course.terminal import LeftError
     from dashboard.screen.controller import Controller
     from dashboard.screen.runner import LiveRunner

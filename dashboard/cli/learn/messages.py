@@ -14,7 +14,9 @@ import click
 from cluster.system.exits import NoClusterError, UsageError
 from cluster.system.names import NUMBERED, NodeNames
 from dashboard.cli.common import completers, encoding
-from dashboard.cli.common.support import cluster_option, json_option, note, verb
+from dashboard.cli.common.commands import verb
+from dashboard.cli.common.options import cluster_option, json_option
+from dashboard.cli.common.output import note
 
 if TYPE_CHECKING:
     from cluster.view.messages import MessageRecord
@@ -93,7 +95,7 @@ def _kinds(options: dict[str, Any], names: NodeNames) -> list[str]:
 def _names(options: dict[str, Any]) -> NodeNames:
     """Return the names of the nodes whose messages are asked for."""
     from cluster.local import LocalCluster
-    from dashboard.cli.learn.recordings import open_recording
+    from dashboard.cli.common.recorded import open_recording
 
     if options["replay"] is not None:
         with open_recording(options["replay"]) as recording:
@@ -109,7 +111,7 @@ def _names(options: dict[str, Any]) -> NodeNames:
 
 def _batches(options: dict[str, Any]) -> Iterable[list[MessageRecord]]:
     from cluster.local import LocalCluster
-    from dashboard.cli.learn.recordings import open_recording
+    from dashboard.cli.common.recorded import open_recording
 
     if options["seed"] is not None:
         return [_simulated(options["seed"], options["profile"])]

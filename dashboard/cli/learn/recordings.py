@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import functools
 import os
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from inspect import cleandoc
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -14,17 +13,10 @@ import click
 
 from cluster.system.exits import CommandError, Exit
 from dashboard.cli.common import completers, encoding
-from dashboard.cli.common.support import (
-    CONTEXT,
-    LazyGroup,
-    State,
-    cluster_option,
-    json_option,
-    note,
-    only_cluster,
-    print_json,
-    verb,
-)
+from dashboard.cli.common.commands import verb, verb_group
+from dashboard.cli.common.options import cluster_option, json_option
+from dashboard.cli.common.output import note, print_json
+from dashboard.cli.common.recorded import RUN_HELP, find_place, open_recording, run_argument
 
 if TYPE_CHECKING:
     from cluster.recording.reader import Recording, RunSummary
@@ -32,64 +24,10 @@ if TYPE_CHECKING:
 PAUSE_S_MAX: Final = 2.0
 """Longest wait between two lines of a replay: hours in which nothing happened are not waited for."""
 
-RUN_HELP: Final = (
-    "RUN is the name of a cluster, its data directory, or the file of a recording. NAME is the newest run"
-    " of a cluster, NAME@1 the oldest that is kept, NAME@2 the next. Without RUN, it is the only cluster."
-)
 
 _LINE_HELP = """A line: time, what, a mark per node, term, commit, words, cause → effect.
 Marks: ^ leads  o follows  v candidate  , pre-vote  = frozen  x down  r starts
 s is far behind  ? silent."""
-
-
-def find_place(run: str) -> tuple[Path, int | None]:
-    """Resolve RUN: where its recording is, and which life is meant (None: the newest)."""
-    from cluster.system.known import known_clusters
-    from cluster.system.paths import default_data_dir
-
-    name, at, number = run.rpartition("@")
-    if not at or not number.isdigit():
-        name, number = run, ""
-    chosen = int(number) if number else None
-    path = Path(name).expanduser()
-    clusters = known_clusters()
-    named = any(known == name for known, _ in clusters)
-    if os.sep in name or name.endswith((".db", ".rec")) or (path.is_dir() and not named):
-        if not path.exists():
-            raise CommandError(Exit.UNKNOWN, f"{path}: no such file or directory")
-        return path.absolute(), chosen
-    for known, data_dir in clusters:
-        if known == name:
-            return data_dir, chosen
-    known_names = ", ".join(sorted(known for known, _ in clusters)) or "none"
-    raise CommandError(
-        Exit.UNKNOWN,
-        f"no recording of {name!r} at {default_data_dir(name)}; known: {known_names};"
-        " or give a data directory",
-    )
-
-
-def run_argument(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Add RUN. Without it, the setting `cluster` counts, and then the only cluster."""
-
-    @functools.wraps(function)
-    def with_run(run: str | None, **options: Any) -> Any:
-        if run is None:
-            state = click.get_current_context().ensure_object(State)
-            run = os.environ.get("RAFTDECK_CLUSTER") or state.file_settings().get("cluster")
-        return function(run=only_cluster() if run is None else run, **options)
-
-    return click.argument("run", required=False, shell_complete=completers.clusters)(with_run)
-
-
-def open_recording(run: str) -> Recording:
-    """Open what RUN names; what of it cannot be read is told on stderr."""
-    from cluster.recording.reader import Recording
-
-    recording = Recording.open(*find_place(run))
-    for words in recording.damage:
-        note(words)
-    return recording
 
 
 @verb(
@@ -166,14 +104,7 @@ def mark(cluster: str | None, words: tuple[str, ...], *, as_json: bool) -> None:
         click.echo(f"{event.sequence}: {event.text}")
 
 
-@click.group(
-    "runs",
-    cls=LazyGroup,
-    verbs={},
-    default="ls",
-    context_settings=CONTEXT,
-    epilog="\b\nExample:\n  raftdeck runs",
-)
+@verb_group("runs", example="raftdeck runs", default="ls")
 def runs() -> None:
     """List, show and remove recordings."""
 

@@ -13,7 +13,8 @@ from typing import Any
 import click
 
 from cluster.system.exits import CommandError, Exit
-from dashboard.cli.common.support import CONTEXT, LazyGroup, LazyVerb, json_option, verb
+from dashboard.cli.common.commands import LazyVerb, verb, verb_group
+from dashboard.cli.common.options import json_option
 from dashboard.cli.repair.log_files import WatchedFilesystem, log_directory, print_document, told
 from dashboard.cli.repair.wal import hex_option
 from wal.cwal.convert import from_cwal, to_cwal
@@ -106,17 +107,15 @@ def _conversion_lines(document: Document) -> Iterator[str]:
 # ---- CWal files --------------------------------------------------------------------------------
 
 
-@click.group(
+@verb_group(
     "cwal",
-    cls=LazyGroup,
+    example="raftdeck wal cwal verify log.cwal copy.cwal",
     verbs={
         "verify": LazyVerb(
             "dashboard.cli.repair.cwal", "cwal_verify", "Check the CRC of every entry."
         ),
         "dump": LazyVerb("dashboard.cli.repair.cwal", "cwal_dump", "Print one line per entry."),
     },
-    context_settings=CONTEXT,
-    epilog="\b\nExample:\n  raftdeck wal cwal verify log.cwal copy.cwal",
 )
 def cwal() -> None:
     """Print and check CWal files. Several files must be copies of the same log."""

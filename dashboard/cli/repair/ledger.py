@@ -15,15 +15,10 @@ from cluster.spec import load_spec, require_extra
 from cluster.system.exits import CommandError, Exit
 from cluster.system.paths import default_data_dir
 from cluster.system.text import read_text
-from dashboard.cli.common.support import (
-    CONTEXT,
-    LazyGroup,
-    attach,
-    cluster_option,
-    json_option,
-    print_json,
-    verb,
-)
+from dashboard.cli.common.clusters import attach
+from dashboard.cli.common.commands import verb, verb_group
+from dashboard.cli.common.options import cluster_option, json_option
+from dashboard.cli.common.output import print_json
 from dashboard.cli.everyday.kv import key_of, legible, store_of, timeout_option
 from node.engines.directory import DAMAGED, ENGINE_DIRECTORY
 from node.engines.ledger import CheckedLedger, read_head
@@ -42,10 +37,10 @@ _since: Final = click.option(
 )
 
 
-@click.group(
-    "ledger", cls=LazyGroup, verbs={}, context_settings=CONTEXT,
-    epilog="\b\nExample:\n  raftdeck ledger head > monday.json\n  raftdeck ledger prove colour --since monday.json",
-)  # fmt: skip
+@verb_group(
+    "ledger",
+    example="raftdeck ledger head > monday.json\nraftdeck ledger prove colour --since monday.json",
+)
 def ledger() -> None:
     """Audit a cluster that was started with --engine ledger."""
 

@@ -14,7 +14,9 @@ import click
 from click.core import ParameterSource
 
 from cluster.system.exits import CommandError, Exit, is_of_output
-from dashboard.cli.common.support import note, only_cluster, print_json, setting_option
+from dashboard.cli.common.clusters import only_cluster
+from dashboard.cli.common.options import setting_option
+from dashboard.cli.common.output import note, print_json
 from wal.errors import OtherFormatError, WalError
 from wal.filesystem import OsFilesystem, ReadFile
 from wal.segment import LOCK_NAME, SEALED_NAME, segment_number, spare_number

@@ -12,17 +12,10 @@ import click
 
 from cluster.system.exits import CommandError, Exit
 from dashboard.cli.common import completers
-from dashboard.cli.common.support import (
-    CONTEXT,
-    LazyGroup,
-    attach,
-    cluster_option,
-    json_option,
-    note,
-    print_json,
-    verb,
-    yes_option,
-)
+from dashboard.cli.common.clusters import attach
+from dashboard.cli.common.commands import verb, verb_group
+from dashboard.cli.common.options import cluster_option, json_option, yes_option
+from dashboard.cli.common.output import note, print_json
 from dashboard.cli.repair.log_files import WatchedFilesystem
 
 if TYPE_CHECKING:
@@ -35,13 +28,7 @@ TIMEOUT_S: Final = 60.0
 file_argument = click.argument("file", type=click.Path(path_type=Path))
 
 
-@click.group(
-    "snapshot",
-    cls=LazyGroup,
-    verbs={},
-    context_settings=CONTEXT,
-    epilog="\b\nExample:\n  raftdeck snapshot save deck.backup",
-)
+@verb_group("snapshot", example="raftdeck snapshot save deck.backup")
 def snapshot() -> None:
     """Save a running cluster to a file, and restore it as a new cluster."""
 

@@ -15,7 +15,9 @@ from typing import Final
 import click
 
 from cluster.system.exits import CommandError, Exit
-from dashboard.cli.common.support import CONTEXT, LazyGroup, LazyVerb, json_option, note, verb
+from dashboard.cli.common.commands import LazyVerb, verb, verb_group
+from dashboard.cli.common.options import json_option
+from dashboard.cli.common.output import note
 from dashboard.cli.repair.log_files import (
     WatchedFilesystem,
     directory_argument,
@@ -61,12 +63,8 @@ hex_option = click.option(
 )
 
 
-@click.group(
-    "wal",
-    cls=LazyGroup,
-    verbs=VERBS,
-    context_settings=CONTEXT,
-    epilog="\b\nExample:\n  raftdeck wal verify ~/.local/state/raftdeck/clusters/deck/n1",
+@verb_group(
+    "wal", example="raftdeck wal verify ~/.local/state/raftdeck/clusters/deck/n1", verbs=VERBS
 )
 def wal() -> None:
     """Print, check, convert and repair the write-ahead log of a node.

@@ -8,7 +8,9 @@ from pathlib import Path
 import click
 
 from cluster.system.exits import CommandError, Exit
-from dashboard.cli.common.support import cluster_option, json_option, note, print_json, verb
+from dashboard.cli.common.commands import verb
+from dashboard.cli.common.options import cluster_option, json_option
+from dashboard.cli.common.output import note, print_json
 
 
 @verb("bundle", example="raftdeck bundle\nraftdeck bundle bug.tar.gz --cluster deck")

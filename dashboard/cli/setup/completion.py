@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 from click.shell_completion import get_completion_class
 
-from dashboard.cli.common.support import verb
+from dashboard.cli.common.commands import verb
 
 
 @verb(

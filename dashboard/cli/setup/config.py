@@ -9,25 +9,14 @@ from click.core import ParameterSource
 
 from cluster.system.paths import config_path
 from cluster.view.tables import aligned
+from dashboard.cli.common.commands import verb, verb_group
+from dashboard.cli.common.options import json_option, setting_option
+from dashboard.cli.common.output import print_json
+from dashboard.cli.common.running import State
 from dashboard.cli.common.settings import SETTINGS
-from dashboard.cli.common.support import (
-    CONTEXT,
-    LazyGroup,
-    State,
-    json_option,
-    print_json,
-    setting_option,
-    verb,
-)
 
 
-@click.group(
-    "config",
-    cls=LazyGroup,
-    verbs={},
-    context_settings=CONTEXT,
-    epilog="\b\nExample:\n  raftdeck config show",
-)
+@verb_group("config", example="raftdeck config show")
 def config() -> None:
     """Show settings; change them in the TOML file, by RAFTDECK_* variables, or by flags."""
 

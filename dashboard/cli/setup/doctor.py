@@ -8,7 +8,9 @@ from typing import TYPE_CHECKING
 import click
 
 from cluster.system.exits import Exit
-from dashboard.cli.common.support import json_option, note, print_json, setting_option, verb
+from dashboard.cli.common.commands import verb
+from dashboard.cli.common.options import json_option, setting_option
+from dashboard.cli.common.output import note, print_json
 from dashboard.entry.names import REMEDY, shared
 
 if TYPE_CHECKING:

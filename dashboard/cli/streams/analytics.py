@@ -22,16 +22,10 @@ from cluster.spec import require_extra
 from cluster.system.exits import CommandError, Exit
 from cluster.system.text import Decoder, printable
 from cluster.view.tables import aligned
-from dashboard.cli.common.support import (
-    CONTEXT,
-    LazyGroup,
-    attach,
-    cluster_option,
-    confirm_removal,
-    note,
-    verb,
-    yes_option,
-)
+from dashboard.cli.common.clusters import attach
+from dashboard.cli.common.commands import verb, verb_group
+from dashboard.cli.common.options import cluster_option, confirm_removal, yes_option
+from dashboard.cli.common.output import note
 from dashboard.cli.streams.dlog_support import Options, common, log_argument, open_admin, show
 from dashboard.cli.streams.sql_output import RAW_CSV, write_result
 from node.lifeline import die_with_parent
@@ -530,24 +524,12 @@ def rm(name: str, yes: bool, **options: Any) -> None:
     show(options, f"removed {name}", name=name)
 
 
-@click.group(
-    "archive",
-    cls=LazyGroup,
-    verbs={},
-    context_settings=CONTEXT,
-    epilog="\b\nExample:\n  raftdeck archive add orders",
-)
+@verb_group("archive", example="raftdeck archive add orders")
 def archive_group() -> None:
     """Move the records of logs into Parquet files (docs/how-to/analytics.md)."""
 
 
-@click.group(
-    "view",
-    cls=LazyGroup,
-    verbs={},
-    context_settings=CONTEXT,
-    epilog="\b\nExample:\n  raftdeck view create sales --from orders --window 1m",
-)
+@verb_group("view", example="raftdeck view create sales --from orders --window 1m")
 def view_group() -> None:
     """Keep windows and joins of logs up to date (docs/how-to/analytics.md)."""
 

@@ -14,15 +14,9 @@ from cluster.dlog import coordinators, schemas
 from cluster.dlog.errors import LogError
 from cluster.system.text import read_stream
 from cluster.view.tables import aligned
-from dashboard.cli.common.support import (
-    CONTEXT,
-    LazyGroup,
-    LazyVerb,
-    confirm_removal,
-    note,
-    verb,
-    yes_option,
-)
+from dashboard.cli.common.commands import LazyVerb, verb, verb_group
+from dashboard.cli.common.options import confirm_removal, yes_option
+from dashboard.cli.common.output import note
 from dashboard.cli.streams.dlog_groups import groups, transactions
 from dashboard.cli.streams.dlog_records import consume, produce
 from dashboard.cli.streams.dlog_support import (
@@ -374,12 +368,10 @@ _LAB: Final = LazyVerb(
 )
 
 
-@click.group(
+@verb_group(
     "dlog",
-    cls=LazyGroup,
+    example="raftdeck dlog produce orders hello\nraftdeck dlog consume orders",
     verbs={"lab": _LAB},
-    context_settings=CONTEXT,
-    epilog="\b\nExample:\n  raftdeck dlog produce orders hello\n  raftdeck dlog consume orders",
 )
 def dlog() -> None:
     """Write and read distributed logs (docs/explanation/dlog.md)."""

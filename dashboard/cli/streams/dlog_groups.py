@@ -9,7 +9,8 @@ from cluster.dlog.admin import Admin
 from cluster.dlog.groups import KAFKA
 from cluster.view.signs import UNKNOWN
 from cluster.view.tables import aligned
-from dashboard.cli.common.support import note, verb
+from dashboard.cli.common.commands import verb
+from dashboard.cli.common.output import note
 from dashboard.cli.streams.dlog_support import common, open_admin, show
 
 

@@ -25,10 +25,8 @@ from cluster.dlog.reader import Entry
 from cluster.dlog.transactional import TransactionalProducer
 from cluster.system.exits import Exit
 from cluster.system.text import PIECE_BYTES, RecordSplitter, TextError, printable
-from dashboard.cli.common.support import (
-    note,
-    verb,
-)
+from dashboard.cli.common.commands import verb
+from dashboard.cli.common.output import note
 from dashboard.cli.streams.dlog_support import (
     NATURAL,
     SCHEMA,

@@ -13,13 +13,9 @@ from cluster.client.types import ClientError, IndefiniteError
 from cluster.dlog.admin import TIMEOUT_S, Admin
 from cluster.dlog.errors import LogError, QueryError
 from cluster.system.exits import CommandError, Exit
-from dashboard.cli.common.support import (
-    attach,
-    cluster_option,
-    json_option,
-    print_json,
-    why_no_quorum,
-)
+from dashboard.cli.common.clusters import attach, why_no_quorum
+from dashboard.cli.common.options import cluster_option, json_option
+from dashboard.cli.common.output import print_json
 from node.dlog.catalog import PARTITIONS_MAX, LogSpec
 from node.dlog.host import names
 

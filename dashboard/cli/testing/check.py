@@ -11,7 +11,9 @@ import click
 
 from cluster.system.exits import CommandError, Exit
 from cluster.system.text import printable
-from dashboard.cli.common.support import json_option, note, print_json, verb
+from dashboard.cli.common.commands import verb
+from dashboard.cli.common.options import json_option
+from dashboard.cli.common.output import note, print_json
 
 if TYPE_CHECKING:
     from cluster.check.budget import Budget

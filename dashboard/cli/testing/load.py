@@ -11,16 +11,10 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from cluster.system.exits import CommandError, Exit
-from dashboard.cli.common.support import (
-    attach,
-    cluster_option,
-    json_option,
-    mode_option,
-    note,
-    print_json,
-    verb,
-    why_no_quorum,
-)
+from dashboard.cli.common.clusters import attach, why_no_quorum
+from dashboard.cli.common.commands import verb
+from dashboard.cli.common.options import cluster_option, json_option, mode_option
+from dashboard.cli.common.output import note, print_json
 
 if TYPE_CHECKING:
     from cluster.client.types import ReadMode

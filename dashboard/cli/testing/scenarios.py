@@ -31,7 +31,10 @@ from cluster.chaos.scenario import (
 from cluster.check.verdict import Verdict
 from cluster.system.exits import CommandError, Exit, is_interrupt, is_of_output
 from dashboard.cli.common import completers, guests
-from dashboard.cli.common.support import attach, json_option, note, on_option, print_json, verb
+from dashboard.cli.common.clusters import attach
+from dashboard.cli.common.commands import verb
+from dashboard.cli.common.options import json_option, on_option
+from dashboard.cli.common.output import note, print_json
 from node.config import ENGINES, GUESTS_MAX
 
 if TYPE_CHECKING:

@@ -16,15 +16,9 @@ import click
 
 from cluster.sim.world.plan import DEFAULT_PROFILE, PROFILES, Plan, Profile, draw_plan
 from cluster.system.exits import CommandError, Exit
-from dashboard.cli.common.support import (
-    CONTEXT,
-    LazyGroup,
-    json_option,
-    note,
-    on_option,
-    print_json,
-    verb,
-)
+from dashboard.cli.common.commands import verb, verb_group
+from dashboard.cli.common.options import json_option, on_option
+from dashboard.cli.common.output import note, print_json
 
 if TYPE_CHECKING:
     from cluster.sim.campaigns.campaign import Campaign, SeedFailure
@@ -52,13 +46,7 @@ _CRASH_POINTS: Final = click.option(
 _STORY: Final = click.argument("story", metavar="SEED|FILE")
 
 
-@click.group(
-    "sim",
-    cls=LazyGroup,
-    verbs={},
-    context_settings=CONTEXT,
-    epilog="\b\nExample:\n  raftdeck sim run --seeds 1000",
-)
+@verb_group("sim", example="raftdeck sim run --seeds 1000")
 def sim() -> None:
     """Run clusters on a simulated network and simulated disks, with faults.
 

@@ -14,7 +14,7 @@ from cluster.recording.reader import Recording
 from cluster.recording.schema import RECORDING_DIRECTORY, RunHeader
 from cluster.recording.writer import Recorder
 from cluster.system.exits import CommandError
-from dashboard.cli.common.support import State
+from dashboard.cli.common.running import State
 from dashboard.cli.learn.export import export
 from dashboard.presenter.view import Size
 from dashboard.screen.film import Film

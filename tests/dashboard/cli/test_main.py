@@ -18,8 +18,8 @@ import pytest
 import dashboard.cli.everyday.status
 from cluster.supervisor.children.processes import module_environment
 from cluster.system.exits import CommandError, Exit, exit_of_node
+from dashboard.cli.common.running import run
 from dashboard.cli.common.settings import SETTINGS
-from dashboard.cli.common.support import run
 from dashboard.cli.everyday.kv import legible
 from dashboard.cli.main import VERBS, main, raftdeck
 from node.exits import NodeExit

@@ -12,10 +12,11 @@ import pytest
 
 from cluster.faults.options import OPTIONS
 from dashboard.cli.common import guesses, spellings
+from dashboard.cli.common.commands import Verb, verb
 from dashboard.cli.common.numbers import unit_of
-from dashboard.cli.common.support import State, Verb, run, verb
+from dashboard.cli.common.running import State, run
+from dashboard.cli.common.screens import look_of
 from dashboard.cli.everyday import status
-from dashboard.cli.everyday.dash import look_of
 from dashboard.cli.main import main, raftdeck
 from dashboard.cli.repair import log_files
 from dashboard.screen.terminal import KeyDecoder

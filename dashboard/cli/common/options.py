@@ -1,0 +1,119 @@
+"""The options that many commands share."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, TypeVar
+
+import click
+
+from cluster.system.exits import CommandError, Exit
+from dashboard.cli.common import completers
+
+if TYPE_CHECKING:
+    from cluster.client.types import ReadMode
+
+_Function = TypeVar("_Function", bound=Callable[..., Any])
+
+
+class _SettingOption(click.Option):
+    """An option whose errors name where the value came from: a variable, or the settings file."""
+
+    def get_error_hint(self, ctx: click.Context | None) -> str:
+        """Name what a person has to correct."""
+        source = ctx.get_parameter_source(self.name or "") if ctx is not None else None
+        if source is click.core.ParameterSource.ENVIRONMENT:
+            return f"'{self.envvar}'"
+        if source is click.core.ParameterSource.DEFAULT_MAP:
+            return f"'{(self.name or '').replace('_', '-')}' in the settings file"
+        return super().get_error_hint(ctx)
+
+
+def setting_option(name: str, *short: str, **extra: Any) -> Callable[[_Function], _Function]:
+    """Declare an option that is a setting (`dashboard.cli.common.settings`)."""
+    from dashboard.cli.common.settings import SETTINGS_BY_NAME
+
+    setting = SETTINGS_BY_NAME[name]
+    kind: Any = click.Choice(setting.choices) if setting.choices else setting.kind
+    flags = setting.flag
+    if setting.kind is bool:
+        flags, extra = f"{flags}/--no-{flags[2:]}", {"default": None, **extra}
+    return click.option(
+        *short,
+        flags,
+        name,
+        cls=_SettingOption,
+        type=kind,
+        metavar=setting.metavar or None,
+        envvar=setting.variable,
+        shell_complete=completers.clusters if name in ("cluster", "name") else None,
+        help=f"{setting.help} [{setting.default}]",
+        **extra,
+    )
+
+
+def node_options(function: _Function) -> _Function:
+    """Add an option for every setting that nodes must know (`dashboard.cli.common.settings`)."""
+    from dashboard.cli.common.settings import NODE_SETTINGS
+
+    for name in reversed(NODE_SETTINGS):
+        function = setting_option(name)(function)
+    return function
+
+
+def cluster_option(function: _Function) -> _Function:
+    """Add `--cluster NAME|DIR`."""
+    return setting_option("cluster", "-c")(function)
+
+
+def on_option(what: str) -> Callable[[_Function], _Function]:
+    """Add `--on`. Its value is "" for this machine."""
+
+    def check(_context: click.Context, _option: click.Parameter, text: str | None) -> str:
+        if text is not None:
+            from cluster.spec import check_on
+
+            check_on(text)
+        return text or ""
+
+    words = f"Run {what} on the hosts of Ray (docs/how-to/hosts.md). [this machine]"
+    return click.option("--on", callback=check, metavar="ray[://HOST:PORT]", help=words)
+
+
+def json_option(function: _Function) -> _Function:
+    """Add `--json`."""
+    return click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")(
+        function
+    )
+
+
+def mode_option(function: _Function) -> _Function:
+    """Add `--mode`: what reads promise (docs/explanation/reads.md). The value is a `ReadMode`, or None."""
+
+    def parse(context: click.Context, option: click.Parameter, text: str | None) -> ReadMode | None:
+        from cluster.client.types import read_mode
+
+        try:
+            return None if text is None else read_mode(text)
+        except ValueError as error:
+            raise click.BadParameter(str(error), context, option) from None
+
+    return click.option(
+        "--mode",
+        callback=parse,
+        metavar="MODE",
+        help="What a read promises: linearizable, lease, follower, or stale:S (at most S seconds old)."
+        " [linearizable]",
+    )(function)
+
+
+yes_option = click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
+
+
+def confirm_removal(question: str) -> None:
+    """Return if a person agrees. Raises `CommandError`."""
+    if not sys.stdin.isatty():
+        raise CommandError(Exit.USAGE, "there is no terminal to ask on; add --yes to remove")
+    if not click.confirm(question, err=True):
+        raise CommandError(Exit.FAILED, "nothing was removed")

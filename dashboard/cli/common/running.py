@@ -1,0 +1,112 @@
+"""Runs a command line, and turns every error and signal into an exit code."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+import sys
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, TextIO
+
+import click
+
+from cluster.system.exits import CommandError, Exit, is_interrupt, is_of_output
+from dashboard.cli.common import encoding
+from dashboard.cli.common.output import note
+from node.assertions import NO_ASSERTIONS
+
+
+@dataclass(slots=True)
+class State:
+    """What the options that stand before a verb said. One per run of the program."""
+
+    debug: bool = False
+    config: Path | None = None
+
+    def file_settings(self) -> dict[str, Any]:
+        """Return the settings of the TOML file."""
+        from cluster.system.paths import config_path
+        from dashboard.cli.common.settings import read_settings
+
+        return read_settings(self.config or config_path(), required=self.config is not None)
+
+
+def run(group: click.Command, arguments: list[str] | None = None) -> int:
+    """Run the command line and return the exit code; no traceback without `--debug`."""
+    if NO_ASSERTIONS:
+        note(f"Error: {NO_ASSERTIONS}")
+        return int(Exit.UNFIT)
+    state = State()
+    for stream in (sys.stdout, sys.stderr):
+        encoding.fall_back(stream, encoding.SIGNS)
+    before = signal.signal(signal.SIGTERM, _interrupt)
+    hook, sys.unraisablehook = sys.unraisablehook, _interrupt_again
+    try:
+        code = group.main(args=arguments, prog_name="raftdeck", standalone_mode=False, obj=state)
+    except (click.Abort, KeyboardInterrupt):
+        return int(Exit.INTERRUPTED)
+    except click.ClickException as error:
+        error.show()
+        return int(Exit.USAGE)
+    except Exception as error:  # the edge: everything becomes an exit code here
+        return int(Exit.INTERRUPTED) if is_interrupt(error) else _report(error, state)
+    finally:
+        _flush(sys.stdout)
+        _flush(sys.stderr)
+        signal.signal(signal.SIGTERM, before)
+        sys.unraisablehook = hook
+    return code if isinstance(code, int) else int(Exit.HELD)  # an int: `ctx.exit(code)`
+
+
+def _interrupt_again(ignored: sys.UnraisableHookArgs) -> None:
+    """Repeat a Ctrl-C that Python ignored: one that came during a destructor or a weakref callback.
+
+    An import runs such callbacks, so a cluster once ran on after a Ctrl-C in its first moments.
+    """
+    if isinstance(ignored.exc_value, KeyboardInterrupt):
+        signal.signal(signal.SIGALRM, _interrupt)
+        signal.setitimer(signal.ITIMER_REAL, 0.01)
+    else:
+        sys.__unraisablehook__(ignored)
+
+
+def _flush(stream: TextIO | None) -> None:
+    """Send what still waits, or drop it where nobody takes it: a window that was closed, say.
+
+    None: it was closed from the start.
+    """
+    if stream is None:
+        return
+    try:
+        stream.flush()
+    except (OSError, ValueError):
+        _drop(stream)
+
+
+def _drop(stream: TextIO) -> None:
+    """Let what is printed go nowhere: Python would try it again at the exit, and end with 120."""
+    with contextlib.suppress(OSError, ValueError), open(os.devnull, "wb") as nowhere:
+        os.dup2(nowhere.fileno(), stream.fileno())
+
+
+def _report(error: Exception, state: State) -> int:
+    if state.debug:
+        import traceback
+
+        traceback.print_exception(error)
+    if isinstance(error, CommandError):
+        note(f"Error: {error}")
+        return int(error.exit_code)
+    if isinstance(error, OSError) and is_of_output(error):
+        _drop(sys.stdout)
+        note(f"Error: the output could not be written: {error.strerror}")
+        return int(Exit.UNFIT)
+    where = "" if state.debug else "; run it again with --debug for the traceback"
+    note(f"Error: internal: {type(error).__name__}: {error}{where}")
+    return int(Exit.UNFIT)
+
+
+def _interrupt(*_: object) -> None:
+    raise KeyboardInterrupt

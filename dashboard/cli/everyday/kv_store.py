@@ -1,0 +1,332 @@
+"""`raftdeck kv txn|watch|compact|lease|lock`: the verbs that work on revisions and leases."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import math
+import os
+import re
+import shlex
+import signal
+import subprocess
+import threading
+import time
+from collections.abc import Iterator, Sequence
+from itertools import count
+from typing import Any, Final
+
+import click
+
+from cluster.client.store import Store, with_prefix
+from cluster.client.types import NoQuorumError
+from cluster.system.exits import CommandError, Exit
+from dashboard.cli.common.clusters import attach
+from dashboard.cli.common.commands import verb, verb_group
+from dashboard.cli.common.options import cluster_option, json_option
+from dashboard.cli.common.output import note, print_json
+from dashboard.cli.everyday.kv import (
+    KV_SCHEMA,
+    item_json,
+    key_of,
+    lease_id,
+    legible,
+    store_of,
+    timeout_option,
+)
+from node.kv import model
+from node.kv.model import Compare, Delete, Event, Put, Result, Select, Step, Txn
+
+PROGRESS_S: Final = 5.0
+END_S: Final = 5.0
+"""How long a command may take to end after SIGTERM."""
+_FIELDS: Final[dict[str, model.Field]] = {
+    "value": "value", "version": "version", "create": "create_revision", "mod": "mod_revision",
+    "lease": "lease",
+}  # fmt: skip
+_COMPARE: Final = re.compile(rf"\s*({'|'.join(_FIELDS)})\((.+?)\)\s*(!=|==?|<|>)(.*)")
+_REVISION: Final = click.IntRange(1)
+_lease_argument: Final = click.argument("number", metavar="LEASE", callback=lease_id)
+
+
+def _common(function: Any) -> Any:
+    return timeout_option(cluster_option(json_option(function)))
+
+
+def _do(request: model.Write | model.Read, options: dict[str, Any]) -> Result:
+    with store_of(attach(options["cluster"]), options["timeout"]) as store:
+        return store.do(request)
+
+
+def _show(options: dict[str, Any], text: str, **document: object) -> None:
+    if options["as_json"]:
+        print_json({"schema": KV_SCHEMA, "op": click.get_current_context().info_name, **document})
+    elif text:
+        click.echo(text)
+
+
+@verb(
+    "txn",
+    example="raftdeck kv txn --if 'version(owner) = 0' --then 'put owner me' --else 'get owner'",
+)
+@click.option(
+    "--if", "compares", multiple=True, metavar="COMPARE", help="A condition; all must hold."
+)
+@click.option("--then", multiple=True, metavar="STEP", help="Do this if they hold.")
+@click.option("--else", "otherwise", multiple=True, metavar="STEP", help="Do this if not.")
+@_common
+def txn(
+    compares: Sequence[str], then: Sequence[str], otherwise: Sequence[str], **options: Any
+) -> int:
+    """Compare and change keys at one revision. Exits with 1 if a condition does not hold.
+
+    \b
+    COMPARE  value|version|create|mod|lease(KEY) =|!=|<|> OPERAND
+    STEP     put KEY VALUE | get KEY [END] | del KEY [END]; END may be --prefix
+
+    Each option may be given several times. Quote words with spaces as in a shell.
+    """  # noqa: D301 - click needs the character
+    if not (compares or then or otherwise):
+        raise click.UsageError("give at least one --if, --then or --else")
+    request = Txn([*map(_compare, compares)], [*map(_step, then)], [*map(_step, otherwise)])
+    result = _do(request, options)
+    done = zip(request.then if result.succeeded else request.otherwise, result.results, strict=True)
+    deleted = "".join(f"; {one.count:,} deleted" for step, one in done if isinstance(step, Delete))
+    note(
+        f"{'succeeded' if result.succeeded else 'a condition failed'}; revision {result.revision}{deleted}"
+    )
+    lines = [f"{legible(x.key)}\t{legible(x.value)}" for one in result.results for x in one.items]
+    steps = [{"count": one.count, "items": [*map(item_json, one.items)]} for one in result.results]
+    _show(
+        options,
+        "\n".join(lines),
+        succeeded=result.succeeded,
+        revision=result.revision,
+        results=steps,
+    )
+    return int(Exit.HELD if result.succeeded else Exit.FAILED)
+
+
+def _compare(text: str) -> Compare:
+    found: Any = _COMPARE.fullmatch(text)
+    with contextlib.suppress(ValueError):
+        if found:
+            (key,), (word,) = shlex.split(found[2]), shlex.split(found[4])
+            field = _FIELDS[found[1]]
+            operand = (
+                os.fsencode(word) if field == "value" else int(word, 16 if field == "lease" else 10)
+            )
+            if isinstance(operand, bytes) or abs(operand) < 1 << 63:
+                return Compare(key_of(key), field, found[3].replace("==", "="), operand)
+    raise click.UsageError(f"--if {text!r}: write it like 'value(colour) = blue' or 'mod(a) > 7'")
+
+
+def _step(text: str) -> Step:
+    with contextlib.suppress(ValueError):
+        match shlex.split(text):
+            case ["get" | "del" as word, "--prefix", key] | [
+                "get" | "del" as word,
+                key,
+                "--prefix",
+            ]:
+                return (Select if word == "get" else Delete)(*with_prefix(os.fsencode(key)))
+            case [_, *words] if any(word.startswith("--") for word in words):
+                pass  # taken as a key, an option could delete the wrong range
+            case ["put", key, value]:
+                return Put(key_of(key), os.fsencode(value))
+            case ["get" | "del" as word, key, *end] if len(end) <= 1:
+                return (Select if word == "get" else Delete)(key_of(key), os.fsencode("".join(end)))
+    raise click.UsageError(
+        f"{text!r}: a step is put KEY VALUE, get KEY [END], or del KEY [END]; END may be --prefix"
+    )
+
+
+@verb("compact", example="raftdeck kv compact 2")
+@click.argument("revision", type=_REVISION)
+@_common
+def compact(revision: int, **options: Any) -> None:
+    """Forget the history before REVISION. The keys stay."""
+    result = _do(model.Compact(min(revision, 1 << 62)), options)
+    _show(options, f"the history begins at {revision}", oldest=revision, revision=result.revision)
+
+
+@verb(
+    "watch",
+    example="raftdeck kv watch colour\nraftdeck kv watch --prefix user/ --revision 1 --count 10",
+)
+@click.argument("key", required=False)
+@click.argument("end", default="")
+@click.option("--prefix", metavar="TEXT", help="Watch all keys that start with TEXT.")
+@click.option("--revision", type=_REVISION, metavar="N", help="Begin at this revision. [the next]")
+@click.option("--only", type=click.Choice(["put", "delete"]), help="Leave the other events out.")
+@click.option("--count", "most", type=click.IntRange(1), metavar="N", help="End after N events.")
+@click.option("--progress", is_flag=True, help="Also print the reached revision, every 5 s.")
+@_common
+def watch(key: str | None, end: str, prefix: str | None, **options: Any) -> None:
+    """Print every change of KEY, of the keys up to END, or of all keys, in order, until Ctrl-C.
+
+    A line has the revision, put or delete, the key and the value. With --json, each line is a document,
+    which also has the previous value. Exits with 1 if the history no longer has the next revision.
+    """
+    if prefix is not None and key is not None:
+        raise click.UsageError("give --prefix, or KEY and END")
+    keys = (
+        with_prefix(os.fsencode(prefix or "")) if key is None else (key_of(key), os.fsencode(end))
+    )
+    numbers, told = count(1), time.monotonic()
+    with store_of(attach(options["cluster"]), options["timeout"], "the watch has ended") as store:
+        for result in _resuming(store, keys, options["revision"] or 0):
+            for event in result.events:
+                kind = "put" if event.item.version else "delete"
+                if options["only"] in (None, kind):
+                    _print_event(event.item.mod_revision, kind, event, options)
+                    if next(numbers) == options["most"]:
+                        return
+            if options["progress"] and time.monotonic() > told + PROGRESS_S:
+                _print_event(
+                    min(result.revision, result.next_event[0] - 1), "progress", None, options
+                )
+                told = time.monotonic()
+
+
+def _resuming(store: Store, keys: tuple[bytes, bytes], revision: int) -> Iterator[Result]:
+    """Watch, and wait while the running cluster has no quorum."""
+    while True:
+        try:
+            for result in store.watch(*keys, revision):
+                revision = result.next_event[0]
+                yield result
+        except NoQuorumError:
+            if not revision:
+                raise
+            attach(click.get_current_context().params["cluster"]).close()
+            note(f"no quorum; the watch will continue at revision {revision}")
+
+
+def _print_event(revision: int, kind: str, event: Event | None, options: dict[str, Any]) -> None:
+    if options["as_json"]:
+        items = {"item": event.item, "previous": event.previous} if event else {}
+        document = {name: item and item_json(item) for name, item in items.items()}
+        click.echo(json.dumps({"schema": KV_SCHEMA, "op": kind, "revision": revision, **document}))
+    else:
+        texts = map(legible, (event.item.key, event.item.value) if event else ())
+        click.echo("\t".join([str(revision), kind, *texts]))
+
+
+@verb_group("lease", example="raftdeck kv lease grant 10\nraftdeck kv put here yes --lease ID")
+def lease() -> None:
+    """Let keys end by themselves. The id of a lease is hexadecimal, as in etcdctl."""
+
+
+@verb("grant", example="raftdeck kv lease grant 60")
+@click.argument("seconds", type=click.IntRange(model.TTL_S_MIN, model.TTL_S_MAX))
+@_common
+def grant(seconds: int, **options: Any) -> None:
+    """Create a lease that ends after SECONDS. Prints its id."""
+    result = _do(model.Grant(seconds), options)
+    _show(options, f"{result.lease:x}", lease=f"{result.lease:x}", ttl_s=result.ttl_s)
+
+
+@verb("revoke", example="raftdeck kv lease revoke 2a")
+@_lease_argument
+@_common
+def revoke(number: int, **options: Any) -> None:
+    """End a lease now, and delete its keys. Prints the revision."""
+    revision = _do(model.Revoke(number), options).revision
+    _show(options, str(revision), revision=revision)
+
+
+@verb("renew", example="raftdeck kv lease renew 2a")
+@_lease_argument
+@_common
+def renew(number: int, **options: Any) -> None:
+    """Give a lease its whole time again."""
+    result = _do(model.KeepAlive(number), options)
+    _show(options, f"{result.ttl_s} s left", ttl_s=result.ttl_s)
+
+
+@verb("show", example="raftdeck kv lease show 2a")
+@_lease_argument
+@_common
+def show(number: int, **options: Any) -> None:
+    """Print the time that a lease has left, and its keys."""
+    result = _do(model.TimeToLive(number, keys=True), options)
+    keys = [legible(item.key) for item in result.items]
+    text = "\n".join([f"{result.left_s} of {result.ttl_s} s left", *keys])
+    _show(options, text, left_s=result.left_s, ttl_s=result.ttl_s, keys=keys)
+
+
+@verb("ls", example="raftdeck kv lease ls")
+@_common
+def list_leases(**options: Any) -> None:
+    """Print the ids of all leases."""
+    ids = [f"{number:x}" for number in _do(model.ReadSummary(leases=True), options).leases]
+    _show(options, "\n".join(ids), leases=ids)
+
+
+for _command in (grant, renew, revoke, show, list_leases):
+    lease.add_command(_command)
+
+
+@verb(
+    "lock",
+    example="raftdeck kv lock printer\nraftdeck kv lock printer -- printenv RAFTDECK_LOCK_TOKEN",
+)
+@click.argument("name")
+@click.argument("command", nargs=-1)
+@click.option(
+    "--ttl", type=click.IntRange(model.TTL_S_MIN, 86_400), default=10, metavar="S",
+    help="If this process dies, the lock is free after S seconds. [10]",
+)  # fmt: skip
+@click.option(
+    "--wait",
+    type=float,
+    metavar="S",
+    help="Give up after S seconds. [never]",
+)
+@_common
+def lock(name: str, command: Sequence[str], ttl: int, wait: float | None, **options: Any) -> int:
+    """Wait for a lock. Hold it while COMMAND runs, or until Ctrl-C.
+
+    COMMAND gets the fencing token in RAFTDECK_LOCK_TOKEN; without COMMAND it is printed. A holder that pauses
+    can lose the lock without knowing. So send the token with each write, and let the receiver refuse a
+    token that is lower than one it has seen.
+
+    Exits as COMMAND does, or with 1 if the lease has ended. Then COMMAND gets SIGTERM.
+    """
+    lost = threading.Event()
+    with (
+        store_of(attach(options["cluster"]), options["timeout"]) as store,
+        store.lease(ttl, lost.set) as own,
+    ):
+        try:
+            held = store.acquire(key_of(name), own, math.inf if wait is None else wait)
+        except TimeoutError as error:
+            raise CommandError(Exit.FAILED, f"{name}: {error}") from None
+        if command:
+            code = _run_until(lost, command, held.token)
+        else:
+            _show(options, str(held.token), token=held.token, key=legible(held.key))
+            code = int(lost.wait())
+        if lost.is_set():
+            raise CommandError(Exit.FAILED, f"the lock {name} is lost: its lease was not renewed")
+    return code
+
+
+def _run_until(lost: threading.Event, command: Sequence[str], token: int) -> int:
+    try:
+        process = subprocess.Popen(command, env=os.environ | {"RAFTDECK_LOCK_TOKEN": str(token)})
+    except OSError as error:
+        raise CommandError(Exit.USAGE, f"{command[0]}: {error.strerror}") from None
+    before = signal.signal(signal.SIGHUP, lambda number, _: process.send_signal(number))
+    try:
+        while process.poll() is None and not lost.wait(0.02):
+            continue
+    finally:
+        signal.signal(signal.SIGHUP, before)
+        process.terminate()
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            process.wait(END_S)
+        process.kill()
+    code = process.wait()
+    return code if code >= 0 else 128 - code
