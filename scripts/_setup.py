@@ -1,11 +1,16 @@
-"""Creates `.venv` with exactly the versions in `requirements.lock`.
+"""Creates `.venv` and adds packages to it, in the versions of `requirements.lock`.
 
-Theory of operation. A stamp inside `.venv` records what the environment was made from: the lock,
-the package data in pyproject.toml, the environment's own interpreter (implementation, major and
-minor version, machine) and the path of the checkout, because an environment cannot be moved. If the
-stamp matches, `ensure` returns at once. It does not matter which `python3` runs this file.
-Otherwise `ensure` locks `.venv.lock`, checks again (another run may have finished), builds a new
-environment, and writes the stamp last. So an interrupted set-up leaves no stamp and is repeated.
+Theory of operation. `ensure` compares the requested packages with those in the environment, and installs
+the difference while it holds `.venv.lock`. It removes no package. Two files in `.venv` hold its state:
+
+    .raftdeck-stamp      the interpreter, a digest of the lock and of raftdeck's package data, and the
+                         packages that are only for other platforms. If the digest differs, installed
+                         packages get their locked versions, and raftdeck's metadata is written again.
+    .raftdeck-pending    the packages that are being installed. After an interruption they may be
+                         incomplete, so the next run installs them again.
+
+An environment is replaced only if it cannot work: its interpreter has changed, or the checkout has moved.
+It does not matter which `python3` runs this file.
 
 crcmod exists only as source code. Its build tools are in the lock too and are installed first, so
 that no step downloads packages that are not in the lock.
@@ -17,6 +22,7 @@ least say which version is needed.
 import contextlib
 import fcntl
 import hashlib
+import json
 import os
 import platform
 import re
@@ -25,7 +31,7 @@ import subprocess
 import sys
 import time
 from pathlib import Path
-from typing import Dict, Iterable, Iterator, List, NoReturn, Optional, Sequence
+from typing import Any, Dict, Iterable, Iterator, List, NoReturn, Optional, Sequence, Set
 
 PYTHON_MIN = (3, 11)
 PYTHON_NAMES = ("python3.12", "python3.13", "python3.11", "python3.14", "python3")
@@ -35,13 +41,20 @@ _PYTHON = os.path.realpath(sys.executable)
 VENV = ROOT / ".venv"
 LOCK = ROOT / "requirements.lock"
 STAMP = VENV / ".raftdeck-stamp"
+PENDING = VENV / ".raftdeck-pending"
+ALWAYS = (
+    "kafka",
+    "pytest",
+    "hatchling",
+    "editables",
+)  # for the README's examples, and to build raftdeck
 BUILD_BACKENDS = ("packaging", "setuptools", "wheel")  # what crcmod's sdist is built with
 EXIT_UNFIT = 4  # the environment is unfit, as everywhere in raftdeck
 OUTPUT_LINES_MAX = 15  # of a failed installer, shown to the user
 
-_IDENTITY = (
-    "import os, sys; print(sys.implementation.name, sys.version_info[:2], os.uname().machine)"
-)
+_FIRST_USE = Path(__file__).with_name("_first_use.py")
+_ADD_FINDER = "import sys, _raftdeck_extras; sys.meta_path.append(_raftdeck_extras.ExtraFinder())\n"
+_IDENTITY = "import os, sys; print('python%d.%d' % sys.version_info[:2], sys.implementation.name, os.uname().machine)"
 
 _UNREACHABLE = re.compile(
     r"NewConnectionError|Failed to establish|Temporary failure in name|Max retries|timed? ?out"
@@ -84,21 +97,48 @@ def fail(text: str) -> NoReturn:
     raise SystemExit(EXIT_UNFIT)
 
 
-def ensure() -> Path:
-    """Return the environment's interpreter. Create the environment first, if necessary.
+def ensure(parts: Optional[Sequence[str]] = None) -> Path:
+    """Return the environment's interpreter, after installing what is missing. Raises `SetupError`.
 
-    This takes less than a second if the stamp matches. Raises `SetupError`.
+    `parts` are the extras and packages that are needed besides the core and `ALWAYS`. None is the whole lock.
     """
-    if _is_ready():
-        return interpreter_of(VENV)
     if not LOCK.is_file():
         raise SetupError("%s is missing; this checkout is incomplete" % LOCK)
-    with _exclusive():
-        if not _is_ready():
-            started = time.monotonic()
-            _build()
-            say("ready in %.1f s" % (time.monotonic() - started))
+    names = packages_for(parts)
+    if not _is_ready(names):
+        with _exclusive():
+            if not _is_ready(names):  # another run may have finished
+                started = time.monotonic()
+                try:
+                    _update(names)
+                except OSError as error:
+                    raise SetupError("cannot set up %s: %s" % (VENV, error)) from None
+                say("ready in %.1f s" % (time.monotonic() - started))
     return interpreter_of(VENV)
+
+
+def packages_for(parts: Optional[Sequence[str]]) -> Set[str]:
+    """Return the locked packages that `ensure(parts)` installs. The lock's "via" comments are the graph."""
+    entries = re.split(r"\n(?=\w)", LOCK.read_text(encoding="utf-8"))[1:]
+    users = {_name(entry): set(entry.partition("# via")[2].split()) for entry in entries}
+    if parts is None:
+        return set(users)
+    project = _pyproject()["project"]
+    extras = project["optional-dependencies"]
+    names = set()
+    for part in (*project["dependencies"], *BUILD_BACKENDS, *ALWAYS, *parts):
+        names |= {_name(requirement) for requirement in extras.get(part, [part])}
+        if names - set(users):
+            locked = [extra for extra in extras if set(map(_name, extras[extra])) <= set(users)]
+            remedy = "run: .venv/bin/pip install -e '.[%s]'" % part
+            if part not in extras:
+                remedy = "its extras are " + ", ".join(locked)
+            raise SetupError("%r is not in %s; %s" % (part, LOCK.name, remedy))
+    while True:
+        indirect = {name for name in users if users[name] & names} - names
+        if not indirect:
+            return names
+        names |= indirect
 
 
 def interpreter_of(environment: Path) -> Path:
@@ -140,33 +180,29 @@ def lock_entries(text: str) -> Dict[str, str]:
         if line.startswith("#") or line.lstrip().startswith("#") or not line.strip():
             continue
         if not line[0].isspace():
-            name = re.split(r"[=\s;\[]", line, maxsplit=1)[0].lower()
-            entries[name] = ""
+            name = _name(line)
+            entries.setdefault(name, "")
         entries[name] += line
     return entries
 
 
-def make_environment(environment: Path, uv: Optional[str]) -> None:
-    """Create an empty environment with uv or venv."""
-    if uv is not None:
-        command = [uv, "venv", "--quiet", "--no-project", "--python", _PYTHON]
-        _run([*command, str(environment)], "could not make an environment")
-        return
-    hint = "could not make an environment (on Debian and Ubuntu: apt install python3-venv)"
-    # Only the main environment has pip. It also installs packages into other environments.
-    pip = [] if environment == VENV else ["--without-pip"]
-    _run([_PYTHON, "-m", "venv", *pip, str(environment)], hint)
+def make_environment(environment: Path) -> None:
+    """Create an empty environment. It has no pip."""
+    command = [_PYTHON, "-m", "venv", "--without-pip", str(environment)]
+    _run(command, "could not make an environment")
 
 
 def install_locked(environment: Path, names: Iterable[str], uv: Optional[str]) -> None:
     """Install the named entries of the lock and check their hashes. The build tools of crcmod come first."""
     entries = lock_entries(LOCK.read_text(encoding="utf-8"))
-    backends = [entries[name] for name in BUILD_BACKENDS]
-    rest = [entries[name] for name in names if name not in BUILD_BACKENDS]
-    for requirements in (backends, rest):
-        listing = environment / "requirements.txt"
-        listing.write_text("".join(requirements), encoding="utf-8")
-        arguments = ["--require-hashes", "--no-build-isolation", "-r", str(listing)]
+    chosen = set(names)
+    listing = environment / "requirements.txt"
+    arguments = ["--require-hashes", "--no-build-isolation", "-r", str(listing)]
+    if chosen <= packages_for(()):
+        arguments.append("--no-compile")  # a first run imports few of these modules
+    first = chosen.intersection(BUILD_BACKENDS)
+    for step in filter(None, (first, chosen - first)):
+        listing.write_text("".join(entries[name] for name in sorted(step)), encoding="utf-8")
         install(environment, arguments, uv)
         listing.unlink()
 
@@ -187,7 +223,8 @@ def _installer(environment: Path, verb: str, uv: Optional[str]) -> List[str]:
     if uv is not None:
         return [uv, "pip", verb, "--quiet", "--python", python]
     pip = [str(interpreter_of(VENV)), "-m", "pip", "--quiet", "--disable-pip-version-check"]
-    return [*pip, "--retries", "2", "--python", python, verb]
+    target = [] if environment == VENV else ["--python", python]
+    return [*pip, "--retries", "2", *target, verb]
 
 
 def _is_new_enough(path: str) -> bool:
@@ -196,35 +233,80 @@ def _is_new_enough(path: str) -> bool:
     return subprocess.call([path, "-c", question], stdout=silent, stderr=silent) == 0
 
 
-def _stamp() -> str:
-    """Return the stamp for the current environment. Raises OSError if its interpreter does not run."""
+def _name(requirement: str) -> str:
+    return re.sub(r"[_.]", "-", re.split(r"[^\w.-]", requirement)[0]).lower()
+
+
+def _pyproject() -> Dict[str, Any]:
     import tomllib  # here, because this file must load on older interpreters
 
-    python = [str(interpreter_of(VENV)), "-I", "-S", "-c", _IDENTITY]
-    answer = subprocess.run(python, capture_output=True, check=False)
-    if answer.returncode != 0:
-        raise OSError("%s does not run" % python[0])
-    project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))
+    return tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))
+
+
+def _digest() -> str:
+    """Hash the lock and everything that is copied into the environment."""
+    project = _pyproject()
     package = repr((project["build-system"], project["project"], project["tool"]["hatch"]))
-    digest = hashlib.sha256()
-    recipe = (LOCK.read_bytes(), Path(__file__).read_bytes(), package.encode())
     places = project["tool"]["hatch"]["build"]["targets"]["wheel"]["force-include"]
-    copied = [path.read_bytes() for place in places for path in sorted(ROOT.glob(place + "/*.py"))]
-    for part in (*recipe, *copied, answer.stdout, str(ROOT).encode()):
-        digest.update(part + b"\0")
-    return digest.hexdigest() + "\n"
+    copied = [path for place in places for path in sorted(ROOT.glob(place + "/*.py"))]
+    contents = [path.read_bytes() for path in (LOCK, _FIRST_USE, *copied)]
+    return hashlib.sha256(b"\0".join([package.encode(), *contents])).hexdigest()
 
 
-def _is_ready() -> bool:
+def _read_stamp() -> Dict[str, Any]:
     try:
-        return STAMP.read_text(encoding="ascii") == _stamp()
-    except OSError:
+        return dict(json.loads(STAMP.read_text(encoding="utf-8")))
+    except (OSError, ValueError, TypeError):  # version 0.1.0 wrote only a digest
+        return {}
+
+
+def _identity() -> str:
+    """Describe the environment's interpreter; "" if it does not run."""
+    python = [str(interpreter_of(VENV)), "-I", "-S", "-c", _IDENTITY]
+    try:
+        return subprocess.run(python, capture_output=True, check=True).stdout.decode().strip()
+    except (OSError, subprocess.CalledProcessError):
+        return ""
+
+
+def _in_site_packages(pattern: str) -> List[Path]:
+    return sorted(VENV.glob("lib/*/site-packages/" + pattern))
+
+
+def _installed() -> Dict[str, str]:
+    """Return the version of each package in the environment."""
+    stems = (path.parent.stem.partition("-") for path in _in_site_packages("[!~]*-info/RECORD"))
+    return {_name(name): version for name, _, version in stems}
+
+
+def _pins() -> Dict[str, str]:
+    return dict(re.findall(r"^(\S+)==(\S+)", LOCK.read_text(encoding="utf-8"), re.MULTILINE))
+
+
+def _is_usable() -> bool:
+    identity = _identity()
+    if not identity or _read_stamp().get("interpreter", identity) != identity:
         return False
+    checkouts = [path.read_text(encoding="utf-8") for path in _in_site_packages("*raftdeck.pth")]
+    return (
+        any(VENV.glob("lib/%s*" % identity.split()[0]))
+        and (VENV / "bin" / "activate").exists()  # venv writes it last
+        and all(str(ROOT) in text.splitlines() for text in checkouts if text)
+    )
+
+
+def _is_current() -> bool:
+    return _read_stamp().get("digest") == _digest() and "raftdeck" in _installed()
+
+
+def _is_ready(names: Set[str]) -> bool:
+    missing = names.difference(_installed(), _read_stamp().get("other_platforms", ()))
+    return not missing and not PENDING.exists() and _is_current() and _is_usable()
 
 
 @contextlib.contextmanager
 def _exclusive() -> Iterator[None]:
-    # The lock file is not inside .venv, because a build deletes that directory. The installer inherits
+    # The lock file is not inside .venv, because that directory may be replaced. The installer inherits
     # the lock. So if only this process is killed, the next set-up still waits for the installer.
     try:
         descriptor = os.open(str(ROOT / ".venv.lock"), os.O_RDWR | os.O_CREAT, 0o644)
@@ -242,39 +324,106 @@ def _exclusive() -> Iterator[None]:
         os.close(descriptor)
 
 
-def _build() -> None:
+def _update(names: Set[str]) -> None:
+    pins = _pins()
+    if not _is_usable():
+        _replace_environment()
+    interrupted = set(PENDING.read_text(encoding="utf-8").split()) if PENDING.exists() else set()
+    _forget_incomplete(interrupted)
+    installed, is_current = _installed(), _is_current()
+    skipped = set(_read_stamp().get("other_platforms", ()) if is_current else ())
+    if not is_current:
+        # A new version may have new dependencies. Any pip will do, unless it was asked for.
+        names = names | packages_for(sorted(set(installed).intersection(pins) - {"pip"}))
+        installed = {name: pins[name] for name in pins if installed.get(name) == pins[name]}
+    missing = (names | interrupted.intersection(pins)).difference(installed, skipped)
+    with _pending(missing | (set() if is_current else {"raftdeck"})):
+        say("installing %d locked packages" % len(missing))
+        uv = _install_with_uv_or_pip(missing)
+        if not is_current:
+            _install_raftdeck(uv)
+        skipped |= missing.difference(_installed())
+        stamp = {
+            "interpreter": _identity(),
+            "digest": _digest(),
+            "other_platforms": sorted(skipped),
+        }
+        STAMP.write_text(json.dumps(stamp) + "\n", encoding="utf-8")
+
+
+def _replace_environment() -> None:
+    """Make a new environment, and note the packages of the old one as pending."""
+    before = set(_installed()) - {"raftdeck", "pip"}
+    others = sorted(before.difference(_pins()))
+    if others:
+        say(".venv was made for another Python or path. Install these again: " + " ".join(others))
+    say("making .venv (Python %s)" % platform.python_version())
+    if VENV.exists() or VENV.is_symlink():
+        _remove(VENV)
+    make_environment(VENV)
+    PENDING.write_text(" ".join(sorted(before)), encoding="utf-8")
+
+
+def _forget_incomplete(interrupted: Set[str]) -> None:
+    """Delete the metadata of packages that may lack files, so that an installer writes them again."""
+    pins = _pins()
+    for path in _in_site_packages("~*"):  # pip renames a package before it deletes it
+        _remove(path)
+    for path in _in_site_packages("*.dist-info"):
+        stem, _, version = path.stem.partition("-")
+        name = _name(stem)
+        was_written = name in interrupted and pins.get(name, version) == version
+        if was_written or (name in pins and not (path / "RECORD").exists()):
+            _remove(path)
+
+
+@contextlib.contextmanager
+def _pending(names: Set[str]) -> Iterator[None]:
+    """Record an installation. One that fails before it changes anything, as when offline, leaves no record."""
+    before = None if PENDING.exists() else _in_site_packages("[!_]*")
+    PENDING.write_text(" ".join(sorted(names)), encoding="utf-8")
+    try:
+        yield
+    except (SetupError, KeyboardInterrupt):
+        if before == _in_site_packages("[!_]*"):
+            PENDING.unlink()
+        raise
+    PENDING.unlink()
+
+
+def _install_with_uv_or_pip(names: Set[str]) -> Optional[str]:
+    """Return the path of uv if it did the work. Either way the environment has pip afterwards."""
     uv = find_uv()
     if uv is not None:
         try:
-            _build_with(uv)
+            install_locked(VENV, names | {"pip"}.difference(_installed()), uv)
+            return uv
         except SetupError as error:
             # uv does not read pip's configuration, which may name a mirror.
-            say("uv failed, trying venv and pip: %s" % error)
-            _build_with(None)
-    else:
-        _build_with(None)
-    STAMP.write_text(_stamp(), encoding="ascii")
+            say("uv failed, trying pip: %s" % error)
+    if "pip" not in _installed() or not _in_site_packages("pip"):
+        for path in _in_site_packages("pip") + _in_site_packages("pip-*"):
+            _remove(path)
+        command = [str(interpreter_of(VENV)), "-I", "-m", "ensurepip", "--default-pip"]
+        _run(command, "could not install pip (on Debian and Ubuntu: apt install python3-venv)")
+    install_locked(VENV, names, None)
+    return None
 
 
-def _build_with(uv: Optional[str]) -> None:
-    tool = "uv" if uv is not None else "venv and pip"
-    names = list(lock_entries(LOCK.read_text(encoding="utf-8")))
-    say("making .venv with %s (Python %s)" % (tool, platform.python_version()))
-    if VENV.exists() or VENV.is_symlink():
-        _remove(VENV)
-    make_environment(VENV, uv)
-    say("installing %d locked packages" % len(names))
-    install_locked(VENV, names, uv)
-    install(VENV, ["--no-build-isolation", "--editable", "."], uv)
+def _install_raftdeck(uv: Optional[str]) -> None:
+    install(VENV, ["--no-build-isolation", "--force-reinstall", "--editable", "."], uv)
+    for site in VENV.glob("lib/*/site-packages"):
+        shutil.copyfile(str(_FIRST_USE), str(site / "_raftdeck_extras.py"))
+        (site / "_raftdeck_extras.pth").write_text(_ADD_FINDER, encoding="utf-8")
 
 
 def _remove(path: Path) -> None:
     if path.is_symlink() or path.is_file():
         path.unlink()
         return
-    # Delete the stamp first, so that an interrupted deletion leaves no environment that looks ready.
+    # An environment whose deletion was interrupted must not look usable.
     with contextlib.suppress(FileNotFoundError):
-        (path / STAMP.name).unlink()
+        interpreter_of(path).unlink()
     shutil.rmtree(str(path))
 
 
@@ -283,7 +432,7 @@ def _run(command: Sequence[str], failure: str) -> None:
     answer = subprocess.run(
         list(command),
         cwd=str(ROOT),
-        env=child_environment(),
+        env=dict(child_environment(), RAFTDECK_NO_INSTALL="1"),
         close_fds=False,  # the installer inherits the lock, see _exclusive
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,

@@ -29,7 +29,6 @@ while queue:
     for text in requires(queue.pop()) or ():
         requirement = Requirement(text)
         name = canonicalize_name(requirement.name)
-        extras = [{"extra": extra} for extra in requirement.extras] or [{"extra": ""}]
         if name not in found and (
             requirement.marker is None or requirement.marker.evaluate({"extra": ""})
         ):
@@ -84,8 +83,8 @@ def _install(wheel: Path, environment: Path) -> str:
         return failure
     uv = _setup.find_uv()
     try:
-        _setup.make_environment(environment, uv)
-        _setup.install_locked(environment, names.split(), uv)
+        _setup.make_environment(environment)
+        _setup.install_locked(environment, [*_setup.BUILD_BACKENDS, *names.split()], uv)
         unwanted = [name for name in _setup.BUILD_BACKENDS if name not in names.split()]
         _setup.uninstall(environment, unwanted, uv)
         _setup.install(environment, [str(wheel)], uv)
