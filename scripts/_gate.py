@@ -1,4 +1,4 @@
-"""The gate: static checks, tests, process tests and the wheel, counted into one closing line.
+"""The gate: static checks and tests, in CI also long suites and the wheel, counted into one closing line.
 
 Every tool runs as a child in the locked environment; this module itself needs only the standard
 library. A failing stage does not stop the later ones. The closing line is the last line printed:
@@ -15,10 +15,10 @@ import sys
 import tempfile
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
-from functools import partial
+from itertools import chain
 from pathlib import Path
 from xml.etree import ElementTree
 
@@ -29,7 +29,7 @@ SLOWEST_SHOWN = 30
 TAMPERING = ("PYTEST_ADDOPTS", "RAFTDECK_GOLDENS", "RAFTDECK_REWRITE")
 """Variables that would choose other tests, or let tests rewrite what they compare with."""
 EXPECTED_SKIPS = (
-    r"^no \.\./shared/data/\w+ beside this checkout",  # recorded data that is not part of the repository
+    r"^needs Linux$",
     r"^(only root mounts an image|an? (image|small disk) cannot be mounted here|there are no loop devices)",
     r"^not installed: ",  # optional programs, such as kcat or tools that make an image
     r"^(strace is not installed|strace may not trace here|tmux is not on PATH)",
@@ -47,15 +47,8 @@ STATIC_CHECKS = {
     "import contracts": ["lint-imports", "--no-logo"],
     "mypy": ["mypy"],
 }
-
-# For the two cores of the smallest machine that is supported. Process tests often wait for something.
-WORKERS, PROCESS_WORKERS = ("-n", "2", "--dist", "worksteal"), ("-n", "4", "--dist", "worksteal")
-GUARD_WORKERS = ("-n", "3", "--dist", "worksteal")
-TEST_STAGES = {
-    "tests": ["-q", "-m", "not process", *WORKERS],
-    "process tests": ["-q", "-m", "process and not alone", *PROCESS_WORKERS],
-    "process tests that run alone": ["-q", "-m", "process and alone"],
-    "guarding suites": ["-q", "--long=guards", *GUARD_WORKERS],
+CI_CHECKS = {
+    "mypy for macOS": ["mypy", "--platform", "darwin", "--cache-dir", ".mypy_cache/darwin"],
 }
 
 
@@ -183,25 +176,23 @@ def judge_skips(cases: Sequence[Case], allowed: Sequence[str] = EXPECTED_SKIPS) 
     return Tally(failed=len(unexpected), skipped=-len(unexpected))
 
 
+def workers(per_core: float) -> list[str]:
+    """Return the options of xdist. Many tests wait for processes, so a core serves more than one worker."""
+    cores = len(os.sched_getaffinity(0)) if sys.platform == "linux" else os.cpu_count() or 1
+    return ["-n", str(round(cores * per_core)), "--dist", "worksteal"]
+
+
 def _run_all(*, with_guards: bool) -> Tally:
     for name in TAMPERING:
         os.environ.pop(name, None)
     started = time.monotonic()
     cases: list[Case] = []
-
-    def tests(name: str) -> Tally:
-        return _stage(name, partial(run_tests, TEST_STAGES[name], cases))
-
-    total = tests("tests")
-    with ThreadPoolExecutor(1) as beside:  # process tests wait much, and leave a core for this
-        checked = beside.submit(lambda: [*_static_checks(), *_wheel.checks()])
-        total += tests("process tests")
-    total += tests("process tests that run alone")
-    total += count_checks(checked.result())
+    total = _stage("tests", workers(1.5), _static_checks(STATIC_CHECKS), cases)
     total += judge_skips(cases)
     if with_guards:
         first_guard = len(cases)
-        total += tests("guarding suites")
+        checks = chain(_static_checks(CI_CHECKS), _wheel.checks())
+        total += _stage("guarding suites", ["--long=guards", *workers(2)], checks, cases)
         total += judge_skips(cases[first_guard:], GUARD_SKIPS)
     _headline(f"the {SLOWEST_SHOWN} slowest tests")
     print(*slowest(cases), sep="\n", flush=True)
@@ -212,17 +203,23 @@ def _run_all(*, with_guards: bool) -> Tally:
     return total
 
 
-def _static_checks() -> Iterator[tuple[str, str]]:
+def _static_checks(commands: Mapping[str, list[str]]) -> Iterator[tuple[str, str]]:
     """Yield each check with its error message, which is empty if it passed."""
-    for name, (program, *arguments) in STATIC_CHECKS.items():
+    for name, (program, *arguments) in commands.items():
         command = [str(_setup.VENV / "bin" / program), *arguments]
         yield name, _wheel.run(command, _setup.ROOT, _setup.VENV)[0]
 
 
-def _stage(name: str, run: Callable[[], Tally]) -> Tally:
+def _stage(
+    name: str, options: Sequence[str], checks: Iterator[tuple[str, str]], cases: list[Case]
+) -> Tally:
+    """Run pytest once, and the checks beside it."""
     _headline(name)
     started = time.monotonic()
-    tally = run()
+    with ThreadPoolExecutor(1) as beside:
+        checked = beside.submit(lambda: list(checks))
+        tally = run_tests(["-q", *options], cases)
+    tally += count_checks(checked.result())
     _headline(f"{name}: {tally} in {time.monotonic() - started:.1f} s")
     return tally
 
@@ -233,7 +230,7 @@ def _headline(text: str) -> None:
 
 def count_checks(checks: Sequence[tuple[str, str]]) -> Tally:
     """Print and count checks, each given with its error message."""
-    _headline("static checks and the wheel")
+    _headline("checks")
     total = Tally()
     for name, failure in checks:
         print(f"{name}: {failure or 'ok'}", flush=True)

@@ -7,10 +7,10 @@ GUARDS = {
     "etcd": "etcd's API under faults, and the comparison with a real etcd",
     "kafka": "Kafka's clients while brokers die",
     "dlog": "the distributed log and its transactions",
-    "seeds": "a few hundred simulator seeds that are new in every run",
 }
 
 OTHERS = {
+    "seeds": "simulator seeds and examples of Hypothesis that are new in every run",
     "guests": "other programs as nodes: their hosts, each workload, and each stage of the Raft track once",
     "programs": "real programs under faults: kube-apiserver, Patroni, Quix Streams and aiokafka",
     "simulator": "large campaigns, planted bugs, crash points, models of Raft and of the log",

@@ -12,8 +12,10 @@ import hashlib
 import importlib
 import os
 import signal
+import sys
 from collections import Counter
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import hypothesis
@@ -21,16 +23,13 @@ import pytest
 
 from scripts._suites import GUARDS, SUITES, resolve
 from tests.support.paths import ROOT
+from tests.support.waiting import wait_until
 
 pytest_plugins = ["tests.support.fixtures", "tests.support.reader"]
 
 PACKAGES = ("cluster", "node", "wal", "dashboard")
 LONG_SECONDS_MAX = 40 * 60  # for one long test that does not set its own timeout
-
-# Two cores under eleven nodes make any per-example deadline a coin toss; the blob repeats a failure.
-hypothesis.settings.register_profile("raftdeck", deadline=None, print_blob=True)
-hypothesis.settings.load_profile("raftdeck")
-
+ID_LENGTH_MAX = 100
 
 CAPABILITIES_V3 = 0x20080522  # linux/capability.h
 READS_EVERYTHING = 1 << 1 | 1 << 2  # CAP_DAC_OVERRIDE and CAP_DAC_READ_SEARCH
@@ -39,6 +38,10 @@ READS_EVERYTHING = 1 << 1 | 1 << 2  # CAP_DAC_OVERRIDE and CAP_DAC_READ_SEARCH
 @pytest.fixture
 def heeds_permissions() -> Iterator[None]:
     """Take from root, in this thread, the right to open what a file's mode forbids. Others never had it."""
+    if os.geteuid() != 0:
+        yield
+        return
+    _require_linux()
     libc = ctypes.CDLL(None, use_errno=True)
     header = (ctypes.c_uint32 * 2)(CAPABILITIES_V3, 0)
     sets = (
@@ -91,6 +94,13 @@ def pytest_configure(config: pytest.Config) -> None:
     wanted = config.getoption("--long")
     if wanted not in (None, "list") and not resolve(wanted):
         raise pytest.UsageError(f"no long suite {wanted!r}; the suites are {', '.join(SUITES)}")
+    config.addinivalue_line("markers", "linux: needs Linux itself, and is skipped elsewhere")
+    # Two cores under eleven nodes make any per-example deadline a coin toss; the blob repeats a failure.
+    is_in_ci = wanted is None or resolve(wanted) <= GUARDS.keys()
+    hypothesis.settings.register_profile(
+        "raftdeck", deadline=None, print_blob=True, derandomize=is_in_ci
+    )
+    hypothesis.settings.load_profile("raftdeck")
     os.environ.pop("PYTHONUNBUFFERED", None)
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
     for number, handler in (
@@ -110,10 +120,46 @@ def pytest_sessionstart() -> None:
             raise pytest.UsageError(f"package {name!r} comes from {origin}, not from {ROOT}")
 
 
-def pytest_collection_finish() -> None:
-    """Modules and tests stay until the end, so the garbage collector need not visit them again."""
-    gc.collect()
-    gc.freeze()
+@pytest.hookimpl(wrapper=True)
+def pytest_collection(session: pytest.Session):
+    """Modules and tests stay until the end, so the garbage collector need not visit them."""
+    gc.disable()
+    try:
+        with _first_worker_compiles(session.config):
+            return (yield)
+    finally:
+        gc.freeze()
+        gc.enable()
+
+
+@contextmanager
+def _first_worker_compiles(config: pytest.Config) -> Iterator[None]:
+    """Let the other workers of xdist wait for its bytecode: collecting without it takes three times as long."""
+    if not hasattr(config, "workerinput") or sys.dont_write_bytecode:
+        yield
+        return
+    compiled = Path(config.option.basetemp).with_name("compiled")
+    if config.workerinput["workerid"] != "gw0":
+        wait_until(compiled.exists, 120)
+    try:
+        yield
+    finally:
+        compiled.touch()
+
+
+def pytest_make_parametrize_id(val: object, argname: str) -> str | None:
+    """Keep large inputs out of the names of tests, which are in every child's environment."""
+    return argname if isinstance(val, str | bytes) and len(val) > ID_LENGTH_MAX else None
+
+
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    if item.get_closest_marker("linux"):
+        _require_linux()
+
+
+def _require_linux() -> None:
+    if sys.platform != "linux":
+        pytest.skip("needs Linux")
 
 
 def pytest_sessionfinish(session: pytest.Session, exitstatus: int) -> None:
@@ -137,6 +183,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 def _is_selected(item: pytest.Item, wanted: str | None) -> bool:
     suites = _suites(item)
+    if wanted == "seeds" and hypothesis.is_hypothesis_test(getattr(item, "obj", None)):
+        return suites <= GUARDS.keys()  # in other suites its examples are new anyway
     return bool(suites & resolve(wanted)) if wanted else not suites
 
 

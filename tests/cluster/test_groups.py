@@ -28,7 +28,7 @@ from node.raft.types import HardState
 from node.storage.store import stored_groups
 from wal import Log, LogIdentity, OpenOptions, OsFilesystem, SyncPolicy
 
-pytestmark = [pytest.mark.process, pytest.mark.alone]
+pytestmark = pytest.mark.process
 
 NODES = 3
 GROUPS = 64
@@ -241,6 +241,7 @@ def assert_kept(before: HardStates, after: HardStates) -> None:
         assert not same_term or state.vote == old.vote, f"{place}: it voted twice"
 
 
+@pytest.mark.long("extended")
 def test_segments_are_released_though_idle_groups_never_write(aftermath: Aftermath) -> None:
     assert max(aftermath.segments.values()) <= SEGMENTS_MAX, aftermath.segments
 

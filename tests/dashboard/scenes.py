@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from functools import cache
 
 from cluster.view.frames import (
     ClusterFrame,
@@ -160,14 +161,19 @@ SCENES = (
 )  # fmt: skip
 
 
+@cache
+def _healthy_parts(nodes: int, ms: int, leader: int) -> tuple[NodeFrame, ...]:
+    """All scenes start from these, and they are frozen."""
+    return tuple(
+        node_of(n, nodes, ms, role="leader" if n == leader else "follower", leader=leader)
+        for n in range(1, nodes + 1)
+    )
+
+
 def parts_of(scene: str, nodes: int, ms: int) -> list[NodeFrame]:
     """The nodes of a scene, `ms` after its beginning; the trouble begins at 10 s."""
     leader = 2
-    roles = {leader: "leader"}
-    normal = [
-        node_of(n, nodes, ms, role=roles.get(n, "follower"), leader=leader)
-        for n in range(1, nodes + 1)
-    ]
+    normal = list(_healthy_parts(nodes, ms, leader))
     if ms < 10_000 or scene in ("healthy", "replay", "readonly"):
         return normal
     parts = list(normal)
@@ -220,11 +226,11 @@ def parts_of(scene: str, nodes: int, ms: int) -> list[NodeFrame]:
 
 
 def frames_of(
-    scene: str, nodes: int, *, end_ms: int = 14_000, groups: int = 1
+    scene: str, nodes: int, *, end_ms: int = 14_000, groups: int = 1, step_ms: int = 100
 ) -> list[ClusterFrame]:
     """Ten frames a second up to a moment."""
     frames = []
-    for ms in range(0, end_ms + 1, 100):
+    for ms in range(0, end_ms + 1, step_ms):
         events = [event for event in EVENTS if event.unix_ms <= START_MS + ms]
         frames.append(frame_of(ms, parts_of(scene, nodes, ms), events, groups))
     return frames

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import random
-import threading
-import time
 from dataclasses import replace
 from pathlib import Path
 
@@ -13,6 +11,7 @@ import pytest
 from cluster.client.api import Client
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
+from tests.support.waiting import until
 from wal import OsFilesystem, SyncPolicy
 from wal.tools.survey import walk
 
@@ -25,10 +24,7 @@ TIMEOUT_S = 60.0
 
 def await_snapshot(directory: Path) -> None:
     """Wait until a snapshot stands for the first batches: a thread of its own writes it."""
-    deadline = time.monotonic() + TIMEOUT_S
-    while not list(directory.glob("snap/*.snap")):
-        assert time.monotonic() < deadline, "no snapshot was taken"
-        threading.Event().wait(0.05)
+    until(lambda: list(directory.glob("snap/*.snap")), TIMEOUT_S)
 
 
 MIB = 1 << 20

@@ -102,6 +102,7 @@ def test_a_failed_write_leaves_the_old_content_and_no_litter(tmp_path, monkeypat
     assert list(tmp_path.iterdir()) == [path]
 
 
+@pytest.mark.linux
 def test_the_file_is_synced_before_the_rename_and_the_directory_after(tmp_path, monkeypatch):
     seen = []
     fsync = os.fsync

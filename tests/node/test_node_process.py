@@ -12,13 +12,13 @@ import signal
 import struct
 import subprocess
 import sys
-import time
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 from itertools import cycle
 from pathlib import Path
 
+import psutil
 import pytest
 
 from cluster.supervisor.children.processes import module_environment
@@ -39,6 +39,7 @@ from tests.support.hand import (
     wait_for_end,
 )
 from tests.support.paths import PLANTED
+from tests.support.waiting import until
 from wal import OsFilesystem
 from wal.checksum import crc32c
 from wal.recovery import recover
@@ -50,6 +51,7 @@ pytestmark = pytest.mark.process
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT, signal.SIGHUP])
+@pytest.mark.long("extended")
 def test_a_signal_stops_a_node_cleanly(start: Start, number: signal.Signals) -> None:
     hand = start().ready()
     assert hand.sockets == sorted(f"n1.{lane}" for lane in LANES)
@@ -82,6 +84,7 @@ def test_the_end_of_the_lifeline_stops_a_node_cleanly(start: Start) -> None:
     assert hand.sockets == []
 
 
+@pytest.mark.long("extended")
 def test_further_signals_do_not_disturb_a_clean_stop(start: Start) -> None:
     hand = start().ready()
     for number in cycle((signal.SIGTERM, signal.SIGHUP, signal.SIGINT)):
@@ -127,6 +130,8 @@ def under_a_foster_parent(hand: Hand, lifeline: int) -> tuple[subprocess.Popen[s
 
 
 @pytest.mark.parametrize("frozen", [False, True], ids=["running", "frozen"])
+@pytest.mark.linux
+@pytest.mark.long("extended")
 def test_a_node_dies_with_its_parent_even_when_frozen(home: Path, frozen: bool) -> None:
     """The lifeline stays open here: it is the kernel's parent-death signal that does it."""
     hand = Hand(config_for(home))
@@ -148,11 +153,10 @@ def test_a_node_dies_with_its_parent_even_when_frozen(home: Path, frozen: bool) 
 
 
 def wait_until_stopped(pid: int) -> None:
-    deadline = time.monotonic() + 60
-    while Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "T":
-        assert time.monotonic() < deadline
+    until(lambda: psutil.Process(pid).status() == psutil.STATUS_STOPPED)
 
 
+@pytest.mark.long("extended")
 def test_a_node_whose_parent_is_another_does_nothing(home: Path) -> None:
     hand = Hand(config_for(home))
     done = subprocess.run(
@@ -206,6 +210,8 @@ def test_wrong_usage_is_64_and_one_line(arguments: list[str], words: str) -> Non
     assert words in line
 
 
+@pytest.mark.linux
+@pytest.mark.long("extended")
 def test_a_line_that_cannot_be_written_does_not_change_how_a_node_ends() -> None:
     """Its output is a file, and the disk may be full."""
     with open("/dev/full", "w") as full:
@@ -239,6 +245,7 @@ def filled(start: Start, home: Path, template: Path) -> Hand:
     return hand
 
 
+@pytest.mark.long("extended")
 def test_a_damaged_segment_is_65_and_named_with_the_byte(start: Start, filled: Hand) -> None:
     segment = segment_of(filled)
     data = bytearray(segment.read_bytes())
@@ -252,6 +259,7 @@ def test_a_damaged_segment_is_65_and_named_with_the_byte(start: Start, filled: H
     assert filled.hashes() == before
 
 
+@pytest.mark.long("extended")
 def test_a_damaged_segment_of_a_killed_node_is_65_too(start: Start) -> None:
     """Frames behind it prove that it was durable: no torn tail."""
     hand = start().ready()
@@ -267,6 +275,7 @@ def test_a_damaged_segment_of_a_killed_node_is_65_too(start: Start) -> None:
     assert hand.hashes() == before
 
 
+@pytest.mark.long("extended")
 def test_a_torn_tail_is_cut_and_said(start: Start) -> None:
     hand = start().ready()
     put(hand, b"k", b"kept")
@@ -281,6 +290,7 @@ def test_a_torn_tail_is_cut_and_said(start: Start) -> None:
     assert get(again, b"k") == b"kept"
 
 
+@pytest.mark.long("extended")
 def test_the_directory_of_another_cluster_is_78(start: Start, home: Path, filled: Hand) -> None:
     before = filled.hashes()
     foreign = replace(config_for(home), cluster_id="ee" * 16)
@@ -295,6 +305,7 @@ def test_the_directory_of_another_node_is_78(start: Start, home: Path, filled: H
     assert filled.hashes() == before
 
 
+@pytest.mark.long("extended")
 def test_a_log_without_an_identity_is_78(start: Start, filled: Hand) -> None:
     (filled.config.data_dir / "IDENTITY.json").unlink()
     before = filled.hashes()
@@ -302,6 +313,7 @@ def test_a_log_without_an_identity_is_78(start: Start, filled: Hand) -> None:
     assert filled.hashes() == before
 
 
+@pytest.mark.long("extended")
 def test_a_log_of_another_cluster_under_the_right_identity_is_78(
     start: Start, home: Path, filled: Hand
 ) -> None:
@@ -314,6 +326,7 @@ def test_a_log_of_another_cluster_under_the_right_identity_is_78(
     assert filled.hashes() == before
 
 
+@pytest.mark.long("extended")
 def test_a_newer_identity_is_76(start: Start, filled: Hand) -> None:
     path = filled.config.data_dir / "IDENTITY.json"
     path.write_text(path.read_text().replace('"format": 1', '"format": 9'))
@@ -322,6 +335,7 @@ def test_a_newer_identity_is_76(start: Start, filled: Hand) -> None:
     assert filled.hashes() == before
 
 
+@pytest.mark.long("extended")
 def test_a_newer_record_is_76(start: Start, filled: Hand) -> None:
     segment = segment_of(filled)
     data = bytearray(segment.read_bytes())
@@ -334,6 +348,7 @@ def test_a_newer_record_is_76(start: Start, filled: Hand) -> None:
     assert filled.hashes() == before
 
 
+@pytest.mark.long("extended")
 def test_a_newer_configuration_is_76(home: Path) -> None:
     hand = Hand(config_for(home))
     hand.path.write_text(hand.path.read_text().replace('"format": 1', '"format": 9'))
@@ -342,6 +357,7 @@ def test_a_newer_configuration_is_76(home: Path) -> None:
     assert str(hand.path) in done.stderr
 
 
+@pytest.mark.long("extended")
 def test_a_directory_in_use_is_75_and_its_user_goes_on(start: Start, home: Path) -> None:
     hand = start().ready()
     put(hand, b"k", b"v1")
@@ -405,6 +421,7 @@ def test_a_directory_that_cannot_be_used_is_73(
         hand.close()
 
 
+@pytest.mark.long("extended")
 def test_a_lane_that_cannot_be_bound_is_73_and_leaves_no_other_lane_behind(home: Path) -> None:
     hand = Hand(config_for(home))
     lane_is_a_directory(hand)
@@ -419,6 +436,7 @@ def test_a_lane_that_cannot_be_bound_is_73_and_leaves_no_other_lane_behind(home:
         hand.close()
 
 
+@pytest.mark.long("extended")
 def test_a_run_directory_too_long_for_sockets_is_73(home: Path) -> None:
     run = home / ("x" * 100)
     run.mkdir()
@@ -431,6 +449,7 @@ def test_a_run_directory_too_long_for_sockets_is_73(home: Path) -> None:
         hand.close()
 
 
+@pytest.mark.long("extended")
 def test_a_peers_socket_path_may_be_the_one_that_is_too_long(home: Path) -> None:
     """Our own fits, that of node 10 is longer by one."""
     base = config_for(home, 1, (1, 1_000_000_000))
@@ -444,6 +463,7 @@ def test_a_peers_socket_path_may_be_the_one_that_is_too_long(home: Path) -> None
         hand.close()
 
 
+@pytest.mark.long("extended")
 def test_a_copied_directory_of_a_dead_node_starts_elsewhere(
     start: Start, home: Path, filled: Hand
 ) -> None:
@@ -454,6 +474,7 @@ def test_a_copied_directory_of_a_dead_node_starts_elsewhere(
     assert get(again, b"key 4") == b"value 4 " * 300
 
 
+@pytest.mark.long("extended")
 def test_a_snapshot_directory_that_is_none_is_73(start: Start, filled: Hand) -> None:
     shutil.rmtree(filled.config.data_dir / "snap")
     (filled.config.data_dir / "snap").write_text("a file")

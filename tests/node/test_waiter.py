@@ -6,6 +6,7 @@ import os
 import select
 from collections.abc import Iterator
 
+import psutil
 import pytest
 import zmq
 
@@ -186,7 +187,7 @@ def test_many_sockets_and_files_are_told_apart(rig):
 
 
 def test_closing_leaves_no_descriptor_and_no_owner_without_its_own():
-    before = len(os.listdir("/proc/self/fd"))
+    before = psutil.Process().num_fds()
     waiter = Waiter[str]()
     read_end, write_end = os.pipe()
     waiter.add_file("pipe", read_end)
@@ -195,7 +196,7 @@ def test_closing_leaves_no_descriptor_and_no_owner_without_its_own():
     assert os.read(read_end, 1) == b"x"
     for fd in (read_end, write_end):
         os.close(fd)
-    assert len(os.listdir("/proc/self/fd")) == before
+    assert psutil.Process().num_fds() == before
 
 
 def test_a_reply_to_a_client_that_is_gone_counts_as_a_use_of_the_lane(rig, tmp_path):

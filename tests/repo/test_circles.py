@@ -13,6 +13,7 @@ from graphlib import CycleError, TopologicalSorter
 import pytest
 
 from tests.support.paths import ROOT
+from tests.support.sources import statements_of
 
 PACKAGES = ("cluster", "node", "wal", "dashboard")
 
@@ -32,7 +33,7 @@ def product() -> dict[str, str]:
 def imported(source: str, modules: Collection[str]) -> set[str]:
     """Return which of `modules` a source imports: `from a import b` means `a.b`, if that is one."""
     names = set()
-    for statement in ast.walk(ast.parse(source)):
+    for statement in statements_of(source):
         if isinstance(statement, ast.Import):
             names |= {alias.name for alias in statement.names}
         elif isinstance(statement, ast.ImportFrom):

@@ -5,7 +5,6 @@ from __future__ import annotations
 import ast
 import os
 import re
-import shutil
 import subprocess
 import sys
 import tomllib
@@ -70,6 +69,31 @@ def test_ids_depend_neither_on_the_clock_nor_on_chance() -> None:
     first, second = ([line for line in text.splitlines() if "::" in line] for text in outputs)
     assert first
     assert first == second
+
+
+SEEDED_TESTS = """
+from hypothesis import given, settings, strategies
+
+@given(strategies.none())
+def test_fixed(x): assert settings().derandomize
+
+@given(strategies.none())
+def test_new(x): assert not settings().derandomize
+"""
+
+
+@pytest.mark.long("extended")
+def test_examples_are_new_only_outside_ci(tmp_path: Path) -> None:
+    assert passed(run_pytest(tmp_path, tests=SEEDED_TESTS)) == {"test_fixed"}
+    assert passed(run_pytest(tmp_path, "--long=seeds", tests=SEEDED_TESTS)) == {"test_new"}
+    assert "seeds" not in _suites.resolve("guards")
+
+
+@pytest.mark.long("extended")
+def test_a_test_that_needs_linux_is_skipped_elsewhere(tmp_path: Path) -> None:
+    tests = "import sys, pytest\nsys.platform = 'darwin'\n@pytest.mark.linux\ndef test_it(): pass"
+    assert "SKIPPED (needs Linux)" in run_pytest(tmp_path, "-v", tests=tests).stdout
+    assert _gate.judge_skips([_gate.Case("test_it", 0, "needs Linux")]).failed == 0
 
 
 def test_the_long_suites_can_be_listed(tmp_path: Path) -> None:
@@ -181,7 +205,7 @@ def test_a_failed_check_is_counted_and_shown(capsys: pytest.CaptureFixture[str])
 
 def test_a_stage_without_tests_fails(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(_gate, "_run_pytest", lambda arguments: (_gate.Tally(), 5, []))
-    assert _gate.run_tests(_gate.TEST_STAGES["process tests"], []) == _gate.Tally(failed=1)
+    assert _gate.run_tests(["-q"], []) == _gate.Tally(failed=1)
 
 
 def test_children_store_bytecode_and_search_no_other_path(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -225,54 +249,6 @@ def test_a_library_of_which_private_modules_are_imported_has_an_upper_bound() ->
     for name in found:
         [declared] = [each for each in project["dependencies"] if each.startswith(name)]
         assert re.search(r",<\d+$", declared), declared
-
-
-@pytest.fixture
-def builds(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[str]:
-    """A checkout whose environment is only an interpreter; each time that it is made."""
-    made: list[str] = []
-
-    def build(_: object) -> None:
-        python = _setup.interpreter_of(_setup.VENV)
-        python.parent.mkdir(parents=True, exist_ok=True)
-        python.unlink(missing_ok=True)
-        python.symlink_to(sys.executable)
-        made.append("made")
-
-    shutil.copy(ROOT / "pyproject.toml", tmp_path)
-    monkeypatch.setattr(_setup, "ROOT", tmp_path)
-    monkeypatch.setattr(_setup, "VENV", tmp_path / ".venv")
-    monkeypatch.setattr(_setup, "STAMP", tmp_path / ".venv" / "stamp")
-    monkeypatch.setattr(_setup, "_build_with", build)
-    _setup.ensure()
-    return made
-
-
-def test_an_environment_stays_whichever_python3_asks_for_it(
-    builds: list[str], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("platform.python_version", lambda: "3.99.1")
-    _setup.ensure()
-    assert builds == ["made"]
-
-
-def test_an_environment_stays_when_only_the_settings_of_a_tool_change(builds: list[str]) -> None:
-    with (_setup.ROOT / "pyproject.toml").open("a") as file:
-        file.write("\n[tool.another]\nline = 1\n")
-    _setup.ensure()
-    assert builds == ["made"]
-
-
-@pytest.mark.parametrize("script", ["exit 1", "echo cpython '(3, 99)' x86_64"])
-def test_an_environment_is_made_again_after_its_interpreter_changed(
-    builds: list[str], script: str
-) -> None:
-    python = _setup.interpreter_of(_setup.VENV)
-    python.unlink()
-    python.write_text(f"#!/bin/sh\n{script}\n")
-    python.chmod(0o755)
-    _setup.ensure()
-    assert builds == ["made", "made"]
 
 
 def test_set_up_parses_on_the_pythons_that_it_must_refuse() -> None:

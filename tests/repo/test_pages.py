@@ -1,6 +1,6 @@
 """The README and the pages in docs/, followed word for word, each in a copy of the checkout.
 
-The README is part of the default tests; the other pages are the long suite `manual`.
+They are the long suite `manual`. CI follows the README and the pages in `CORE`.
 docs/contributing/contribute.md says what counts as a step, and when an output matches.
 """
 
@@ -13,15 +13,17 @@ import pytest
 
 from cluster.bench.report import BenchReport, judge, limit
 from tests.repo.pages import PAGES, Block, Command, name_of, steps_of
+from tests.support.paths import ROOT
 from tests.support.reader import (
     Person,
     exit_code_of,
     pattern_of,
 )
+from tests.support.suites import core_in_ci
 
 pytestmark = pytest.mark.process
 
-"""One per node of a cluster of five. Any marks match: any node may lead, or be caught in an election."""
+CORE = [ROOT / "docs" / x for x in ("tutorial.md", "how-to/checking.md", "how-to/wal-tools.md")]
 
 
 def has_work(page: Path) -> bool:
@@ -29,6 +31,7 @@ def has_work(page: Path) -> bool:
     return any(isinstance(step, Block) or step.is_run for step in steps)
 
 
+@pytest.mark.long("manual", "extended")
 def test_every_command_does_what_the_readme_says(person: Person) -> None:
     assert has_work(PAGES[0])
     person.follows(PAGES[0].read_text(encoding="utf-8"))
@@ -36,7 +39,9 @@ def test_every_command_does_what_the_readme_says(person: Person) -> None:
 
 
 @pytest.mark.long("manual")
-@pytest.mark.parametrize("page", [page for page in PAGES[1:] if has_work(page)], ids=name_of)
+@pytest.mark.parametrize(
+    "page", core_in_ci([page for page in PAGES[1:] if has_work(page)], CORE), ids=name_of
+)
 def test_every_command_does_what_the_page_says(person: Person, page: Path) -> None:
     person.follows(page.read_text(encoding="utf-8"))
 

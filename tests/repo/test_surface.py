@@ -19,6 +19,7 @@ def test_every_verb_option_and_name_of_the_list_is_still_there():
 
 
 @pytest.mark.process
+@pytest.mark.long("extended")
 def test_every_json_field_of_the_list_is_still_there():
     found = surface_json.documents(main)
     assert list(found) == list(surface_json.LINES)

@@ -9,12 +9,13 @@ from __future__ import annotations
 import ast
 import re
 from collections.abc import Callable, Iterator
-from functools import lru_cache
+from functools import cache
 from pathlib import Path
 
 import pytest
 
 from tests.support.paths import ROOT
+from tests.support.sources import statements_of
 
 PACKAGES = ("cluster", "node", "wal", "dashboard")
 FILE_LINES_MAX = 600
@@ -25,15 +26,11 @@ CHANGELOG_SECTIONS = {"Added", "Changed", "Deprecated", "Removed", "Fixed", "Sec
 
 UNFINISHED = re.compile(r"\b(FIXME|TODO|XXX)\b")  # this file is not searched for them
 MACHINE_PATH = re.compile(r"(?<![\w.~-])/(root|home|work|tmp|Users|opt)/")
+TEST_MODULE = re.compile(r"^\w+ (tests\b.*|\..*)?\b(test_\w+|conftest)\b")
+OUTSIDE = re.compile(r"\.\./shared|ROOT\.parent|ROOT / \"\.\.|/ \"shared\" /")
 
 Function = ast.FunctionDef | ast.AsyncFunctionDef
 Rule = Callable[[str], Iterator[str]]
-
-
-@lru_cache(maxsize=1)
-def nodes_of(source: str) -> list[ast.AST]:
-    """All rules look at one file, and then at the next. So each file is parsed once."""
-    return list(ast.walk(ast.parse(source)))
 
 
 def long_file(source: str) -> Iterator[str]:
@@ -65,19 +62,31 @@ def unfinished(source: str) -> Iterator[str]:
 
 
 def bare_except(source: str) -> Iterator[str]:
-    for node in nodes_of(source):
+    for node in statements_of(source):
         if isinstance(node, ast.ExceptHandler) and node.type is None:
             yield f"line {node.lineno}: name what is caught"
 
 
 def silent_except(source: str) -> Iterator[str]:
-    for node in nodes_of(source):
+    for node in statements_of(source):
         if isinstance(node, ast.ExceptHandler) and all(map(is_nothing, node.body)):
             yield f"line {node.lineno}: handle it, or write contextlib.suppress and say why"
 
 
+def import_of_tests(source: str) -> Iterator[str]:
+    for node in statements_of(source):
+        is_import = isinstance(node, ast.Import | ast.ImportFrom)
+        if is_import and TEST_MODULE.search(ast.unparse(node)):
+            yield f"line {node.lineno}: move what tests share into tests/support or a module beside them"
+
+
+def outside_input(source: str) -> Iterator[str]:
+    for found in OUTSIDE.finditer(source):
+        yield f"{found[0]}: other clones lack what is beside this checkout; let the test make its input"
+
+
 def sleep(source: str) -> Iterator[str]:
-    for node in nodes_of(source):
+    for node in ast.walk(statements_of(source)[0]) if "sleep" in source else ():
         if isinstance(node, ast.Attribute) and ast.unparse(node) == "time.sleep":
             yield f"line {node.lineno}: wait for the event, not for time"
         if isinstance(node, ast.ImportFrom) and any(name.name == "sleep" for name in node.names):
@@ -85,7 +94,7 @@ def sleep(source: str) -> Iterator[str]:
 
 
 def undocumented(source: str) -> Iterator[str]:
-    tree = ast.parse(source)
+    tree = statements_of(source)[0]
     if source.strip() and ast.get_docstring(tree) is None:
         yield "the module has no docstring"
     yield from undocumented_members(tree, "")
@@ -140,7 +149,7 @@ def long_decision(source: str) -> Iterator[str]:
 
 
 def functions(source: str) -> Iterator[Function]:
-    return (node for node in nodes_of(source) if isinstance(node, Function))
+    return (node for node in statements_of(source) if isinstance(node, Function))
 
 
 def place(function: Function) -> str:
@@ -152,6 +161,7 @@ def is_nothing(node: ast.stmt) -> bool:
     return isinstance(node, ast.Pass) or ellipsis
 
 
+@cache
 def python_files(*tops: str) -> list[Path]:
     """Find the Python files below the named directories, programs without a suffix included."""
     found = []
@@ -185,6 +195,11 @@ RULES: list[tuple[Rule, Callable[[], list[Path]]]] = [
     (bare_except, lambda: python_files(*EVERYWHERE)),
     (silent_except, lambda: python_files(*EVERYWHERE)),
     (sleep, lambda: python_files("tests")),
+    (import_of_tests, lambda: python_files("tests", "scripts")),
+    (
+        outside_input,
+        lambda: [path for path in python_files("tests") if not path.samefile(__file__)],
+    ),
     (undocumented, lambda: python_files(*PACKAGES)),
     (machine_path, lambda: [ROOT / "requirements.lock", ROOT / "pyproject.toml"]),
     (address, lambda: [ROOT / "requirements.lock"]),
@@ -206,6 +221,11 @@ PLANTED: list[tuple[Rule, str, str]] = [
     (sleep, "import time\ntime.sleep(1)", "import time\ntime.monotonic()"),
     (sleep, "from asyncio import sleep", "from asyncio import Event"),
     (sleep, "from time import sleep", "from time import monotonic"),
+    (import_of_tests, "from tests.wal.test_open import a", "from tests.wal.support import a"),
+    (import_of_tests, "def f():\n  from tests import conftest", "from cluster import test_node"),
+    (import_of_tests, "import test_open", "import latest_open"),
+    (outside_input, 'ROOT.parents[1] / "data"', 'ROOT / "data"'),
+    (outside_input, 'open("../shared/data")', 'admin.create("shared")'),
     (undocumented, "x = 1", '"""Why."""\nx = 1'),
     (undocumented, '"""M."""\ndef f(): ...', '"""M."""\ndef _f(): ...'),
     (undocumented, '"""M."""\nclass A:\n  "A."\n  def f(self): ...', '"""M."""\nclass A: "A."'),
@@ -240,9 +260,10 @@ def test_the_repository_is_tidy() -> None:
     complaints = [
         f"{path.relative_to(ROOT)}: {complaint}"
         for path in sorted({path for _, paths in checked for path in paths})
+        for source in [path.read_text(encoding="utf-8")]
         for rule, paths in checked
         if path in paths
-        for complaint in rule(path.read_text(encoding="utf-8"))
+        for complaint in rule(source)
     ]
     assert not complaints, "\n".join(complaints)
 

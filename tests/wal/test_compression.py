@@ -11,7 +11,6 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from tests.support.paths import ROOT
 from wal import FrameError, OtherFormatError
 from wal import compression as module
 from wal.compression import (
@@ -166,14 +165,14 @@ def test_the_names_are_those_of_the_format() -> None:
 
 
 @every_codec
-@pytest.mark.parametrize("name", ["HDFS.log", "Zookeeper.log"])
-def test_real_logs_shrink_to_less_than_a_third(codec: Codec, name: str) -> None:
-    path = ROOT.parent / "shared" / "data" / "loghub" / name
-    if not path.exists():
-        path = ROOT.parents[1] / "shared" / "data" / "loghub" / name
-    if not path.exists():
-        pytest.skip("no ../shared/data/loghub beside this checkout")
-    body = path.read_bytes()
+def test_lines_of_a_server_log_shrink_to_less_than_a_third(codec: Codec) -> None:
+    rng = random.Random(1)
+    events = ("sent a snapshot to", "lost its connection to", "granted its vote to")
+    body = "".join(
+        f"2030-01-01 12:00:{ms / 1000:06.3f} INFO node.raft: n{rng.randint(1, 5)} "
+        f"{rng.choice(events)} n{rng.randint(1, 5)} at index {rng.randrange(10**5)}\n"
+        for ms in range(0, 60_000, 30)
+    ).encode()
     stored = compress(codec, body)
     assert stored is not None
     assert len(stored) < len(body) / 3

@@ -9,6 +9,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+import psutil
 import pytest
 
 from tests.wal.gate import PATIENCE_S, Gate
@@ -333,7 +334,7 @@ def test_a_lock_that_fails_leaves_no_file_open(
         raise OSError(errno.ENOLCK, "injected")
 
     monkeypatch.setattr("fcntl.flock", broken)
-    before = len(os.listdir("/proc/self/fd"))
+    before = psutil.Process().num_fds()
     with pytest.raises(OSError, match="injected"):
         OsFilesystem().lock(str(tmp_path / "LOCK"))
-    assert len(os.listdir("/proc/self/fd")) == before
+    assert psutil.Process().num_fds() == before

@@ -8,6 +8,7 @@ import os
 import tempfile
 from pathlib import Path
 
+import psutil
 import pytest
 
 from tests.wal.disks import Killed, Rig, fails
@@ -154,7 +155,7 @@ def test_what_is_too_much_for_memory_is_written_early(
 
 
 def test_no_descriptor_is_left_behind(wary: Rig) -> None:
-    before = len(os.listdir("/proc/self/fd"))
+    before = psutil.Process().num_fds()
     for turn in range(20):
         file = wary.fs.open(wary.path("new"), create=True)
         file.pwritev([b"x"], 0)
@@ -165,7 +166,7 @@ def test_no_descriptor_is_left_behind(wary: Rig) -> None:
         else:
             wary.fs.unlink(wary.path("new"))
         wary.fs.sync_dir(wary.wal)
-    assert len(os.listdir("/proc/self/fd")) == before
+    assert psutil.Process().num_fds() == before
 
 
 # Against the simulator's disk, which is another hand's model of the same promise.

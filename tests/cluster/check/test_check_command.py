@@ -2,8 +2,8 @@
 
 import contextlib
 import json
+import random
 import subprocess
-import sys
 from html.parser import HTMLParser
 from pathlib import Path
 
@@ -15,7 +15,8 @@ from cluster.check.sample import SampleSpec, sample_history
 from cluster.system.exits import Exit
 from dashboard.cli.main import main
 from dashboard.cli.testing.check import EXPORTS, FORMATS, MODELS, check
-from tests.support.paths import ROOT
+from tests.cluster.check.random_runs import as_log, has_order, run
+from tests.support.commands import RAFTDECK, run_raftdeck
 
 GOOD = "0 :invoke :write 1\n0 :ok :write 1\n0 :invoke :read\n0 :ok :read 1\n"
 BAD = GOOD.replace(":ok :read 1", ":ok :read 2")
@@ -171,13 +172,7 @@ def test_a_history_that_names_its_model_needs_no_option(call, file, tmp_path):
 
 
 def test_standard_input_is_a_file_too(call, file):
-    answer = subprocess.run(
-        [sys.executable, "-P", "-m", "dashboard.cli.main", "check", "-", "--model", "register"],
-        input=BAD.encode(),
-        capture_output=True,
-        timeout=50,
-        check=False,
-    )
+    answer = run_raftdeck("check", "-", "--model", "register", input=BAD.encode(), text=False)
     assert answer.returncode == Exit.FAILED
     assert answer.stdout.startswith(b"fail")
 
@@ -245,7 +240,7 @@ def test_memory_is_bounded_by_a_flag():
     bound_mib = 80
     endless = subprocess.Popen(["yes", "0 :invoke :read"], stdout=subprocess.PIPE)
     process = subprocess.Popen(
-        [sys.executable, "-P", "-m", "dashboard.cli.main", "check", "-", "--model", "counter",
+        [*RAFTDECK, "check", "-", "--model", "counter",
          "--memory", str(bound_mib)],
         stdin=endless.stdout, stdout=subprocess.PIPE,
     )  # fmt: skip
@@ -312,11 +307,27 @@ def test_the_bench_judges_what_it_makes_and_labelled_histories(tmp_path, capfd):
     assert main(command) == Exit.USAGE
 
 
-def test_every_labelled_history_is_judged_as_it_is_labelled(capfd):
-    labelled = ROOT.parent / "shared" / "data" / "linearizability"
-    if not (labelled / "VERDICTS.tsv").is_file():
-        pytest.skip("no ../shared/data/linearizability beside this checkout")
-    command = ["bench", "check", "--quick", "--operations", "300", "--labelled", str(labelled)]
+def test_every_labelled_history_is_judged_as_it_is_labelled(tmp_path, capfd):
+    """The labels come from the definition of linearizability, tried on every order."""
+
+    def ask(drawn):
+        value = drawn.choice((None, 1, 2))
+        return {"f": "write" if value else "read", "arg": value}
+
+    def step(state, op):
+        if op["f"] == "write":
+            return [op["arg"]]
+        return [state] if op["status"] == "info" or op["res"] == state else []
+
+    stream, labels = random.Random(1), {}
+    for number in range(60):
+        ops = run(stream, 5, ask, lambda op: op["arg"] or stream.choice((1, 2)))
+        (tmp_path / f"{number}.log").write_text(as_log(ops, stream))
+        holds = has_order(ops, None, step)
+        labels[f"{number}.log"] = "linearizable" if holds else "not-linearizable"
+    assert len(set(labels.values())) == 2
+    (tmp_path / "VERDICTS.tsv").write_text("".join(f"{x}\t{y}\n" for x, y in labels.items()))
+    command = ["bench", "check", "--quick", "--operations", "300", "--labelled", str(tmp_path)]
     assert main([*command, "--json"]) == Exit.HELD
     ratios = json.loads(capfd.readouterr().out)["ratios"]
     values = {ratio["name"]: ratio["value"] for ratio in ratios}
@@ -324,6 +335,7 @@ def test_every_labelled_history_is_judged_as_it_is_labelled(capfd):
 
 
 @pytest.mark.parametrize("device", ["/dev/full", "/dev/zero", "/dev/null"])
+@pytest.mark.linux
 def test_a_device_is_no_history(call, device):
     code, _, err = call(device, "--model", "register")
     assert code == Exit.USAGE

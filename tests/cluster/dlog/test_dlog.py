@@ -8,7 +8,6 @@ import shlex
 import shutil
 import signal
 import subprocess
-import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from typing import Any
@@ -40,6 +39,7 @@ from node.dlog.ids import TWITTER, IdError
 from node.dlog.messages import Append, Seal
 from node.dlog.records import Origin, pack
 from node.dlog.refusals import Problem
+from tests.support.commands import RAFTDECK
 from tests.support.dlog import (
     WAIT_S,
     launched,
@@ -233,9 +233,7 @@ def test_only_the_keys_of_a_failed_coordinator_move(home, blow, monkeypatch):
     monkeypatch.setattr("cluster.dlog.coordinators.ANSWER_MS", 3_000)
     with launched(home) as (cluster, admin), ExitStack() as stack, Ids(admin.map) as ids:
         command = [
-            sys.executable,
-            "-m",
-            "dashboard.cli.main",
+            *RAFTDECK,
             "dlog",
             "coordinator",
             "-c",

@@ -101,6 +101,7 @@ def test_a_new_producer_fences_the_old_one_and_aborts_its_transaction(admin, pro
     assert read(admin) == [2]
 
 
+@pytest.mark.long("extended")
 def test_a_consumer_aborts_an_expired_transaction_and_its_producer_goes_on(admin, producer_for):
     slow = producer_for(expire_s=2)
     transaction = left_open(slow, b"1")
@@ -113,6 +114,7 @@ def test_a_consumer_aborts_an_expired_transaction_and_its_producer_goes_on(admin
     assert read(admin) == [2, 3]
 
 
+@pytest.mark.long("extended")
 def test_a_split_waits_for_a_transaction_whose_producer_is_gone(admin, producer_for):
     transaction = left_open(producer_for(expire_s=1), b"1")
     admin.split("log", 0)
@@ -155,6 +157,7 @@ def test_offsets_commit_with_the_records_unless_the_group_has_moved_on(admin, pr
         assert (third.poll(WAIT_S), third.has_ended) == ([], True)
 
 
+@pytest.mark.long("extended")
 def test_the_verbs_commit_and_continue(cluster, admin, capfd):
     def said(line):
         assert main(["dlog", *shlex.split(line), "-c", cluster.spec.name]) == 0
@@ -203,6 +206,7 @@ def test_only_independent_clocks_break_snapshot_isolation(home, capfd):
     assert all(row["p50_ms"] > 0 for row in rows("bench exactly-once --rounds 1"))
 
 
+@pytest.mark.long("extended")
 def test_records_of_an_earlier_generation_cannot_commit_in_a_later_one(admin, producer_for):
     write(admin, numbered(0, 3))
     with GroupConsumer(admin.endpoints, "log", "twice", session_s=WAIT_S) as consumer:
@@ -215,6 +219,7 @@ def test_records_of_an_earlier_generation_cannot_commit_in_a_later_one(admin, pr
         consumer.commit()
 
 
+@pytest.mark.long("extended")
 def test_an_idle_member_reads_the_map_only_when_it_is_told_of_a_change(admin, monkeypatch):
     admin.create("two", 2)
     with GroupConsumer(admin.endpoints, "two", "told", session_s=WAIT_S) as first:
@@ -230,6 +235,7 @@ def test_an_idle_member_reads_the_map_only_when_it_is_told_of_a_change(admin, mo
                 first.poll(0.05)
 
 
+@pytest.mark.long("extended")
 def test_a_group_chooses_the_latest_offset_only_once(admin):
     write(admin, numbered(0, 1))
     with GroupConsumer(admin.endpoints, "log", "latest", start="latest") as consumer:
@@ -238,6 +244,7 @@ def test_a_group_chooses_the_latest_offset_only_once(admin):
         assert [entry.value for entry in consumer.poll(WAIT_S / 4)] == [b"1"]
 
 
+@pytest.mark.long("extended")
 def test_one_group_reads_two_logs_and_waits_for_the_share_of_a_dead_member(admin):
     admin.create("wide", 2)
     write(admin, numbered(0, 20), "wide")
@@ -252,6 +259,7 @@ def test_one_group_reads_two_logs_and_waits_for_the_share_of_a_dead_member(admin
 
 
 @pytest.mark.parametrize("compacts", [False, True])
+@pytest.mark.long("extended")
 def test_all_pages_of_a_prefix_are_read_at_one_revision(admin, compacts):
     keys = [b"/pages/%d" % n for n in range(8)]
     for key in keys:
@@ -276,6 +284,7 @@ def test_all_pages_of_a_prefix_are_read_at_one_revision(admin, compacts):
 
 
 @pytest.mark.parametrize("later", [0, 1])
+@pytest.mark.long("extended")
 def test_a_commit_fails_if_the_cluster_has_forgotten_the_transaction(admin, producer_for, later):
     """The key of the transactional id goes back, as in a restore. It tells of an earlier commit."""
     producer, key = producer_for("restored"), b"/dlog/transactions/%d" % producer_of("restored")
@@ -292,6 +301,7 @@ def test_a_commit_fails_if_the_cluster_has_forgotten_the_transaction(admin, prod
 
 
 @pytest.mark.parametrize("has_failed", [False, True])
+@pytest.mark.long("extended")
 def test_a_producer_is_fenced_although_a_restore_gives_its_epoch_to_another(
     admin, producer_for, monkeypatch, has_failed
 ):
@@ -311,6 +321,7 @@ def test_a_producer_is_fenced_although_a_restore_gives_its_epoch_to_another(
 
 
 @pytest.mark.parametrize("lost", ["a record", "the last write before the decision"])
+@pytest.mark.long("extended")
 def test_a_transaction_is_aborted_if_a_restore_takes_back_a_part(
     admin, producer_for, monkeypatch, lost
 ):
@@ -334,6 +345,7 @@ def test_a_transaction_is_aborted_if_a_restore_takes_back_a_part(
     assert read(admin) == [2]
 
 
+@pytest.mark.long("extended")
 def test_a_member_cannot_commit_in_another_generation_with_the_same_number(admin):
     write(admin, numbered(0, 3))
     with GroupConsumer(admin.endpoints, "log", "again", session_s=WAIT_S) as old:
@@ -345,6 +357,7 @@ def test_a_member_cannot_commit_in_another_generation_with_the_same_number(admin
                 old.commit()
 
 
+@pytest.mark.long("extended")
 def test_percolator_aborts_if_its_counter_has_gone_back(admin):
     shared = admin.session.map_of(admin.map)
     timestamps = Timestamps(shared, "central")

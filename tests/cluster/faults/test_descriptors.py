@@ -5,8 +5,6 @@ from __future__ import annotations
 import socket
 import subprocess
 import sys
-import threading
-import time
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -17,8 +15,9 @@ from cluster.local import LocalCluster
 from cluster.supervisor.children.processes import module_environment
 from cluster.system.paths import control_path
 from node.config import lane_path
+from tests.support.waiting import until
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.long("extended")]
 
 LIMIT = 1_024
 WAIT_S = 60.0
@@ -54,10 +53,7 @@ def test_too_many_connections_are_refused_and_end_neither_node_nor_supervisor(ho
             assert len(list(client.scan(Range(), WAIT_S))) == 51
             frame = cluster.wait_ready(WAIT_S)  # an election may be under way
             assert [part.process.starts for part in frame.nodes] == [1, 1, 1]
-        deadline = time.monotonic() + WAIT_S
-        while not all(path.exists() for path in sockets):
-            assert time.monotonic() < deadline, "nobody is let in again"
-            threading.Event().wait(0.01)
+        until(lambda: all(path.exists() for path in sockets), WAIT_S)
         with LocalCluster.attach() as again, again.client() as client:
             result = client.get(b"k", WAIT_S)
             assert result.item is not None

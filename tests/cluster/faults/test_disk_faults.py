@@ -103,6 +103,7 @@ def load(tmp_path: Path) -> Iterator[Load]:
         yield running
 
 
+@pytest.mark.long("extended")
 def test_nodes_that_cannot_store_entries_are_not_called_healthy(load: Load) -> None:
     """They were: "3 of 3 nodes healthy", while no write could succeed."""
     cluster, follower = load.cluster, load.follower()
@@ -191,6 +192,7 @@ def test_a_strict_node_refuses_its_torn_tail_until_it_is_cut(tmp_path: Path) -> 
         load.nothing_is_lost()
 
 
+@pytest.mark.long("extended")
 def test_a_follower_whose_sync_fails_ends_with_74_and_comes_back(load: Load) -> None:
     victim = load.follower()
     load.cluster.act("disk-fail", f"n{victim}", times=1)
@@ -204,6 +206,7 @@ def test_a_follower_whose_sync_fails_ends_with_74_and_comes_back(load: Load) -> 
     load.nothing_is_lost()
 
 
+@pytest.mark.long("extended")
 def test_full_disks_refuse_writes_and_take_them_again(load: Load) -> None:
     load.cluster.act("disk-full", "all", for_ms=60_000)
     load.wait(lambda f: any(n.snapshot and n.snapshot.wal.disk_full for n in f.nodes), "not full")
@@ -217,6 +220,7 @@ def test_full_disks_refuse_writes_and_take_them_again(load: Load) -> None:
     load.nothing_is_lost()
 
 
+@pytest.mark.long("extended")
 def test_a_leader_whose_disk_stalls_makes_room_and_comes_back(load: Load) -> None:
     old = load.leader()
     load.cluster.act("disk-stall", f"n{old}", for_ms=60_000)
@@ -278,6 +282,7 @@ def test_a_node_with_a_flipped_bit_refuses_its_log_until_it_is_repaired(load: Lo
         pytest.param("wal.sync.after", marks=pytest.mark.long("crashes")),
     ],
 )
+@pytest.mark.long("extended")
 def test_a_leader_killed_at_a_point_of_its_write_path_loses_nothing(load: Load, point: str) -> None:
     old = load.leader()
     load.cluster.act("disk-at", f"n{old}", point=point, effect="kill")
@@ -291,6 +296,7 @@ def test_a_leader_killed_at_a_point_of_its_write_path_loses_nothing(load: Load, 
     load.nothing_is_lost()
 
 
+@pytest.mark.long("extended")
 def test_what_a_cluster_cannot_do_is_refused_in_words(tmp_path: Path) -> None:
     with loaded(tmp_path, power_loss=False, nodes=1) as load:
         for fault in ("powercut", "torn"):
@@ -323,6 +329,7 @@ def shows_early_acks(tmp_path: Path, *, power_loss: bool) -> bool:
         return bool(load.findings().lost)
 
 
+@pytest.mark.long("extended")
 def test_a_power_cut_shows_that_a_node_acknowledges_before_it_syncs(tmp_path: Path) -> None:
     assert shows_early_acks(tmp_path, power_loss=True)
 

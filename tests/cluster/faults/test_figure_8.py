@@ -42,6 +42,7 @@ def shown(record):
 @pytest.mark.parametrize(
     "name", ["figure-8", pytest.param("figure-8-commit", marks=pytest.mark.long("scenarios"))]
 )
+@pytest.mark.long("extended")
 def test_the_logs_are_those_of_the_figure_and_the_page_shows_what_was_sent(name, tmp_path):
     scenario, tap = load(name), tmp_path / "tap.jsonl"
     program = NodeProgram("tests.planted.tapped_node", (str(ROOT),), {"tap": str(tap)})

@@ -72,6 +72,7 @@ def watch(channel, key, **fields):
     return responses
 
 
+@pytest.mark.long("extended")
 def test_a_count_spans_all_ports_and_both_transports(cluster, channels, key):
     fault = cluster.client.fail("all", "Put", error="ErrNoSpace", times=2, seconds=WAIT_S)
     with pytest.raises(grpc.RpcError, match=r"(?s)RESOURCE_EXHAUSTED.*database space exceeded"):
@@ -85,6 +86,7 @@ def test_a_count_spans_all_ports_and_both_transports(cluster, channels, key):
     cluster.wait_for(lambda frame: not frame.faults, WAIT_S / 2)
 
 
+@pytest.mark.long("extended")
 def test_a_request_whose_reply_is_lost_is_applied(cluster, channels, key):
     fault = cluster.client.lose_reply("all", "Put")
     lost = stubs.KVStub(channels[1]).Put.future(pb.PutRequest(key=key))
@@ -94,6 +96,7 @@ def test_a_request_whose_reply_is_lost_is_applied(cluster, channels, key):
     assert proof(cluster, fault) == 1
 
 
+@pytest.mark.long("extended")
 def test_a_renewal_on_an_open_stream_can_fail(cluster, channels):
     leases = stubs.LeaseStub(channels[1])
     lease, go_on = leases.LeaseGrant(pb.LeaseGrantRequest(TTL=600)).ID, []
@@ -110,6 +113,7 @@ def test_a_renewal_on_an_open_stream_can_fail(cluster, channels):
         next(responses)
 
 
+@pytest.mark.long("extended")
 def test_only_the_chosen_watches_end(cluster, channels, key):
     chosen, other_key, other_port = (
         watch(channels[1], key + b"/a"), watch(channels[1], key), watch(channels[2], key + b"/a"),
@@ -122,6 +126,7 @@ def test_only_the_chosen_watches_end(cluster, channels, key):
     assert next(other_port).events
 
 
+@pytest.mark.long("extended")
 def test_a_compacted_watch_has_really_missed_its_revisions(cluster, channels, key):
     responses = watch(channels[1], key)
     fault = cluster.client.compact(1, seconds=WAIT_S)
@@ -136,6 +141,7 @@ def test_a_compacted_watch_has_really_missed_its_revisions(cluster, channels, ke
     assert next(idle).compact_revision
 
 
+@pytest.mark.long("extended")
 def test_only_the_lease_of_the_chosen_key_expires(cluster, channels, key):
     for name in (b"/a", b"/b"):
         lease = stubs.LeaseStub(channels[1]).LeaseGrant(pb.LeaseGrantRequest(TTL=600)).ID
@@ -146,6 +152,7 @@ def test_only_the_lease_of_the_chosen_key_expires(cluster, channels, key):
     assert version(channels[2], key + b"/b") == 0
 
 
+@pytest.mark.long("extended")
 def test_a_hang_holds_one_port_until_it_is_healed(cluster, channels, key):
     fault = cluster.client.hang(1, api="etcd", seconds=WAIT_S)
     held = stubs.KVStub(channels[1]).Put.future(pb.PutRequest(key=key))
@@ -155,6 +162,7 @@ def test_a_hang_holds_one_port_until_it_is_healed(cluster, channels, key):
     held.result(WAIT_S)
 
 
+@pytest.mark.long("extended")
 def test_a_reset_breaks_a_stream(cluster, channels, key):
     responses = watch(channels[1], key)
     assert proof(cluster, cluster.client.reset(1))

@@ -4,7 +4,6 @@ import json
 import shutil
 import socket
 import subprocess
-import sys
 import urllib.error
 import urllib.parse
 import urllib.request
@@ -14,6 +13,7 @@ import psutil
 import pytest
 
 from cluster import ClusterSpec, LocalCluster
+from tests.support.commands import run_raftdeck
 from tests.support.paths import ROOT
 from tests.support.waiting import wait_until
 
@@ -32,11 +32,6 @@ def get(url):
         return ""
     except OSError:
         return ""
-
-
-def raftdeck(*arguments):
-    command = [sys.executable, "-m", "dashboard.cli.main", *arguments]
-    return subprocess.run(command, capture_output=True, text=True, check=False)
 
 
 @pytest.fixture
@@ -92,7 +87,7 @@ def test_a_node_counts_each_new_leader_and_the_time_of_its_syncs(cluster):
     assert wait_until(lambda: all(b > a >= 1 for a, b in zip(before, seen(), strict=True)))
     wal = cluster.frame().nodes[0].snapshot.wal
     assert wal.fsync_ns >= wal.fsync_p99_ns > 0
-    printed = raftdeck("metrics")
+    printed = run_raftdeck("metrics")
     assert 'raftdeck_group_healthy_voters{group="0"} 3.0\n' in printed.stdout, printed.stderr
 
 
@@ -115,10 +110,10 @@ def test_a_killed_exporter_returns_on_its_port_and_idle_clients_hold_up_nobody(c
 
 def test_up_fails_if_the_port_is_taken_and_leaves_no_cluster():
     with socket.create_server(("127.0.0.1", 0)) as taken:
-        done = raftdeck("up", "-n", "1", "--detach", "--metrics", str(taken.getsockname()[1]))
+        done = run_raftdeck("up", "-n", "1", "--detach", "--metrics", str(taken.getsockname()[1]))
     assert done.returncode == 4
     assert "Address already in use; choose another --metrics" in done.stderr
-    assert raftdeck("status").returncode == 5
+    assert run_raftdeck("status").returncode == 5
 
 
 def test_a_page_of_another_site_cannot_read_the_metrics_of_the_loopback(cluster):

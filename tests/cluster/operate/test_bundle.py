@@ -39,6 +39,7 @@ def bundled(path: Path, *options: str) -> dict[str, str]:
         return {name: file.read().decode() for name, file in files.items() if file}
 
 
+@pytest.mark.long("extended")
 def test_no_planted_secret_is_in_the_bundle_of_a_running_or_stopped_cluster(home, monkeypatch):
     monkeypatch.setenv("HOME", str(home / "ann smith"))
     monkeypatch.setenv("API_TOKEN", "tok-5ecret")
@@ -85,6 +86,7 @@ def test_no_planted_secret_is_in_the_bundle_of_a_running_or_stopped_cluster(home
     assert newest == stopped["frames.jsonl"].splitlines(keepends=True)[-1].encode()
 
 
+@pytest.mark.long("extended")
 def test_a_broken_directory_gives_what_can_be_read_and_no_file_is_overwritten(home, capsys):
     (home / "data" / "n1").mkdir(parents=True)
     (home / "data" / "CLUSTER.json").write_text("{zebra")

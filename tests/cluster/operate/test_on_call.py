@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import resource
 import signal
-import sys
 import time
 
 import pytest
@@ -15,17 +14,12 @@ from cluster.recording.reader import Recording
 from cluster.recording.schema import RECORDING_DIRECTORY
 from cluster.spec import ClusterSpec
 from cluster.view.tables import headline
+from tests.support.commands import RAFTDECK
 from tests.support.hand import SMALL, START_S
 from tests.support.terminal import Terminal
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
-
-RAFTDECK = [
-    sys.executable,
-    "-c",
-    "import sys; from dashboard.cli.main import main; sys.exit(main())",
-]
 
 
 @pytest.fixture
@@ -66,6 +60,7 @@ def leave(screen: Terminal) -> None:
 
 
 @pytest.mark.long("dashboard")
+@pytest.mark.linux
 def test_a_full_disk_stops_the_recording_and_nothing_else(cluster, dashboard):
     screen = dashboard()
     screen.await_text("LEADER")

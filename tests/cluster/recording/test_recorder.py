@@ -28,6 +28,7 @@ from cluster.recording.writer import Recorder, delete_runs
 from cluster.system.exits import CommandError, Exit
 from cluster.view.frames import EVENTS_MAX, Event
 from cluster.view.messages import MessageRecord
+from tests.support.waiting import wait_until
 
 HEADER = RunHeader("0" * 32, "deck", 1, 99, 1_000)
 BOUND = 16 << 20
@@ -127,10 +128,10 @@ def test_any_moment_is_found_at_once(begin, tmp_path):
         assert list(recording.frames_since(story.frames[-3].sequence)) == story.frames[-2:]
 
 
-def test_a_recording_is_read_while_it_is_written(begin, tmp_path, eventually):
+def test_a_recording_is_read_while_it_is_written(begin, tmp_path):
     story = begin()
     story.tell(5)
-    assert eventually(lambda: list_recordings(tmp_path))
+    assert wait_until(lambda: list_recordings(tmp_path))
     with Recording.open(tmp_path) as recording:
         for _ in range(3):
             story.tell(5, happens={1})
@@ -140,7 +141,7 @@ def test_a_recording_is_read_while_it_is_written(begin, tmp_path, eventually):
                 frame = recording.latest()
                 return frame is not None and frame.sequence == last
 
-            assert eventually(caught_up)
+            assert wait_until(caught_up)
         assert list(recording.frames_since(0)) == story.frames
         assert recording.events() == tuple(story.events)
 
@@ -210,12 +211,12 @@ def test_deleted_runs_give_their_room_back_while_the_next_one_is_written(begin, 
         assert recording.damage == ()
 
 
-def test_a_reader_passes_over_frames_that_were_deleted_meanwhile(begin, tmp_path, eventually):
+def test_a_reader_passes_over_frames_that_were_deleted_meanwhile(begin, tmp_path):
     story = begin(bytes_max=256 << 10)
     story.tell(60)
-    assert eventually(lambda: list_recordings(tmp_path))
+    assert wait_until(lambda: list_recordings(tmp_path))
     with Recording.open(tmp_path) as recording:
-        assert eventually(lambda: len(recording) == 60)
+        assert wait_until(lambda: len(recording) == 60)
         frames = recording.frames_since(0)
         assert next(frames) == story.frames[0]
         story.tell(1_000)
@@ -337,14 +338,12 @@ def test_where_nothing_is_recorded_that_is_said(tmp_path, place):
 # --- a disk that fails ----------------------------------------------------------------
 
 
-def test_a_failing_disk_is_counted_told_once_and_tried_again(
-    begin, tmp_path, place, monkeypatch, eventually
-):
+def test_a_failing_disk_is_counted_told_once_and_tried_again(begin, tmp_path, place, monkeypatch):
     monkeypatch.setattr(cluster.recording.writer, "RETRY_S", 0.0)
     place.write_text("a file where the directory should be")
     story = begin()
     story.tell(5, happens={1})
-    assert eventually(lambda: story.recorder.failures >= 5)
+    assert wait_until(lambda: story.recorder.failures >= 5)
     assert not story.recorder.works
     assert "not recorded: File exists: " in story.recorder.news()
     assert story.recorder.news() is None
@@ -369,11 +368,11 @@ def _frames_of(data_dir):
 
 
 def test_a_file_that_goes_while_sqlite_writes_is_called_removed(
-    begin, tmp_path, place, monkeypatch, eventually
+    begin, tmp_path, place, monkeypatch
 ):
     story = begin()
     story.tell(1)
-    assert eventually(lambda: _frames_of(tmp_path) == 1)
+    assert wait_until(lambda: _frames_of(tmp_path) == 1)
 
     def lost(self, database, frame):
         shutil.rmtree(place)
@@ -385,11 +384,11 @@ def test_a_file_that_goes_while_sqlite_writes_is_called_removed(
     assert "not recorded: the file was removed or replaced" in story.recorder.news()
 
 
-def test_a_removed_file_is_created_again(begin, tmp_path, place, monkeypatch, eventually):
+def test_a_removed_file_is_created_again(begin, tmp_path, place, monkeypatch):
     monkeypatch.setattr(cluster.recording.writer, "RETRY_S", 0.0)
     story = begin()
     story.tell(3)
-    assert eventually(lambda: _frames_of(tmp_path) == 3)
+    assert wait_until(lambda: _frames_of(tmp_path) == 3)
     shutil.rmtree(place)
     story.tell(5)
     story.recorder.close()
@@ -399,7 +398,7 @@ def test_a_removed_file_is_created_again(begin, tmp_path, place, monkeypatch, ev
 
 
 def test_an_older_copy_that_replaces_the_file_is_noticed_and_gets_a_run_of_its_own(
-    begin, tmp_path, place, monkeypatch, eventually
+    begin, tmp_path, place, monkeypatch
 ):
     monkeypatch.setattr(cluster.recording.writer, "RETRY_S", 0.0)
     earlier = begin()
@@ -409,7 +408,7 @@ def test_an_older_copy_that_replaces_the_file_is_noticed_and_gets_a_run_of_its_o
     shutil.rmtree(place)
     story = begin(replace(HEADER, supervisor_pid=100))
     story.tell(3)
-    assert eventually(lambda: _frames_of(tmp_path) == 3)
+    assert wait_until(lambda: _frames_of(tmp_path) == 3)
     for path in place.iterdir():
         path.unlink()
     (place / RECORDING_FILE).write_bytes(copy)
@@ -423,11 +422,11 @@ def test_an_older_copy_that_replaces_the_file_is_noticed_and_gets_a_run_of_its_o
         assert recording.latest() == story.frames[-1]
 
 
-def test_a_file_that_lost_its_log_is_begun_again(begin, tmp_path, place, monkeypatch, eventually):
+def test_a_file_that_lost_its_log_is_begun_again(begin, tmp_path, place, monkeypatch):
     monkeypatch.setattr(cluster.recording.writer, "RETRY_S", 0.0)
     story = begin()
     story.tell(3)
-    assert eventually(lambda: _frames_of(tmp_path) == 3)
+    assert wait_until(lambda: _frames_of(tmp_path) == 3)
     (place / f"{RECORDING_FILE}-wal").unlink()
     story.tell(5)
     story.recorder.close()

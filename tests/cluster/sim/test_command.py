@@ -9,7 +9,7 @@ from click.testing import CliRunner, Result
 from cluster.sim.world.plan import draw_plan
 from cluster.sim.world.world import LivenessError, World
 from cluster.system.exits import Exit
-from dashboard.cli.common.support import State
+from dashboard.cli.common.running import State
 from dashboard.cli.main import main, raftdeck
 
 
@@ -103,6 +103,7 @@ def test_a_crash_point_that_fails_is_repeated_by_the_printed_command(failing: No
         (["watch", "1", "--record", "/dev/null/there"], Exit.UNFIT, "Not a directory"),
     ],
 )
+@pytest.mark.linux
 def test_a_place_that_cannot_be_used_is_named(
     arguments: list[str], code: Exit, said: str, capfd: pytest.CaptureFixture[str]
 ) -> None:

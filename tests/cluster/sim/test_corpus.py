@@ -27,7 +27,7 @@ from cluster.sim.checks.coverage import Coverage, Mark
 from cluster.sim.world.plan import Profile
 from cluster.sim.world.world import LivenessError, World
 from cluster.system.exits import Exit
-from dashboard.cli.common.support import State
+from dashboard.cli.common.running import State
 from dashboard.cli.main import main, raftdeck
 
 CORPUS = Path(__file__).with_name("corpus.json")
@@ -217,6 +217,7 @@ def test_a_seed_of_the_corpus_that_fails_is_told_and_stays(
         (["--corpus", "c.json", "--crash-points"], Exit.USAGE, "or --crash-points"),
     ],
 )
+@pytest.mark.linux
 def test_what_cannot_be_done_is_named(
     arguments: list[str], code: Exit, said: str, capfd: pytest.CaptureFixture[str]
 ) -> None:

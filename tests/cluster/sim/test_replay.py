@@ -7,6 +7,7 @@ import sys
 import pytest
 
 from cluster.sim.campaigns.campaign import run_seed, trace_of
+from tests.support.commands import run_raftdeck
 from tests.support.paths import ROOT
 
 
@@ -29,10 +30,10 @@ def test_different_seeds_give_different_traces() -> None:
 
 
 def traced_in_a_process(hash_seed: str) -> str:
-    answer = subprocess.run(
-        [sys.executable, "-m", "dashboard.cli.main", "sim", "replay", "11"],
-        capture_output=True,
-        text=True,
+    answer = run_raftdeck(
+        "sim",
+        "replay",
+        "11",
         check=True,
         cwd=ROOT,
         env={**os.environ, "PYTHONHASHSEED": hash_seed},

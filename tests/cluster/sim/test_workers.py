@@ -14,7 +14,7 @@ import pytest
 from cluster.system.exits import Exit
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.long("extended")]
 
 ENDLESS_CHUNKS = """
 from cluster.sim.campaigns import parallel

@@ -13,7 +13,7 @@ import pytest
 
 from cluster.system.exits import CommandError, Exit, UnavailableError
 from cluster.system.paths import list_runs
-from dashboard.cli.everyday.dash import wall_clock_ms
+from dashboard.cli.common.screens import wall_clock_ms
 from dashboard.cli.main import main
 from dashboard.course.lab import Lab, LessonCluster
 from dashboard.course.lesson import Lesson, Step, course, load
@@ -24,12 +24,15 @@ from dashboard.screen.controller import Controller
 from dashboard.screen.slide_show import SlideShow
 from dashboard.sources.live import LiveSource
 from tests.dashboard.course.slides import await_hint
+from tests.support.commands import RAFTDECK
 from tests.support.paths import ROOT
+from tests.support.suites import core_in_ci
 from tests.support.terminal import Terminal
 
 pytestmark = pytest.mark.process
 
 LESSONS = {name: load(path) for name, path in course().items()}
+ONE_PER_TRACK = ("one-write", "write-ahead-log", "own-election")
 SMALL = """
 title = "Small"
 production = "Others do the same."
@@ -53,7 +56,7 @@ def data(tmp_path: Path) -> Iterator[Path]:
 
 
 def on_terminal(data: Path, *arguments: str) -> closing[Terminal]:
-    command = [sys.executable, "-m", "dashboard.cli.main", "lesson", *arguments]
+    command = [*RAFTDECK, "lesson", *arguments]
     return closing(Terminal([*command, "--data", str(data)], size=(80, 24)))
 
 
@@ -77,6 +80,7 @@ def test_a_learner_predicts_sees_the_answer_and_types_commands(tmp_path: Path, d
         assert terminal.ends() == 0
 
 
+@pytest.mark.long("extended")
 def test_a_caption_agrees_with_the_frame_beside_it(tmp_path: Path, monkeypatch) -> None:
     steps = (
         Step(before=("node lead n2",), say="Now [[n2 leads]].", do=("node lead n3",)),
@@ -111,7 +115,7 @@ def test_a_caption_agrees_with_the_frame_beside_it(tmp_path: Path, monkeypatch) 
 
 
 @pytest.mark.long("manual")
-@pytest.mark.parametrize("name", LESSONS)
+@pytest.mark.parametrize("name", core_in_ci(LESSONS, ONE_PER_TRACK))
 def test_a_lesson_runs_to_its_end_and_measures_every_answer(name: str, data: Path, capsys) -> None:
     code = main(["lesson", name, "--json", "--data", str(data)])
     output = capsys.readouterr()

@@ -40,6 +40,12 @@ def in_suites(values, quick):
     return [pytest.param(value, marks=pytest.mark.long(suite)) for value, suite in suites.items()]
 
 
+def suites_of(stage: str, seed: int) -> list[str]:
+    if seed > 1:
+        return ["scenarios"]
+    return ["guests", "extended"] if stage == "raft-replication" else ["guests"]
+
+
 def play(stage: str, program: Path, directory: Path, seed: int = 1):
     return run_scenario(scenario.load(stage), seed, directory, bin=(str(program),))
 
@@ -123,8 +129,14 @@ def test_a_wrong_directed_step_is_refused(tmp_path: Path, kind, step, words) -> 
 
 
 @pytest.mark.process
-@pytest.mark.parametrize("seed", in_suites(range(1, 21), quick=[1]))
-@pytest.mark.parametrize("stage", STAGES)
+@pytest.mark.parametrize(
+    ("stage", "seed"),
+    [
+        pytest.param(stage, seed, marks=pytest.mark.long(*suites_of(stage, seed)))
+        for stage in STAGES
+        for seed in range(1, 21)
+    ],
+)
 def test_the_reference_node_passes(stage: str, seed: int, tmp_path: Path) -> None:
     result = play(stage, own_raft.copy("reference", tmp_path), tmp_path, seed)
     assert result.verdict is Verdict.PASS, str(result)

@@ -25,6 +25,7 @@ def test_with_the_fixture(raftdeck):
 """
 
 
+@pytest.mark.long("extended")
 def test_a_project_with_its_own_cluster_runs_its_tests_and_only_the_fixture_fails(tmp_path: Path):
     (tmp_path / "cluster.py").write_text("THEIRS = True\n")
     (tmp_path / "test_theirs.py").write_text(PROJECT)

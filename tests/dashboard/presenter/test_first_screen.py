@@ -119,7 +119,7 @@ def test_a_small_rate_is_never_rounded_to_zero():
 @pytest.mark.parametrize("page", [cluster_rows, overview_rows])
 def test_a_page_fills_every_size_exactly(page):
     for scene, nodes in zip(SCENES, (1, 3, 4, 5, 7, 9, 11, 15, 25, 5), strict=True):
-        picture = picture_of(frames_of(scene, nodes)[::20])
+        picture = picture_of(frames_of(scene, nodes, step_ms=2_000))
         for height in range(1, 60, 3):
             size = Size(40 + (height * 37 + nodes) % 170, height)
             rows = page(picture, View(), size)

@@ -7,6 +7,7 @@ difference before it is committed.
 from __future__ import annotations
 
 import os
+from functools import cache
 from pathlib import Path
 
 import pytest
@@ -21,9 +22,14 @@ SIZES = (Size(80, 24), Size(120, 36), Size(200, 50))
 NODES = (3, 5, 11)
 
 
+@cache
+def last_picture(scene: str, nodes: int):
+    return picture_of(frames_of(scene, nodes))
+
+
 def screen_of(scene: str, nodes: int, size: Size, *, ascii_only: bool = False, page="main") -> str:
     view = view_of(scene, page=page)
-    rows = compose(picture_of(frames_of(scene, nodes)), view, size, Beside())
+    rows = compose(last_picture(scene, nodes), view, size, Beside())
     assert len(rows) == size.height
     assert {width_of(row) for row in rows} == {size.width}
     return screen_text(rows, ascii_only=ascii_only)

@@ -26,6 +26,7 @@ WAIT_S = 60
 
 
 @pytest.mark.parametrize("groups", [1, pytest.param(4, marks=pytest.mark.long("manual"))])
+@pytest.mark.long("extended")
 def test_a_node_lists_its_first_keys_without_a_quorum(home, groups):
     spec = ClusterSpec("keys", home / "data", nodes=2, groups=groups)
     with LocalCluster.launch(spec) as cluster, closing(MapKeys(spec.data_dir)) as keys:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 import sqlite3
-import sys
 from contextlib import closing
 from dataclasses import replace
 
@@ -21,16 +20,11 @@ from dashboard.presenter.screen import compose, screen_text
 from dashboard.presenter.view import PAGES, Page, Size
 from dashboard.screen.controller import Controller
 from dashboard.sources.replay import ReplaySource
+from tests.support.commands import RAFTDECK
 from tests.support.hand import PATIENT, SMALL, START_S
 from tests.support.terminal import Terminal
 
 pytestmark = pytest.mark.process
-
-RAFTDECK = [
-    sys.executable,
-    "-c",
-    "import sys; from dashboard.cli.main import main; sys.exit(main())",
-]
 
 
 @pytest.fixture(scope="module")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import re
 import select
 import shlex
@@ -19,18 +18,15 @@ from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from cluster.system.pidfd import pidfd_open
 from tests.support import meters
+from tests.support.commands import RAFTDECK
 from tests.support.demo import processes_of, small_input
 from tests.support.hand import PATIENT, START_S
 from tests.support.terminal import ALTERNATE_ON, Terminal
+from tests.support.waiting import until
 from tests.support.wal_facts import read_facts
 
 pytestmark = pytest.mark.process
 
-RAFTDECK = [
-    sys.executable,
-    "-c",
-    "import sys; from dashboard.cli.main import main; sys.exit(main())",
-]
 CRASH = """
 import sys
 from dashboard.cli.main import main
@@ -59,9 +55,7 @@ def terminal():
 
 
 def assert_nothing_is_left(home: Path) -> None:
-    deadline = time.monotonic() + 60
-    while left := processes_of(home):
-        assert time.monotonic() < deadline, f"processes are left: {left}"
+    until(lambda: not processes_of(home))
 
 
 def demo_command(tmp_path: Path, home: Path) -> list[str]:
@@ -263,6 +257,7 @@ def test_ctrl_z_gives_the_shell_its_terminal_and_fg_brings_the_dashboard_back(cl
 
 
 @pytest.mark.long("dashboard")
+@pytest.mark.linux
 def test_a_lesson_ends_if_its_window_is_closed_after_ctrl_z(home, terminal):
     screen = terminal(["bash", "--norc", "--noediting", "-i"], HISTFILE="")
     # Textual hangs once its queue of writes to a lost terminal is full. A short queue makes that certain.
@@ -323,9 +318,9 @@ def compare_screen(cluster: LocalCluster, terminal) -> None:
     resident = {}
     for node, words in rows.items():
         pid = int(words[2])
-        assert os.fsencode(f"n{node}") in Path(f"/proc/{pid}/cmdline").read_bytes()
+        assert f"n{node}" in " ".join(psutil.Process(pid).cmdline())
         assert pid == frame.node(node).process.pid
-        resident[node] = int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * 4096
+        resident[node] = psutil.Process(pid).memory_info().rss
     leave(screen)
     shown = {node: (int(words[3]), int(words[5].replace(",", ""))) for node, words in rows.items()}
     data_dir = cluster.spec.data_dir

@@ -8,14 +8,14 @@ import shlex
 import shutil
 import signal
 import subprocess
-import time
 from pathlib import Path
 
+import psutil
 import pytest
 
-from tests.support import meters
 from tests.support.demo import processes_of, small_input
 from tests.support.paths import ROOT
+from tests.support.waiting import until, wait_until
 
 PROMPT = "ready>"
 
@@ -67,10 +67,8 @@ class Tmux:
         return self._do("display-message", "-p", names).strip()
 
     def await_text(self, pattern: str, timeout_s: float = 90.0) -> re.Match:
-        deadline = time.monotonic() + timeout_s
-        while not (found := re.search(pattern, self.text)):
-            assert time.monotonic() < deadline, f"{pattern!r} never came:\n{self.text}"
-            meters.let_pass(0.05)
+        found = wait_until(lambda: re.search(pattern, self.text), timeout_s)
+        assert found, f"{pattern!r} never came:\n{self.text}"
         return found
 
     def settings(self, name: str, at: Path) -> str:
@@ -101,10 +99,7 @@ def begin(tmux: Tmux, tmp_path: Path, home: Path) -> re.Match:
 
 def assert_all_is_as_before(tmux: Tmux, home: Path, tmp_path: Path, before: str) -> None:
     """No process of the demo, the shell's own screen, cursor, mouse and line discipline."""
-    deadline = time.monotonic() + 60
-    while left := processes_of(home / "raftdeck") + processes_of(home / "data"):
-        assert time.monotonic() < deadline, f"processes are left: {left}"
-        meters.let_pass(0.05)
+    until(lambda: not processes_of(home / "raftdeck") + processes_of(home / "data"))
     assert tmux.state() == "0 1 0"
     assert "╭" not in tmux.text, "nothing of the dashboard is left on the shell's screen"
     assert tmux.settings("after", tmp_path) == before
@@ -136,9 +131,7 @@ def test_a_signal_in_tmux_gives_the_shell_its_terminal_back(tmux, tmp_path, home
     before = tmux.settings("before", tmp_path)
     begin(tmux, tmp_path, home)
     (demo,) = [
-        pid
-        for pid in processes_of(home / "data")
-        if b"demo" in Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
+        pid for pid in processes_of(home / "data") if "demo" in psutil.Process(pid).cmdline()
     ]
     os.kill(demo, number)
     tmux.await_text(rf"(?m)^exit={128 + number}$")

@@ -76,6 +76,7 @@ def test_what_is_not_there_is_said(tmp_path):
     assert "no segment" in Microscope(1, tmp_path).look().problem
 
 
+@pytest.mark.linux
 def test_the_dossier_lists_the_threads_that_proc_lists(log, tmp_path):
     stop = threading.Event()
     thread = threading.Thread(target=stop.wait, name="waits")
@@ -93,6 +94,7 @@ def test_the_dossier_lists_the_threads_that_proc_lists(log, tmp_path):
     assert names["wal/00000001.wal"] == (tmp_path / "n2/wal/00000001.wal").stat().st_size
 
 
+@pytest.mark.linux
 def test_a_thread_that_ends_while_the_dossier_is_read_hides_no_other(tmp_path, monkeypatch):
     read_text = Path.read_text
     ended = Path(f"/proc/{os.getpid()}/task/{os.getpid()}/stat")

@@ -8,7 +8,6 @@ import signal
 import socket
 import string
 import subprocess
-import sys
 import time
 import urllib.request
 from contextlib import asynccontextmanager, contextmanager
@@ -20,11 +19,12 @@ from yarl import URL
 
 from cluster import ClusterSpec, LocalCluster
 from tests.dashboard.emulator import Emulator
+from tests.support.commands import RAFTDECK
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.process
 
-SERVE = [sys.executable, "-m", "dashboard.cli.main", "serve", "--port", "0"]
+SERVE = [*RAFTDECK, "serve", "--port", "0"]
 WAIT_S = 90
 long = pytest.mark.long("dashboard")
 
@@ -132,6 +132,7 @@ def test_a_foreign_name_for_this_machine_is_refused_and_a_tunnel_is_not(url):
     assert status_of(url, Host="localhost:1", Origin="http://localhost:1") == 200
 
 
+@pytest.mark.long("extended")
 def test_a_read_only_tab_changes_nothing_and_opens_no_file(cluster, url, place):
     async def visit():
         async with tab_of(url) as tab:
@@ -151,6 +152,7 @@ def test_a_read_only_tab_changes_nothing_and_opens_no_file(cluster, url, place):
     assert list(place.iterdir()) == []
 
 
+@pytest.mark.long("extended")
 def test_the_large_view_of_a_read_only_tab_shows_no_key_or_value(cluster, url):
     with cluster.client() as client:
         client.put(b"pin", b"owl")

@@ -73,6 +73,7 @@ def test_a_snapshot_does_not_see_later_writes(name, tmp_path):
 
 
 @pytest.mark.parametrize("name", DISK_ENGINES)
+@pytest.mark.linux
 def test_an_engine_counts_what_the_kernel_counts(name, tmp_path):
     with opened(name, tmp_path) as engine:
         before = psutil.Process().io_counters().write_chars

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, closing
 from pathlib import Path
 
+import psutil
 import pytest
 import zmq
 
@@ -33,7 +34,7 @@ class Guarded:
         self.router.setsockopt(zmq.LINGER, 0)
         self.router.bind(f"ipc://{path}")
         # The guard opens again at 7/8 of its limit. That must be above what earlier tests left open.
-        share = (len(os.listdir("/proc/self/fd")) * 8 // 7 + ROOM) / admission.DESCRIPTORS_MAX
+        share = (psutil.Process().num_fds() * 8 // 7 + ROOM) / admission.DESCRIPTORS_MAX
         self.guard = Admission(self.context, [(self.router, path, share)], self.said.append)
         self.is_open = True
         stack.callback(self.close)  # also after a failure, or the context would never end

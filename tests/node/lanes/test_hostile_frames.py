@@ -47,7 +47,7 @@ from tests.node.lanes.hostile import (
 from tests.node.mutants import Frame
 from tests.support.hand import PATIENT, SMALL
 
-pytestmark = [pytest.mark.process, pytest.mark.alone]
+pytestmark = pytest.mark.process
 
 SHARES = {"control": 25, "data": 25, "client": 20, "admin": 10, "supervisor": 10, "replies": 10}
 """Percent of all frames; those of a node's lanes go to the leader and the follower in turn."""

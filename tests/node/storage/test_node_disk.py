@@ -41,12 +41,14 @@ def test_an_fsync_that_fails_at_the_stop_is_74_too(start: Start, home: Path) -> 
     assert not (hand.config.wal_dir / "SEALED").exists()
 
 
+@pytest.mark.long("extended")
 def test_an_fsync_that_fails_at_the_start_is_74(start: Start, home: Path) -> None:
     flag = home / "fail"
     flag.touch()
     refused(start(module="failing_disk_node", fail_flag=str(flag)), 74, "00000001.wal")
 
 
+@pytest.mark.long("extended")
 def test_a_full_disk_refuses_writes_serves_reads_and_stops_cleanly(
     start: Start, home: Path
 ) -> None:
@@ -82,6 +84,7 @@ def fill(hand: Hand) -> None:
                 continue
 
 
+@pytest.mark.long("extended")
 def test_a_node_with_a_full_disk_takes_writes_again_when_space_returns(
     start: Start, home: Path
 ) -> None:
@@ -106,6 +109,7 @@ def test_a_node_with_a_full_disk_takes_writes_again_when_space_returns(
 # --- snapshots ------------------------------------------------------------------------
 
 
+@pytest.mark.long("extended")
 def test_a_damaged_snapshot_that_the_log_relies_on_is_65_and_named(start: Start) -> None:
     """Restored, it is good again: the refusal has lost nothing that the log still needs."""
     hand = start().ready()

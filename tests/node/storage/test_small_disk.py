@@ -25,6 +25,7 @@ NAMESPACE = ("unshare", "--mount", "--propagation", "private")
         ),
     ],
 )
+@pytest.mark.linux
 def test_a_cluster_comes_back_from_a_full_disk_by_itself(home: Path, mib: int, groups: int) -> None:
     place = home / "disk"
     place.mkdir()

@@ -87,6 +87,7 @@ def test_a_copy_that_was_taken_while_the_node_ran_is_refused(start: Start, home:
     refused(hand.start(), 65, "older copy", str(hand.config.data_dir.parent / "log-ends" / "n1"))
 
 
+@pytest.mark.long("extended")
 def test_a_repaired_log_that_lost_something_is_refused_until_the_loss_is_accepted(
     start: Start,
 ) -> None:
@@ -105,6 +106,7 @@ def test_a_repaired_log_that_lost_something_is_refused_until_the_loss_is_accepte
     assert get(hand, b"kept") == b"v"
 
 
+@pytest.mark.long("extended")
 def test_all_directories_may_be_copied_together_while_their_nodes_are_stopped(
     start: Start, home: Path
 ) -> None:
@@ -120,6 +122,7 @@ def test_all_directories_may_be_copied_together_while_their_nodes_are_stopped(
     assert get(hand.start().ready(), b"k") == b"old"
 
 
+@pytest.mark.long("extended")
 def test_a_node_whose_log_is_deleted_while_it_runs_acknowledges_nothing_more(
     start: Start, home: Path
 ) -> None:
@@ -137,6 +140,7 @@ def test_a_node_does_not_create_its_deleted_directory_again(start: Start) -> Non
     assert not hand.config.data_dir.exists()
 
 
+@pytest.mark.long("extended")
 def test_a_cluster_whose_data_is_deleted_says_so_and_starts_no_node(tmp_path: Path) -> None:
     spec = ClusterSpec("deck", tmp_path / "data", nodes=3)
     with LocalCluster.launch(spec) as cluster:
@@ -154,6 +158,7 @@ def test_a_cluster_whose_data_is_deleted_says_so_and_starts_no_node(tmp_path: Pa
         assert not list(spec.data_dir.iterdir())
 
 
+@pytest.mark.long("extended")
 def test_a_log_that_was_begun_and_is_gone_is_65(start: Start) -> None:
     hand = start().ready()
     put(hand, b"k")
@@ -167,6 +172,7 @@ def test_a_log_that_was_begun_and_is_gone_is_65(start: Start) -> None:
     assert int((hand.config.data_dir / "INCARNATION").read_text()) == 1
 
 
+@pytest.mark.long("extended")
 def test_a_first_start_that_found_no_space_for_its_log_is_73_and_may_begin_later(
     start: Start, home: Path
 ) -> None:
@@ -184,6 +190,7 @@ def test_a_first_start_that_found_no_space_for_its_log_is_73_and_may_begin_later
 
 
 @pytest.mark.parametrize("kept", ["nothing", "an unstarted segment"])
+@pytest.mark.long("extended")
 def test_a_first_start_that_ended_before_its_log_was_durable_is_no_loss(
     start: Start, home: Path, kept: str
 ) -> None:
@@ -200,6 +207,7 @@ def test_a_first_start_that_ended_before_its_log_was_durable_is_no_loss(
     stop(hand)
 
 
+@pytest.mark.long("extended")
 def test_a_deleted_snapshot_is_written_again_and_the_node_can_restart(
     tmp_path: Path,
 ) -> None:

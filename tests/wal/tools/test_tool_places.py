@@ -5,12 +5,12 @@ from __future__ import annotations
 import os
 import stat
 import subprocess
-import sys
 from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
+from tests.support.commands import RAFTDECK
 from tests.support.paths import ROOT
 from tests.wal.support import batch, open_log
 from tests.wal.tool import run
@@ -142,7 +142,7 @@ def test_a_standard_output_that_is_full_is_named(arguments: list[str], tmp_path:
     more = [tmp_path / "again.cwal"] if arguments == ["convert"] else []
     with open("/dev/full", "w") as full:
         done = subprocess.run(
-            [sys.executable, "-m", "dashboard.cli.main", "wal", *arguments, str(place), *more],
+            [*RAFTDECK, "wal", *arguments, str(place), *more],
             cwd=ROOT,
             stdout=full,
             stderr=subprocess.PIPE,

@@ -95,6 +95,7 @@ def test_every_method_has_a_route():
     assert set(ROUTES.values()) == {one.name for service in services for one in service.methods}
 
 
+@pytest.mark.long("extended")
 def test_a_healthy_member_passes_every_probe(port, channel):
     assert port.get("/health") == (200, '{"health":"true","reason":""}')
     assert port.get("/version") == (200, f'{{"etcdserver":"{VERSION}","etcdcluster":"3.5.0"}}')
@@ -109,6 +110,7 @@ def test_a_healthy_member_passes_every_probe(port, channel):
         check(b"\x0a\x01x", WAIT_S)
 
 
+@pytest.mark.long("extended")
 def test_an_alarm_fails_the_probes_that_do_not_exclude_it(port):
     port.ok("maintenance/alarm", action="ACTIVATE", memberID=1, alarm="CORRUPT")
     try:
@@ -171,6 +173,7 @@ def test_bad_json_is_refused_and_never_misread(port, body):
     assert not answer["message"].startswith("etcdserver")
 
 
+@pytest.mark.long("extended")
 def test_a_watch_streams_events_and_ends_with_its_connection(cluster, port):
     connection = port.begin("watch", {"create_request": {"key": b64("w")}})
     response = connection.getresponse()

@@ -79,6 +79,7 @@ def ask(servers, kind, version, node=1, **fields):
     return request.header.get_response_class().decode(answer, header=True)
 
 
+@pytest.mark.long("extended")
 def test_configs_are_stored_shown_and_take_effect(client, admin, name):
     given = {"retention.ms": "1500", "flush.ms": "7"}
     assert create(client, name, 1, 3, config=given) is None
@@ -96,6 +97,7 @@ def test_configs_are_stored_shown_and_take_effect(client, admin, name):
     assert [of_broker[x].value for x in ("broker.id", "num.partitions")] == ["2", "2"]
 
 
+@pytest.mark.long("extended")
 def test_partitions_are_added_where_they_are_assigned(client, admin, name):
     assert create(client, name, 2, replica_assignment=[[3], [1]]) is None
     write(admin, [Record(b"%d" % n, b"%d" % n) for n in range(20)], name)
@@ -110,6 +112,7 @@ def test_partitions_are_added_where_they_are_assigned(client, admin, name):
     assert create(client, "x", 1, replica_assignment=[[9]]) == "INVALID_REPLICA_ASSIGNMENT"
 
 
+@pytest.mark.long("extended")
 def test_strict_refuses_what_kafka_refuses(client, name):
     config = {"cleanup.policy": "compact", "min.insync.replicas": "2"}
     assert create(client, f"{name}.a", 1, 1, config=config) is None
@@ -118,6 +121,7 @@ def test_strict_refuses_what_kafka_refuses(client, name):
     assert result(trimmed) == "POLICY_VIOLATION"
 
 
+@pytest.mark.long("extended")
 def test_a_missing_topic_is_unknown_even_if_it_could_not_be_created(shared, client, name):
     assert create(client, f"{name}.a", 1, 3) is None
     wanted = {"topics": [{"name": f"{name}_a"}]}
@@ -130,6 +134,7 @@ def test_a_missing_topic_is_unknown_even_if_it_could_not_be_created(shared, clie
     assert [x.topics[0].error_code for x in answers] == [3, 17]
 
 
+@pytest.mark.long("extended")
 def test_a_topic_is_not_deleted_by_its_name_with_another_id(shared, admin, name):
     admin.create(name)
     topics = [{"name": name, "topic_id": uuid.uuid4()}]
@@ -139,6 +144,7 @@ def test_a_topic_is_not_deleted_by_its_name_with_another_id(shared, admin, name)
 
 
 @pytest.mark.parametrize(("producer", "epoch", "code"), [(-1, -1, 0), (-1, 0, 42), (7, -1, 42)])
+@pytest.mark.long("extended")
 def test_a_producer_gives_both_its_id_and_its_epoch_or_neither(shared, producer, epoch, code):
     fields = {"transactional_id": None, "producer_id": producer, "producer_epoch": epoch}
     assert ask(shared[0].kafka_bootstrap(), InitProducerIdRequest, 4, **fields).error_code == code
@@ -187,6 +193,7 @@ def test_every_advertised_version_works(shared, admin, name):
     assert ask(servers, m.MetadataRequest, 12, topics=by_id).topics[0].error_code == 100
 
 
+@pytest.mark.long("extended")
 def test_compaction_spares_the_active_segment_and_young_ones(shared, client, admin, name, capfd):
     """A node looks at the topics in their order. So it has seen the first two when it compacts the last."""
     rolled = {"cleanup.policy": "compact", "segment.ms": "1000"}
@@ -217,6 +224,7 @@ def test_compaction_spares_the_active_segment_and_young_ones(shared, client, adm
         admin.compact(f"{name}-plain")
 
 
+@pytest.mark.long("extended")
 def test_a_new_write_quorum_begins_a_new_epoch(shared, client, admin, name):
     assert create(client, name, 1, 3, config={"min.insync.replicas": "1"}) is None
     assert admin.log(name).replication.w == 2

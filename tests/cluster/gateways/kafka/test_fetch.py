@@ -122,6 +122,7 @@ def topic(shared):
     made.socket.close()
 
 
+@pytest.mark.long("extended")
 def test_an_offset_outside_the_log_is_out_of_range_at_once(topic):
     topic.write(*[Record(b"x")] * 3)
     topic.admin.trim(topic.name, 0, 1)
@@ -132,6 +133,7 @@ def test_an_offset_outside_the_log_is_out_of_range_at_once(topic):
     assert (part.error_code, offsets_of(part), part.last_stable_offset) == (0, [], 3)
 
 
+@pytest.mark.long("extended")
 def test_a_native_reader_behind_the_end_does_not_wait_for_the_log_to_grow(topic):
     session = topic.admin.session
     reader = Reader(session.router, topic.log, 0, 5)
@@ -139,6 +141,7 @@ def test_a_native_reader_behind_the_end_does_not_wait_for_the_log_to_grow(topic)
     assert isinstance(reading.exception(WAIT_S), BehindEndError)
 
 
+@pytest.mark.long("extended")
 def test_only_the_first_batch_exceeds_a_limit_and_all_watermarks_are_current(topic):
     for partition in (0, 0, 1, 1, 2, 2):
         topic.write(Record(bytes(5_000)), partition=partition)
@@ -157,6 +160,7 @@ def test_only_the_first_batch_exceeds_a_limit_and_all_watermarks_are_current(top
     assert counts(everything, limit=6_000, min_bytes=18_000) == [1, 1, 1]
 
 
+@pytest.mark.long("extended")
 def test_a_fetch_waits_for_min_bytes_of_all_its_partitions(topic):
     topic.write(Record(bytes(600)))
     began = time.monotonic()
@@ -168,6 +172,7 @@ def test_a_fetch_waits_for_min_bytes_of_all_its_partitions(topic):
     assert [offsets_of(part) for part in topic.fetched(request)] == [[0, 1], [0]]
 
 
+@pytest.mark.long("extended")
 def test_a_waiting_consumer_adds_no_marker_and_sees_only_what_is_committed(topic):
     with TransactionalProducer(topic.admin.endpoints, topic.name) as producer:
         for offset in (0, 2, 4):
@@ -178,6 +183,7 @@ def test_a_waiting_consumer_adds_no_marker_and_sees_only_what_is_committed(topic
             assert (offsets_of(part), part.last_stable_offset) == ([offset], offset + 2)
 
 
+@pytest.mark.long("extended")
 def test_a_consumer_ends_an_abandoned_transaction_and_moves_past_it(topic):
     topic.write(Record(b"x"), origin=Origin(1 << 16, transaction=1))
     (part,) = topic.fetch({0: 0})
@@ -188,6 +194,7 @@ def test_a_consumer_ends_an_abandoned_transaction_and_moves_past_it(topic):
     assert topic.offset(-1, isolation_level=1).offset == 2
 
 
+@pytest.mark.long("extended")
 def test_list_offsets_finds_the_highest_timestamp_also_after_a_trim(topic):
     assert topic.offset(-3).offset == -1
     topic.write(*(Record(b"x", time_ms=x) for x in (10, 90, 20)))
@@ -199,12 +206,14 @@ def test_list_offsets_finds_the_highest_timestamp_also_after_a_trim(topic):
     assert (topic.offset(-3).offset, topic.offset(-3).timestamp) == (3, 50)
 
 
+@pytest.mark.long("extended")
 def test_only_the_leader_answers(topic):
     topic.connect(topic.now.sequencer % 3 + 1)
     codes = topic.fetch({0: 9})[0].error_code, topic.offset(-1).error_code, topic.epoch_end(1)
     assert codes == (NOT_LEADER,) * 3
 
 
+@pytest.mark.long("extended")
 def test_leader_epochs_show_no_truncation_after_a_new_term(topic):
     first = topic.now.term
     topic.write(Record(b"x"), Record(b"x"))
@@ -234,6 +243,7 @@ def test_a_leader_without_a_quorum_reports_no_end_that_its_successor_may_exceed(
         assert topic.epoch_end(now.term) == NOT_LEADER
 
 
+@pytest.mark.long("extended")
 def test_a_backlog_arrives_whole_while_the_log_grows(topic):
     for _ in range(12):
         topic.write(Record(bytes(400_000)))
