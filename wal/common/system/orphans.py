@@ -1,0 +1,163 @@
+"""Makes sure that no process outlives the one that started it, even if that one is killed with SIGKILL.
+
+A frozen process cannot notice anything, so somebody else must kill it. Linux's kernel does so, and it can neither
+be killed itself nor hit a later process with the same number. Other systems get a *watchdog*: a shell in its own
+session that reads pids from a pipe, and kills them at the end of file.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import fcntl
+import os
+import signal
+import socket
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Iterator, Set
+from typing import Final
+
+WATCHDOG_NAME: Final = "raftdeck-watchdog"
+_WATCHDOG_SCRIPT: Final = "pids=; while read -r line; do pids=$line; done; kill -s KILL -- $pids"
+_PARENT_CHECK_S: Final = 1.0
+_PR_SET_PDEATHSIG: Final = 1
+_PR_SET_CHILD_SUBREAPER: Final = 36
+
+
+def kernel_ends_orphans() -> bool:
+    """Tell whether this system has Linux's calls for that, and so needs no watchdog."""
+    return hasattr(fcntl, "F_SETSIG") and hasattr(ctypes.CDLL(None), "prctl")
+
+
+def die_with_parent(parent_pid: int) -> bool:
+    """Have this process killed when its parent ends. Return False if that has happened already.
+
+    Linux counts the end of the *thread* that started this process. Elsewhere a thread of ours notices the end
+    within a second, but not after an `exec` or while we are frozen. For those cases the parent needs a `Watchdog`.
+    """
+    if kernel_ends_orphans():
+        _prctl(_PR_SET_PDEATHSIG, "PR_SET_PDEATHSIG", signal.SIGKILL)
+    elif parent_is_alive(parent_pid):
+        threading.Thread(target=_follow, args=(parent_pid,), name="parent", daemon=True).start()
+    return parent_is_alive(parent_pid)
+
+
+def parent_is_alive(parent_pid: int) -> bool:
+    """Tell whether `parent_pid` is still our parent process."""
+    return os.getppid() == parent_pid
+
+
+def _follow(parent_pid: int) -> None:
+    while parent_is_alive(parent_pid):
+        time.sleep(_PARENT_CHECK_S)
+    os.kill(os.getpid(), signal.SIGKILL)
+
+
+def adopt_orphans() -> None:
+    """On Linux, become the parent of every descendant whose own parent ends. The caller must reap them."""
+    if kernel_ends_orphans():
+        _prctl(_PR_SET_CHILD_SUBREAPER, "PR_SET_CHILD_SUBREAPER", 1)
+
+
+def leave_orphans() -> None:
+    """End `adopt_orphans`. Those that were adopted stay."""
+    if kernel_ends_orphans():
+        _prctl(_PR_SET_CHILD_SUBREAPER, "PR_SET_CHILD_SUBREAPER", 0)
+
+
+def reap_children() -> dict[int, int]:
+    """Reap all children that have ended. Return the exit code of each pid, or its signal below zero."""
+    codes = {}
+    with contextlib.suppress(ChildProcessError):  # no child is left
+        while (ended := os.waitpid(-1, os.WNOHANG))[0]:
+            codes[ended[0]] = os.waitstatus_to_exitcode(ended[1])
+    return codes
+
+
+def _prctl(option: int, name: str, value: int) -> None:
+    if ctypes.CDLL(None, use_errno=True).prctl(option, int(value), 0, 0, 0):
+        number = ctypes.get_errno()
+        raise OSError(number, f"prctl({name}): {os.strerror(number)}")
+
+
+class Watchdog:
+    """Kills processes when this process ends."""
+
+    def __init__(self) -> None:
+        self._shell: subprocess.Popen[bytes] | None = None
+        self._pids: Set[int] = frozenset()
+
+    def guard(self, pids: Set[int]) -> None:
+        """Replace the list; a number below zero is a process group. Raises OSError.
+
+        Call it after each SIGCHLD: a reaped pid must leave the list, and a shell that was killed is replaced.
+        """
+        if self._shell is not None and self._shell.poll() is not None:
+            self.close()
+        if pids == self._pids:
+            return
+        self._shell = self._shell or subprocess.Popen(
+            ["/bin/sh", "-c", _WATCHDOG_SCRIPT, WATCHDOG_NAME],
+            bufsize=0,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+            cwd="/",
+            start_new_session=True,
+        )
+        assert self._shell.stdin is not None
+        with contextlib.suppress(BrokenPipeError):  # its SIGCHLD causes the next call
+            self._shell.stdin.write(" ".join(map(str, pids)).encode() + b"\n")
+        self._pids = frozenset(pids)
+
+    def close(self) -> None:
+        """Kill the listed processes now."""
+        if self._shell is not None:
+            self._shell.send_signal(signal.SIGCONT)
+            self._shell.communicate()
+        self._shell, self._pids = None, frozenset()
+
+
+class GroupGuard:
+    """Kills process groups when this process ends. Their programs need not cooperate."""
+
+    def __init__(self) -> None:
+        self._watchdog = None if kernel_ends_orphans() else Watchdog()
+        self._pairs: dict[int, tuple[int, int]] = {}
+
+    def guard(self, groups: Set[int]) -> None:
+        """Replace the list. Leave a group out only when it has ended."""
+        if self._watchdog is not None:
+            self._watchdog.guard({-group for group in groups})
+            return
+        for group in groups - self._pairs.keys():
+            self._pairs[group] = kill_at_exit(group)
+        for group in self._pairs.keys() - groups:
+            for end in self._pairs.pop(group):
+                os.close(end)
+
+
+def kill_at_exit(group: int) -> tuple[int, int]:
+    """Return a pair of sockets. When one of them closes, Linux sends SIGKILL to a process group."""
+    first, second = (end.detach() for end in socket.socketpair())
+    if sys.platform == "linux":
+        with contextlib.suppress(ProcessLookupError):  # the group has ended already
+            for end in (first, second):
+                fcntl.fcntl(end, fcntl.F_SETOWN, -group)
+                fcntl.fcntl(end, fcntl.F_SETSIG, signal.SIGKILL)
+                fcntl.fcntl(end, fcntl.F_SETFL, os.O_ASYNC)
+    return first, second
+
+
+@contextlib.contextmanager
+def new_group() -> Iterator[int]:
+    """Yield a new process group that a child can join. Its leader is a shell that ends with the block.
+
+    So the group can be guarded before the child exists, and the child can call `setsid`, which a leader cannot.
+    """
+    command = ["/bin/sh", "-c", "read line"]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, process_group=0) as leader:
+        yield leader.pid
