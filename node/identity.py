@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Final
 
 from node.exits import NodeExit, StartError
+from wal.common.system.sync import sync, sync_path
 from wal.errors import LostLogError
 
 IDENTITY_FILE: Final = "IDENTITY.json"
@@ -136,16 +137,12 @@ def write_atomically(path: Path, text: str) -> None:
         with os.fdopen(descriptor, "w", encoding="utf-8") as file:
             file.write(text)
             file.flush()
-            os.fsync(file.fileno())
+            sync(file.fileno())
         temporary.replace(path)
     except OSError:
         temporary.unlink(missing_ok=True)
         raise
-    directory = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(directory)
-    finally:
-        os.close(directory)
+    sync_path(path.parent)
 
 
 def _refuse_orphans(data_dir: Path) -> None:

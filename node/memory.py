@@ -6,10 +6,10 @@ By default, glibc returns large blocks to the kernel soon. The next batch then p
 
 from __future__ import annotations
 
-import ctypes
 from typing import Final
 
 from node.limits import MIB, PEER_FRAME_BYTES_MAX
+from wal.common.system import libc
 
 _M_TRIM_THRESHOLD: Final = -1
 _M_MMAP_THRESHOLD: Final = -3
@@ -21,7 +21,7 @@ have nothing to refuse."""
 
 def keep_freed_memory() -> None:
     """Set this for the whole process. It does nothing with another C library."""
-    mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
+    mallopt = libc.find("mallopt")
     if mallopt is not None:
         mallopt(_M_TRIM_THRESHOLD, KEPT_BYTES)
         mallopt(_M_MMAP_THRESHOLD, PEER_FRAME_BYTES_MAX)

@@ -7,7 +7,6 @@ thread and the lifeline. After it wakes up, all received messages are processed 
 from __future__ import annotations
 
 import contextlib
-import os
 import time
 from collections.abc import Mapping, Sequence
 from itertools import cycle
@@ -66,8 +65,9 @@ from node.storage.guard import LogGuard
 from node.storage.snapshots import SNAPSHOT_DIRECTORY, OperationThread, SnapshotStore
 from node.storage.store import WalStore, stored_groups
 from node.waiter import Waiter
-from wal import Log, LogIdentity, Recovered, SegmentIO
+from wal import Log, LogIdentity, Recovered, SegmentIO, checksum
 from wal.common.quantities import MS, SECOND
+from wal.common.system.waiting import Wake
 from wal.compression import CODECS
 
 SNAPSHOT_SEGMENTS: Final = 3
@@ -81,25 +81,7 @@ _NOT_MONITORS: Final = _LANE_NAMES | {"wake"}
 _LAST_REPLIES_MS: Final = 100
 """How long a stopping node waits until its last answers are sent."""
 
-
-class Wake:
-    """An eventfd, with which the log's thread and signal handlers wake the main loop."""
-
-    def __init__(self) -> None:
-        """Open it. It never blocks."""
-        self.fd = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
-
-    def __call__(self) -> None:
-        """Wake the main loop."""
-        os.eventfd_write(self.fd, 1)
-
-    def drain(self) -> None:
-        """Reset the counter. Call this only if `fd` is readable."""
-        os.eventfd_read(self.fd)
-
-    def close(self) -> None:
-        """Close it."""
-        os.close(self.fd)
+checksum.load()  # at import, so that forked nodes inherit it
 
 
 class Start(msgspec.Struct, frozen=True):

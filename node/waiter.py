@@ -13,7 +13,7 @@ reports each socket that it has used (`touched`), and `wait` asks these sockets 
 
 from __future__ import annotations
 
-import select
+import selectors
 from collections.abc import Collection
 from typing import Generic, TypeVar
 
@@ -28,9 +28,8 @@ class Waiter(Generic[Name]):
     """Waits for named sockets and files in one thread. No other thread may use the sockets."""
 
     def __init__(self) -> None:
-        """Open an epoll descriptor."""
-        self._epoll = select.epoll()
-        self._names: dict[int, Name] = {}
+        """Open the system's selector: epoll or kqueue."""
+        self._selector = selectors.DefaultSelector()
         self._sockets: dict[Name, Socket] = {}
         self._touched: set[Name] = set()
 
@@ -44,8 +43,7 @@ class Waiter(Generic[Name]):
 
     def add_file(self, name: Name, fd: int) -> None:
         """Wait for a file descriptor to become readable."""
-        self._names[fd] = name
-        self._epoll.register(fd, select.EPOLLIN)
+        self._selector.register(fd, selectors.EVENT_READ, name)
 
     def watches(self, name: Name) -> bool:
         """Tell whether this waits for a socket."""
@@ -55,9 +53,8 @@ class Waiter(Generic[Name]):
         """Stop waiting for a socket, which the caller closes next."""
         self._sockets.pop(name)
         self._touched.discard(name)
-        fd = next(fd for fd, its_name in self._names.items() if its_name == name)
-        del self._names[fd]
-        self._epoll.unregister(fd)
+        fd = next(key.fd for key in self._selector.get_map().values() if key.data == name)
+        self._selector.unregister(fd)
 
     def touched(self, names: Collection[Name]) -> None:
         """Report sockets that were used and may still have messages."""
@@ -72,13 +69,13 @@ class Waiter(Generic[Name]):
         while self._touched:
             if has_message(self._sockets[name := self._touched.pop()]):
                 ready.add(name)
-        for fd, _ in self._epoll.poll(0 if ready else timeout_s):
-            ready.add(self._names[fd])
+        for key, _ in self._selector.select(0 if ready else timeout_s):
+            ready.add(key.data)
         return ready
 
     def fileno(self) -> int:
         """Return a descriptor that becomes readable when `wait` has something, unless `has_unread`."""
-        return self._epoll.fileno()
+        return self._selector.fileno()
 
     def has_unread(self) -> bool:
         """Tell whether a socket that was used has a message, which its descriptor does not show."""
@@ -86,5 +83,5 @@ class Waiter(Generic[Name]):
         return bool(self._touched)
 
     def close(self) -> None:
-        """Close the epoll descriptor. The caller closes the sockets and files."""
-        self._epoll.close()
+        """Close the selector. The caller closes the sockets and files."""
+        self._selector.close()

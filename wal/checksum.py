@@ -1,18 +1,14 @@
 """CRC-32C (Castagnoli), with a fast implementation if one is installed.
 
-crcmod is the reference. At import, a faster implementation is compared with it on a short vector, and used
+crcmod is the reference. At first use, a faster implementation is compared with it on a short vector, and used
 only if both agree. Measured on an AMD EPYC at 64 KiB: `crc32c` 24 GB/s, crcmod's C extension 0.45 GB/s.
 """
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from importlib import import_module
-from importlib.machinery import PathFinder
-from importlib.util import find_spec, module_from_spec
-from types import ModuleType
 from typing import Final
 
 import crcmod.predefined
@@ -43,26 +39,8 @@ def agrees_with_reference(candidate: Checksum) -> bool:
 
 
 def _from_crc32c() -> Checksum:
-    function: Checksum = (
-        getattr(_crc32c_extension(), "crc32c", None) or import_module("crc32c").crc32c
-    )
+    function: Checksum = import_module("crc32c").crc32c
     return function
-
-
-def _crc32c_extension() -> ModuleType | None:
-    """Load the C extension of `crc32c` alone. None if it is loaded already, or not at its usual place.
-
-    The package imports `importlib.metadata` for its version, which costs every process 35 ms. The
-    extension's name is private, so the package remains the fallback.
-    """
-    package = None if "crc32c" in sys.modules else find_spec("crc32c")
-    places = package.submodule_search_locations if package else None
-    spec = PathFinder.find_spec("crc32c._crc32c", places) if places else None
-    if spec is None or spec.loader is None:
-        return None
-    module = module_from_spec(spec)
-    spec.loader.exec_module(module)
-    return module
 
 
 def _from_google() -> Checksum:
@@ -90,7 +68,22 @@ def choose() -> tuple[str, Checksum]:
     return "crcmod", reference
 
 
-_active_name, _active_function = choose()
+def load() -> None:
+    """Choose the implementation, once. Importing `crc32c` takes 30 ms, which quick commands need not pay.
+
+    A server calls this before it forks or serves.
+    """
+    global _active_name, _active_function
+    if not _active_name:
+        _active_name, _active_function = choose()
+
+
+def _at_first_use(data: Buffer, value: int) -> int:
+    return function()(data, value)
+
+
+_active_name = ""
+_active_function: Checksum = _at_first_use
 
 
 def crc32c(data: Buffer, value: int = 0) -> int:
@@ -100,11 +93,13 @@ def crc32c(data: Buffer, value: int = 0) -> int:
 
 def function() -> Checksum:
     """Return the function itself, for loops that call it often. It needs both arguments."""
+    load()
     return _active_function
 
 
 def active() -> str:
     """Name the implementation: `crc32c`, `google-crc32c` or `crcmod`."""
+    load()
     return _active_name
 
 

@@ -12,7 +12,6 @@ about the cache. What it can do depends on where the directory lies, so it is as
 from __future__ import annotations
 
 import contextlib
-import ctypes
 import errno
 import fcntl
 import os
@@ -24,6 +23,8 @@ from typing import Final, NamedTuple, Protocol, runtime_checkable
 
 import msgspec
 
+from wal.common.system import files
+from wal.common.system.sync import datasync, sync, sync_path
 from wal.errors import LockedError
 from wal.policy import Capability
 
@@ -33,11 +34,9 @@ RESERVE_BYTES_MAX: Final = 64 << 20
 """Space that clients' writes leave free; on a small disk, a tenth of it. Nodes that share the disk need
 it to free space: 1 MiB of log each until a returned node's first snapshot, the snapshots, votes, and 8
 MiB that may be under way."""
-_IOV_MAX: Final = 1024
 _ZEROS: Final = bytes(1 << 20)
 _PROBE: Final = "PROBE.tmp"
 _PROBE_BYTES: Final = 4096
-_SYNC_FILE_RANGE_WRITE: Final = 2
 
 
 class Space(NamedTuple):
@@ -85,7 +84,7 @@ class File(ReadFile, Protocol):
         """Write zeros."""
 
     def allocate(self, offset: int, length: int) -> None:
-        """Reserve blocks without writing them (posix_fallocate)."""
+        """Extend the file without writing, and reserve the blocks if the system can (posix_fallocate)."""
 
     def datasync(self) -> None:
         """Make the content durable (fdatasync)."""
@@ -198,7 +197,7 @@ class _OsFile:
         self._calls = calls
 
     def pwritev(self, buffers: Sequence[Buffer], offset: int) -> None:
-        if len(buffers) > _IOV_MAX:  # these are small, so copying them costs less than another call
+        if len(buffers) > files.IOV_MAX:  # these are small: a copy costs less than another call
             buffers = [b"".join(buffers)]
         wanted = sum(map(len, buffers))
         written = os.pwritev(self._fd, buffers, offset)
@@ -234,15 +233,15 @@ class _OsFile:
             length -= step
 
     def allocate(self, offset: int, length: int) -> None:
-        os.posix_fallocate(self._fd, offset, length)
+        files.allocate(self._fd, offset, length)
         self._calls.others += 1
 
     def datasync(self) -> None:
-        os.fdatasync(self._fd)
+        datasync(self._fd)
         self._calls.syncs += 1
 
     def sync(self) -> None:
-        os.fsync(self._fd)
+        sync(self._fd)
         self._calls.syncs += 1
 
     def truncate(self, length: int) -> None:
@@ -250,12 +249,12 @@ class _OsFile:
         self._calls.others += 1
 
     def drop_cache(self, offset: int, length: int) -> None:
-        os.posix_fadvise(self._fd, offset, length, os.POSIX_FADV_DONTNEED)
+        files.drop_cache(self._fd, offset, length)
         self._calls.others += 1
 
     def start_writeback(self, offset: int, length: int) -> None:
-        assert _sync_file_range is not None, "capabilities said so"
-        _sync_file_range(self._fd, offset, length, _SYNC_FILE_RANGE_WRITE)
+        with contextlib.suppress(OSError):  # only advice: the next sync reports a failed write
+            files.start_writeback(self._fd, offset, length)
         self._calls.others += 1
 
     def size(self) -> int:
@@ -275,24 +274,6 @@ class _OsLock:
 
     def release(self) -> None:
         os.close(self._fd)
-
-
-def _find_sync_file_range() -> Callable[[int, int, int, int], int] | None:
-    """Return Linux's sync_file_range from the C library, or None on other systems."""
-    try:
-        function = ctypes.CDLL(None, use_errno=True).sync_file_range
-    except (OSError, AttributeError):
-        return None
-    function.argtypes = [ctypes.c_int, ctypes.c_int64, ctypes.c_int64, ctypes.c_uint]
-    function.restype = ctypes.c_int
-
-    def call(descriptor: int, offset: int, length: int, flags: int) -> int:
-        return int(function(descriptor, offset, length, flags))
-
-    return call
-
-
-_sync_file_range: Final = _find_sync_file_range()
 
 
 class OsFilesystem:
@@ -326,12 +307,12 @@ class OsFilesystem:
             trials: dict[Capability, Callable[[], None]] = {
                 "o_direct": lambda: _try_to_write(path, FileMode(direct=True)),
                 "o_dsync": lambda: _try_to_write(path, FileMode(dsync=True)),
-                "fallocate": lambda: _try(path, lambda fd: os.posix_fallocate(fd, 0, 8192)),
-                "fadvise": lambda: _try(path, _advise),
-                "sync_file_range": lambda: _try(path, _write_back),
+                "fallocate": lambda: _try(path, lambda fd: files.reserve_blocks(fd, 0, 8192)),
+                "fadvise": lambda: _try(path, lambda fd: files.drop_cache(fd, 0, 0)),
+                "sync_file_range": lambda: _try(path, lambda fd: files.start_writeback(fd, 0, 0)),
             }
             for capability, trial in trials.items():
-                with contextlib.suppress(OSError, AttributeError):  # then it does not work here
+                with contextlib.suppress(OSError):  # then it does not work here
                     trial()
                     found.add(capability)
         finally:
@@ -374,12 +355,8 @@ class OsFilesystem:
 
     def sync_dir(self, path: str) -> None:
         """See `Filesystem.sync_dir`."""
-        descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-        try:
-            os.fsync(descriptor)
-            self.calls.others += 3
-        finally:
-            os.close(descriptor)
+        sync_path(path)
+        self.calls.others += 3
 
     def space(self, path: str) -> Space:
         """See `Filesystem.space`."""
@@ -410,8 +387,8 @@ class OsFilesystem:
 
 
 def _flags_of(mode: FileMode) -> int:
-    """Return the flags of `open` for a mode. AttributeError if the system does not have them."""
-    return (os.O_DIRECT if mode.direct else 0) | (os.O_DSYNC if mode.dsync else 0)
+    """Return the flags of `open` for a mode. OSError if the system does not have them."""
+    return (files.direct_flag() if mode.direct else 0) | (files.dsync_flag() if mode.dsync else 0)
 
 
 def _try(path: str, trial: Callable[[int], object], flags: int = 0) -> None:
@@ -426,14 +403,3 @@ def _try(path: str, trial: Callable[[int], object], flags: int = 0) -> None:
 def _try_to_write(path: str, mode: FileMode) -> None:
     with mmap(-1, _PROBE_BYTES) as block:
         _try(path, lambda fd: os.pwritev(fd, [block], 0), _flags_of(mode))
-
-
-def _advise(descriptor: int) -> None:
-    os.posix_fadvise(descriptor, 0, _PROBE_BYTES, os.POSIX_FADV_DONTNEED)
-
-
-def _write_back(descriptor: int) -> None:
-    if _sync_file_range is None:
-        raise OSError(errno.ENOSYS, "no sync_file_range")
-    if _sync_file_range(descriptor, 0, _PROBE_BYTES, _SYNC_FILE_RANGE_WRITE):
-        raise OSError(ctypes.get_errno(), "sync_file_range")

@@ -6,7 +6,6 @@ rows. That is the sparse index, for offsets and for times.
 
 from __future__ import annotations
 
-import os
 import re
 import secrets
 import shutil
@@ -25,6 +24,7 @@ from cluster.analytics.rows import values_in
 from cluster.dlog.errors import LogError
 from node.limits import MIB
 from wal.checksum import crc32c
+from wal.common.system.sync import sync, sync_path
 
 GROUP_ROWS: Final = 65_536
 PAGE_ROWS: Final = 1_000
@@ -78,7 +78,7 @@ def write_segment(directory: Path, rows: pa.Table, table: Table, place: FileName
             },
         )
         file.flush()
-        os.fsync(file.fileno())
+        sync(file.fileno())
         size = file.tell()
     if table.search:
         index_path(directory / name).mkdir()
@@ -127,11 +127,7 @@ def is_outdated(path: Path, schema: pa.Schema) -> bool:
 
 def sync_directory(directory: Path) -> None:
     """Make the names in a directory durable."""
-    descriptor = os.open(directory, os.O_RDONLY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
+    sync_path(directory)
 
 
 def remove_segments(directory: Path, is_useless: Callable[[FileName, str], bool]) -> None:

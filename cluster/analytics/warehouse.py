@@ -44,6 +44,7 @@ from cluster.dlog.errors import LogError, QueryError
 from cluster.local import LocalCluster
 from cluster.system.closing import Closing
 from node.dlog.catalog import LogSpec
+from wal.common.system.machine import run_only_when_idle, usable_cpus
 
 if TYPE_CHECKING:
     import polars
@@ -68,14 +69,8 @@ def remove_stale_pins(directory: Path) -> None:
 
 
 def step_back() -> None:
-    """From now on, let this process run only when a core is idle. A higher `nice` alone was not enough."""
-    for thread in psutil.Process().threads():
-        with contextlib.suppress(OSError):  # it has ended
-            os.sched_setscheduler(thread.id, os.SCHED_IDLE, os.sched_param(0))
-    # With "autogroups", Linux first divides the time between sessions, whatever their threads' priorities.
-    if os.getsid(0) == os.getpid():
-        with contextlib.suppress(OSError):
-            Path("/proc/self/autogroup").write_text("19")
+    """From now on, let this process run only when a core is idle."""
+    run_only_when_idle()
 
 
 def engine(threads: int | None = None) -> datafusion.SessionContext:
@@ -85,9 +80,7 @@ def engine(threads: int | None = None) -> datafusion.SessionContext:
 
 def _plain_engine(threads: int | None) -> datafusion.SessionContext:
     """Return an engine that opens no files by itself."""
-    config = datafusion.SessionConfig().with_target_partitions(
-        threads or len(os.sched_getaffinity(0))
-    )
+    config = datafusion.SessionConfig().with_target_partitions(threads or usable_cpus())
     config = config.set("datafusion.execution.parquet.schema_force_view_types", "false")
     runtime = datafusion.RuntimeEnvBuilder().with_disk_manager_os()
     runtime = runtime.with_fair_spill_pool(psutil.virtual_memory().total // 4)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import threading
 import time
 from collections.abc import Mapping, Sequence
@@ -23,6 +22,7 @@ from node.limits import WRITE_DETAILS_BYTES_MAX
 from node.raft.types import Buffer, NodeId
 from node.sockets import Socket, receive_parts, send_parts
 from node.waiter import Waiter
+from wal.common.system.waiting import Wake
 
 _RECONNECT_MS: Final = 10
 _MEMBERS_NS: Final = 250_000_000
@@ -74,10 +74,10 @@ class Connections:
         self._waiter = Waiter[int]()
         """Names the socket of a node by its number, and the monitor of that by the negative number."""
         self._monitors: dict[NodeId, Socket] = {}
-        self._wake_fd = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
+        self._wake = Wake()
         self._wake_lock = threading.Lock()
         self._closed = False
-        self._waiter.add_file(_WAKE, self._wake_fd)
+        self._waiter.add_file(_WAKE, self._wake.fd)
         try:
             for node, address in endpoints.nodes.items():
                 self._connect(node, address)
@@ -90,7 +90,7 @@ class Connections:
         self.awake = True
         with self._wake_lock:
             if not self._closed:
-                os.eventfd_write(self._wake_fd, 1)
+                self._wake()
 
     def wait(self, deadline: int | None) -> tuple[list[NodeId], list[NodeId]]:
         """Wait, at most until a time (ns). Return the nodes with replies, and those that were lost."""
@@ -101,7 +101,7 @@ class Connections:
             if name > 0:
                 ready.append(NodeId(name))
             elif name == _WAKE:
-                os.eventfd_read(self._wake_fd)
+                self._wake.drain()
                 self.awake = False  # before the caller looks for work, so a later call wakes again
             else:
                 node = NodeId(-name)
@@ -181,7 +181,7 @@ class Connections:
         """Close everything. What was not sent is dropped."""
         with self._wake_lock:
             self._closed = True
-            os.close(self._wake_fd)
+            self._wake.close()
         for node in list(self.sockets):
             self._disconnect(node)
         self._waiter.close()

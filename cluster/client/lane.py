@@ -559,6 +559,6 @@ def _error_of(code: int) -> ClientError:
     """Return the error for an outcome code that is not a result."""
     if code == OutcomeCode.BAD_OPERATION:
         return DefiniteError("the node cannot read this operation")
-    name = OutcomeCode(code).name if code in OutcomeCode._value2member_map_ else code
+    name = OutcomeCode(code).name if code in list(OutcomeCode) else code
     text = f"answered {name} after an earlier attempt that may have been applied"
     return IndefiniteError(text)

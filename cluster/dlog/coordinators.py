@@ -10,7 +10,6 @@ Ids of different coordinators are unique, but not ordered. docs/explanation/dlog
 from __future__ import annotations
 
 import contextlib
-import secrets
 import threading
 import time
 from collections.abc import Callable
@@ -27,6 +26,7 @@ from node.dlog.ids import TWITTER, IdError, Snowflake
 from node.kv.commands import OutcomeCode
 from node.kv.model import Compare, Put, Txn
 from node.sockets import Socket
+from wal.common.system.sockets import temporary_endpoint
 
 LEASE_S: Final = 2
 ANSWER_MS: Final = 200
@@ -57,8 +57,12 @@ class SharedMark:
 
 def serve(client: Client, stop: threading.Event, leased: Callable[[int], object]) -> None:
     """Be a coordinator until `stop`. `leased` gets each number that it leases. `client` is `Admin.map`."""
-    address, store = f"ipc://@raftdeck-ids-{secrets.token_hex(8)}", Store(client)
-    with zmq.Context() as context, context.socket(zmq.ROUTER) as socket:
+    store = Store(client)
+    with (
+        temporary_endpoint("raftdeck-ids-") as address,
+        zmq.Context() as context,
+        context.socket(zmq.ROUTER) as socket,
+    ):
         socket.linger, socket.maxmsgsize = 0, 1_024
         socket.bind(address)
         while not stop.is_set():

@@ -23,6 +23,8 @@ from cluster.faults.client_rules import ClientRule
 from cluster.gateways.faults import PortFaults
 from cluster.system.endpoints import HOST
 from node.limits import MIB
+from wal import checksum
+from wal.common.system.sockets import peer_has_closed
 
 QUEUED_BYTES_MAX: Final = 1 * MIB
 """For each direction of a connection, plus the one read or write that exceeds it. Like the window of TCP,
@@ -33,7 +35,6 @@ _PIECE_BYTES: Final = 128
 _SLICES_PER_S: Final = 50
 """A narrow connection delivers its bytes in so many steps."""
 _SLOWING: Final = ("hang", "delay", "bandwidth")
-_ESTABLISHED: Final = b"\x01"
 _NO_LINGER: Final = struct.pack("ii", 1, 0)
 """With this, closing a socket sends RST."""
 
@@ -61,6 +62,7 @@ class Door:
 
     async def open(self, port: int) -> int:
         """Listen on a port (0: any), and return it. Raises OSError."""
+        checksum.load()  # later, clients may have taken the descriptors that an import needs
         loop = asyncio.get_running_loop()
         self._server = await loop.create_server(lambda: _Passage(self), HOST, port, backlog=BACKLOG)
         return int(self._server.sockets[0].getsockname()[1])
@@ -86,10 +88,7 @@ class Door:
 
 def has_hung_up(connection: asyncio.BaseTransport | asyncio.StreamWriter) -> bool:
     """Tell whether the client has closed a connection, even if its last bytes are still unread."""
-    if connection.is_closing():
-        return True
-    state = connection.get_extra_info("socket").getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 1)
-    return bool(state != _ESTABLISHED)
+    return connection.is_closing() or peer_has_closed(connection.get_extra_info("socket"))
 
 
 class _Queue:

@@ -7,11 +7,9 @@ where it can be tried.
 
 from __future__ import annotations
 
-import ctypes
 import json
 import os
 import platform
-import select
 import statistics
 import subprocess
 import sys
@@ -32,7 +30,13 @@ from cluster.system.paths import (
     run_dir_of,
     run_root,
 )
-from cluster.system.pidfd import pidfd_open, pidfd_send_signal
+from wal.common import extras
+from wal.common.system.features import lacking
+from wal.common.system.machine import usable_cpus
+from wal.common.system.orphans import kernel_ends_orphans
+from wal.common.system.sockets import temporary_directory
+from wal.common.system.sync import datasync, sync
+from wal.common.system.waiting import readable
 
 DOCTOR_SCHEMA: Final = "raftdeck.doctor/1"
 PACKAGES: Final = ("cluster", "node", "wal", "dashboard")
@@ -43,8 +47,7 @@ FSYNC_SAMPLES: Final = 40
 FSYNC_MS_UNUSUAL: Final = 30.0
 """Above this, a heartbeat interval (50 ms) has no time for two syncs."""
 _MEMORY: Final = frozenset({"tmpfs", "ramfs"})
-_NETWORK: Final = frozenset({"nfs", "nfs4", "cifs", "smb3", "9p", "fuse.sshfs"})
-_PR_GET_PDEATHSIG: Final = 2
+_NETWORK: Final = frozenset({"nfs", "nfs4", "cifs", "smb3", "smbfs", "9p", "fuse.sshfs"})
 
 Verdict = Literal["fit", "unusual", "unfit"]
 
@@ -86,7 +89,14 @@ def _platform(name: str, _: Path) -> Finding:
     found = f"{platform.system()} {platform.release()} {platform.machine()}"
     if sys.platform == "linux":
         return Finding(name, "fit", found)
-    return Finding(name, "unfit", found, "Linux is needed: pidfds, PR_SET_PDEATHSIG, fallocate")
+    return Finding(name, "unusual", found, "raftdeck is tested on Linux only")
+
+
+def _features(name: str, _: Path) -> Finding:
+    if missing := lacking():
+        found = f"not on this system: {', '.join(missing)}"
+        return Finding(name, "unusual", found, "use Linux for these, for example in a container")
+    return Finding(name, "fit", "all work on this system")
 
 
 def _packages(name: str, _: Path) -> Finding:
@@ -139,12 +149,32 @@ def _libraries(name: str, _: Path) -> Finding:
     return Finding(name, "fit", found)
 
 
+def _versions(name: str, _: Path) -> Finding:
+    """Compare the installed libraries with raftdeck's bounds. An extra that is not installed is no fault."""
+    if not (declared := extras.declared()):
+        return Finding(name, "unusual", "unknown: raftdeck is not installed", "install it with pip")
+    wrong: dict[str, str] = {}
+    for extra in declared:
+        try:
+            extras.require(extra, install=False)
+        except extras.ExtraError as error:
+            if extra == extras.CORE or not error.is_missing:
+                wrong[extra] = str(error)
+    if not wrong:
+        return Finding(name, "fit", "all installed libraries have supported versions")
+    found, _separator, remedies = zip(
+        *(text.rpartition("; ") for text in wrong.values()), strict=True
+    )
+    verdict: Verdict = "unfit" if extras.CORE in wrong else "unusual"
+    return Finding(name, verdict, "; ".join(dict.fromkeys(found)), "; ".join(remedies))
+
+
 def _ipc(name: str, _: Path) -> Finding:
     """Send a message over an ipc socket in a private directory."""
     import zmq
 
     with (
-        tempfile.TemporaryDirectory(prefix="raftdeck-") as directory,
+        tempfile.TemporaryDirectory(prefix="raftdeck-", dir=temporary_directory()) as directory,
         zmq.Context() as context,
         context.socket(zmq.ROUTER) as here,
         context.socket(zmq.DEALER) as there,
@@ -158,27 +188,18 @@ def _ipc(name: str, _: Path) -> Finding:
     return Finding(name, "fit", "a message arrived over an ipc socket")
 
 
-def _pidfd(name: str, _: Path) -> Finding:
-    descriptor = pidfd_open(os.getpid())
-    try:
-        pidfd_send_signal(descriptor, 0)  # signal 0 only checks, and sends nothing
-    finally:
-        os.close(descriptor)
-    return Finding(name, "fit", "pidfd_open and pidfd_send_signal work")
-
-
 def _prctl(name: str, _: Path) -> Finding:
-    number = ctypes.c_int()
-    libc = ctypes.CDLL(None, use_errno=True)
-    if libc.prctl(_PR_GET_PDEATHSIG, ctypes.byref(number), 0, 0, 0) != 0:
-        return Finding(name, "unfit", f"prctl: {os.strerror(ctypes.get_errno())}")
-    return Finding(name, "fit", "PR_SET_PDEATHSIG is available")
+    if kernel_ends_orphans():
+        return Finding(name, "fit", "PR_SET_PDEATHSIG is available")
+    return Finding(
+        name, "unusual", "no PR_SET_PDEATHSIG; a watchdog ends orphans", "expect slower starts"
+    )
 
 
 def _lifeline(name: str, _: Path) -> Finding:
     read_end, write_end = os.pipe()
     os.close(write_end)
-    ready = select.select([read_end], [], [], 1)[0]
+    ready = readable([read_end], 1)
     os.close(read_end)
     if not ready:
         return Finding(name, "unfit", "the end of a pipe is not noticed")
@@ -224,11 +245,11 @@ def _fsync(name: str, data_dir: Path) -> Finding:
     with tempfile.TemporaryFile(dir=_existing(data_dir)) as file:
         descriptor = file.fileno()
         os.pwrite(descriptor, bytes(4096 * FSYNC_SAMPLES), 0)
-        os.fsync(descriptor)
+        sync(descriptor)
         for number in range(FSYNC_SAMPLES):
             started = time.perf_counter_ns()
             os.pwrite(descriptor, b"\x01" * 4096, number * 4096)
-            os.fdatasync(descriptor)
+            datasync(descriptor)
             times_ms.append((time.perf_counter_ns() - started) / 1e6)
     median, worst = statistics.median(times_ms), max(times_ms)
     found = f"4 KiB write and sync: median {median:.3f} ms, slowest of {len(times_ms)} {worst:.1f}"
@@ -270,7 +291,7 @@ def _leftovers(name: str, _: Path) -> Finding:
 
 
 def _processors(name: str, _: Path) -> Finding:
-    usable = len(os.sched_getaffinity(0))
+    usable = usable_cpus()
     found = f"{usable} usable of {os.cpu_count()}"
     if usable < 2:  # the leader and one follower work at the same time
         return Finding(name, "unusual", found, "expect slower elections and lower rates")
@@ -285,10 +306,11 @@ def _existing(path: Path) -> Path:
 CHECKS: Final[dict[str, Callable[[str, Path], Finding]]] = {
     "python": _python,
     "platform": _platform,
+    "features": _features,
     "packages": _packages,
     "libraries": _libraries,
+    "versions": _versions,
     "ipc": _ipc,
-    "pidfd": _pidfd,
     "prctl": _prctl,
     "lifeline": _lifeline,
     "checksum": _checksum,

@@ -21,6 +21,8 @@ from functools import cache
 from pathlib import Path
 from typing import Any, Final
 
+import psutil
+
 from cluster.operate.doctor import PACKAGES
 from cluster.system.paths import run_root
 
@@ -97,5 +99,5 @@ def _known_words() -> frozenset[str]:
         platform.platform(),
     ]
     with contextlib.suppress(OSError):  # then `doctor`'s kind of file system may be removed
-        texts.append(Path("/proc/filesystems").read_text("utf-8"))
+        texts += [mount.fstype.partition(".")[0] for mount in psutil.disk_partitions(all=True)]
     return frozenset(_WORD.findall(" ".join(texts)))

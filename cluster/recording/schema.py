@@ -139,6 +139,7 @@ def open_to_write(path: Path) -> sqlite3.Connection:
     """
     database = _connect(path, "rwc")
     try:
+        database.execute("PRAGMA fullfsync = ON")  # only macOS needs it: `wal.common.system.sync`
         if _is_empty(database):
             database.executescript(_CREATE)
         if _check(database, path) < VERSION:

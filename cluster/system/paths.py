@@ -3,6 +3,7 @@
     $XDG_RUNTIME_DIR/raftdeck/NAME  or  TMP/raftdeck-UID/NAME      mode 0700, gone after `down`
         supervisor.lock   JSON: whose run directory it is
         supervisor.control supervisor.frames nI.LANE (`node.config.LANES`)    sockets
+        nI.grpc           the socket of the gRPC server behind node I's etcd port
         nI.json           the configuration of node I
         rules.json        the faults of links and clocks (`node.fault_rules`)
     DATA (default ${XDG_STATE_HOME:-~/.local/state}/raftdeck/clusters/NAME)
@@ -33,9 +34,8 @@ from typing import Final
 
 from cluster.system.exits import UnfitEnvironmentError, UsageError
 from node.config import LANES, lane_path
+from wal.common.system.sockets import SOCKET_PATH_BYTES_MAX, temporary_directory
 
-SOCKET_PATH_BYTES_MAX: Final = 107
-"""`sockaddr_un.sun_path` has 108 bytes. The last one is 0 (Linux)."""
 DEFAULT_NAME: Final = "deck"
 """Name of a cluster without `--name`."""
 LOCK_BYTES_MAX: Final = 16 << 10
@@ -63,9 +63,7 @@ def run_root(environment: Mapping[str, str] = os.environ) -> Path:
     runtime = environment.get("XDG_RUNTIME_DIR", "")
     if runtime and Path(runtime).is_absolute() and Path(runtime).is_dir():
         return Path(runtime) / "raftdeck"
-    import tempfile
-
-    return Path(tempfile.gettempdir()).absolute() / f"raftdeck-{os.geteuid()}"
+    return Path(temporary_directory()) / f"raftdeck-{os.geteuid()}"
 
 
 def run_dir_of(name: str, environment: Mapping[str, str] = os.environ) -> Path:
@@ -315,7 +313,7 @@ def how_to_end(holder: Holder | None) -> str:
 
 
 _OURS = re.compile(
-    r"(n[0-9]{1,10}\.(control|data|snapshot|client|admin|json)|supervisor\.(control|frames|guests))(\.shut)?"
+    r"(n[0-9]{1,10}\.(control|data|snapshot|client|admin|grpc|json)|supervisor\.(control|frames|guests))(\.shut)?"
     r"|supervisor\.lock|(rules|etcd|kafka|metrics|addresses)\.json(\.new)?|fault-[0-9]+\.tally"
 )
 

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import ctypes
-import mmap
 import shutil
 import signal
 import subprocess
@@ -23,6 +21,7 @@ from cluster.system.exits import CommandError, Exit
 from dashboard.course.durable_kv import DurableKV
 from dashboard.course.lab import Lab
 from wal import Log, LogIdentity, OpenOptions, OsFilesystem, SyncPolicy, batch_record
+from wal.common.system.files import cached_bytes
 from wal.policy import TUNING, policy_of_text
 from wal.segment import offset_of_position
 from wal.tools.follow import newest
@@ -166,6 +165,8 @@ class Trial:
     syncs: int
     calls: int
     cached_bytes: int
+    missing: tuple[str, ...] = ()
+    """What the policy asked for in vain, and what the log did instead."""
 
 
 def compare(
@@ -186,6 +187,7 @@ def compare(
             f"{name:<{width}}  {median.rate:>9,.0f}  {spread:>15}  {median.syncs:>5}"
             f"  {median.calls:>5}  {median.rate / medians[0].rate:>6.1f}  {bar}"
         )
+    yield from dict.fromkeys(line for median in medians for line in median.missing)
     first, *others = found
     low, high = min(found[first]).rate, max(found[first]).rate
     if alike := [x for x in others if min(found[x]).rate <= high and low <= max(found[x]).rate]:
@@ -198,6 +200,7 @@ def cache(lab: Lab, rows: Policies) -> Iterator[str]:
     for name, text in rows.items():
         found = trial(lab.place(), text, (64 << 20) // RECORD_BYTES)
         yield f"{name:<{width}}  {found.cached_bytes / 2**20:>5.1f} MiB in the cache  {found.rate:>9,.0f} records/s"
+        yield from found.missing
 
 
 def trial(place: Path, policy_text: str, records: int) -> Trial:
@@ -215,8 +218,10 @@ def trial(place: Path, policy_text: str, records: int) -> Trial:
         syncs, calls, began = log.stats().syncs, fs.calls.total, time.perf_counter()
         _write(log, index, records)
         rate = records / (time.perf_counter() - began)
-        cached = sum(map(_cached_bytes, place.glob("*.wal")))
-        return Trial(rate, log.stats().syncs - syncs, fs.calls.total - calls, cached)
+        cached = sum(map(cached_bytes, place.glob("*.wal")))
+        stats = log.stats()
+        missing = tuple(map(str, stats.missing))
+        return Trial(rate, stats.syncs - syncs, fs.calls.total - calls, cached, missing)
     finally:
         log.abort()
         shutil.rmtree(place, ignore_errors=True)
@@ -241,18 +246,6 @@ def _write(log: Log, index: int, count: int) -> None:
     for start in range(index, index + count, BATCH):
         some = range(start, min(start + BATCH, index + count))
         log.append([batch_record(0, 1, number, [body]) for number in some]).wait()
-
-
-def _cached_bytes(path: Path) -> int:
-    """Return how much of a file is in the page cache (mincore)."""
-    if not (size := path.stat().st_size):
-        return 0
-    pages = (ctypes.c_ubyte * -(-size // mmap.PAGESIZE))()
-    with path.open("rb") as file, mmap.mmap(file.fileno(), size, access=mmap.ACCESS_COPY) as mapped:
-        address = ctypes.c_void_p(ctypes.addressof(ctypes.c_char.from_buffer(mapped)))
-        if ctypes.CDLL(None, use_errno=True).mincore(address, ctypes.c_size_t(size), pages):
-            raise OSError(ctypes.get_errno(), "mincore failed", str(path))
-    return sum(page & 1 for page in pages) * mmap.PAGESIZE
 
 
 EXPERIMENTS: Final[tuple[Callable[..., Iterator[str]], ...]] = (

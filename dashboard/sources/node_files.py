@@ -18,6 +18,7 @@ from cluster.system.names import NUMBERED
 from dashboard.presenter.microscope import FrameSight, WalSight
 from dashboard.presenter.node_detail import NodeFiles, ThreadTime
 from node.kv.commands import Opcode, decode
+from wal.common.system.machine import thread_name
 from wal.errors import OtherFormatError
 from wal.filesystem import OsFilesystem, ReadFile
 from wal.frame import Kind, split_batch_body
@@ -32,7 +33,6 @@ TAIL_BYTES: Final = 4096
 LOG_BYTES: Final = 8192
 LOG_LINES: Final = 8
 FILES_MAX: Final = 10
-_TICK_MS: Final = 1000 // os.sysconf("SC_CLK_TCK")
 
 
 @dataclass(slots=True)
@@ -180,21 +180,18 @@ def read_node_files(node: int, pid: int | None, data_dir: Path) -> NodeFiles:
 
 
 def _threads(pid: int) -> tuple[ThreadTime, ...]:
-    found = []
+    import psutil
+
     try:
-        tasks = sorted(Path(f"/proc/{pid}/task").iterdir(), key=lambda task: int(task.name))
-    except OSError:
-        return ()  # the process ended meanwhile
-    for task in tasks:
-        try:
-            text = (task / "stat").read_text(encoding="utf-8", errors="replace")
-        except OSError:
-            continue  # this thread ended meanwhile
-        name, _, rest = text.partition("(")[2].rpartition(")")
-        fields = rest.split()
-        ticks = int(fields[11]) + int(fields[12])
-        found.append(ThreadTime(name, ticks * _TICK_MS))
-    return tuple(found)
+        threads = sorted(psutil.Process(pid).threads())
+    except psutil.Error:
+        return ()  # the process has ended, or macOS shows its threads only to root
+    return tuple(
+        ThreadTime(
+            thread_name(pid, number) or f"thread {number}", round((user_s + system_s) * 1000)
+        )
+        for number, user_s, system_s in threads
+    )
 
 
 def _files(directory: Path) -> tuple[tuple[str, int], ...]:

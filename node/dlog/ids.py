@@ -5,12 +5,14 @@
 
 from __future__ import annotations
 
-import ctypes
 import fcntl
 import os
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final, Literal, NamedTuple, Protocol, get_args
+
+from wal.common.system.files import punch_hole
+from wal.common.system.sync import datasync, sync_path
 
 Variant = Literal["append", "hole", "ticket"]
 VARIANTS: Final[tuple[Variant, ...]] = get_args(Variant)
@@ -18,8 +20,6 @@ SIZE_MAX: Final = (1 << 44) - 4096
 """The largest file of ext4. At the document's 4 million ids a second, it is full after 51 days."""
 EPOCH_MS: Final = 1_767_225_600_000
 """Snowflake time begins on 1 January 2026."""
-_PUNCH_HOLE: Final = 3
-"""FALLOC_FL_PUNCH_HOLE and FALLOC_FL_KEEP_SIZE."""
 _PAGE: Final = 4096
 _WRITE_BYTES_MAX: Final = 1 << 24
 
@@ -70,11 +70,7 @@ class SparseCounter:
             fcntl.flock(self._file, mode | fcntl.LOCK_NB)
         except BlockingIOError:
             raise IdError(f"{self._path}: it is in use; only tickets can be shared") from None
-        directory = os.open(self._path.parent, os.O_RDONLY)
-        try:
-            os.fsync(directory)
-        finally:
-            os.close(directory)
+        sync_path(self._path.parent)
         size = os.fstat(self._file.fileno()).st_size
         if size < at_least:
             raise IdError(
@@ -107,7 +103,7 @@ class SparseCounter:
         if not self._failure and self.reserved + count <= self._limit:
             try:
                 end = self._extend(count)
-                os.fdatasync(self._file.fileno())
+                datasync(self._file.fileno())
             except OSError as error:
                 self._failure = error.strerror or str(error)
             else:
@@ -125,9 +121,7 @@ class SparseCounter:
             raise OSError("the disk is full")
         end = self._file.tell()  # with O_APPEND, this is a fetch-and-add of the kernel
         if self._variant == "ticket" and end // _PAGE > (end - count) // _PAGE:
-            pages = ctypes.c_int64(0), ctypes.c_int64(end - end % _PAGE)
-            # If the file system cannot do this, the file only takes more space.
-            ctypes.CDLL(None).fallocate(self._file.fileno(), _PUNCH_HOLE, *pages)
+            punch_hole(self._file.fileno(), 0, end - end % _PAGE)
         return end
 
 

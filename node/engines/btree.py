@@ -6,7 +6,6 @@ key comes before the value. A scan sorts the long keys that begin alike.
 
 from __future__ import annotations
 
-import os
 from collections.abc import Generator, Iterable, Iterator
 from contextlib import contextmanager
 from hashlib import sha256
@@ -16,6 +15,7 @@ from typing import Final
 import lmdb
 
 from node.engines.protocol import Change, Engine, EngineError, EngineStats, Row
+from wal.common.system.machine import written_by_this_thread
 
 MAP_BYTES: Final = 1 << 39
 """The largest state: 512 GiB. This takes addresses, and neither memory nor space on the disk."""
@@ -55,7 +55,7 @@ class LmdbEngine(Engine[bytes]):
 
     def batch(self, changes: Iterable[Change[bytes]], time_ms: int = 0) -> None:
         """See `Engine.batch`."""
-        before, size = _written_by_this_thread(), 0
+        before, size = written_by_this_thread(), 0  # LMDB does not count what it writes
         try:
             with self._writer() as writer:
                 for key, value in changes:
@@ -69,7 +69,7 @@ class LmdbEngine(Engine[bytes]):
         except lmdb.Error as error:
             raise self._failure(error) from None
         self._user_bytes += size
-        self._written_bytes += _written_by_this_thread() - before
+        self._written_bytes += written_by_this_thread() - before
 
     def snapshot(self) -> Generator[Row[bytes], None, None]:
         """Read in one transaction. Until it ends, every write makes the file grow."""
@@ -131,15 +131,3 @@ def _split(stored: bytes) -> tuple[bytes, bytes]:
     """Return a long key and its value."""
     end = _LENGTH_BYTES + int.from_bytes(stored[:_LENGTH_BYTES])
     return stored[_LENGTH_BYTES:end], stored[end:]
-
-
-def _written_by_this_thread() -> int:
-    """Return `wchar` (proc(5)), or 0 if the kernel does not tell. LMDB does not count what it writes."""
-    try:
-        descriptor = os.open("/proc/thread-self/io", os.O_RDONLY)
-    except OSError:
-        return 0
-    try:
-        return int(os.read(descriptor, 256).split()[3])
-    finally:
-        os.close(descriptor)

@@ -8,7 +8,9 @@ The file `engine/GROUP.state` tells these cases apart:
     BOOT ID     the engine was opened during this boot of the machine
     (other)     the files are removed, and the node rebuilds the engine from its snapshot and its log
 
-A node in power-loss mode does not write the boot id, so every kill is a power cut for its engine.
+A node in power-loss mode does not write the boot id, so every kill is a power cut for its engine. The same
+holds on a system without a boot id. On macOS, a library's own sync may leave data in the drive's cache; the
+full sync of the state file flushes that cache before the file says `closed`.
 
 A full disk is no error here. The engine keeps its batches in memory (`overflow`), and a state that cannot be
 written only means that the next start rebuilds the engine.
@@ -32,12 +34,13 @@ from node.engines.overflow import OverflowEngine, has_space, is_disk_full
 from node.engines.protocol import FORMAT, Engine, EngineError
 from node.formats import FORMAT_FILE, has_known_format, mark_format
 from node.identity import write_atomically
+from wal.common.system.machine import boot_id
+from wal.common.system.sync import sync
 
 ENGINE_DIRECTORY: Final = "engine"
 """In the data directory of a node. It has a directory for each group."""
 DAMAGED: Final = ".damaged"
 """The suffix of a damaged ledger. It is evidence, so it stays beside the rebuilt one."""
-BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
 _OWNER_FILE: Final = "OWNER"
 _CLOSED: Final = "closed\n"
 
@@ -61,14 +64,15 @@ class EngineDirectory:
         self._name = config.engine
         self._path = config.data_dir / ENGINE_DIRECTORY / str(group)
         self._state = self._path.with_suffix(".state")
-        self._in_use = "not synced\n" if config.power_loss else BOOT_ID.read_text()
+        boot = boot_id()
+        self._in_use = "not synced\n" if config.power_loss or boot is None else boot
         self._tell = tell
         self._owner = f"{config.cluster_id} {group}\n"
         self._path.parent.mkdir(exist_ok=True)
         is_known = has_known_format(self._path, FORMAT)
         state = _text_of(self._state)
         self.distrust()  # damaged files may end this process; then the next one removes them
-        if not self._path.exists() or state not in (_CLOSED, BOOT_ID.read_text()):
+        if not self._path.exists() or state not in (_CLOSED, boot):
             self._begin_anew("a power cut or an error has ended it" if self._path.exists() else "")
             return
         tell(
@@ -113,7 +117,7 @@ class EngineDirectory:
         """Let the next start remove the files. This needs no free space."""
         self._is_complete = False
         with self._state.open("w") as file:
-            os.fsync(file.fileno())
+            sync(file.fileno())
 
     def clear(self, reason: str = "") -> None:
         """Replace `engine` by an empty one."""

@@ -35,6 +35,7 @@ from node.engines.proofs import Proof, SignedHead
 from node.engines.protocol import FORMAT, Change, Engine, EngineError, EngineStats, Row
 from node.formats import FORMAT_FILE, has_known_format
 from node.identity import write_atomically
+from wal.common.system.sync import datasync, sync
 
 ENTRIES_FILE: Final = "entries"
 HEAD_FILE: Final = "head.json"
@@ -202,7 +203,7 @@ class LedgerEngine(CheckedLedger, Engine[bytes]):
     def flush(self) -> None:
         """See `Engine.flush`."""
         self._backlog.write()
-        os.fdatasync(self._descriptor)
+        datasync(self._descriptor)
 
     def stats(self) -> EngineStats:
         """See `Engine.stats`."""
@@ -258,5 +259,5 @@ def _secret_in(path: Path) -> bytes:
         if len(secret) < _SECRET_BYTES:
             secret = os.urandom(_SECRET_BYTES)
             os.pwrite(file.fileno(), secret, 0)
-            os.fsync(file.fileno())
+            sync(file.fileno())
     return secret

@@ -17,8 +17,6 @@ ahead, while the main thread was computing, and 768 are left for that.
 from __future__ import annotations
 
 import contextlib
-import os
-import resource
 import threading
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -28,9 +26,9 @@ from typing import Any, Final
 import zmq
 
 from node.sockets import Socket
+from wal.common.system.machine import descriptors_in_use, raise_descriptor_limit
+from wal.common.system.waiting import Wake
 
-DESCRIPTORS_MAX: Final = 8_192
-"""How many descriptors a process asks for."""
 CLIENTS_SHARE: Final = 1 / 4
 """New clients are accepted while less than this part of the descriptors is in use: up to 2,048. 15 nodes
 need 200 for themselves, so even a limit of 1,024 descriptors leaves enough."""
@@ -72,12 +70,12 @@ class Admission:
         thread.
         """
         self._tell = tell
-        self._limit = raised_limit()
+        self._limit = raise_descriptor_limit()
         self._doors = [
             _Door(socket, _monitor_of(context, socket, path), path, int(self._limit * share))
             for socket, path, share in sockets
         ]
-        self._end = os.eventfd(0)
+        self._end = Wake()
         self._thread = threading.Thread(target=self._run, name="admission", daemon=True)
         self._thread.start()
 
@@ -85,25 +83,25 @@ class Admission:
         """End the thread. Call this on the thread that owns the sockets, before it closes them."""
         for door in self._doors:
             door.socket.disable_monitor()  # while the thread still reads, because libzmq may be waiting for it
-        os.eventfd_write(self._end, 1)
+        self._end()
         self._thread.join()
         for door in self._doors:
             door.monitor.close()
             if door.shut:
                 self._turn(door)
-        os.close(self._end)
+        self._end.close()
 
     # --- the thread -------------------------------------------------------------------
 
     def _run(self) -> None:
         poller = zmq.Poller()
-        poller.register(self._end, zmq.POLLIN)
+        poller.register(self._end.fd, zmq.POLLIN)
         for door in self._doors:
             poller.register(door.monitor, zmq.POLLIN)
         while True:
             shut = any(door.shut for door in self._doors)
             ready = dict(poller.poll(LOOK_AGAIN_MS if shut else None))
-            if self._end in ready:
+            if self._end.fd in ready:
                 return
             self._look()
             for door in self._doors:
@@ -112,7 +110,7 @@ class Admission:
 
     def _look(self) -> None:
         """Close or open each socket, depending on the descriptors in use."""
-        used = _descriptors_in_use(self._limit)
+        used = descriptors_in_use(self._limit)
         for door in self._doors:
             # There is a gap between both limits, so that a socket does not close and open all the time.
             if used >= door.most if not door.shut else used < door.most * 7 // 8:
@@ -147,17 +145,4 @@ def _drain(monitor: Socket) -> None:
             monitor.recv_multipart(zmq.NOBLOCK)
 
 
-def _descriptors_in_use(most: int) -> int:
-    try:
-        return len(os.listdir("/proc/self/fd"))
-    except OSError:  # no descriptor was left for counting
-        return most
-
-
-def raised_limit() -> int:
-    """Raise the soft limit of descriptors as far as useful and allowed. Return the limit."""
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    wanted = DESCRIPTORS_MAX if hard == resource.RLIM_INFINITY else min(hard, DESCRIPTORS_MAX)
-    if soft != resource.RLIM_INFINITY and soft < wanted:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
-    return wanted
+raised_limit = raise_descriptor_limit

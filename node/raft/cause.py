@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from enum import IntEnum
+from typing import Final
 
 import msgspec
 
@@ -49,9 +50,12 @@ class Cause(msgspec.Struct, frozen=True):
     after_ns: int = 0
 
 
+_REASONS: Final = {reason.value: reason for reason in Reason}
+
+
 def reason_of(number: int) -> Reason:
     """Return the reason in a frame. A newer version may send one that we do not know."""
-    return Reason(number) if number in Reason._value2member_map_ else Reason.REQUEST
+    return _REASONS.get(number, Reason.REQUEST)
 
 
 def started(now: int) -> Cause:

@@ -30,6 +30,7 @@ from node.exits import NodeExit, StartError
 from node.formats import mark_format, require_known_format
 from node.identity import write_atomically
 from wal import Log, LostLogError, OsFilesystem
+from wal.common.system.sync import datasync
 from wal.segment import number_of_position, offset_of_position, position_at, segment_name
 
 LOG_ENDS: Final = "log-ends"
@@ -125,7 +126,7 @@ class LogGuard:
             self._noted = max(self._noted, end)
             os.pwrite(self._descriptor, _line(self._noted).encode(), 0)
             if number_of_position(end) != self._synced_segment:
-                os.fdatasync(self._descriptor)
+                datasync(self._descriptor)
                 self._synced_segment = number_of_position(end)
         self._note_at = time.monotonic_ns() + INTERVAL_NS
 

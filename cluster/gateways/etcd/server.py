@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-import secrets
+import os
 from pathlib import Path
 from typing import Any, Final
+from urllib.parse import quote
 
 import grpc
 
@@ -44,14 +45,11 @@ class EtcdServer:
         calls.add(ELECTION, Contests(own))
         apply_faults(faults, calls, self._services.watches, member)
         site = Site(calls, own, member.node, run_dir)
-        # An abstract socket leaves no file behind when the process is killed.
-        self._grpc_name = f"raftdeck-etcd-{secrets.token_hex(16)}"
+        self._grpc_path = str(run_dir / f"n{member.node}.grpc")  # gRPC replaces a stale socket
         self._grpc: Any = None
         # A node starts with an old or empty state. Like etcd, its port is silent until it has caught up.
         self._ready = asyncio.create_task(member.catch_up())
-        self._door = Door(
-            faults, lambda: Switch(f"\0{self._grpc_name}", site.protocol, self._ready)
-        )
+        self._door = Door(faults, lambda: Switch(self._grpc_path, site.protocol, self._ready))
         self._watching = asyncio.create_task(self._services.watches.run())
 
     def see(self, frame: ClusterFrame) -> None:
@@ -65,6 +63,6 @@ class EtcdServer:
         """Listen. Raises OSError."""
         self._grpc = grpc.aio.server(options=SERVER_OPTIONS)
         self._services.calls.add_to(self._grpc)
-        self._grpc.add_insecure_port(f"unix-abstract:{self._grpc_name}")
+        self._grpc.add_insecure_port(f"unix:{quote(os.fsencode(self._grpc_path))}")
         await self._grpc.start()
         await self._door.open(port)

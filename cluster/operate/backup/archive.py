@@ -36,6 +36,7 @@ from node.raft.types import LogStart
 from node.storage.snapshots import open_snapshot
 from wal import OsFilesystem
 from wal.checksum import crc32c
+from wal.common.system.sync import sync
 from wal.errors import CorruptLogError, OtherFormatError
 from wal.filesystem import ReadFile
 
@@ -204,7 +205,7 @@ def write_backup(
                     with snapshot:
                         _add(archive, name, snapshot)
             file.flush()
-            os.fsync(file.fileno())
+            sync(file.fileno())
         totals = Backup(temporary).check()
         temporary.rename(path)
         OsFilesystem().sync_dir(str(path.parent))

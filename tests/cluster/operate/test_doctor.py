@@ -10,6 +10,8 @@ from cluster.operate import doctor
 from cluster.operate.doctor import CHECKS, Finding, document, examine, judge_packages
 from cluster.system.paths import LOCK_FILE, make_private, run_dir_of, run_root
 from dashboard.cli.main import main
+from wal.common import extras
+from wal.common.system.sockets import SOCKET_PATH_BYTES_MAX
 
 ROOT = Path("/nowhere/raftdeck")
 
@@ -25,6 +27,27 @@ def test_this_machine_is_examined_in_every_respect(home, tmp_path):
     assert not unfit, unfit
     assert document(findings)["fit"] is True
     assert not list(tmp_path.iterdir()), "the examination leaves nothing behind"
+
+
+def test_features_that_the_system_lacks_are_listed(tmp_path, monkeypatch):
+    monkeypatch.delattr("resource.prlimit", raising=False)
+    found = finding("features", tmp_path)
+    assert found.verdict == "unusual"
+    assert "node memory, node descriptors" in found.found
+
+
+@pytest.mark.parametrize(
+    ("extra", "package", "verdict"),
+    [("", "psutil", "unfit"), ("", "absent", "unfit"), ("etcd", "psutil", "unusual"), ("etcd", "absent", "fit")],
+)  # fmt: skip
+def test_libraries_are_compared_with_their_bounds(extra, package, verdict, tmp_path, monkeypatch):
+    declared = {extra: [extras.Dependency(package, f"{package}>=999")]}
+    monkeypatch.setattr(extras, "declared", lambda: declared)
+    found = finding("versions", tmp_path)
+    assert found.verdict == verdict
+    if verdict != "fit":
+        assert found.found.startswith(package)
+        assert f"{package}>=999" in found.remedy
 
 
 def test_the_fsync_probe_reports_what_it_measured(tmp_path):
@@ -70,7 +93,7 @@ def test_a_runtime_directory_that_is_too_deep_is_unfit(tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_RUNTIME_DIR", str(deep))
     [found] = [f for f in examine(tmp_path) if f.name == "run directory"]
     assert found.verdict == "unfit"
-    assert "107 are possible" in found.found
+    assert f"{SOCKET_PATH_BYTES_MAX} are possible" in found.found
 
 
 @pytest.mark.skipif(not Path("/dev/shm").is_dir(), reason="no /dev/shm to look at")
@@ -90,9 +113,9 @@ def test_a_check_that_breaks_is_unfit_and_says_how(tmp_path, monkeypatch):
     def broken(name, data_dir):
         raise OSError(38, "Function not implemented")
 
-    monkeypatch.setitem(doctor.CHECKS, "pidfd", broken)
-    [found] = [f for f in examine(tmp_path) if f.name == "pidfd"]
-    assert found == Finding("pidfd", "unfit", "OSError: [Errno 38] Function not implemented")
+    monkeypatch.setitem(doctor.CHECKS, "ipc", broken)
+    [found] = [f for f in examine(tmp_path) if f.name == "ipc"]
+    assert found == Finding("ipc", "unfit", "OSError: [Errno 38] Function not implemented")
 
 
 def test_the_verb_exits_with_4_on_an_unfit_machine(home, tmp_path, monkeypatch, capsys):

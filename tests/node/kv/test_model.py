@@ -101,13 +101,13 @@ def test_replicas_stay_equal_through_kills_and_snapshots(engine, tmp_path):
 
 @pytest.mark.parametrize(
     ("end", "is_kept"),
-    [("kill", True), ("stop, other cluster", False), ("kill, boot", False), ("stop, boot", True), ("kill, power-loss", False), ("stop, power-loss", True), ("stop, loading", False)],
+    [("kill", True), ("stop, other cluster", False), ("kill, boot", False), ("stop, boot", True), ("kill, power-loss", False), ("stop, power-loss", True), ("stop, loading", False), ("kill, no id", False), ("stop, no id", True)],
 )  # fmt: skip
 def test_files_are_trusted_only_if_no_power_cut_can_have_hit_them(
     end, is_kept, tmp_path, monkeypatch
 ):
-    monkeypatch.setattr("node.engines.directory.BOOT_ID", boot := tmp_path / "boot")
-    boot.write_text("first")
+    boot = None if "no id" in end else "first"
+    monkeypatch.setattr("node.engines.directory.boot_id", lambda: boot)
     config = replace(config_of(tmp_path, "lmdb"), power_loss="power-loss" in end)
     disk = EngineDirectory(config, 0, print)
     disk.trust()
@@ -115,7 +115,7 @@ def test_files_are_trusted_only_if_no_power_cut_can_have_hit_them(
         disk.clear()
     disk.engine.put(b"key", b"value")
     (disk.engine if "kill" in end else disk).close()
-    boot.write_text("second" if "boot" in end else "first")
+    boot = "second" if "boot" in end else boot
     config = replace(config, cluster_id="1" * 32) if "other" in end else config
     disk = EngineDirectory(config, 0, print)
     assert bool(disk.engine.get(b"key")) is is_kept

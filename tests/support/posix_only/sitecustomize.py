@@ -116,12 +116,20 @@ def restrict_zmq(zmq):
         guard(zmq.Socket, name, check_endpoint, 1)
 
 
+def spawn_workers(multiprocessing):
+    multiprocessing.set_start_method("spawn")  # the default of macOS
+
+
 class Libraries:
     """Restricts a library when it is imported."""
 
     @staticmethod
     def find_spec(name, path=None, target=None):
-        restrict = {"psutil": restrict_psutil, "zmq": restrict_zmq}.get(name)
+        restrict = {
+            "psutil": restrict_psutil,
+            "zmq": restrict_zmq,
+            "multiprocessing": spawn_workers,
+        }.get(name)
         spec = restrict and importlib.machinery.PathFinder.find_spec(name, path)
         if spec:
             load = spec.loader.exec_module

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
@@ -30,6 +32,18 @@ def temporary_directory() -> str:
     if _IS_LINUX or len(os.fsencode(usual)) <= _TEMPORARY_BYTES_MAX:
         return usual
     return "/tmp"  # noqa: S108 - callers make a private directory in it
+
+
+@contextlib.contextmanager
+def temporary_endpoint(prefix: str) -> Iterator[str]:
+    """Yield a new ZeroMQ address. On Linux it is abstract, so that even a killed process leaves no file."""
+    import tempfile
+
+    if _IS_LINUX:
+        yield f"ipc://@{prefix}{os.urandom(8).hex()}"
+    else:
+        with tempfile.TemporaryDirectory(prefix=prefix, dir=temporary_directory()) as directory:
+            yield f"ipc://{directory}/socket"
 
 
 def peer_has_closed(connection: socket.socket) -> bool:
