@@ -203,8 +203,6 @@ def _check_call(thing: Any, parameters: str) -> int:
 
 
 def _check_command(root: click.Command, kind: str, words: list[str]) -> None:
-    from dashboard.compat import old_command
-
     path, (first, second) = (words, ("", "")) if kind == "verb" else (words[:-2], words[-2:])
     command = root
     for word in path:
@@ -214,17 +212,14 @@ def _check_command(root: click.Command, kind: str, words: list[str]) -> None:
         if below is None:
             raise LookupError(f"no verb {word!r}")
         command = below
-    old = old_command(path)
+    if isinstance(default := getattr(command, "default", None), click.Command):
+        command = default  # the group was a verb in a release
     if kind == "arguments":
-        least, most = _arity(old if old and isinstance(command, click.Group) else command)
+        least, most = _arity(command)
         if least > int(first) or most < int(second):
             raise LookupError(f"it now takes {least} to {most} arguments")
     elif kind != "verb":
-        options = [
-            x
-            for x in (*command.params, *(old.params if old else ()))
-            if isinstance(x, click.Option)
-        ]
+        options = [x for x in command.params if isinstance(x, click.Option)]
         option = next((x for x in options if first in (*x.opts, *x.secondary_opts)), None)
         if option is None:
             raise LookupError("no such option")

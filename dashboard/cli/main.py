@@ -10,7 +10,6 @@ import click
 
 from dashboard.cli.common.commands import CONTEXT, LazyGroup, LazyVerb
 from dashboard.cli.common.running import State, run
-from dashboard.compat import run_any_release
 
 _SECTIONS: Final = {
     "Everyday": {
@@ -114,9 +113,10 @@ def raftdeck(state: State, debug: bool, config: Path | None) -> None:
 
 def main(arguments: list[str] | None = None) -> int:
     """Run `raftdeck`; return its exit code (`cluster.system.exits`)."""
-    words = sys.argv[1:] if arguments is None else arguments
-    return run_any_release(lambda line: run(raftdeck, line), words)
+    return run(raftdeck, arguments)
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    # `wal.common.moved` also runs this file for `python -m wal` and `python -m cluster.sim`.
+    _VERB: Final = {"wal": ["wal"], "cluster.sim": ["sim"]}.get(__package__ or "", [])
+    sys.exit(main([*_VERB, *sys.argv[1:]]))

@@ -58,13 +58,13 @@ class LazyGroup(click.Group):
         """`default`: the verb that runs if none is named."""
         super().__init__(*args, **extra)
         self.verbs = verbs or {}
-        self.default = default
+        self.default: str | click.Command | None = default
 
-    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Put the default verb in front of the arguments if they name none."""
-        if self.default is not None and self._lacks_verb(ctx, args):
-            args = [self.default, *args]
-        return super().parse_args(ctx, args)
+    def _implied(self, name: str) -> tuple[str, click.Command]:
+        """Return what runs in place of this group if no verb follows, and its name in messages."""
+        if isinstance(self.default, str):
+            return f"{name} {self.default}", self.commands[self.default]
+        return name, self.default or self
 
     def _lacks_verb(self, ctx: click.Context, args: list[str]) -> bool:
         from cluster.system.known import known_clusters
@@ -123,12 +123,15 @@ class LazyGroup(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Find a verb; a wrong one gets a suggestion."""
+        """Find a verb; a wrong one gets a suggestion. A group without a verb is an alias of its default."""
         name = args[0]
         is_wrong = not name.startswith("-") and name not in self.list_commands(ctx)
         if is_wrong and not ctx.resilient_parsing:  # Tab prints no errors
             raise click.UsageError(f"unknown command {name!r}; {self._advice(ctx, args)}", ctx)
-        return super().resolve_command(ctx, args)
+        found, command, rest = super().resolve_command(ctx, args)
+        if isinstance(command, LazyGroup) and command.default and command._lacks_verb(ctx, rest):
+            found, command = command._implied(name)
+        return found, command, rest
 
     def _advice(self, ctx: click.Context, args: list[str]) -> str:
         from dashboard.cli.common.guesses import suggestions
@@ -157,8 +160,6 @@ SECONDS_MAX: Final = 366 * 86_400
 """A year: the largest number with a point that an option takes. Nearly all of them are seconds."""
 WHOLE_MAX: Final = (1 << 64) - 1
 """The largest whole number that an option takes: a seed has 64 bits."""
-NODE_ARGUMENTS: Final = "raftdeck.node_arguments"
-"""In a context's `meta`: the words after `--`, which belong to the program of `--bin`."""
 
 
 class Verb(click.Command):
@@ -167,6 +168,15 @@ class Verb(click.Command):
     Its numbers lie between 0 and a bound, whatever the type of the option lets through: a `nan` is
     within every range of click's, and an infinite time never ends.
     """
+
+    def __init__(self, *args: Any, **extra: Any) -> None:
+        from dashboard.cli.common.numbers import allow_units
+        from dashboard.cli.common.spellings import add_aliases
+
+        super().__init__(*args, **extra)
+        add_aliases(self)
+        for parameter in self.params:
+            allow_units(parameter)
 
     def make_context(
         self,
@@ -189,19 +199,10 @@ class Verb(click.Command):
         return context
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Take units in every number, and the other spellings of options."""
-        from dashboard.cli.common.numbers import allow_units
+        """Parse the words in any spelling, and give hints for misplaced values."""
         from dashboard.cli.common.spellings import respelled
 
-        for parameter in self.params:
-            allow_units(parameter)
-        end = args.index("--") if "--" in args else 0
-        if any(word.partition("=")[0] == "--bin" for word in args[:end]) and any(
-            "--bin" in parameter.opts for parameter in self.params
-        ):
-            args, ctx.meta[NODE_ARGUMENTS] = args[:end], args[end + 1 :]
-        if not ctx.resilient_parsing:
-            args = respelled(path_of(ctx), self, args)
+        args = respelled(path_of(ctx), ctx, args)
         ctx.allow_extra_args = True  # refused below, with a hint
         try:
             extra = super().parse_args(ctx, list(args))

@@ -6,8 +6,8 @@ import contextlib
 import os
 import re
 import shlex
-from collections.abc import Callable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final, TypeVar, get_args
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Final, get_args
 
 import click
 from msgspec.structs import replace
@@ -15,15 +15,15 @@ from msgspec.structs import replace
 from cluster.chaos.kinds import SECONDS_MAX, GuestKind, LatencyDist, NemesisKind
 from cluster.system.exits import UsageError
 from cluster.system.suggestions import choices
-from dashboard.cli.common.commands import NODE_ARGUMENTS
+from dashboard.cli.common.options import all_of
 from dashboard.cli.common.output import note
+from dashboard.cli.common.spellings import NODE_ARGUMENTS
 from node.config import GUESTS_MAX
 
 if TYPE_CHECKING:
     from cluster.chaos.scenario import Scenario
     from cluster.supervisor.children.processes import NodeProgram
 
-_Function = TypeVar("_Function", bound=Callable[..., Any])
 
 CLIENTS_MAX: Final = 256
 _NAME: Final = r"[A-Za-z][\w.-]*"
@@ -89,25 +89,16 @@ def _share(_: click.Context, __: click.Parameter, text: str | None) -> float | N
     return float(text)
 
 
-def _all_of(*options: Callable[[_Function], _Function]) -> Callable[[_Function], _Function]:
-    def declare(function: _Function) -> _Function:
-        for option in reversed(options):
-            function = option(function)
-        return function
-
-    return declare
-
-
-program_options: Final[Callable[[Any], Any]] = _all_of(
+program_options: Final = all_of(
     click.option("--bin", "program", type=click.Path(), metavar="FILE", help="Run this program as each node. Arguments after -- go to it. [raftdeck's own node]"),
     click.option("--latency", "latency_ms", type=click.IntRange(0, 60_000), metavar="MS", help="With --bin: the mean delay of a message between nodes. [0]"),
     click.option("--latency-dist", type=click.Choice(get_args(LatencyDist)), help="With --bin: how that delay varies. [constant]"),
 )  # fmt: skip
-workload_option: Final[Callable[[Any], Any]] = _all_of(
+workload_option: Final = all_of(
     click.option("--workload", "-w", type=click.Choice(get_args(GuestKind)), help="With --bin: send these requests, which are not judged. [none]"),
     click.option("--rate", "workload_rate", type=click.IntRange(1, 1_000_000), metavar="N", help="With --workload: operations per second. [10]"),
 )  # fmt: skip
-test_options: Final[Callable[[Any], Any]] = _all_of(
+test_options: Final = all_of(
     click.option("--nemesis", "faults", callback=_nemeses, metavar="LIST", help="Faults that begin and end at random, by commas: partition, kill, pause. [none]"),
     click.option("--nemesis-interval", "interval_s", type=click.FloatRange(0.1, SECONDS_MAX), metavar="S", help="Mean time until such a fault begins or ends. [10]"),
     click.option("--topology", metavar="SHAPE", help="With broadcast: grid, line, total, tree, tree2, tree3 or tree4. [grid]"),

@@ -4,17 +4,30 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
 from cluster.system.exits import CommandError, Exit
 from dashboard.cli.common import completers
+from dashboard.cli.common.settings import NODE_SETTINGS, SETTINGS_BY_NAME
 
 if TYPE_CHECKING:
     from cluster.client.types import ReadMode
 
-_Function = TypeVar("_Function", bound=Callable[..., Any])
+_Function = Callable[..., Any]
+Decorator = Callable[[_Function], _Function]
+
+
+def all_of(*options: Decorator) -> Decorator:
+    """Join several options into one decorator. The help lists them in this order."""
+
+    def declare(function: _Function) -> _Function:
+        for option in reversed(options):
+            function = option(function)
+        return function
+
+    return declare
 
 
 class _SettingOption(click.Option):
@@ -30,10 +43,8 @@ class _SettingOption(click.Option):
         return super().get_error_hint(ctx)
 
 
-def setting_option(name: str, *short: str, **extra: Any) -> Callable[[_Function], _Function]:
+def setting_option(name: str, *short: str, **extra: Any) -> Decorator:
     """Declare an option that is a setting (`dashboard.cli.common.settings`)."""
-    from dashboard.cli.common.settings import SETTINGS_BY_NAME
-
     setting = SETTINGS_BY_NAME[name]
     kind: Any = click.Choice(setting.choices) if setting.choices else setting.kind
     flags = setting.flag
@@ -53,21 +64,26 @@ def setting_option(name: str, *short: str, **extra: Any) -> Callable[[_Function]
     )
 
 
-def node_options(function: _Function) -> _Function:
-    """Add an option for every setting that nodes must know (`dashboard.cli.common.settings`)."""
-    from dashboard.cli.common.settings import NODE_SETTINGS
+node_options: Final = all_of(*map(setting_option, NODE_SETTINGS))
+"""An option for every setting that nodes must know."""
+cluster_option: Final = setting_option("cluster", "-c")
+yes_option: Final = click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
+json_option: Final = click.option(
+    "--json", "as_json", is_flag=True, help="Print one JSON document."
+)
+ascii_option: Final = click.option(
+    "--ascii", "ascii_only", is_flag=True, help="Use ASCII characters only."
+)
+large_option: Final = click.option(
+    "--large", is_flag=True, help="Start with the large view, for a projector."
+)
+light_option: Final = click.option("--light", is_flag=True, help="Start with the light theme.")
+group_option: Final = click.option(
+    "-g", "--group", type=int, default=0, metavar="N", help="Raft group. [0]"
+)
 
-    for name in reversed(NODE_SETTINGS):
-        function = setting_option(name)(function)
-    return function
 
-
-def cluster_option(function: _Function) -> _Function:
-    """Add `--cluster NAME|DIR`."""
-    return setting_option("cluster", "-c")(function)
-
-
-def on_option(what: str) -> Callable[[_Function], _Function]:
+def on_option(what: str) -> Decorator:
     """Add `--on`. Its value is "" for this machine."""
 
     def check(_context: click.Context, _option: click.Parameter, text: str | None) -> str:
@@ -79,13 +95,6 @@ def on_option(what: str) -> Callable[[_Function], _Function]:
 
     words = f"Run {what} on the hosts of Ray (docs/how-to/hosts.md). [this machine]"
     return click.option("--on", callback=check, metavar="ray[://HOST:PORT]", help=words)
-
-
-def json_option(function: _Function) -> _Function:
-    """Add `--json`."""
-    return click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")(
-        function
-    )
 
 
 def mode_option(function: _Function) -> _Function:
@@ -106,9 +115,6 @@ def mode_option(function: _Function) -> _Function:
         help="What a read promises: linearizable, lease, follower, or stale:S (at most S seconds old)."
         " [linearizable]",
     )(function)
-
-
-yes_option = click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 
 
 def confirm_removal(question: str) -> None:

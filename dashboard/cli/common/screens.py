@@ -6,15 +6,18 @@ import os
 import signal
 import sys
 import time
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, nullcontext
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from cluster.system.exits import CommandError, Exit
 from dashboard.cli.common.encoding import needs_ascii
 from dashboard.cli.common.output import note
 
 if TYPE_CHECKING:
-    from dashboard.screen.app import DeckApp, Look
+    from dashboard.screen.app import Look
+    from dashboard.screen.controller import Controller
 
 TICKS_DEFAULT: Final = 10
 TICKS_FAR: Final = 4
@@ -46,7 +49,12 @@ def require_terminal(instead: str) -> None:
 
 
 def look_of(
-    *, ascii_only: bool, light: bool, hz: int | None, data_dir: Path | None, shots: Path = Path()
+    *,
+    ascii_only: bool = False,
+    light: bool = False,
+    hz: int | None = None,
+    data_dir: Path | None = None,
+    shots: Path = Path(),
 ) -> Look:
     """Return the look that options and environment ask for."""
     from dashboard.screen.app import Look
@@ -63,13 +71,25 @@ def look_of(
     )
 
 
-def run_app(controller: object, look: Look) -> int:
+@contextmanager
+def live_controller(run_dir: Path, *, readonly: bool = False, **extra: Any) -> Iterator[Controller]:
+    """Yield a controller for a running cluster. A read-only one cannot send the supervisor anything."""
+    from dashboard.screen.controller import Controller
+    from dashboard.screen.runner import LiveRunner
+    from dashboard.sources.live import LiveSource
+
+    with (
+        closing(LiveSource(run_dir)) as source,
+        nullcontext() if readonly else closing(LiveRunner(run_dir)) as runner,
+    ):
+        yield Controller(source, wall_clock_ms, runner=runner, **extra)
+
+
+def run_app(controller: Controller, look: Look) -> int:
     """Run the application until it is left; return the exit code."""
     from dashboard.screen.app import DeckApp
-    from dashboard.screen.controller import Controller
 
-    assert isinstance(controller, Controller)
-    app: DeckApp = DeckApp(controller, look)
+    app = DeckApp(controller, look)
     result = app.run()
     if app.terminal_lost:
         return 128 + signal.SIGHUP
@@ -78,3 +98,17 @@ def run_app(controller: object, look: Look) -> int:
     if controller.picture.problem:
         note(controller.picture.problem)
     return result or 0
+
+
+def show_recording(run: str, look: Look, *, large: bool = False) -> int:
+    """Open a recording on the dashboard; return the exit code."""
+    from dashboard.cli.common.recorded import open_recording
+    from dashboard.screen.controller import Controller
+    from dashboard.sources.replay import ReplaySource
+
+    recording = open_recording(run)
+    with closing(ReplaySource(recording)) as source:
+        controller = Controller(source, wall_clock_ms, large=large)
+        if recording.damage:
+            controller.say(f"not all of it can be read: {recording.damage[0]}")
+        return run_app(controller, look)

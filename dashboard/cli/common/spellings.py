@@ -1,5 +1,7 @@
-"""Other spellings of options, which are rewritten to the declared one before click parses them.
+"""Other spellings of a verb's options and arguments.
 
+Plain synonyms are click's aliases (`add_aliases`). `respelled` is the only place that rewrites a command
+line. It handles what an alias cannot: the meaning depends on a value, or an option stands for an argument.
 A spelling that a verb declares itself always keeps its meaning.
 """
 
@@ -37,6 +39,10 @@ ARGUMENT_FLAGS: Final[Mapping[str, tuple[str, ...]]] = {
 EXTRA_ARGUMENT: Final[Mapping[str, str]] = {"net partition": "--peer"}
 """The option that a further argument stands for. In a verb without arguments, it is the cluster."""
 
+NODE_ARGUMENTS: Final = "raftdeck.node_arguments"
+"""In a context's `meta`: the words after `--`, which belong to the program of `--bin`."""
+
+_SHORT: Final = {"--cluster": "-c", "--out": "-o", "--output": "-o", "--group": "-g"}
 _FORMATS: Final = ("--html", "--svg", "--cast", "--jsonl")
 """`--out report.html` is `--html report.html`."""
 _NUMBER: Final = re.compile(r"[0-9.]+")
@@ -59,14 +65,46 @@ def extra_argument(path: str, command: click.Command) -> str | None:
     return next((flag for flag in ("--name", "--cluster") if flag in declared), None)
 
 
-def respelled(path: str, command: click.Command, words: list[str]) -> list[str]:
-    """Return the words after a verb in the spelling that it declares."""
-    arities = {
+def add_aliases(command: click.Command) -> None:
+    """Let click accept the synonyms of a verb's options."""
+    for option in command.params:
+        short = _SHORT.get(option.opts[-1])
+        if short and short not in _arities(command):
+            option.opts.insert(0, short)
+    names = {alias[2:]: flag[2:] for alias, flag in _aliases(_arities(command)).items()}
+    normalize = {"token_normalize_func": lambda name: names.get(name, name)}
+    command.context_settings = {**command.context_settings, **normalize}
+
+
+def _arities(command: click.Command) -> dict[str, int]:
+    return {
         flag: 0 if each.is_flag else each.nargs
         for each in command.params
         if isinstance(each, click.Option)
         for flag in (*each.opts, *each.secondary_opts)
     }
+
+
+def _aliases(arities: Mapping[str, int]) -> dict[str, str]:
+    """Return the declared flag for each long synonym. `--name` has none, as a cluster may be a path."""
+    found: dict[str, str] = {}
+    for row in SYNONYMS:
+        flags = [flag for flag in row if flag.startswith("--")]
+        if declared := [flag for flag in flags if arities.get(flag) and flag != "--name"]:
+            found |= {flag: declared[0] for flag in flags if flag not in arities}
+    return found
+
+
+def respelled(path: str, ctx: click.Context, words: list[str]) -> list[str]:
+    """Return the words after a verb in a spelling that click knows."""
+    command = ctx.command
+    arities = _arities(command)
+    arities |= dict.fromkeys(_aliases(arities), 1)
+    end = words.index("--") if "--" in words else 0
+    if "--bin" in arities and any(word.partition("=")[0] == "--bin" for word in words[:end]):
+        words, ctx.meta[NODE_ARGUMENTS] = words[:end], words[end + 1 :]
+    if ctx.resilient_parsing:
+        return words
     if arities.get("--export") == 2:
         words = _with_export_file(words)
     pieces = _pieces(words, arities)
@@ -128,20 +166,18 @@ def _pieces(words: list[str], arities: Mapping[str, int]) -> list[_Piece] | None
 
 
 def _declared(piece: _Piece, path: str, arities: Mapping[str, int]) -> str:
-    """Return the verb's own flag for a synonym: "" for its argument; the same flag if it has neither."""
-    row = next(row for row in SYNONYMS if piece.flag in row)
-    if ARGUMENT_FLAGS.get(path) is row:
+    """Return the flag that a value belongs to: "" for the argument; the same flag if there is none."""
+    if piece.flag in ARGUMENT_FLAGS.get(path, ()):
         return ""
-    wanted = list(row)
-    if row is CLUSTER and os.sep in piece.values[0] and arities.get("--name"):
-        wanted.insert(0, "--data")
-    if row is OUTPUT:
+    if piece.flag in CLUSTER and arities.get("--name"):
+        return "--data" if os.sep in piece.values[0] and "--data" in arities else "--name"
+    if piece.flag in OUTPUT and (formats := [flag for flag in _FORMATS if arities.get(flag)]):
         by_suffix = "--" + PurePath(piece.values[0]).suffix[1:].lower()
-        wanted += [by_suffix] if by_suffix in _FORMATS else []
-        endings = " or ".join(f".{flag[2:]}" for flag in _FORMATS if arities.get(flag))
-        if endings and not any(arities.get(flag) for flag in wanted):
+        if by_suffix not in formats:
+            endings = " or ".join(f".{flag[2:]}" for flag in formats)
             raise click.UsageError(f"{piece.flag}: the name must end with {endings}")
-    return next((flag for flag in wanted if arities.get(flag)), piece.flag)
+        return by_suffix
+    return piece.flag
 
 
 def _arguments(pieces: list[_Piece]) -> list[_Piece]:

@@ -7,18 +7,14 @@ This file alone decides what a visitor can do. The browser sends nothing but key
 
 from __future__ import annotations
 
-import contextlib
 import sys
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from dashboard.cli.common.screens import data_dir_of, look_of, wall_clock_ms
+from dashboard.cli.common.screens import data_dir_of, live_controller, look_of
 from dashboard.screen.app import DeckApp
-from dashboard.screen.controller import Controller
-from dashboard.screen.runner import LiveRunner
-from dashboard.sources.live import LiveSource
-from node.lifeline import die_with_parent
+from wal.common.system.orphans import die_with_parent
 
 ALWAYS_REFUSED: Final = {
     "sql": "no SQL in a browser: a query can read any file of the host",
@@ -36,16 +32,11 @@ def show(run_dir: Path, mode: str) -> int:
     A read-only tab gets no runner, so it cannot send the supervisor a fault or a mark. It also gets no data
     directory, so its pages cannot read the files of nodes, and it draws entries without keys and values.
     """
-    with contextlib.ExitStack() as stack:
-        source = stack.enter_context(contextlib.closing(LiveSource(run_dir)))
-        look = look_of(ascii_only=False, light=False, hz=None, data_dir=None)
-        runner, refused = None, READ_ONLY_REFUSED
-        if mode == "faults":
-            runner = stack.enter_context(contextlib.closing(LiveRunner(run_dir)))
-            look, refused = replace(look, data_dir=data_dir_of(run_dir)), ALWAYS_REFUSED
-        controller = Controller(source, wall_clock_ms, runner=runner)
-        controller.refused = refused
-        controller.view = replace(controller.view, hides_contents=runner is None)
+    readonly = mode != "faults"
+    look = look_of(data_dir=None if readonly else data_dir_of(run_dir))
+    with live_controller(run_dir, readonly=readonly) as controller:
+        controller.refused = READ_ONLY_REFUSED if readonly else ALWAYS_REFUSED
+        controller.view = replace(controller.view, hides_contents=readonly)
         app = DeckApp(controller, look)
         app.run()
         return app.return_code or 0

@@ -3,24 +3,21 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
 from cluster.system.exits import CommandError, Exit
 from dashboard.cli.common import completers
 from dashboard.cli.common.commands import verb
-from dashboard.cli.common.options import cluster_option
+from dashboard.cli.common.options import ascii_option, cluster_option, large_option, light_option
 from dashboard.cli.common.screens import (
     data_dir_of,
+    live_controller,
     look_of,
     require_terminal,
     run_app,
-    wall_clock_ms,
+    show_recording,
 )
-
-if TYPE_CHECKING:
-    from dashboard.screen.app import Look
 
 
 @verb(
@@ -36,9 +33,9 @@ if TYPE_CHECKING:
     " its runs, a data directory, or one file.",
 )  # fmt: skip
 @click.option("--readonly", is_flag=True, help="Only watch: no key changes the cluster.")
-@click.option("--ascii", "ascii_only", is_flag=True, help="Use ASCII characters only.")
-@click.option("--light", is_flag=True, help="Start with the light theme.")
-@click.option("--large", is_flag=True, help="Start with the large view, for a projector.")
+@ascii_option
+@light_option
+@large_option
 @click.option(
     "--hz", type=click.IntRange(1, 30), metavar="N", help="Updates per second. [10; over ssh 4]"
 )
@@ -66,38 +63,12 @@ def dash(
     if replay is not None:
         if name or cluster:
             raise CommandError(Exit.USAGE, "give a running CLUSTER or --replay RUN, not both")
-        look = look_of(ascii_only=ascii_only, light=light, hz=hz, data_dir=None, shots=shots)
-        return _replay(replay, look, large=large)
+        look = look_of(ascii_only=ascii_only, light=light, hz=hz, shots=shots)
+        return show_recording(replay, look, large=large)
     from cluster.local import find_run_dir
-    from dashboard.screen.controller import Controller
-    from dashboard.screen.runner import LiveRunner
-    from dashboard.sources.live import LiveSource
 
     run_dir = find_run_dir(name or cluster)
     data_dir = data_dir_of(run_dir)
-    source = LiveSource(run_dir)
-    runner = None if readonly else LiveRunner(run_dir)
-    try:
-        controller = Controller(source, wall_clock_ms, runner=runner, large=large)
-        look = look_of(ascii_only=ascii_only, light=light, hz=hz, data_dir=data_dir, shots=shots)
+    look = look_of(ascii_only=ascii_only, light=light, hz=hz, data_dir=data_dir, shots=shots)
+    with live_controller(run_dir, readonly=readonly, large=large) as controller:
         return run_app(controller, look)
-    finally:
-        source.close()
-        if runner is not None:
-            runner.close()
-
-
-def _replay(run: str, look: Look, *, large: bool) -> int:
-    from dashboard.cli.common.recorded import open_recording
-    from dashboard.screen.controller import Controller
-    from dashboard.sources.replay import ReplaySource
-
-    recording = open_recording(run)
-    source = ReplaySource(recording)
-    try:
-        controller = Controller(source, wall_clock_ms, large=large)
-        if recording.damage:
-            controller.say(f"not all of it can be read: {recording.damage[0]}")
-        return run_app(controller, look)
-    finally:
-        source.close()

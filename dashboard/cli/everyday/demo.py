@@ -17,8 +17,9 @@ from click.core import ParameterSource
 
 from cluster.system.exits import CommandError, Exit, is_interrupt
 from dashboard.cli.common.commands import verb
-from dashboard.cli.common.options import json_option
+from dashboard.cli.common.options import ascii_option, json_option, large_option, light_option
 from dashboard.cli.common.output import note, print_json
+from dashboard.cli.common.screens import live_controller, look_of, run_app
 
 if TYPE_CHECKING:
     from cluster.chaos.demo.report import Report
@@ -145,9 +146,9 @@ class Screen:
 )
 @click.option("--headless", is_flag=True, help="Print the events as lines; open no dashboard.")
 @json_option
-@click.option("--ascii", "ascii_only", is_flag=True, help="Use ASCII characters only.")
-@click.option("--light", is_flag=True, help="Start with the light theme.")
-@click.option("--large", is_flag=True, help="Start with the large view, for a projector.")
+@ascii_option
+@light_option
+@large_option
 def demo(**options: Any) -> int:
     """Write data to a cluster while its nodes are killed, frozen and restarted; then check the data.
 
@@ -274,35 +275,23 @@ def _on_screen(
     """Start a cluster, show the tour on it, and end it when the dashboard is left."""
     from cluster.chaos.demo.waves import LOG_POLICY
     from cluster.local import LocalCluster
-    from dashboard.cli.common.screens import look_of, run_app, wall_clock_ms
-    from dashboard.screen.controller import Controller
     from dashboard.screen.live_tour import LiveTour
-    from dashboard.screen.runner import LiveRunner
-    from dashboard.sources.live import LiveSource
 
     note(f"starting {spec.nodes} nodes; data: {spec.data_dir}")
     with LocalCluster.launch(replace(spec, wal=LOG_POLICY)) as cluster:
         cluster.wait_ready()
-        frames, runner = LiveSource(cluster.run_dir), LiveRunner(cluster.run_dir)
         tour = LiveTour(cluster.run_dir, plan, seconds)
+        data = f"the data stays in {spec.data_dir}" if keep else "their data is removed"
+        question = f"its {spec.nodes} nodes end; {data}"
+        look = look_of(ascii_only=ascii_only, light=light, data_dir=spec.data_dir)
         try:
             tour.start()
-            data = f"the data stays in {spec.data_dir}" if keep else "their data is removed"
-            question = f"its {spec.nodes} nodes end; {data}"
-            controller = Controller(
-                frames,
-                wall_clock_ms,
-                runner=runner,
-                tour=tour,
-                leave_question=question,
-                large=large,
-            )
-            look = look_of(ascii_only=ascii_only, light=light, hz=None, data_dir=spec.data_dir)
-            code = run_app(controller, look)
+            with live_controller(
+                cluster.run_dir, tour=tour, leave_question=question, large=large
+            ) as controller:
+                code = run_app(controller, look)
         finally:
             tour.stop()
-            frames.close()
-            runner.close()
     return code or _tell(tour)
 
 

@@ -23,7 +23,7 @@ from cluster.client.types import NoQuorumError
 from cluster.system.exits import CommandError, Exit
 from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import verb, verb_group
-from dashboard.cli.common.options import cluster_option, json_option
+from dashboard.cli.common.options import all_of, cluster_option, json_option
 from dashboard.cli.common.output import note, print_json
 from dashboard.cli.everyday.kv import (
     KV_SCHEMA,
@@ -49,8 +49,7 @@ _REVISION: Final = click.IntRange(1)
 _lease_argument: Final = click.argument("number", metavar="LEASE", callback=lease_id)
 
 
-def _common(function: Any) -> Any:
-    return timeout_option(cluster_option(json_option(function)))
+_common: Final = all_of(timeout_option, cluster_option, json_option)
 
 
 def _do(request: model.Write | model.Read, options: dict[str, Any]) -> Result:

@@ -19,7 +19,7 @@ from cluster.compat import with_old_fields
 from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.encoding import needs_ascii
-from dashboard.cli.common.options import cluster_option, json_option
+from dashboard.cli.common.options import ascii_option, cluster_option, json_option
 from dashboard.cli.common.output import note, print_json
 
 if TYPE_CHECKING:
@@ -51,7 +51,7 @@ CLEAR: Final = "\x1b[H\x1b[2J"
 @click.option(
     "--plain", "plain_lines", is_flag=True, help="With --watch: print one line per change."
 )
-@click.option("--ascii", "ascii_only", is_flag=True, help="Use ASCII characters only.")
+@ascii_option
 @json_option
 def status(
     cluster: str | None,

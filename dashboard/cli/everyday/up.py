@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import select
 import sys
 import time
 from dataclasses import replace
@@ -13,7 +12,6 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from cluster.system.exits import CommandError, Exit, is_interrupt
-from cluster.system.pidfd import pidfd_open
 from dashboard.cli.common import guests
 from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import verb
@@ -209,7 +207,7 @@ def _announce(cluster: LocalCluster, frame: ClusterFrame, ready_s: float, *, as_
     state = "messages and timers are held" if spec.hold else "no leader"
     if leader:
         state = f"{spec.names(leader)} leads"
-    if spec.guests:
+    if not spec.kind.runs_raft:
         state = f"the workload is {spec.workload}" if spec.workload else "no workload"
     click.echo(f"cluster {spec.name}: {count} nodes up, {state}, ready in {ready_s:.2f} s")
     for api in spec.apis:
@@ -239,21 +237,17 @@ def _give_up(cluster: LocalCluster, error: BaseException) -> None:
 
 def _watch(cluster: LocalCluster) -> None:
     """Show events until the cluster ends."""
-    import os
+    from wal.common.system.processes import Process
 
     note("Ctrl-C ends the cluster; its data stays.")
-    pidfd = pidfd_open(cluster.supervisor_pid)
-    try:
-        seen = 0
-        ended = False
+    with contextlib.suppress(ProcessLookupError):  # it has ended already
+        supervisor, seen, ended = Process(cluster.supervisor_pid), 0, False
         while not ended:
-            with contextlib.suppress(CommandError):  # it is ending: the pidfd will say so
+            with contextlib.suppress(CommandError):  # it is ending
                 for event in cluster.events(seen):
                     seen = event.sequence
                     note(event.text + (f" → {event.effect}" if event.effect else ""))
-            ended = bool(select.select([pidfd], [], [], 0.25)[0])
-    finally:
-        os.close(pidfd)
+            ended = supervisor.wait(0.25)
     _say_how_it_ended(cluster)
     note(f"data: {cluster.spec.data_dir}")
 

@@ -12,7 +12,7 @@ from cluster.view.guests import listed
 from cluster.view.tables import leaders, leaders_table, lost_quorum
 from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import verb, verb_group
-from dashboard.cli.common.options import cluster_option, json_option
+from dashboard.cli.common.options import cluster_option, group_option, json_option
 from dashboard.cli.common.output import note, print_json
 
 
@@ -27,7 +27,7 @@ def leader() -> None:
 
 @verb("show", example="raftdeck leader show\nraftdeck leader show --all --json")
 @cluster_option
-@click.option("-g", "--group", type=int, default=0, metavar="N", help="Raft group. [0]")
+@group_option
 @click.option("--all", "every", is_flag=True, help="Show every group, one per line.")
 @json_option
 def show(cluster: str | None, group: int, every: bool, as_json: bool) -> None:
@@ -38,7 +38,7 @@ def show(cluster: str | None, group: int, every: bool, as_json: bool) -> None:
         return
     _check_group(frame, group)
     found = frame.leader(group)
-    if found is None and frame.guests:
+    if found is None and not frame.kind.runs_raft:
         text = (
             "no node of your program has sent a status as the leader; see docs/how-to/own-node.md"
         )
@@ -86,7 +86,7 @@ leader.add_command(show)
 
 @verb("why", example="raftdeck leader why")
 @cluster_option
-@click.option("-g", "--group", type=int, default=0, metavar="N", help="Raft group. [0]")
+@group_option
 @json_option
 def why(cluster: str | None, group: int, as_json: bool) -> None:
     """Explain the last election: its cause and its votes.
@@ -97,7 +97,7 @@ def why(cluster: str | None, group: int, as_json: bool) -> None:
     attached = attach(cluster)
     frame = attached.frame()
     _check_group(frame, group)
-    if frame.guests:
+    if not frame.kind.runs_raft:
         raise UsageError("raftdeck cannot explain your program's elections; see: raftdeck messages")
     try:
         records = attached.messages()

@@ -17,8 +17,8 @@ from cluster.system.names import NUMBERED, NodeNames
 from cluster.view.selectors import describe_selectors
 from dashboard.cli.common import completers
 from dashboard.cli.common.clusters import attach
-from dashboard.cli.common.commands import CONTEXT, LazyGroup, Verb, verb
-from dashboard.cli.common.options import cluster_option, json_option
+from dashboard.cli.common.commands import Verb, verb, verb_group
+from dashboard.cli.common.options import Decorator, all_of, cluster_option, json_option
 from dashboard.cli.common.output import note, print_json
 from node.config import NODES_MAX
 
@@ -41,8 +41,7 @@ _BY_API: Final = {
 def group_of(name: Group, help: str) -> click.Group:
     """Make the commands of all verbs of a group."""
     actions = [action for action in ACTIONS if action.group == name]
-    epilog = f"\b\nExample:\n  {actions[0].example}"
-    group = LazyGroup(name, verbs={}, help=help, context_settings=CONTEXT, epilog=epilog)
+    group = verb_group(name, example=actions[0].example, help=help)(lambda: None)
     for action in actions:
         group.add_command(_command(action))
     return group
@@ -53,6 +52,7 @@ def _command(action: Action) -> Verb:
     usual: dict[str, Any] = {"default": "all"} if action.word == "heal" else {}
 
     @click.argument("selector", shell_complete=completers.selectors, **usual)
+    @all_of(*(_parameter(action, name) for name in action.options))
     @click.option("--seed", type=int, metavar="N", help="Seed for every random choice.")
     @cluster_option
     @json_option
@@ -79,10 +79,7 @@ def _command(action: Action) -> Verb:
             _note_terms(action, {**action.implied(options), **options})
 
     act.__doc__ = explain(action)
-    command = verb(action.word, example=action.example)(act)
-    after = 1 + [parameter.name for parameter in command.params].index("selector")
-    command.params[after:after] = [_parameter(action, name) for name in action.options]
-    return command
+    return verb(action.word, example=action.example)(act)
 
 
 def _note_terms(action: Action, given: Options) -> None:
@@ -114,13 +111,13 @@ def _numbers(action: Action, given: Options) -> list[str]:
     return found
 
 
-def _parameter(action: Action, name: str) -> click.Parameter:
+def _parameter(action: Action, name: str) -> Decorator:
     option, default = OPTIONS[name], action.options[name]
     if name in action.arguments:
-        return click.Argument([name], metavar=option.flag)
+        return click.argument(name, metavar=option.flag)
     words = f" One of: {', '.join(option.words)}." if option.words and name not in _BY_API else ""
     shown = "" if default is None else f" [{option.show(default)}]"
-    return click.Option([option.flag, name], metavar=option.kind, help=option.help + words + shown)
+    return click.option(option.flag, name, metavar=option.kind, help=option.help + words + shown)
 
 
 def with_news(cluster: LocalCluster, change: Callable[[LocalCluster], T]) -> T:

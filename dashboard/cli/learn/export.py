@@ -15,6 +15,7 @@ import click
 
 from cluster.system.exits import CommandError, Exit
 from dashboard.cli.common.commands import verb
+from dashboard.cli.common.options import ascii_option, group_option
 from dashboard.cli.common.output import note
 from dashboard.cli.common.recorded import RUN_HELP, open_recording, run_argument
 
@@ -68,8 +69,8 @@ PAST_MS: Final = 120_000
 @click.option("--plain", is_flag=True, help="Film status tables instead of the dashboard.")
 @click.option("--light", is_flag=True, help="Use the light theme.")
 @click.option("--mono", is_flag=True, help="Use no colours. The animation is a third as large.")
-@click.option("--ascii", "ascii_only", is_flag=True, help="Use ASCII characters only.")
-@click.option("-g", "--group", type=int, default=0, metavar="N", help="Raft group. [0]")
+@ascii_option
+@group_option
 def export(**options: Any) -> None:
     """Write a recording for other programs: JSON lines, or a terminal animation. `-` is stdout.
 

@@ -18,6 +18,13 @@ from dashboard.cli.common import completers
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import json_option
 from dashboard.cli.common.output import note, print_json
+from dashboard.cli.common.screens import (
+    live_controller,
+    look_of,
+    require_terminal,
+    run_app,
+)
+from dashboard.compat import workshop_options
 
 if TYPE_CHECKING:
     from dashboard.course.clicker import Room
@@ -55,6 +62,7 @@ if TYPE_CHECKING:
     help="Write this node of the track own-raft into the current directory.",
 )  # fmt: skip
 @json_option
+@workshop_options
 def lesson_command(name: str | None, data: Path | None, copy: str | None, **flags: bool) -> int:
     """Take a lesson: predict what will happen, and then measure it on this machine.
 
@@ -182,7 +190,6 @@ def _take(lesson: Lesson, learner: Learner, data: Path | None, answers: list[Ans
 
 def _present(name: str, data: Path | None, *, light: bool, large: bool) -> int:
     """Present lessons one after another, each with its own cluster. One that fails does not end a track."""
-    from dashboard.cli.common.screens import require_terminal
     from dashboard.course.clicker import Room, single_keys
     from dashboard.course.lesson import find_all, load
     from dashboard.course.terminal import LeftError
@@ -239,27 +246,18 @@ def _present_on_dashboard(
     lesson: Lesson, data: Path | None, shown: _Shown, way_on: str, *, light: bool, large: bool
 ) -> None:
     """Show a lesson as slides. Raises `LeftError` unless the presenter goes on from the last one."""
-    from dashboard.cli.common.screens import look_of, run_app, wall_clock_ms
     from dashboard.course.terminal import LeftError
-    from dashboard.screen.controller import Controller
-    from dashboard.screen.runner import LiveRunner
     from dashboard.screen.slide_show import SlideShow
-    from dashboard.sources.live import LiveSource
 
+    question = "its nodes end, and their data is removed"
     with (
         _lab(lesson, data) as lab,
-        contextlib.closing(LiveSource(lab.cluster.run_dir)) as frames,
-        contextlib.closing(LiveRunner(lab.cluster.run_dir)) as runner,
+        SlideShow(lesson, lab, way_on=way_on) as slides,
+        live_controller(
+            lab.cluster.run_dir, slides=slides, leave_question=question, large=large
+        ) as controller,
     ):
-        data_dir = lab.cluster.spec.data_dir
-        look = look_of(ascii_only=False, light=light, hz=None, data_dir=data_dir)
-        with SlideShow(lesson, lab, way_on=way_on) as slides:
-            question = "its nodes end, and their data is removed"
-            controller = Controller(
-                frames, wall_clock_ms, runner=runner, slides=slides, leave_question=question,
-                large=large,
-            )  # fmt: skip
-            shown.code = run_app(controller, look)
+        shown.code = run_app(controller, look_of(light=light, data_dir=lab.cluster.spec.data_dir))
     shown.answers += slides.answers
     if slides.error is not None:
         shown.errors[lesson.name] = slides.error

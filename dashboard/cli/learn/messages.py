@@ -17,6 +17,7 @@ from dashboard.cli.common import completers, encoding
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import cluster_option, json_option
 from dashboard.cli.common.output import note
+from dashboard.cli.common.recorded import open_recording
 
 if TYPE_CHECKING:
     from cluster.view.messages import MessageRecord
@@ -95,7 +96,6 @@ def _kinds(options: dict[str, Any], names: NodeNames) -> list[str]:
 def _names(options: dict[str, Any]) -> NodeNames:
     """Return the names of the nodes whose messages are asked for."""
     from cluster.local import LocalCluster
-    from dashboard.cli.common.recorded import open_recording
 
     if options["replay"] is not None:
         with open_recording(options["replay"]) as recording:
@@ -111,7 +111,6 @@ def _names(options: dict[str, Any]) -> NodeNames:
 
 def _batches(options: dict[str, Any]) -> Iterable[list[MessageRecord]]:
     from cluster.local import LocalCluster
-    from dashboard.cli.common.recorded import open_recording
 
     if options["seed"] is not None:
         return [_simulated(options["seed"], options["profile"])]
@@ -131,12 +130,12 @@ def _simulated(story: str, profile: str | None) -> list[MessageRecord]:
     from cluster.sim.campaigns.campaign import SeedFailure
     from cluster.sim.record import messages_of
     from cluster.sim.world.plan import DEFAULT_PROFILE, PROFILES
-    from dashboard.cli.testing.sim import _plan
+    from dashboard.cli.testing.sim import plan_of
 
     found = [each for each in PROFILES if each == (profile or DEFAULT_PROFILE)]
     if not found:
         raise UsageError(f"--profile {profile!r} is unknown; choose from: {', '.join(PROFILES)}")
-    outcome, records = messages_of(_plan(story, found[0]))
+    outcome, records = messages_of(plan_of(story, found[0]))
     if isinstance(outcome, SeedFailure):
         note(f"the run ends with a failure: {outcome.text}")
     return records

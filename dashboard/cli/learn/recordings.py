@@ -14,7 +14,7 @@ import click
 from cluster.system.exits import CommandError, Exit
 from dashboard.cli.common import completers, encoding
 from dashboard.cli.common.commands import verb, verb_group
-from dashboard.cli.common.options import cluster_option, json_option
+from dashboard.cli.common.options import cluster_option, group_option, json_option
 from dashboard.cli.common.output import note, print_json
 from dashboard.cli.common.recorded import RUN_HELP, find_place, open_recording, run_argument
 
@@ -39,7 +39,8 @@ s is far behind  ? silent."""
     "--speed", type=click.FloatRange(0), default=0.0, metavar="X",
     help="1: original speed; 2: twice as fast; 0: without waiting. [0]",
 )  # fmt: skip
-@click.option("-g", "--group", type=int, default=0, metavar="N", help="Raft group. [0]")
+@group_option
+@click.option("--plain", is_flag=True, hidden=True, expose_value=False)  # released; has no effect
 @json_option
 def replay(run: str, speed: float, group: int, as_json: bool) -> None:
     """Print what happened in a recorded cluster: one line per event and per change of roles.

@@ -10,7 +10,7 @@ from click.core import ParameterSource
 from cluster.system.paths import config_path
 from cluster.view.tables import aligned
 from dashboard.cli.common.commands import verb, verb_group
-from dashboard.cli.common.options import json_option, setting_option
+from dashboard.cli.common.options import all_of, json_option, setting_option
 from dashboard.cli.common.output import print_json
 from dashboard.cli.common.running import State
 from dashboard.cli.common.settings import SETTINGS
@@ -29,6 +29,7 @@ def path(state: State) -> None:
 
 
 @verb("show", example="raftdeck config show\nRAFTDECK_NODES=5 raftdeck config show --json")
+@all_of(*(setting_option(each.name) for each in SETTINGS))
 @json_option
 @click.pass_context
 def show(ctx: click.Context, /, as_json: bool, **values: Any) -> None:
@@ -59,9 +60,6 @@ def _source(ctx: click.Context, name: str, variable: str) -> str:
     state = ctx.find_object(State)
     return f"file ({(state.config if state else None) or config_path()})"
 
-
-for _setting in reversed(SETTINGS):
-    setting_option(_setting.name)(show)
 
 config.add_command(path)
 config.add_command(show)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import json
 import os
-import select
 import sys
 import time
 from collections.abc import Iterator, Sequence
@@ -39,6 +38,7 @@ from dashboard.cli.streams.dlog_support import (
     show,
 )
 from node.dlog.records import RECORD_BYTES_MAX, Record
+from wal.common.system.waiting import readable
 
 _PROGRESS_S: Final = 2.0
 
@@ -167,7 +167,7 @@ def _lines(source: BinaryIO, *, raw: bool) -> Iterator[list[bytes]]:
     if source.isatty():
         note("type one record per line; end with Ctrl-D")
     while True:
-        if not select.select([source], [], [], 1.0)[0]:
+        if not readable([source], 1.0):
             yield []
             continue
         block, was_text = os.read(source.fileno(), PIECE_BYTES), not splitter.binary_from

@@ -150,7 +150,7 @@ def test(wanted: tuple[str, ...], *, listing: bool, as_json: bool, **given: Any)
     given["command"] = guests.command_of(given)
     _check_options(wanted, given)
     cluster = attach(given["running"]) if given["running"] else None
-    if cluster is not None and cluster.spec.guests:
+    if cluster is not None and cluster.spec.kind.runs_program:
         text = "a test of your own node needs new nodes without state: use --bin, not --cluster"
         raise CommandError(Exit.USAGE, text)
     scenarios = [one for name in wanted for one in _chosen(name, given, cluster)]

@@ -9,6 +9,7 @@ import tempfile
 from collections.abc import Callable
 from concurrent.futures import BrokenExecutor
 from dataclasses import asdict, replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -16,9 +17,11 @@ import click
 
 from cluster.sim.world.plan import DEFAULT_PROFILE, PROFILES, Plan, Profile, draw_plan
 from cluster.system.exits import CommandError, Exit
-from dashboard.cli.common.commands import verb, verb_group
+from dashboard.cli.common.commands import Verb, verb, verb_group
 from dashboard.cli.common.options import json_option, on_option
 from dashboard.cli.common.output import note, print_json
+from dashboard.cli.common.screens import look_of, require_terminal, show_recording
+from dashboard.compat import run_sim, sim_options
 
 if TYPE_CHECKING:
     from cluster.sim.campaigns.campaign import Campaign, SeedFailure
@@ -187,17 +190,16 @@ def replay_command(
 )  # fmt: skip
 def watch_command(story: str, profile: Profile, *, record: Path | None) -> None:
     """Show one seed or schedule on the dashboard."""
-    plan = _plan(story, profile)
+    plan = plan_of(story, profile)
     if record is not None:
         _require_new(record)
         code = _record(plan, record, story)
         click.echo(f"recorded; see: raftdeck dash --replay {record}")
         sys.exit(code)
-    from dashboard.cli.everyday.dash import dash
-
+    require_terminal("raftdeck sim replay SEED|FILE")
     with tempfile.TemporaryDirectory(prefix="raftdeck-sim-") as name:
         code = _record(plan, Path(name), story)
-        dash.main(["--replay", name], standalone_mode=False, obj=click.get_current_context().obj)
+        show_recording(name, look_of())
     sys.exit(code)
 
 
@@ -214,7 +216,7 @@ def real_command(story: str, directory: Path, profile: Profile, *, as_json: bool
     from cluster.chaos.run import run_scenario
     from cluster.sim.real import scenario_of
 
-    plan = _plan(story, profile)
+    plan = plan_of(story, profile)
     if plan.dlog_groups:
         raise CommandError(Exit.USAGE, "a world with a log cannot run on real processes")
     _require_new(directory)
@@ -229,6 +231,7 @@ def real_command(story: str, directory: Path, profile: Profile, *, as_json: bool
 
 for _command in (run_command, replay_command, watch_command, real_command, minimise_command):
     sim.add_command(_command)
+sim.default = Verb("sim", params=sim_options(sim), callback=partial(run_sim, sim))
 
 
 def _cores() -> int:
@@ -343,7 +346,7 @@ def _world(story: str, profile: Profile, without: list[int], *, crash_points: bo
         point = draw_point(_seed(story))
         note(str(point))
         return CrashPointWorld(point, tracing=True)
-    plan = _plan(story, profile)
+    plan = plan_of(story, profile)
     if unknown := set(without) - {fault.number for fault in plan.faults}:
         raise CommandError(Exit.USAGE, f"--without: there is no fault {min(unknown)}")
     for fault in plan.faults:
@@ -357,7 +360,7 @@ def _seed(story: str) -> int:
     return int(story)
 
 
-def _plan(story: str, profile: Profile) -> Plan:
+def plan_of(story: str, profile: Profile) -> Plan:
     """Draw the plan of a seed, or read a schedule. CommandError if it is neither."""
     from cluster.sim.world.plan_file import ScheduleError, decode_plan
     from cluster.system.text import parse_json, read_text

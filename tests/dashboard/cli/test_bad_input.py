@@ -8,8 +8,6 @@ import os
 import shutil
 import signal
 import subprocess
-import sys
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -21,16 +19,14 @@ from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.exits import Exit
 from cluster.view.frames import ClusterFrame
 from node.limits import KEY_BYTES_MAX, VALUE_BYTES_MAX
+from tests.support.commands import RAFTDECK, run_raftdeck
 from tests.support.hand import SMALL
+from tests.support.homes import processes_naming
 from tests.support.paths import PLANTED, ROOT
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
 
-RAFTDECK = [
-    sys.executable,
-    "-c",
-    "import sys; from dashboard.cli.main import main; sys.exit(main())",
-]
 WAIT_S = 60.0
 SEGMENTS = ("--segment-bytes", str(1 << 20), "--fill-step-bytes", str(64 << 10))
 
@@ -57,15 +53,7 @@ def raftdeck(*arguments: object, stdin: bytes = b"", timeout_s: float = 90.0) ->
     """Run a command. Unless it says otherwise, it has time for a start or an election on a busy machine."""
     if arguments[0] in ("up", "kv") and "--timeout" not in arguments:
         arguments += ("--timeout", WAIT_S)
-    done = subprocess.run(
-        [*RAFTDECK, *map(str, arguments)],
-        input=stdin,
-        capture_output=True,
-        timeout=timeout_s,
-        check=False,
-        cwd=ROOT,
-    )
-    return Done(done)
+    return Done(run_raftdeck(*arguments, input=stdin, text=False, timeout=timeout_s))
 
 
 @pytest.fixture
@@ -118,21 +106,6 @@ def hashes(data: Path) -> dict[str, str]:
         and not {data / "n3", data / "recording", data / "log-ends"} & set(path.parents)
         and path != data / "log-ends" / "n3"
     }
-
-
-def living(home: Path) -> list[str]:
-    """Command lines of the processes that name the test's directory."""
-    found = []
-    for entry in Path("/proc").iterdir():
-        if entry.name.isdigit() and int(entry.name) != os.getpid():
-            try:
-                command = (entry / "cmdline").read_bytes().replace(b"\0", b" ").decode()
-                state = (entry / "stat").read_text().rpartition(")")[2].split()[0]
-            except (FileNotFoundError, ProcessLookupError):
-                continue
-            if str(home) in command and state != "Z":
-                found.append(command)
-    return found
 
 
 # --- a running cluster, wrong words ---------------------------------------------------
@@ -205,13 +178,6 @@ def test_without_a_quorum_a_put_ends_in_time_and_says_what_became_of_it(
     assert raftdeck("kv", "get", "k").out == b"after"
 
 
-def test_no_cluster_at_all() -> None:
-    raftdeck("status").must(Exit.NO_CLUSTER, "no cluster is running", "raftdeck up")
-    raftdeck("kv", "put", "k", "v").must(Exit.NO_CLUSTER, "raftdeck up")
-    raftdeck("down").must(Exit.NO_CLUSTER)
-    raftdeck("node", "kill", "leader").must(Exit.NO_CLUSTER)
-
-
 # --- data directories that are wrong --------------------------------------------------
 
 
@@ -221,7 +187,7 @@ def refused_up(data: Path, name: str, nodes: int, code: Exit, *parts: str) -> Do
     done = raftdeck("up", "-d", "-n", nodes, "--name", name, "--data", data, *SEGMENTS)
     done.must(code, *parts)
     assert hashes(data) == before
-    assert living(data.parent) == []
+    assert processes_naming(str(data.parent)) == []
     return done
 
 
@@ -252,6 +218,7 @@ def test_the_directories_of_two_nodes_exchanged_are_a_usage_error(
     refused_up(data, "deck", 3, Exit.USAGE, "belongs to node", "under their own names")
 
 
+@pytest.mark.long("extended")
 def test_a_node_directory_of_another_cluster_is_a_usage_error(stopped: Callable[..., Path]) -> None:
     data, other = stopped("deck"), stopped("other")
     shutil.rmtree(data / "n1")
@@ -259,6 +226,7 @@ def test_a_node_directory_of_another_cluster_is_a_usage_error(stopped: Callable[
     refused_up(data, "deck", 1, Exit.USAGE, "belongs to cluster")
 
 
+@pytest.mark.long("extended")
 def test_a_cluster_directory_under_another_name_or_size_is_a_usage_error(
     stopped: Callable[..., Path],
 ) -> None:
@@ -267,6 +235,7 @@ def test_a_cluster_directory_under_another_name_or_size_is_a_usage_error(
     refused_up(data, "deck", 3, Exit.USAGE, "nodes = 1", "not 3")
 
 
+@pytest.mark.long("extended")
 def test_a_directory_that_holds_something_else_is_a_usage_error(home: Path) -> None:
     data = home / "precious"
     data.mkdir()
@@ -275,6 +244,7 @@ def test_a_directory_that_holds_something_else_is_a_usage_error(home: Path) -> N
 
 
 @pytest.mark.parametrize("name", ["CLUSTER.json", "n1/IDENTITY.json"])
+@pytest.mark.long("extended")
 def test_a_newer_format_is_unfit_and_says_what_to_do(
     stopped: Callable[..., Path], name: str
 ) -> None:
@@ -319,9 +289,7 @@ def test_a_full_disk_refuses_puts_answers_gets_and_loses_nothing(home: Path) -> 
             refused.must(Exit.FAILED, "disk", "not applied")
         assert raftdeck("kv", "get", "kept").out == b"safe"
         flag.unlink()
-        deadline = time.monotonic() + 60
-        while raftdeck("kv", "put", "again", "works", "--timeout", "4").code != 0:
-            assert time.monotonic() < deadline
+        until(lambda: raftdeck("kv", "put", "again", "works", "--timeout", "4").code == 0)
         assert raftdeck("kv", "get", "again").out == b"works"
         raftdeck("kv", "get", "refused").must(Exit.FAILED, "absent")
         for number in acked:
@@ -355,12 +323,12 @@ def test_ctrl_c_ends_a_foreground_cluster_and_leaves_its_data_alone(
         assert up.stderr is not None
         assert "leads" in up.stdout.readline()
         assert raftdeck("kv", "put", "k", "kept").code == 0
-        assert len(living(home)) >= 4
+        assert len(processes_naming(str(home))) >= 4
         up.send_signal(number)
         words = up.stderr.read()
         assert up.wait(40) == Exit.INTERRUPTED, words
     assert words.strip().splitlines()[-1].endswith(str(data))
-    assert living(home) == []
+    assert processes_naming(str(home)) == []
     assert leftovers(home) == []
     assert not (data / "LOCK").exists()
     assert raftdeck("up", "-d", "-n", "3", "--data", data, *SEGMENTS).code == 0

@@ -18,6 +18,7 @@ from cluster.system.exits import Exit
 from cluster.system.paths import list_runs
 from cluster.view.frames import ProcessState
 from node.config import policy_from
+from tests.support.commands import RAFTDECK
 
 pytestmark = pytest.mark.process
 
@@ -78,7 +79,7 @@ def own_three(home, tmp_path):
 
 def start_cli(*arguments):
     return subprocess.Popen(
-        [sys.executable, "-P", "-m", "dashboard.cli.main", *map(str, arguments)],
+        [*RAFTDECK, *map(str, arguments)],
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
         text=True,
@@ -127,6 +128,7 @@ def test_a_cluster_survives_the_loss_of_its_leader(call, held, home, living, tmp
     held("down")
 
 
+@pytest.mark.long("extended")
 def test_a_reader_that_leaves_early_does_not_end_a_detached_cluster(call, home, tmp_path):
     with start_cli("up", "-n", "1", "--detach", "--data", tmp_path / "data") as up:
         up.stdout.close()
@@ -139,6 +141,7 @@ def test_a_reader_that_leaves_early_does_not_end_a_detached_cluster(call, home, 
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+@pytest.mark.long("extended")
 def test_an_interrupted_up_ends_the_cluster_and_says_where_the_data_is(
     home, tmp_path, living, number
 ):
@@ -154,6 +157,7 @@ def test_an_interrupted_up_ends_the_cluster_and_says_where_the_data_is(
     assert list_runs() == []
 
 
+@pytest.mark.long("extended")
 def test_an_up_that_is_interrupted_early_leaves_nothing_behind(home, tmp_path, living, eventually):
     """Interrupt it at moments spread over its start, the first of them before Python is ready."""
     for number in range(6):
@@ -167,6 +171,7 @@ def test_an_up_that_is_interrupted_early_leaves_nothing_behind(home, tmp_path, l
     assert list_runs() == []
 
 
+@pytest.mark.long("extended")
 def test_a_foreground_up_notices_that_its_supervisor_was_killed(
     call, home, tmp_path, living, eventually
 ):
@@ -191,6 +196,7 @@ def test_a_foreground_up_ends_after_down(call, home, tmp_path):
     assert errors.splitlines()[-1] == f"data: {tmp_path / 'data'}"
 
 
+@pytest.mark.long("extended")
 def test_down_cleans_up_after_a_dead_supervisor(call, own_three, home, living, eventually):
     os.kill(own_three.supervisor_pid, signal.SIGKILL)
     os.waitpid(own_three.supervisor_pid, 0)
@@ -235,6 +241,7 @@ def test_leader_show_prints_the_leader(call, held, three):
     assert "no node leads group 0" in err
 
 
+@pytest.mark.long("extended")
 def test_logs_of_a_running_and_of_a_stopped_cluster(call, own_three):
     code, out, _ = call("logs", "n2")
     assert code == 0
@@ -249,6 +256,7 @@ def test_logs_of_a_running_and_of_a_stopped_cluster(call, own_three):
     assert b"n2 stopped (exit 0 (clean))" in last
 
 
+@pytest.mark.long("extended")
 def test_several_running_clusters_must_be_told_apart(call, held, three, tmp_path):
     other = ClusterSpec(name="other", data_dir=tmp_path / "other", nodes=1)
     with LocalCluster.launch(other):
@@ -391,6 +399,7 @@ def test_load_measures_what_was_acknowledged(call, held, three, tmp_path):
 # --- refusals: a clear error, the right code, nothing lost -----------------------------
 
 
+@pytest.mark.long("extended")
 def test_a_directory_in_use_is_refused(call, three):
     data = three.spec.data_dir
     code, _, err = call("up", "--name", "deck", "--data", data, "--detach")
@@ -407,6 +416,7 @@ def disk_is_full(frame):
     return node.snapshot.wal.disk_full
 
 
+@pytest.mark.long("extended")
 def test_a_full_disk_refuses_puts_serves_reads_and_recovers(call, home, tmp_path, planted):
     flag = tmp_path / "full"
     spec = ClusterSpec(

@@ -32,6 +32,7 @@ def content(data):
     }
 
 
+@pytest.mark.long("extended")
 def test_what_a_directory_was_made_with_cannot_be_changed(call, home, tmp_path):
     data = stopped_with_data(call, tmp_path)
     before = content(data)
@@ -42,6 +43,7 @@ def test_what_a_directory_was_made_with_cannot_be_changed(call, home, tmp_path):
     assert content(data) == before
 
 
+@pytest.mark.long("extended")
 def test_a_corrupt_log_is_refused_named_and_kept(call, tmp_path, living, home):
     data = stopped_with_data(call, tmp_path)
     segment = data / "n2" / "wal" / "00000001.wal"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import re
-import threading
+from functools import partial
 from xml.etree import ElementTree
 
 import pytest
@@ -19,6 +19,7 @@ from dashboard.cli.learn.export import export
 from dashboard.presenter.view import Size
 from dashboard.screen.film import Film
 from tests.dashboard.scenes import START_MS, frames_of
+from tests.support.waiting import until
 
 FRAMES = frames_of("frozen", 5)
 TOKEN = re.compile(
@@ -70,8 +71,7 @@ def data_dir(tmp_path_factory):
     told = 0
     for frame in FRAMES:
         new = [event for event in frame.events if event.sequence > told]
-        while not recorder.record(frame.encode(), new):
-            threading.Event().wait(0.001)
+        until(partial(recorder.record, frame.encode(), new))
         told = frame.events[-1].sequence
     recorder.close()
     return place
@@ -98,7 +98,13 @@ def as_shown(data_dir, size, hz=5.0, **look):
     return picture
 
 
-@pytest.mark.parametrize("size", [Size(120, 36), Size(80, 24), Size(200, 60)])
+LARGE = [
+    pytest.param(size, marks=pytest.mark.long("extended"))
+    for size in (Size(120, 36), Size(200, 60))
+]
+
+
+@pytest.mark.parametrize("size", [Size(80, 24), *LARGE])
 def test_the_last_frame_on_a_terminal_is_the_dashboard(data_dir, tmp_path, size):
     head, lines, grid = played(
         data_dir, tmp_path / "a", "--size", f"{size[0]}x{size[1]}", "-i", "2"
@@ -132,6 +138,7 @@ def test_a_film_looks_as_it_is_asked_to(data_dir, tmp_path, options, look):
     assert grid.text.isascii() == ("--ascii" in options)
 
 
+@pytest.mark.long("extended")
 def test_plain_means_tables_and_fewer_pictures_are_a_smaller_film(data_dir, tmp_path):
     _, _, grid = played(data_dir, tmp_path / "a", "--plain")
     assert "─ EVENTS" not in grid.text, "the table, not the dashboard"

@@ -16,14 +16,12 @@ from cluster.system.paths import FileLock, Holder, default_data_dir, how_to_end,
 from dashboard.cli.inject import nodes
 from dashboard.cli.main import main
 from dashboard.course import player
+from tests.support.commands import call_raftdeck
 
 
 @pytest.fixture
-def call(home, capfd):
-    def run(line):
-        return (main(line.split()), *capfd.readouterr())
-
-    return run
+def call(home):
+    return lambda line: call_raftdeck(*line.split())
 
 
 @pytest.mark.parametrize(

@@ -24,6 +24,7 @@ from dashboard.cli.everyday.kv import legible
 from dashboard.cli.main import VERBS, main, raftdeck
 from node.exits import NodeExit
 from node.limits import KEY_BYTES_MAX, VALUE_BYTES_MAX
+from tests.support.commands import RAFTDECK, call_raftdeck, run_raftdeck
 
 SLOW = {"zmq", "psutil", "msgpack", "textual", "msgspec", "asyncio", "subprocess"}
 ELSEWHERE = {"demo"}
@@ -31,13 +32,8 @@ ELSEWHERE = {"demo"}
 
 
 @pytest.fixture
-def call(home, capfd):
-    def run(*arguments):
-        code = main([str(argument) for argument in arguments])
-        captured = capfd.readouterr()
-        return code, captured.out, captured.err
-
-    return run
+def call(home):
+    return call_raftdeck
 
 
 def commands(command, path=("raftdeck",)):
@@ -64,8 +60,12 @@ def test_the_table_of_verbs_is_the_documented_one():
     assert kv == {"put", "get", "del", "range", "cas", "txn", "watch", "lease", "lock", "compact"}
 
 
-@pytest.mark.parametrize(("path", "command"), ALL[1:], ids=[" ".join(p) for p, _ in ALL[1:]])
-def test_every_verb_helps_with_an_example(path, command):
+def test_every_verb_helps_with_an_example():
+    for path, command in ALL[1:]:
+        check_help(path, command)
+
+
+def check_help(path, command):
     context = click.Context(command, info_name=path[-1])
     text = command.get_help(context)
     assert f"  {' '.join(path)}" in text.partition("Example:")[2]
@@ -75,7 +75,7 @@ def test_every_verb_helps_with_an_example(path, command):
     assert cut == [], "a first sentence is too long for its line"
     for option in command.params:
         if isinstance(option, click.Option):
-            assert option.help, f"{option.name} explains nothing"
+            assert option.help or option.hidden, f"{option.name} explains nothing"
 
 
 def test_data_verbs_have_json_and_cluster_verbs_have_cluster():
@@ -132,14 +132,14 @@ def test_help_imports_no_verb_and_nothing_slow():
     assert loaded[0] == "0"
     assert not SLOW & set(loaded)
     assert {name for name in loaded if name.startswith("wal.")} == {
+        "wal.common",
         "wal.common.moved",
         "wal.common.redirect",
     }
-    assert [name for name in loaded if name.startswith("dashboard.cli.")] == [
-        "dashboard.cli.common.completers",
-        "dashboard.cli.common.encoding",
-        "dashboard.cli.common.support",
-    ]
+    assert {name for name in loaded if name.startswith("dashboard.cli.")} == {
+        "dashboard.cli.common",
+        *(f"dashboard.cli.common.{name}" for name in ("commands", "encoding", "output", "running")),
+    }
     assert all(name in answer.stdout for name in VERBS)
 
 
@@ -152,14 +152,14 @@ NUMBERS = [
 ]
 
 
-@pytest.mark.parametrize(
-    ("path", "command", "option"),
-    NUMBERS,
-    ids=[f"{' '.join(path[1:])} {option.opts[-1]}" for path, _, option in NUMBERS],
-)
-def test_every_number_has_its_bounds(call, tmp_path, path, command, option):
+def test_every_number_has_its_bounds(call, tmp_path):
     """Without them `load --seconds nan` never ended."""
     (tmp_path / "file").touch()
+    for path, command, option in NUMBERS:
+        check_bounds(call, tmp_path, path, command, option)
+
+
+def check_bounds(call, tmp_path, path, command, option):
     words = []
     for argument in command.params:
         if isinstance(argument, click.Argument) and argument.required:
@@ -174,7 +174,7 @@ def test_every_number_has_its_bounds(call, tmp_path, path, command, option):
         wrong += ["1" + 30 * "0"]
     for number in wrong:
         code, _, err = call(*path[1:], option.opts[-1], number, *words)
-        assert code == 2, (number, err)
+        assert code == 2, (path, option.name, number, err)
         assert option.opts[-1] in err
 
 
@@ -222,8 +222,8 @@ def test_a_switch_is_a_setting_too(call, tmp_path, monkeypatch):
     assert "strict must be true or false" in call("--config", path, "config", "show")[2]
 
 
-def test_the_usual_settings_file_is_found(call, tmp_path):
-    path = tmp_path / "config" / "raftdeck" / "config.toml"
+def test_the_usual_settings_file_is_found(call, home):
+    path = home / "config" / "raftdeck" / "config.toml"
     path.parent.mkdir(parents=True)
     assert call("config", "path") == (0, f"{path}\n", "")
     assert settings(call)["nodes"] == (None, "default")
@@ -371,7 +371,7 @@ def test_an_unforeseen_error_has_no_traceback_unless_asked_for(call, monkeypatch
 @pytest.mark.parametrize(("closed", "code"), [("1", Exit.HELD), ("2", Exit.USAGE)])
 def test_an_output_closed_from_the_start_changes_no_exit_code(closed: str, code: Exit) -> None:
     arguments = "--version" if closed == "1" else "check /nonexistent"
-    program = shlex.join([sys.executable, "-P", "-m", "dashboard.cli.main"])
+    program = shlex.join(RAFTDECK)
     answer = subprocess.run(
         ["/bin/sh", "-c", f"{program} {arguments} {closed}>&-"],
         env=module_environment(), check=False, capture_output=True, timeout=60,
@@ -384,10 +384,7 @@ def test_an_output_closed_from_the_start_changes_no_exit_code(closed: str, code:
 def test_an_output_that_takes_nothing_is_told(unbuffered: str) -> None:
     environment = module_environment() | {"PYTHONUNBUFFERED": unbuffered}
     with open("/dev/full", "wb") as full:
-        answer = subprocess.run(
-            [sys.executable, "-P", "-m", "dashboard.cli.main", "check", "--help"],
-            stdout=full, stderr=subprocess.PIPE, text=True, env=environment, check=False,
-        )  # fmt: skip
+        answer = run_raftdeck("check", "--help", stdout=full, env=environment)
     assert answer.returncode == Exit.UNFIT
     assert answer.stderr == "Error: the output could not be written: No space left on device\n"
 

@@ -11,6 +11,7 @@ import click
 import pytest
 
 from cluster.faults.options import OPTIONS
+from cluster.system.exits import CommandError
 from dashboard.cli.common import guesses, spellings
 from dashboard.cli.common.commands import Verb, verb
 from dashboard.cli.common.numbers import unit_of
@@ -59,8 +60,6 @@ def test_every_number_of_every_verb_takes_a_unit(home):
         "s": "{}000 ms", "ms": "{}000us", "bytes": "{}B", "MiB": "{}MiB", "MB/s": "{}MB/s",
         "%": "{}%", "count": "0.{:03}k", "count/s": "0.{:03}k/s",
     }  # fmt: skip
-    for context in VERBS.values():
-        context.command.make_context("verb", [], context.parent, resilient_parsing=True)
     numbers = [
         (path, p)
         for path, p in OPTIONS_OF_VERBS
@@ -77,14 +76,22 @@ def test_every_number_of_every_verb_takes_a_unit(home):
             )
 
 
-def test_every_option_has_all_its_spellings():
-    for path, parameter in OPTIONS_OF_VERBS:
-        command = VERBS[path].command
-        declared = {flag for each in command.params for flag in each.opts}
-        for row in (row for row in spellings.SYNONYMS if set(row) & set(parameter.opts)):
-            for flag in set(row) - declared:
-                written = spellings.respelled(path, command, [flag, "x"])
-                assert written[0] in declared & set(row), (path, flag)
+def test_every_option_has_all_its_spellings(home):
+    def outcome(path, flag):
+        needed = [
+            p for p in VERBS[path].command.params if p.required and isinstance(p, click.Argument)
+        ]
+        try:
+            return parsed(f"{path} {flag} 7" + " 2" * len(needed))
+        except (click.UsageError, CommandError) as error:
+            return str(error)
+
+    for path, context in VERBS.items():
+        declared = {flag for each in context.command.params for flag in each.opts}
+        for row in spellings.SYNONYMS:
+            if own := [flag for flag in row if flag in declared]:
+                for flag in set(row) - declared:
+                    assert outcome(path, flag) == outcome(path, own[0]), (path, flag)
 
 
 def test_every_verb_with_a_cluster_as_its_argument_takes_it_as_an_option():
@@ -105,6 +112,7 @@ def test_every_verb_with_a_cluster_as_its_argument_takes_it_as_an_option():
         ("up t -dn5", "up --name t --detach --nodes 5"),
         ("up -c t --heartbeat-ms 0.1s", "up --name t --heartbeat-ms 100"),
         ("up --cluster ./t --retain-bytes 10 MiB", "up --data ./t --retain-bytes 10485760"),
+        ("replay --plain t", "replay t"),
         ("replay --name t", "replay t"),
         ("load --for 5 s --ops 10k --value-bytes 1KiB", "load --seconds 5 --ops 10000 --value-bytes 1024"),
         ("node pause --seconds 5 s n1", "node pause n1 --for 5s"),
