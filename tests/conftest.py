@@ -129,6 +129,7 @@ def pytest_collection(session: pytest.Session):
             return (yield)
     finally:
         gc.freeze()
+        gc.set_threshold(50_000)  # with the default, it takes a fifth of the time of many tests
         gc.enable()
 
 

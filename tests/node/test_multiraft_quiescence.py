@@ -206,6 +206,7 @@ def test_a_local_read_wakes_no_group(town):
 
 
 @pytest.mark.parametrize("noticed", [True, False], ids=["noticed", "silent"])
+@pytest.mark.long("extended")
 def test_all_groups_of_a_dead_node_get_leaders_and_no_others_are_disturbed(town, noticed):
     before = {group: town.leader(group) for group in town.groups}
     terms = town.terms()
@@ -248,6 +249,7 @@ def test_a_node_that_returns_gets_its_groups_back(town):
     assert len(commits) == 1
 
 
+@pytest.mark.long("extended")
 def test_an_unnoticed_restart_leaves_no_group_without_a_leader(town):
     """Its node is heard all the time: only its own campaign wakes the followers."""
     town.start(1)
@@ -256,6 +258,7 @@ def test_an_unnoticed_restart_leaves_no_group_without_a_leader(town):
     assert all(write(town, group) == 1 for group in town.groups)
 
 
+@pytest.mark.long("extended")
 def test_a_leader_that_is_cut_off_steps_down_in_its_quiescent_groups_and_they_fail_over(town):
     town.cluster.cut = {1}
     town.run(1000 * MS)

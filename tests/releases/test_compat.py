@@ -134,6 +134,7 @@ def test_every_step_of_the_workshop_has_a_lesson():
     assert set(ran) <= course().keys()
 
 
+@pytest.mark.long("extended")
 def test_a_schedule_runs_as_in_an_old_repro_script(tmp_path, capsys):
     from cluster.sim.plan import draw_plan
     from cluster.sim.plan_file import encode_plan

@@ -96,6 +96,7 @@ def test_a_test_that_needs_linux_is_skipped_elsewhere(tmp_path: Path) -> None:
     assert _gate.judge_skips([_gate.Case("test_it", 0, "needs Linux")]).failed == 0
 
 
+@pytest.mark.long("extended")
 def test_the_long_suites_can_be_listed(tmp_path: Path) -> None:
     answer = run_pytest(tmp_path, "--long", "list")
     assert answer.returncode == 0, answer.stdout + answer.stderr
@@ -104,6 +105,7 @@ def test_the_long_suites_can_be_listed(tmp_path: Path) -> None:
     assert not passed(answer)
 
 
+@pytest.mark.long("extended")
 def test_an_unknown_long_suite_is_an_error_that_names_the_known_ones(tmp_path: Path) -> None:
     answer = run_pytest(tmp_path, "--long", "restrat")
     assert answer.returncode == pytest.ExitCode.USAGE_ERROR
@@ -111,6 +113,7 @@ def test_an_unknown_long_suite_is_an_error_that_names_the_known_ones(tmp_path: P
     assert "the suites are extended, crashes, faults, " in answer.stderr
 
 
+@pytest.mark.long("extended")
 def test_a_test_in_an_unknown_suite_is_an_error_because_nothing_would_run_it(tmp_path):
     answer = run_pytest(tmp_path, tests=LONG_TESTS.replace('"scale"', '"sacle"'))
     assert answer.returncode == pytest.ExitCode.USAGE_ERROR

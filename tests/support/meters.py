@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import statistics
 import threading
 from collections.abc import Mapping, Sequence
@@ -11,10 +10,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from cluster.local import LocalCluster
+import psutil
 
-TICKS_PER_S = os.sysconf("SC_CLK_TCK")
-PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
+from cluster.local import LocalCluster
 
 
 @dataclass(frozen=True)
@@ -24,20 +22,20 @@ class Reading:
     cpu_s: float
     rss_bytes: int
     wakeups: int
-    """Voluntary context switches of all threads: how often one of them waited."""
+    """Voluntary context switches of all threads: how often one of them waited. Only Linux counts them."""
 
 
 def read_process(pid: int) -> Reading:
-    stat = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    pages = int(Path(f"/proc/{pid}/statm").read_text().split()[1])
+    process = psutil.Process(pid)
+    times = process.cpu_times()
     wakeups = 0
-    for task in Path(f"/proc/{pid}/task").iterdir():
+    for task in Path(f"/proc/{pid}/task").glob("*"):
         try:
             lines = (task / "status").read_text().splitlines()
         except (FileNotFoundError, ProcessLookupError):
             continue  # a thread that ended meanwhile
         wakeups += sum(int(line.split()[1]) for line in lines if line.startswith("voluntary_ctxt"))
-    return Reading((int(stat[11]) + int(stat[12])) / TICKS_PER_S, pages * PAGE_BYTES, wakeups)
+    return Reading(times.user + times.system, process.memory_info().rss, wakeups)
 
 
 def pids(cluster: LocalCluster) -> dict[str, int]:

@@ -49,6 +49,7 @@ def flips(end: int, start: int = 0) -> Iterator[tuple[int, int]]:
             yield offset, mask
 
 
+@pytest.mark.long("extended")
 def test_a_flip_before_the_last_flush_is_corruption_and_is_located() -> None:
     fs = small_log()
     starts = [frame.position & 0xFFFF_FFFF for frame in frames(fs)]

@@ -214,6 +214,7 @@ def test_a_hard_state_comes_back(vote: int, config: bytes) -> None:
         ).map(tuple),
     )
 )
+@pytest.mark.long("extended")
 def test_a_checkpoint_survives_its_encoding(checkpoint: SegmentCheckpoint) -> None:
     body = checkpoint.record().body
     assert decode_checkpoint(body) == checkpoint

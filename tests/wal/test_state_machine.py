@@ -11,6 +11,7 @@ from contextlib import suppress
 from random import Random
 
 import hypothesis.strategies as st
+import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis.stateful import (
     RuleBasedStateMachine,
@@ -280,7 +281,7 @@ LogMachine.TestCase.settings = settings(
 )
 
 
-TestLogAgainstAList = LogMachine.TestCase
+TestLogAgainstAList = pytest.mark.long("extended")(LogMachine.TestCase)
 
 
 def test_the_machine_sees_a_disk_that_lies() -> None:

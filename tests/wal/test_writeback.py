@@ -11,6 +11,7 @@ from pathlib import Path
 import psutil
 import pytest
 
+from tests.support.suites import first_by_default
 from tests.wal.disks import Killed, Rig, fails
 from tests.wal.support import IDENTITY, SMALL, batch, open_log, options, spans
 from wal import CorruptLogError, Log, OsFilesystem, PoisonedLogError, recover
@@ -225,7 +226,7 @@ def test_a_failed_sync_poisons_a_log_for_good(wary: Rig) -> None:
     assert spans(found) == [(1, 1, 1)]
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", first_by_default(range(20), 4))
 def test_a_log_outlives_torn_cuts_one_after_another(tmp_path: Path, seed: int) -> None:
     """Ten lives, each cut in mid-write; what was acknowledged is there, and no more than was given."""
     acknowledged = given = 0

@@ -15,6 +15,7 @@ from cluster.check.budget import Budget
 from cluster.check.judge import JUDGES
 from cluster.system.exits import Exit
 from dashboard.cli.main import main
+from tests.support.suites import first_by_default
 
 GOOD = "0 :invoke :write 1\n0 :ok :write 1\n0 :invoke :read\n0 :ok :read 1\n"
 BAD = GOOD.replace(":ok :read 1", ":ok :read 2")
@@ -72,7 +73,7 @@ def test_the_timer_never_ends_a_check_in_the_midst_of_reading():
     assert len(asked) >= 2
 
 
-@pytest.mark.parametrize("model", JUDGES)
+@pytest.mark.parametrize("model", first_by_default(JUDGES))
 def test_every_judge_is_bounded(check, monkeypatch, endless, model):
     part, bound = endless
     monkeypatch.setitem(JUDGES, model, part)
@@ -83,7 +84,7 @@ def test_every_judge_is_bounded(check, monkeypatch, endless, model):
 
 
 @pytest.mark.parametrize(
-    "reader", ["detect.build_history", "read_log.event_type", "read_edn.event_of", "read_json.event_of"]
+    "reader", first_by_default(["detect.build_history", "read_log.event_type", "read_edn.event_of", "read_json.event_of"])
 )  # fmt: skip
 def test_every_reader_is_bounded(check, monkeypatch, endless, reader):
     part, bound = endless

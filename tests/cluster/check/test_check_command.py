@@ -235,6 +235,7 @@ def hard_history(path: Path, writers: int = 26) -> None:
     path.write_text("\n".join(lines))
 
 
+@pytest.mark.long("extended")
 def test_memory_is_bounded_by_a_flag():
     """Measured from outside: the most that the process ever held, reading what has no end."""
     bound_mib = 80

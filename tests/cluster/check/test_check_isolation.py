@@ -128,6 +128,7 @@ def careless_run(rng, model):
     ("model", "level"),
     [*(("list-append", x) for x in (RU, RC, SI, SER)), ("rw-register", RC), ("rw-register", SER)],
 )
+@pytest.mark.long("extended")
 def test_a_level_fails_exactly_if_no_execution_explains_the_reads(model, level, size):
     seen = Counter()
     for seed in range(size):
@@ -139,6 +140,7 @@ def test_a_level_fails_exactly_if_no_execution_explains_the_reads(model, level, 
 
 
 @pytest.mark.parametrize("size", SIZES)
+@pytest.mark.long("extended")
 def test_snapshot_isolation_is_exact_if_no_read_shows_an_append(size):
     seen = Counter()
     for seed in range(size):

@@ -20,6 +20,7 @@ from cluster.sim.world.plan import draw_plan
 from cluster.sim.world.world import World
 from node.kv.commands import OutcomeCode
 from node.kv.outcomes import Outcome
+from tests.support.suites import first_by_default
 
 
 def test_what_a_client_was_told_is_read_back_as_operations():
@@ -72,7 +73,7 @@ def world(request):
     return world
 
 
-@pytest.mark.parametrize("way", [Method.WITNESS, Method.SEARCH])
+@pytest.mark.parametrize("way", first_by_default([Method.WITNESS, Method.SEARCH]))
 def test_a_simulated_world_is_linearizable_by_its_revisions_and_by_search(world, way):
     history = history_of(op for client in world.clients for op in client.history)
     assert history.count(Status.OK) > 20

@@ -15,6 +15,7 @@ from cluster.check.linearizable.zones import applies, check_zones
 from cluster.check.sample import SampleSpec, sample_events, sample_history
 from cluster.check.verdict import Verdict
 from tests.cluster.check.brute_force import explains, is_linearizable
+from tests.support.suites import first_by_default
 
 KINDS = {
     "register": RegisterModel,
@@ -52,7 +53,7 @@ def mutated(spec, stream):
     return build_history(events)
 
 
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("kind", first_by_default(KINDS))
 def test_a_real_run_is_linearizable_whatever_overlaps_and_crashes(kind):
     for seed in range(60):
         spec = SampleSpec(120, keys=3, processes=8, kind=kind, crash_percent=4, seed=seed)
@@ -60,7 +61,7 @@ def test_a_real_run_is_linearizable_whatever_overlaps_and_crashes(kind):
         assert finding.verdict is Verdict.PASS, (spec, finding.reason)
 
 
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("kind", first_by_default(KINDS))
 def test_the_search_agrees_with_the_definition_on_mutated_histories(kind):
     stream = random.Random(kind)
     verdicts = []
@@ -293,7 +294,7 @@ def placed_somehow(kind, seed):
     return history
 
 
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("kind", first_by_default(KINDS))
 def test_a_witness_says_no_only_where_no_place_for_the_unknown_ones_explains_it(kind):
     """And where it cannot tell, `--by witness` says so instead of `fail`."""
     met = dict.fromkeys(("pass", "fail", "unknown"), 0)
@@ -398,6 +399,7 @@ class _Blind(KvAppendModel):
     can_reach = Model.can_reach
 
 
+@pytest.mark.long("extended")
 def test_a_search_out_of_time_or_memory_is_unknown_and_no_pass(log):
     lines = []
     for n in range(40):

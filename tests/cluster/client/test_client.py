@@ -375,6 +375,7 @@ def test_many_waiters_of_one_future_all_wake(cluster):
     assert results == [Outcome(OutcomeCode.OK, 1)] * 8
 
 
+@pytest.mark.long("extended")
 def test_no_wake_up_is_lost_between_a_waiter_and_the_end():
     """Races `result` against `complete`; a lost wake-up would hang one of the waits."""
     from cluster.client.types import Completion, Get, Ticket
@@ -443,6 +444,7 @@ def test_an_async_close_ends_what_is_pending(cluster):
     asyncio.run(story())
 
 
+@pytest.mark.long("extended")
 def test_no_call_is_forgotten_when_a_close_overtakes_it(cluster):
     for _ in range(20):
         client = Client(cluster.endpoints, GENEROUS_S)
@@ -533,6 +535,7 @@ def test_a_bulk_that_was_committed_and_whose_answer_was_lost_is_applied_once(clu
     assert {cluster.version(b"k%d" % n) for n in range(100)} == {1}
 
 
+@pytest.mark.long("extended")
 def test_a_bulk_that_cannot_be_answered_says_so_for_each_operation(cluster):
     with connected(cluster) as client:
         muted(cluster)

@@ -6,6 +6,8 @@ import random
 import struct
 from collections import Counter
 
+import pytest
+
 from cluster.client.core import ClientCore
 from cluster.client.types import (
     ClientConfig,
@@ -188,6 +190,7 @@ def run_hostile(seed: int, steps: int) -> Counter[str]:
     return ends
 
 
+@pytest.mark.long("extended")
 def test_acknowledged_is_once_definite_is_never_and_indefinite_is_at_most_once():
     ends: Counter[str] = Counter()
     for seed in range(150):

@@ -84,6 +84,7 @@ def test_a_restored_cluster_has_the_same_state_on_every_node_and_a_new_id(backup
             assert machine.digest() == machine_of(state.group).digest()
 
 
+@pytest.mark.long("extended")
 def test_every_damaged_byte_is_noticed(backup):
     content = backup.read_bytes()
     with tarfile.open(backup) as archive:

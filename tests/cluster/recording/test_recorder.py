@@ -158,6 +158,7 @@ def test_any_sqlite_tool_can_ask_what_happened(begin, place):
 # --- bounds ---------------------------------------------------------------------------
 
 
+@pytest.mark.long("extended")
 def test_the_oldest_goes_and_the_bound_holds(begin, tmp_path, place):
     bound = 512 << 10
     story = begin(bytes_max=bound)
@@ -211,6 +212,7 @@ def test_deleted_runs_give_their_room_back_while_the_next_one_is_written(begin, 
         assert recording.damage == ()
 
 
+@pytest.mark.long("extended")
 def test_a_reader_passes_over_frames_that_were_deleted_meanwhile(begin, tmp_path):
     story = begin(bytes_max=256 << 10)
     story.tell(60)

@@ -9,6 +9,7 @@ from cluster.sim.campaigns.campaign import Campaign, SeedFailure, run_campaign, 
 from cluster.sim.campaigns.parallel import Task, run_task
 from cluster.sim.world.plan import PROFILES, Profile, draw_plan
 from cluster.sim.world.schedule import FaultKind
+from tests.support.suites import first_by_default
 from wal.common.quantities import SECOND
 
 SEEDS = {"lite": 25, "swarm": 25}
@@ -51,6 +52,7 @@ def test_every_seed_holds(profile, first: int) -> None:
 
 
 @pytest.mark.parametrize(("profile", "seed"), REGRESSIONS)
+@pytest.mark.long("extended")
 def test_a_seed_that_once_failed_holds(profile: Profile, seed: int) -> None:
     outcome = run_seed(seed, profile=profile)
     assert not isinstance(outcome, SeedFailure), str(outcome)
@@ -87,7 +89,7 @@ def test_a_campaign_holds(profile, seeds: int, progress_file) -> None:
         assert not total.coverage.missing()
 
 
-@pytest.mark.parametrize("profile", PROFILES)
+@pytest.mark.parametrize("profile", first_by_default(PROFILES))
 def test_a_plan_keeps_what_its_profile_promises(profile) -> None:
     for plan in (draw_plan(seed, profile) for seed in range(1, 201)):
         assert plan.profile == profile
@@ -123,6 +125,7 @@ def test_seeds_differ_in_all_that_a_plan_may_draw() -> None:
     assert all(plan.clients * plan.operations >= 60 for plan in plans)
 
 
+@pytest.mark.long("extended")
 def test_a_fault_left_out_leaves_the_others_as_they_were() -> None:
     seed = 3
     faults = draw_plan(seed).faults

@@ -60,6 +60,7 @@ def reached_by(corpus: Corpus) -> Coverage:
     return whole
 
 
+@pytest.mark.long("extended")
 def test_the_seeds_that_bring_most_hold() -> None:
     corpus = kept_seeds(SLICE)
     assert set(corpus.profiles()) == {"lite", "swarm"}

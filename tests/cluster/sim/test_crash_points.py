@@ -47,6 +47,7 @@ def run_points(first: int, count: int) -> list[CrashPointWorld]:
 
 
 @pytest.mark.parametrize("first", range(0, DEFAULT_POINTS, CHUNK))
+@pytest.mark.long("extended")
 def test_a_node_that_is_hit_at_an_operation_of_its_disk_loses_nothing(first: int) -> None:
     worlds = run_points(first, CHUNK)
     assert all(world.struck.startswith(world.point.directory) for world in worlds)
@@ -70,12 +71,14 @@ def test_the_points_cover_every_kind_of_operation_in_both_directories_with_every
         assert len({getattr(point, choice) for point in points}) > 1, choice
 
 
+@pytest.mark.long("extended")
 def test_the_same_seed_hits_the_same_place_to_the_same_effect() -> None:
     (one, first), (other, second) = run_point(7), run_point(7)
     assert first == second
     assert (one.struck, one.heap.steps) == (other.struck, other.heap.steps)
 
 
+@pytest.mark.long("extended")
 def test_a_point_that_is_not_reached_is_a_failure(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(CrashPointWorld, "_arm", lambda self: None)
     outcome = outcome_at(1)

@@ -20,6 +20,7 @@ from cluster.sim.world.world import World
 from cluster.view.frames import ProcessState
 from node.raft.types import NodeId
 from tests.cluster.sim.disks import content_of, written
+from tests.support.suites import first_by_default
 from wal import CorruptLogError, recover
 from wal.common.quantities import MS, SECOND
 from wal.faults.draws import Stream
@@ -132,6 +133,7 @@ def test_a_directory_in_the_wrong_place_is_not_damaged_nor_swapped_again() -> No
     assert atlas.may_swap(NodeId(3))
 
 
+@pytest.mark.long("extended")
 def test_over_a_whole_run_a_quorum_of_disks_stays_whole() -> None:
     many = [
         (kind, 400 + 250 * n, 100, n % 2) for n, kind in enumerate(2 * DAMAGE + 2 * DAMAGE[1:3])
@@ -143,7 +145,7 @@ def test_over_a_whole_run_a_quorum_of_disks_stays_whole() -> None:
         assert not world.play.atlas.swapped
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", first_by_default(range(4)))
 def test_a_bit_that_may_turn_over_is_corruption_and_one_that_may_not_would_be_cut(
     seed: int,
 ) -> None:
@@ -194,6 +196,7 @@ def test_snapshots_rot_too() -> None:
 # ---- each fault bites --------------------------------------------------------------------
 
 
+@pytest.mark.long("extended")
 def test_a_write_that_found_no_space_half_way_is_made_again() -> None:
     world, coverage = ran(plan_with((FaultKind.SHORT_WRITE, 1000, 1000, 0)))
     assert coverage.marks[Mark.SHORT_MENDED]
@@ -207,7 +210,7 @@ def test_a_write_that_fails_half_way_ends_the_process_and_its_next_life_goes_on(
     assert not out(world)
 
 
-@pytest.mark.parametrize("seed", range(1, 7))
+@pytest.mark.parametrize("seed", first_by_default(range(1, 7)))
 def test_a_start_refuses_what_has_rotted_and_the_others_go_on(seed: int) -> None:
     plan = plan_with((FaultKind.ROT, 2000, 100, 2), (FaultKind.ROT, 3000, 100, 1))
     world, coverage = ran(replace(plan, seed=seed))
@@ -281,6 +284,7 @@ def test_damage_is_kept_in_a_schedule() -> None:
     assert decode_plan(encode_plan(plan)) == plan
 
 
+@pytest.mark.long("extended")
 def test_a_recording_shows_which_nodes_stay_out_and_why(tmp_path: Path) -> None:
     plan = plan_with((FaultKind.WIPE, 1500, 100, 0))
     assert not isinstance(record_run(plan, tmp_path / "run"), SeedFailure)

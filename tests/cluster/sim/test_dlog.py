@@ -6,14 +6,16 @@ import pytest
 
 from cluster.sim.campaigns.campaign import SeedFailure, run_seed, trace_of
 from tests.planted.dlog_bugs import PROFILES, planted
+from tests.support.suites import first_by_default
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", first_by_default(range(6)))
 def test_a_log_keeps_its_promises(seed):
     outcome = run_seed(seed, profile="dlog")
     assert not isinstance(outcome, SeedFailure), outcome
 
 
+@pytest.mark.long("extended")
 def test_a_seed_repeats_exactly():
     assert trace_of(7, profile="dlog") == trace_of(7, profile="dlog")
 
@@ -35,7 +37,7 @@ def test_a_planted_bug_is_found(bug):
     assert not isinstance(run_seed(found.seed, profile=PROFILES[bug]), SeedFailure)
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", first_by_default(range(3)))
 def test_transactions_keep_their_promises(seed):
     outcome = run_seed(seed, profile="transactions")
     assert not isinstance(outcome, SeedFailure), outcome

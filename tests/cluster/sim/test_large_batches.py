@@ -7,6 +7,7 @@ from node.assembly import assemble
 
 
 @pytest.mark.parametrize("seeds", [4, pytest.param(400, marks=pytest.mark.long("simulator"))])
+@pytest.mark.long("extended")
 def test_the_paths_of_large_batches_survive_every_fault(seeds, monkeypatch):
     monkeypatch.setattr("node.storage.store.UNCACHED_BYTES_MIN", 0)
     monkeypatch.setattr("wal.surroundings.LARGE_BYTES", 0)

@@ -58,6 +58,7 @@ def test_a_reset_breaks_connections_and_kills_no_process():
 
 
 @pytest.mark.parametrize("back_ms", [0, 60_000])
+@pytest.mark.long("extended")
 def test_a_node_rejoins_after_its_wall_clock_went_back(back_ms):
     world, marks = run(ScheduledFault(0, SECOND, FaultKind.WALL_CLOCK, "one", 50 * MS, back_ms))
     assert marks[Mark.LOWER_LIFE] == 1
@@ -80,6 +81,7 @@ def test_a_restore_takes_acknowledged_writes_back():
 
 
 @pytest.mark.parametrize("when", ["before", "after"])
+@pytest.mark.long("extended")
 def test_a_put_that_was_never_stored_is_found_on_both_sides_of_a_restore(when):
     world, _ = run(RESTORE)
     operations = world.undone[0].operations if when == "before" else world.operations()
@@ -95,6 +97,7 @@ def test_a_restore_is_left_out_if_the_members_have_changed_since_the_copy():
     assert "restores nothing" in world.trace.text()
 
 
+@pytest.mark.long("extended")
 def test_leases_are_renewed_revoked_and_expire():
     _, marks = run(leases=True, safety_ns=12 * SECOND)
     for mark in (Mark.LEASE_RENEWED, Mark.LEASE_REVOKED, Mark.LEASE_EXPIRED, Mark.LEASE_GONE):

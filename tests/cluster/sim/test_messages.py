@@ -59,6 +59,7 @@ def compare(plan):
     return messages
 
 
+@pytest.mark.long("extended")
 def test_a_seed_is_recorded_message_by_message_and_its_result_does_not_change():
     messages = compare(draw_plan(18, "swarm"))
     assert {record.group for record in messages} >= {0, 1}

@@ -14,6 +14,7 @@ from node.raft.core import Core
 from tests.cluster.sim.hunt import find, load_planted
 from tests.planted.clues import CLUES, CRASH_POINT_CLUES
 from tests.support.paths import PLANTED
+from tests.support.suites import first_by_default
 
 SEEDS_MAX = 200
 RARE_SEEDS_MAX = 2000
@@ -31,7 +32,7 @@ def test_the_manual_lists_every_planted_bug_with_its_seed() -> None:
     assert listed == [(name, str(clue.seed)) for name, clue in (CLUES | CRASH_POINT_CLUES).items()]
 
 
-@pytest.mark.parametrize("name", FREQUENT)
+@pytest.mark.parametrize("name", first_by_default(FREQUENT, 6))
 def test_a_planted_bug_is_found(name: str) -> None:
     find(FREQUENT[name], CLUES[name], range(1, SEEDS_MAX + 1))
 

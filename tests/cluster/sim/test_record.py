@@ -3,6 +3,7 @@
 from dataclasses import replace
 from pathlib import Path
 
+import pytest
 from click.testing import CliRunner
 
 from cluster.recording.reader import Recording
@@ -14,7 +15,7 @@ from cluster.sim.world.schedule import FaultKind, ScheduledFault
 from cluster.view.frames import ProcessState
 from cluster.view.signs import ending
 from cluster.view.tables import status_table
-from dashboard.cli.common.support import State
+from dashboard.cli.common.running import State
 from dashboard.cli.main import raftdeck
 
 MS = 1_000_000
@@ -71,6 +72,7 @@ def test_a_node_that_stays_out_is_shown_without_an_exit_code_that_it_does_not_ha
     assert "None" not in status_table(last)
 
 
+@pytest.mark.long("extended")
 def test_being_recorded_changes_nothing_of_the_run(tmp_path: Path) -> None:
     recorded = record_run(draw_plan(5), tmp_path)
     plain = run_seed(5)
@@ -84,6 +86,7 @@ def run(*arguments: str):
     return CliRunner().invoke(raftdeck, ["sim", *arguments], obj=State())
 
 
+@pytest.mark.long("extended")
 def test_the_command_records_a_seed_or_a_schedule_into_an_empty_directory(tmp_path: Path) -> None:
     target = tmp_path / "run"
     answer = run("watch", "4", "--record", str(target))

@@ -9,9 +9,10 @@ import pytest
 from cluster.sim.campaigns.campaign import run_seed, trace_of
 from tests.support.commands import run_raftdeck
 from tests.support.paths import ROOT
+from tests.support.suites import first_by_default
 
 
-@pytest.mark.parametrize("seed", [1, 2, 17])
+@pytest.mark.parametrize("seed", first_by_default([1, 2, 17]))
 def test_the_same_seed_gives_the_same_trace(seed: int) -> None:
     outcome, text = trace_of(seed)
     again, repeated = trace_of(seed)
@@ -20,11 +21,13 @@ def test_the_same_seed_gives_the_same_trace(seed: int) -> None:
     assert text.count("\n") > 100
 
 
+@pytest.mark.long("extended")
 def test_tracing_changes_nothing() -> None:
     outcome, _ = trace_of(5)
     assert outcome == run_seed(5)
 
 
+@pytest.mark.long("extended")
 def test_different_seeds_give_different_traces() -> None:
     assert trace_of(1)[1] != trace_of(2)[1]
 
@@ -42,6 +45,7 @@ def traced_in_a_process(hash_seed: str) -> str:
     return answer.stdout
 
 
+@pytest.mark.long("extended")
 def test_the_trace_does_not_depend_on_the_hash_seed() -> None:
     first = traced_in_a_process("1")
     assert first.count("\n") > 100

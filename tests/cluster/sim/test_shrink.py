@@ -19,6 +19,7 @@ from cluster.sim.world.plan_file import ScheduleError, decode_plan, encode_plan
 from cluster.sim.world.world import World
 from dashboard.cli.testing.sim import sim
 from tests.support.paths import PLANTED
+from tests.support.suites import first_by_default
 
 _SPEC = importlib.util.spec_from_file_location("raft_bugs", PLANTED / "raft_bugs.py")
 assert _SPEC is not None
@@ -54,6 +55,7 @@ def first_failure(seeds: range) -> tuple[int, SeedFailure]:
     raise AssertionError("the planted bug was not found")
 
 
+@pytest.mark.long("extended")
 def test_a_failing_plan_gets_small_and_fails_in_the_same_way(tmp_path: Path) -> None:
     with bugs.vote_not_persisted():
         seed, failure = first_failure(range(1, 100))
@@ -95,7 +97,7 @@ def test_a_budget_that_ends_leaves_the_smallest_so_far() -> None:
     assert shrunk.failure.kind == failure.kind
 
 
-@pytest.mark.parametrize("profile", PROFILES)
+@pytest.mark.parametrize("profile", first_by_default(PROFILES))
 def test_a_plan_survives_its_file(profile) -> None:
     for seed in range(1, 30):
         plan = plan_of(seed, profile)

@@ -108,6 +108,7 @@ def test_an_election_looks_as_it_did_and_shows_why_the_node_won(make_rig):
     assert "\n".join(parts) == GOLDEN.read_text(encoding="utf-8")
 
 
+@pytest.mark.long("extended")
 def test_any_participants_fit_any_screen(make_rig):
     rig = make_rig(nodes=25)
     script = election(rig)

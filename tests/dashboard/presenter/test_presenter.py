@@ -336,6 +336,7 @@ def test_silence_between_followers_is_no_cut():
     assert link_cell(replace(calm, nodes=(n1, *calm.nodes[1:])), 1, 2) == ("╳", "cut")
 
 
+@pytest.mark.long("extended")
 def test_every_style_name_has_a_colour_in_both_themes():
     assert names_of("dark") == names_of("light")
     used = set()

@@ -16,6 +16,7 @@ def pasted(text):
     return f"\x1b[200~{text}\x1b[201~"
 
 
+@pytest.mark.long("extended")
 def test_a_burst_of_keys_runs_exactly_what_was_typed(rig):
     bursts = {
         "xk": [("kill", "n2")],
@@ -49,6 +50,7 @@ def test_enter_only_completes_a_fault_that_is_not_typed_in_full(rig):
     run(story, rig)
 
 
+@pytest.mark.long("extended")
 def test_a_prompt_takes_wide_characters_markup_and_pasted_lines(rig):
     async def story(app, pilot):
         await send(app, f"/日本{LEFT}[/]\r/" + pasted(" a\r\nb\n"))
@@ -82,6 +84,7 @@ def test_without_colours_the_chosen_row_of_the_palette_stands_out(rig, monkeypat
     run(story, rig, size=(80, 24), look=Look(theme="mono", ticking=False))
 
 
+@pytest.mark.long("extended")
 def test_ctrl_z_suspends_also_from_a_prompt(rig):
     async def story(app, pilot):
         await send(app, ":k\x1a")
@@ -103,6 +106,7 @@ def test_ctrl_z_suspends_also_from_a_prompt(rig):
     ],
     ids=str,
 )
+@pytest.mark.long("extended")
 def test_dialogs_fit_and_the_fault_menu_has_partitions_at_every_size(rig, size):
     async def story(app, pilot):
         await send(app, "x")
@@ -121,6 +125,7 @@ def test_dialogs_fit_and_the_fault_menu_has_partitions_at_every_size(rig, size):
     assert rig.runner.did == [("net-partition", "n2,n3")]
 
 
+@pytest.mark.long("extended")
 def test_a_browser_tab_reaches_nothing_refused_by_palette_or_tab(make_rig, tmp_path):
     rig = make_rig(runner=False)
     rig.controller.refused = READ_ONLY_REFUSED
@@ -137,6 +142,7 @@ def test_a_browser_tab_reaches_nothing_refused_by_palette_or_tab(make_rig, tmp_p
     assert not list(tmp_path.iterdir())
 
 
+@pytest.mark.long("extended")
 def test_the_longest_question_is_whole_on_a_narrow_screen(rig):
     verb = max((one for one in ACTIONS if one.asks), key=lambda one: len(one.effect or one.help))
 

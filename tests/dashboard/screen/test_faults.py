@@ -11,6 +11,7 @@ from dashboard.presenter.fault_menu import menu_rows
 from dashboard.presenter.screen import Beside, compose, screen_text
 from dashboard.presenter.view import Size, View
 from tests.dashboard.scenes import frame_of, frames_of, picture_of
+from tests.support.suites import first_by_default
 
 
 def test_the_palette_runs_the_example_of_every_verb(rig):
@@ -21,7 +22,9 @@ def test_the_palette_runs_the_example_of_every_verb(rig):
         assert rig.runner.did == [(action.name, line.split(maxsplit=2)[2])], line
 
 
-@pytest.mark.parametrize("typed", ["client fail", "client fail all", "client fail Put"])
+@pytest.mark.parametrize(
+    "typed", first_by_default(["client fail", "client fail all", "client fail Put"])
+)
 def test_the_palette_shows_the_example_when_an_argument_is_missing(rig, typed):
     rig.press(":", *typed, "enter")
     assert rig.runner.did == []
@@ -102,6 +105,7 @@ def remove_the_selected_node(rig):
 
 @pytest.mark.parametrize("is_shown", [True, False])
 @pytest.mark.parametrize(("before", "after"), [("x", "k"), (" ", "xk")])
+@pytest.mark.long("extended")
 def test_the_menu_of_a_removed_node_strikes_no_other(rig, before, after, is_shown):
     rig.press(*before)
     remove_the_selected_node(rig)

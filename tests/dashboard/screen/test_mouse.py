@@ -21,6 +21,7 @@ async def click(app, text, line_with=""):
     await send(app, await click_on(app, text, line_with))
 
 
+@pytest.mark.long("extended")
 def test_every_page_has_a_tab_at_80_columns_that_opens_it(rig):
     async def story(app, pilot):
         assert shown(app).splitlines()[1].split() == [page.title for page in PAGES.values()]
@@ -48,6 +49,7 @@ def test_a_click_selects_a_node_or_a_moment(rig):
     run(story, rig)
 
 
+@pytest.mark.long("extended")
 def test_the_footer_the_palette_and_a_question_take_clicks(rig):
     async def story(app, pilot):
         for words, title in (("x fault", "Fault on"), (": commands", "Commands")):
@@ -85,6 +87,7 @@ def test_the_wheel_and_the_keys_scroll_within_the_page(rig):
 
 
 @pytest.mark.parametrize(("text", "verbs"), [("demo-5", []), ("kill n2", [("kill", "n2")])])
+@pytest.mark.long("extended")
 def test_a_double_click_closes_the_palette_once(rig, text, verbs):
     async def story(app, pilot):
         await send(app, ":kil\x1b[B")
@@ -107,6 +110,7 @@ def test_a_late_click_on_the_footer_is_no_key_of_the_fault_menu(rig):
     assert rig.runner.did == [("kill", "n2")]
 
 
+@pytest.mark.long("extended")
 def test_the_rest_of_a_double_click_answers_no_question(rig):
     async def story(app, pilot):
         await send(app, "xm")

@@ -91,6 +91,7 @@ async def assert_exact(app, pilot, note):
         *(pytest.param(theme, marks=pytest.mark.long("dashboard")) for theme in ("light", "mono")),
     ],
 )
+@pytest.mark.long("extended")
 def test_after_every_key_each_cell_and_its_colours_are_right(make_rig, theme):
     rig = make_rig("frozen", groups=2)
 
@@ -149,6 +150,7 @@ def test_frames_keys_and_sizes_in_any_order_leave_no_old_cell(make_rig, seed):
     run(story, rig, look=Look(ticking=False, ascii_only=seed == 2))
 
 
+@pytest.mark.long("extended")
 def test_signs_of_two_cells_or_none_move_nothing(make_rig):
     rig = make_rig("healthy")
 

@@ -183,8 +183,8 @@ def test_a_window_that_reads_no_more_and_then_closes_ends_the_dashboard(cluster,
     assert screen.process.wait(90) in (128 + signal.SIGHUP, -signal.SIGHUP, 4)
 
 
-def state_of(pid: int) -> str:
-    return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
+def is_stopped(pid: int) -> bool:
+    return psutil.Process(pid).status() == psutil.STATUS_STOPPED
 
 
 STOPPED_IN_A_WRITE = """
@@ -205,7 +205,7 @@ sys.exit(main())
 @pytest.mark.long("dashboard")
 def test_a_dashboard_can_be_stopped_in_the_middle_of_a_write_to_its_terminal(cluster, terminal):
     screen = terminal([sys.executable, "-c", STOPPED_IN_A_WRITE, "dash"])
-    screen.await_that(lambda: state_of(screen.process.pid) == "T", "the stop")
+    screen.await_that(lambda: is_stopped(screen.process.pid), "the stop")
     screen.await_that(screen.restored, "the terminal as it was")
 
 
@@ -217,7 +217,7 @@ def test_a_dashboard_that_was_stopped_gives_the_terminal_back_and_paints_all_aga
     screen = terminal([*RAFTDECK, "dash"])
     screen.await_text("(?s)LEADER.*q quit")  # the rest of a first paint would look like the repair
     screen.process.send_signal(number)
-    screen.await_that(lambda: state_of(screen.process.pid) == "T", "the stop")
+    screen.await_that(lambda: is_stopped(screen.process.pid), "the stop")
     if number == signal.SIGTSTP:
         screen.await_that(screen.restored, "the terminal as it was")
     screen.emulator.feed("\x1b[2J\x1b[3;3Hwhat a shell wrote meanwhile")

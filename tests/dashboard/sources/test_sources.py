@@ -21,6 +21,7 @@ from dashboard.sources.replay import ReplaySource
 from dashboard.sources.timeline import Timeline
 from tests.dashboard.fake_source import FakeSource
 from tests.dashboard.scenes import START_MS, frames_of
+from tests.support.suites import first_by_default
 from tests.support.waiting import wait_until
 
 
@@ -79,6 +80,7 @@ def test_the_live_source_keeps_the_newest_frames_and_their_events(publisher):
         source.close()
 
 
+@pytest.mark.long("extended")
 def test_a_supervisor_that_is_gone_is_told_and_nothing_spins(publisher):
     _, run_dir = publisher
     source = LiveSource(run_dir)
@@ -152,6 +154,7 @@ def test_who_comes_late_looks_back_into_the_recording(held):
         source.close()
 
 
+@pytest.mark.long("extended")
 def test_older_frames_come_from_the_recording_up_to_a_limit(held, monkeypatch):
     made, run_dir, data_dir = held
     monkeypatch.setattr("dashboard.sources.live.NEWEST_MAX", 10)
@@ -175,7 +178,7 @@ def test_older_frames_come_from_the_recording_up_to_a_limit(held, monkeypatch):
         source.close()
 
 
-@pytest.mark.parametrize("recorded", ["nothing", "another life", "rubbish"])
+@pytest.mark.parametrize("recorded", first_by_default(["nothing", "another life", "rubbish"]))
 def test_without_a_recording_of_this_life_it_is_said_how_far_time_goes(held, recorded):
     made, run_dir, data_dir = held
     frames = frames_of("healthy", 3)

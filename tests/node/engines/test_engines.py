@@ -17,6 +17,7 @@ from node.config import DISK_ENGINES, ENGINES
 from node.engines.directory import open_engine
 from node.engines.memory import MemoryEngine
 from node.engines.protocol import EngineError
+from tests.support.suites import first_by_default
 
 LONG = b"l" * 478
 KEYS = [b"\0", b"a", b"a\0", b"ab", b"b", b"\xff", *(LONG + end for end in (b"", b"l", b"la", b"lb", b"lc" * 1800, b"m"))]  # fmt: skip
@@ -33,7 +34,7 @@ def change(engine, model, rng):
     return {key: value for key, value in (model | dict(changes)).items() if value is not None}
 
 
-@pytest.mark.parametrize("name", ENGINES)
+@pytest.mark.parametrize("name", first_by_default(ENGINES))
 def test_an_engine_behaves_like_a_sorted_dictionary_also_after_it_was_closed(name, tmp_path):
     rng, model = Random(1), dict[bytes, bytes]()
     for _ in range(2 if name in DISK_ENGINES else 1):

@@ -350,6 +350,7 @@ print(machine.digest().hex(), hash("the seed is in force"), log)
 """
 
 
+@pytest.mark.long("extended")
 def test_replicas_agree_whatever_their_hash_seed():
     root = ROOT
     outputs = []

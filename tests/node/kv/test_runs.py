@@ -138,6 +138,7 @@ def entries_of(parts: Sequence[tuple[int, ...]], sessions: list[int], top: int) 
 
 
 @given(batches(), st.sampled_from([TIGHT, WIDE]), st.sampled_from([bytes, bytearray, memoryview]))
+@pytest.mark.long("extended")
 def test_a_run_of_puts_is_applied_as_its_puts_are(drawn, bounds, wrap):
     pair = Pair(bounds)
     sessions = [1, 2]

@@ -443,6 +443,7 @@ def check_sound(message: object) -> None:
 
 
 @pytest.mark.parametrize("seed", [1, 2])
+@pytest.mark.long("extended")
 def test_no_peer_frame_raises_anything_but_a_wire_error(seed):
     refusals = 0
     for frame in peer_mutants(seed, honest_peer_frames(), FUZZ_FRAMES, TO, 0.9):

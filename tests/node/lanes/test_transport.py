@@ -244,6 +244,7 @@ ODD_FRAMES = [
 
 @pytest.mark.parametrize("lane", ["control", "data"])
 @pytest.mark.parametrize("parts", ODD_FRAMES, ids=range(len(ODD_FRAMES)))
+@pytest.mark.long("extended")
 def test_an_odd_frame_is_dropped_and_counted_and_the_next_one_is_read(rig, lane, parts):
     dealer = rig.dealer(lane)
     dealer.send_multipart(parts)

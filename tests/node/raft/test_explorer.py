@@ -134,6 +134,7 @@ def test_one_term_is_explored_completely() -> None:
 
 
 @pytest.mark.parametrize("start", STARTS)
+@pytest.mark.long("extended")
 def test_no_state_near_a_start_breaks_a_promise_and_peace_heals_it(start: str) -> None:
     explorer = Explorer(STARTS[start])
     assert explorer.explore(STATES) >= STATES

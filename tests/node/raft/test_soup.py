@@ -124,6 +124,7 @@ LETTERS_AND_MORE = st.lists(
 
 @settings(max_examples=300)
 @given(LETTERS_AND_MORE)
+@pytest.mark.long("extended")
 def test_no_message_breaks_a_core(acts):
     """Local invariants: commit ≤ last, durable ≤ last, nothing falls, no message is a lie."""
     lone, led = Lone(3), set()

@@ -127,6 +127,7 @@ def house() -> House:
     return House()
 
 
+@pytest.mark.long("extended")
 def test_a_cluster_goes_on_after_log_that_is_kept_for_a_frozen_node_has_filled_its_disk(
     house: House,
 ) -> None:
@@ -141,6 +142,7 @@ def test_a_cluster_goes_on_after_log_that_is_kept_for_a_frozen_node_has_filled_i
         assert house.write(CAPACITY), "with all nodes there the disk never fills up"
 
 
+@pytest.mark.long("extended")
 def test_logs_are_looked_at_as_fast_as_they_grow(house: House) -> None:
     for node in house.nodes.values():
         assert node.multi.compactor is not None

@@ -14,6 +14,7 @@ from itertools import product
 
 import pytest
 
+from tests.support.suites import first_by_default
 from tests.wal.faults.lives import Lives, LostError
 from tests.wal.support import DIRECTORY, POLICIES, lie
 from wal import AppendHandle, CorruptLogError, Record
@@ -152,7 +153,7 @@ def test_the_default_crashes_cover_every_policy_and_every_point_with_and_without
     assert {(cell.point, cell.power) for cell in cells} == {(c.point, c.power) for c in CELLS}
 
 
-@pytest.mark.parametrize("part", range(10))
+@pytest.mark.parametrize("part", first_by_default(range(10)))
 def test_a_log_that_dies_at_a_fail_point_holds_what_it_acknowledged(part: int) -> None:
     happened: Counter[str] = Counter()
     for cell in sample(CRASHES)[part::10]:

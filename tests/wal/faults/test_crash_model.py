@@ -13,6 +13,7 @@ from collections.abc import Callable
 
 import pytest
 
+from tests.support.suites import first_by_default
 from tests.wal.faults.lives import Lives, LostError
 from tests.wal.support import POLICIES, lie
 from wal import (
@@ -41,7 +42,7 @@ def run(
     return lives.happened
 
 
-@pytest.mark.parametrize("part", range(10))
+@pytest.mark.parametrize("part", first_by_default(range(10)))
 def test_a_log_holds_what_it_acknowledged_whatever_happens_to_the_power(part: int) -> None:
     for seed in range(part * SEEDS_PER_TEST, (part + 1) * SEEDS_PER_TEST):
         run(seed)
@@ -71,6 +72,7 @@ def test_a_disk_that_lies_is_caught_under_other_policies_too(policy: str) -> Non
     assert caught >= 6, f"{policy}: noticed in {caught} of 10 runs only"
 
 
+@pytest.mark.long("extended")
 def test_the_lives_of_the_model_are_eventful() -> None:
     """A model that never rolls, tears or fails would prove nothing."""
     happened: Counter[str] = Counter()

@@ -72,6 +72,7 @@ def test_a_log_becomes_a_file_and_the_same_log_again(tmp_path: Path, seed: int) 
 
 @many
 @given(entries=st.lists(st.binary(max_size=2000), max_size=30))
+@pytest.mark.long("extended")
 def test_a_foreign_file_becomes_a_log_and_the_same_file_again(
     tmp_path_factory: pytest.TempPathFactory, entries: list[bytes]
 ) -> None:
@@ -135,6 +136,7 @@ def flipped(path: Path, offset: int) -> None:
 
 
 @pytest.mark.parametrize("foreign", [False, True])
+@pytest.mark.long("extended")
 def test_a_damaged_file_is_refused_wherever_it_is_damaged(tmp_path: Path, foreign: bool) -> None:
     path = tmp_path / "f.cwal"
     if foreign:
