@@ -14,7 +14,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import select
 import shlex
 import signal
 import time
@@ -63,7 +62,6 @@ from cluster.system.paths import (
     remove_leftover,
     run_dir_of,
 )
-from cluster.system.pidfd import pidfd_open, pidfd_send_signal
 from cluster.view.states import ProcessState
 from node.config import lane_endpoint
 from node.exits import NodeExit
@@ -125,30 +123,26 @@ def end_cluster_of(data_dir: Path) -> Holder | None:
     This works also if the run directory was removed.
     """
     holder = holder_of_data(data_dir)
-    if holder is None:
+    if holder is None or not _end_supervisor(holder.pid, holder.run_dir, str(holder)):
         return None
-    try:
-        pidfd = pidfd_open(holder.pid)
-    except ProcessLookupError:
-        return None
-    try:
-        # It has ended, and its pid may belong to another process.
-        if holder_of_data(data_dir) != holder:
-            return None
-        _end(pidfd, str(holder))
-    finally:
-        os.close(pidfd)
     return holder
 
 
-def _end(pidfd: int, name: str) -> None:
-    """Ask a supervisor to end, and wait until it has."""
+def _end_supervisor(pid: int, run_dir: str, name: str) -> bool:
+    """Ask a supervisor to end, and wait until it has. Return False if it was gone already."""
+    from wal.common.system.processes import Process
+
     try:
-        pidfd_send_signal(pidfd, signal.SIGTERM)
+        supervisor = Process(pid)
+        if command := supervisor.command_line():  # it has none while it exits
+            if run_dir not in command:
+                return False  # another process has got its pid
+            supervisor.signal(signal.SIGTERM)
     except ProcessLookupError:
-        raise NoClusterError(f"{name} is down already") from None
-    if not select.select([pidfd], [], [], DOWN_TIMEOUT_S)[0]:
+        return False
+    if not supervisor.wait(DOWN_TIMEOUT_S):
         raise UnfitEnvironmentError(f"{name} does not end")
+    return True
 
 
 class LocalCluster(OldNodeVerbs[ActionResult]):
@@ -169,9 +163,9 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
         self.client = ClientVerbs("client", self.act, self.client)
         with contextlib.ExitStack() as opening:
             self._control = opening.enter_context(Control(run_dir))
-            self.supervisor_pid: int = self._control.request("hello")["pid"]
-            self._pidfd = pidfd_open(self.supervisor_pid)
-            opening.callback(os.close, self._pidfd)
+            hello = self._control.request("hello")
+            self.supervisor_pid: int = hello["pid"]
+            self._supervisor_run_dir: str = hello["run_dir"]
             document = self._control.request("spec")
             self._spec = ClusterSpec.from_json(document["json"], Path(document["data_dir"]))
             self._open = opening.pop_all()
@@ -235,13 +229,11 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
     def down(self) -> None:
         """End the cluster, and wait until only its data is left."""
         self._control.refuse_fork()  # a forked child that leaves the parent's `with` block must end nothing
-        try:
-            _end(
-                self._pidfd, f"cluster {self.run_dir.name!r} (supervisor pid {self.supervisor_pid})"
-            )
-        finally:
-            with contextlib.suppress(ChildProcessError):  # another process started it
-                os.waitpid(self.supervisor_pid, os.WNOHANG)
+        name = f"cluster {self.run_dir.name!r} (supervisor pid {self.supervisor_pid})"
+        if not _end_supervisor(self.supervisor_pid, self._supervisor_run_dir, name):
+            raise NoClusterError(f"{name} is down already")
+        with contextlib.suppress(ChildProcessError):  # it is reaped, or another process started it
+            os.waitpid(self.supervisor_pid, os.WNOHANG)
 
     # --- looking ----------------------------------------------------------------------
 
@@ -283,7 +275,7 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
         """Return a new client of a user's program. The caller closes it."""
         from cluster.guest.client import GuestClient
 
-        if not self.spec.guests:
+        if not self.spec.kind.runs_program:
             raise UsageError(f"cluster {self.spec.name!r} runs no program of your own")
         return GuestClient(self.run_dir, self.spec.nodes)
 
@@ -326,7 +318,7 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
             ended = [part for part in frame.nodes if not part.process.state.alive]
             if ended and not (most and 2 * len(ended) < len(frame.nodes)):
                 raise self._not_ready(ended, len(frame.nodes))
-            if self.spec.guests or (self.spec.hold and frame.held()):
+            if not self.spec.kind.runs_raft or (self.spec.hold and frame.held()):
                 return all(part.fresh for part in frame.nodes if part not in ended)
             groups = range(frame.groups)
             alive = len(frame.nodes) - len(ended)
@@ -339,7 +331,7 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
             self.api_endpoints(api, timeout_s)
         if self.spec.metrics:
             self.metrics_url(timeout_s)
-        what = "answered init" if self.spec.guests else "elected a leader"
+        what = "elected a leader" if self.spec.kind.runs_raft else "answered init"
         return self.wait_for(ready, timeout_s, f"the nodes have not {what}")
 
     def _not_ready(self, ended: list[view.frames.NodeFrame], nodes: int) -> CommandError:
@@ -415,7 +407,7 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
         from cluster.client.connections import Endpoints
         from node.raft.types import NodeId
 
-        if self.spec.guests:
+        if not self.spec.kind.serves_clients:
             raise UsageError(
                 f"cluster {self.spec.name!r} runs a program of your own, and this client needs"
                 " raftdeck's own nodes; to send it requests, start it with --workload"
@@ -447,7 +439,10 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
                 raise UnfitEnvironmentError(
                     f"{published.problem}; choose another --{api}-port, or 0"
                 )
-            return published.ports.keys() == {part.node for part in frame.nodes}
+            if published.ports.keys() == {part.node for part in frame.nodes}:
+                return True
+            self._raise_failure_of(api)
+            return False
 
         self.wait_for(
             has_ports, timeout_s, f"the {api} gateway has not started; see supervisor.log"
@@ -464,12 +459,19 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
             published = Published.read(self.run_dir, "metrics")
             if published.problem:
                 raise UnfitEnvironmentError(f"{published.problem}; choose another --metrics, or 0")
+            if not published.ports:
+                self._raise_failure_of("the exporter")
             return bool(published.ports)
 
         self.wait_for(has_port, timeout_s, "the exporter has not started; see supervisor.log")
         return (
             f"http://{host}:{Published.read(self.run_dir, 'metrics').ports[WHOLE_CLUSTER]}/metrics"
         )
+
+    def _raise_failure_of(self, child: str) -> None:
+        """Raise the reason if a child of the supervisor could not start. Earlier releases report none."""
+        if failure := self._control.request("hello").get("failures", {}).get(child):
+            raise UnfitEnvironmentError(f"{failure}; see: raftdeck doctor")
 
     if TYPE_CHECKING:
         client: ClientVerbs

@@ -24,9 +24,8 @@ from node.console import say
 from node.exits import NodeExit, StartError
 from node.faults import DiskFaults
 from node.identity import Identity, claim_directory, recognise_directory, write_atomically
-from node.lifeline import die_with_parent
 from node.memory import keep_freed_memory
-from node.process import NodeProcess, Start, Wake
+from node.process import NodeProcess, Start
 from node.storage.guard import LogGuard
 from wal import (
     CorruptLogError,
@@ -44,6 +43,9 @@ from wal import (
     TornTailError,
     WalError,
 )
+from wal.common.system.orphans import die_with_parent
+from wal.common.system.sync import sync
+from wal.common.system.waiting import Wake
 from wal.compression import CODECS, require
 from wal.filesystem import TunableFilesystem
 
@@ -269,7 +271,7 @@ def _count_start(path: Path, incarnation: int) -> None:
     with path.open("r+", encoding="ascii") as file:
         file.write(line)
         file.flush()
-        os.fsync(file.fileno())
+        sync(file.fileno())
 
 
 def _report_recovery(recovered: Recovered) -> None:

@@ -1,7 +1,9 @@
-"""The two kinds of process that serve an API: its gateway, and the ports that the gateway forks.
+"""The process of a port.
 
-The gateway only loads the code, which takes most of a second, so that a port starts within milliseconds. It must
-never create a thread, a ZeroMQ context or an object of gRPC, because those do not survive a fork.
+    python -P -m cluster.gateways.API.gateway RUN_DIR SUPERVISOR_PID NODE
+
+A forker loads the imports of that module beforehand. So they must not create a thread, a ZeroMQ context or an
+object of gRPC.
 
 A port serves one node. It has no clean end: the supervisor kills it when its node ends, and stops it while its node
 is frozen (`cluster.supervisor.children.ports`).
@@ -13,7 +15,6 @@ import asyncio
 import contextlib
 import gc
 import os
-import signal
 import socket
 import sys
 import time
@@ -29,11 +30,10 @@ from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from cluster.supervisor.children.port_channel import Lines, Order, Receipt, line_of
 from cluster.system.endpoints import Api
-from cluster.system.pidfd import pidfd_open
 from cluster.view.frames import ClusterFrame
-from node.lanes.admission import raised_limit
-from node.lifeline import die_with_parent
 from node.raft.types import NodeId
+from wal.common.system.machine import raise_descriptor_limit
+from wal.common.system.orphans import die_with_parent
 
 TICK_S: Final = 0.5
 """Without news, a server gets its last frame again after this time, with the present `unix_ms`."""
@@ -65,33 +65,14 @@ class Server(Protocol):
         """Listen. Raises OSError."""
 
 
-def serve(api: Api, server_for: Callable[[Port], Server]) -> None:
-    """Run as the gateway: fork a port for each request on standard input, until its end."""
-    if not die_with_parent(int(sys.argv[2])):
-        return
-    raised_limit()
-    gc.freeze()  # otherwise a collection would copy the pages that the ports share
-    gc.enable()
-    signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # the kernel reaps the ports
-    requests, gateway = socket.socket(fileno=0), os.getpid()
-    while (request := socket.recv_fds(requests, 16, 1))[0]:
-        with socket.socket(fileno=request[1][0]) as channel:
-            if os.fork() == 0:
-                _be_port(gateway, channel, api, int(request[0]), server_for)
-    with contextlib.suppress(ChildProcessError):  # it is raised when the last child has ended
-        os.wait()
-    os._exit(0)  # unloading the modules would only delay `raftdeck down`
-
-
-def _be_port(
-    gateway: int, channel: socket.socket, api: Api, node: int, server_for: Callable[[Port], Server]
-) -> NoReturn:
+def serve(api: Api, server_for: Callable[[Port], Server]) -> NoReturn:
+    """Run as a port."""
+    node, link = int(sys.argv[3]), _Link(socket.socket(fileno=0))
     try:
-        if die_with_parent(gateway):
-            signal.signal(signal.SIGCHLD, signal.SIG_DFL)
-            with contextlib.suppress(OSError):
-                Path("/proc/self/comm").write_text(f"{api}-n{node}")  # for `top`
-            asyncio.new_event_loop().run_until_complete(_Link(channel).run(api, node, server_for))
+        if die_with_parent(int(sys.argv[2])):
+            raise_descriptor_limit()
+            gc.freeze()
+            asyncio.new_event_loop().run_until_complete(link.run(api, node, server_for))
     except Exception:
         print(f"the {api} port of n{node} has crashed:", file=sys.stderr)  # noqa: T201
         traceback.print_exc()
@@ -109,8 +90,6 @@ class _Link:
         self._channel, self._orders = channel, Lines(Order)
 
     async def run(self, api: Api, node: int, server_for: Callable[[Port], Server]) -> None:
-        with contextlib.suppress(ConnectionError):  # its node has ended already; `_read` exits
-            socket.send_fds(self._channel, [b"%d\n" % os.getpid()], [pidfd_open(os.getpid())])
         while not (orders := self._read()):
             pass
         first = orders[0]

@@ -137,7 +137,7 @@ class GuestClient:
     def _run(self) -> None:
         is_closed, look_at = False, 0.0
         while not is_closed:
-            events = self._streams.epoll.poll(_LOOK_S)
+            events = self._streams.wait(_LOOK_S)
             with self._lock:
                 self._streams.dispatch(events)
                 now, is_closed = time.monotonic(), self._is_closed

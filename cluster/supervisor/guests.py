@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any, Final
 
 import msgspec
+import zmq
 
 from cluster.spec import ClusterSpec
 from cluster.supervisor.children.processes import NodeProcess
@@ -45,8 +46,6 @@ class Guests:
         processes: Mapping[int, NodeProcess],
         events: EventLog,
     ) -> None:
-        self.descriptors: set[int] = set()
-        """The supervisor calls `step` when one of these is readable."""
         self._spec, self._run_dir, self._processes, self._events = spec, run_dir, processes, events
         self._streams: Streams | None = None
         self._services = Services(spec.seed)
@@ -57,7 +56,7 @@ class Guests:
 
     def open(self) -> None:
         """Listen for the hosts. Call this before the first one starts."""
-        if not self._spec.guests:
+        if not self._spec.kind.runs_program:
             return
         self._streams = streams = Streams()
         try:
@@ -66,7 +65,16 @@ class Guests:
             streams.listen(services_path(self._run_dir), lambda fd: Stream(streams, fd, self._take))
         except OSError as error:
             raise UnfitEnvironmentError(f"{error.filename}: {error.strerror}") from None
-        self.descriptors = {streams.epoll.fileno()}
+
+    @property
+    def descriptors(self) -> dict[int, int]:
+        """What `step` waits for, with the flags of ZeroMQ's poller."""
+        if self._streams is None:
+            return {}
+        full = {
+            each.fd: zmq.POLLIN | zmq.POLLOUT for each in self._streams.open if each.awaits_room
+        }
+        return dict.fromkeys(self._streams.readers, zmq.POLLIN) | full
 
     def close(self) -> None:
         """Close the sockets."""
@@ -77,7 +85,7 @@ class Guests:
         """Answer the requests that have arrived, and take the reports."""
         if (streams := self._streams) is not None:
             for _ in range(2):  # the first round may only accept a connection
-                streams.dispatch(streams.epoll.poll(0))
+                streams.dispatch(streams.wait(0))
                 streams.flush()
 
     def report(self) -> Any:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import json
 import os
-import select
 import subprocess
 import sys
 from dataclasses import replace
@@ -13,6 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from cluster.spec import ClusterSpec, load_spec, require_extra
+from cluster.supervisor.children.child import cause_in
 from cluster.supervisor.children.environment import module_environment
 from cluster.system.exits import (
     CommandError,
@@ -25,6 +25,8 @@ from cluster.system.paths import (
     run_dir_of,
 )
 from node.config import DISK_ENGINES
+from wal.common.extras import NO_INSTALL
+from wal.common.system.waiting import readable
 
 if TYPE_CHECKING:
     from cluster.supervisor.children.processes import NodeProgram
@@ -45,23 +47,11 @@ def start_supervisor(spec: ClusterSpec, lifeline: int | None, program: NodeProgr
         program = NodeProgram(spec.entry_module, paths, spec.entry_options)
     if program is not None and program.is_guest:
         spec = replace(spec, guests=True)
-    elif spec.guests:
+    elif spec.kind.runs_program:
         remedy = "name it with --bin, or start another cluster with --name"
         raise UsageError(f"cluster {spec.name!r} runs a program of your own; {remedy}")
-    if spec.on:
-        require_extra("ray", "ray")
-        assert program is None, "a special node runs only on this machine"
-    if spec.etcd:
-        for module in ("aetcd", "aiohttp", "prometheus_client"):
-            require_extra("etcd", module)
-    if spec.kafka:
-        require_extra("kafka", "kafka")
-    if spec.metrics:
-        require_extra("metrics", "prometheus_client")
-    if spec.has_archiver:
-        require_extra("analytics", "datafusion")
-    if spec.engine in DISK_ENGINES:
-        require_extra("engines", DISK_ENGINES[spec.engine][2])
+    _require_extras(spec)
+    assert program is None or not spec.on, "a special node runs only on this machine"
     if (found := load_spec(spec.data_dir)) is not None:
         spec = replace(spec, cluster_id=found.cluster_id)
     run_dir = run_dir_of(spec.name)
@@ -81,7 +71,7 @@ def start_supervisor(spec: ClusterSpec, lifeline: int | None, program: NodeProgr
             stdout=subprocess.DEVNULL,
             stderr=subprocess.PIPE,
             cwd="/",
-            env=module_environment(),
+            env=module_environment() | {NO_INSTALL: "1"},
             pass_fds=passed,
             start_new_session=True,
         )
@@ -93,6 +83,23 @@ def start_supervisor(spec: ClusterSpec, lifeline: int | None, program: NodeProgr
     return run_dir
 
 
+def _require_extras(spec: ClusterSpec) -> None:
+    if spec.on:
+        require_extra("ray", "ray")
+    if spec.etcd:
+        require_extra("etcd", "aetcd")
+    if spec.kafka:
+        require_extra("kafka", "kafka")
+    if spec.metrics:
+        require_extra("metrics", "prometheus_client")
+    if spec.has_archiver:
+        require_extra("analytics", "datafusion")
+    if spec.engine in DISK_ENGINES:
+        require_extra("engines", DISK_ENGINES[spec.engine][2])
+    if spec.compression != "none":
+        require_extra("compression", "lz4" if spec.compression == "lz4" else "zstandard")
+
+
 def _await_report(process: subprocess.Popen[bytes], spec: ClusterSpec, report: int) -> None:
     """Send the specification, and wait until the supervisor reports its start."""
     assert process.stdin is not None
@@ -100,7 +107,7 @@ def _await_report(process: subprocess.Popen[bytes], spec: ClusterSpec, report: i
     with contextlib.suppress(BrokenPipeError), process.stdin:
         process.stdin.write(spec.to_json().encode())
     try:
-        ready = select.select([report], [], [], LAUNCH_TIMEOUT_S * (3 if spec.on else 1))[0]
+        ready = readable([report], LAUNCH_TIMEOUT_S * (3 if spec.on else 1))
     except KeyboardInterrupt:
         process.terminate()
         process.wait()
@@ -114,11 +121,15 @@ def _await_report(process: subprocess.Popen[bytes], spec: ClusterSpec, report: i
         process.stderr.close()
         raise CommandError.decode(document)
     process.kill()
-    words = process.stderr.read(ERROR_BYTES_MAX).decode("utf-8", "replace").strip()
+    cause = cause_in(process.stderr.read(ERROR_BYTES_MAX))
     process.stderr.close()
     process.wait()
-    last = words.splitlines()[-1] if words else "it said nothing"
-    raise UnfitEnvironmentError(f"the supervisor did not start: {last}; see: raftdeck doctor")
+    raise start_failure(cause or "it said nothing")
+
+
+def start_failure(cause: str) -> UnfitEnvironmentError:
+    """Return the error for a supervisor that has crashed during its start."""
+    return UnfitEnvironmentError(f"the supervisor did not start: {cause}; see: raftdeck doctor")
 
 
 def _forget_child(process: subprocess.Popen[bytes]) -> None:

@@ -4,16 +4,13 @@
         [--lifeline-fd N] [--report-fd N] [--node-program JSON]
 
 It has one thread and one poller. The poller waits for the control socket, frame subscriptions, the
-nodes' admin lanes, a pidfd per node, the launcher's lifeline, and a pipe that signals write to.
+nodes' admin lanes, the launcher's lifeline, and a pipe that signals write to (SIGCHLD among them).
 Nothing in the loop blocks. Work that takes time is an `Operation`, and the loop runs one step of it
 per turn.
 
-If the supervisor dies, its nodes die too (PR_SET_PDEATHSIG and lifeline pipes, see `node/main`). The
+If the supervisor dies, its children die too (`cluster.supervisor.children.starter`). The
 supervisor stops its cluster cleanly on SIGTERM (`raftdeck down`), SIGINT or SIGHUP, and when a
 launcher in the foreground dies. A detached supervisor keeps running after its launcher has ended.
-
-The supervisor holds two locks while it runs. The lock in the run directory says that the cluster's
-name is in use, the lock in the data directory that the data is in use.
 
 Control (ROUTER, the layouts of `node/lanes/admin`): `hello`, `spec`, `frame {fresh}`, `events {since}`,
 `faults {since}`, `messages {since, watch_ms, fresh}`,
@@ -33,6 +30,7 @@ if __name__ == "__main__":
 import argparse
 import contextlib
 import os
+import signal
 import sys
 import time
 from collections import deque
@@ -42,7 +40,7 @@ from typing import Any, Final
 
 import zmq
 
-from cluster.spec import ClusterSpec, prepare_data_dir
+from cluster.spec import ClusterSpec
 from cluster.supervisor.arguments import integer, options, step, text
 from cluster.supervisor.children.companions import companions_of
 from cluster.supervisor.children.ports import Ports
@@ -55,20 +53,19 @@ from cluster.supervisor.hosts.homes import Hosts
 from cluster.supervisor.inject.damage import put_back
 from cluster.supervisor.inject.faults import Faults
 from cluster.supervisor.inject.procedures import PROCEDURES
+from cluster.supervisor.launch import start_failure
 from cluster.supervisor.members import Members
 from cluster.supervisor.observe.messages import MessageCollector
 from cluster.supervisor.observe.observer import Observer
 from cluster.supervisor.observe.publisher import Publisher, recorder_of
 from cluster.supervisor.operations import ActionRequest, Operation, Operations
 from cluster.supervisor.startup import (
+    STOP_SIGNALS,
     catch_signals,
-    make_data_dir,
+    occupy_directories,
     parse_arguments,
     read_spec,
-    redirect_output,
-    remove_empty,
     report,
-    take_lock,
 )
 from cluster.system.exits import (
     CommandError,
@@ -81,14 +78,9 @@ from cluster.system.exits import (
 from cluster.system.paths import (
     DATA_LOCK_FILE,
     LOCK_FILE,
-    Holder,
-    check_socket_paths,
     control_path,
     frames_path,
-    make_private,
-    remove_run_files,
 )
-from cluster.system.timeline import continue_timeline
 from cluster.view import guests, raft_messages
 from cluster.view.frames import ProcessState
 from node.assertions import NO_ASSERTIONS
@@ -107,6 +99,7 @@ from node.lanes.admin import (
 from node.lanes.admission import CLIENTS_SHARE, Admission
 from node.lanes.tcp import make_key
 from node.status.metrics import plain
+from wal.common.system.machine import raise_descriptor_limit
 
 LOOK_NS_WATCHED: Final = 100_000_000
 LOOK_NS_ALONE: Final = 1_000_000_000
@@ -174,9 +167,10 @@ class Supervisor:
         self._publisher = Publisher(self._frames, self._observer, self._events, recorder)
         self._publisher.on_frame = ports.see
         self._publisher.messages = self._messages.log
-        self._companions = ports.companions + companions_of(spec, run_dir, self._events, starter)
+        self._companions = companions_of(spec, run_dir, self._events, starter)
         self._poller = zmq.Poller()
-        self._watched: set[int] = set()
+        self._signals = -1
+        self._lifelines: set[int] = set()
         self._pending: deque[_Pending] = deque()
         self._next_poll_s = 0.0
         self._spent_s = 0.0
@@ -211,17 +205,14 @@ class Supervisor:
         if self._spec.tcp_port:
             make_key(self._spec.data_dir)
         self._guests.open()
-        for gateway in self._ports.companions:  # first, because they load the most code
-            gateway.step()
+        self._ports.open()  # first, because they load the most code
         for node in self._spec.node_ids:
             put_back(self._spec.node_dir(node))
             self._operations.begin(node)
 
-    def watch(self, *descriptors: int) -> None:
-        """Stop the cluster when one of these becomes readable or reaches end of file."""
-        for descriptor in descriptors:
-            self._poller.register(descriptor, zmq.POLLIN)
-            self._watched.add(descriptor)
+    def watch(self, signals: int, *lifelines: int) -> None:
+        """Wait for the pipe of `catch_signals`, and stop the cluster when a lifeline reaches end of file."""
+        self._signals, self._lifelines = signals, set(lifelines)
 
     def run(self) -> None:
         """Serve until the cluster has ended. When this returns, no node is running."""
@@ -259,17 +250,18 @@ class Supervisor:
 
     def _turn(self) -> bool:
         """Wait for the next event and handle it. Return True when the cluster has ended."""
-        self._watch_processes()
+        self._watch_descriptors()
         ready = dict(self._poller.poll(self._timeout_ms()))
         self._guests.step()
-        for process in self._processes.values():
-            if process.pidfd in ready:
-                self._reap(process)
+        self._starter.receive(ready)
+        signals = set(os.read(self._signals, 1 << 16) if self._signals in ready else b"")
+        if signal.SIGCHLD in signals:
+            self._reap_children()
         self._observer.receive(ready)
         if self._publisher.take_subscriptions():
             self._next_poll_s = 0.0
         self._take_requests()
-        if self._watched & ready.keys():
+        if signals & STOP_SIGNALS or self._lifelines & ready.keys():
             self._leave("a signal, or the end of its launcher")
         if self._ports.are_eager:
             self._next_poll_s = min(self._next_poll_s, time.monotonic() + 2 * LOOK_NS_WATCHED / 1e9)
@@ -278,7 +270,6 @@ class Supervisor:
                 self._leave("its data directory and its run directory were removed")
             for companion in self._companions:
                 companion.step()
-            self._starter.reap_strays()
             self._ask()
         self._messages.step()
         self._message_events.step()
@@ -298,25 +289,27 @@ class Supervisor:
             due = min(due, self._polled_s + ANSWER_S)
         return max(0, int((due - time.monotonic()) * 1000) + 1)
 
-    def _watch_processes(self) -> None:
-        """Register the pidfds of new processes with the poller, and remove those of ended ones."""
-        wanted = {p.pidfd for p in self._processes.values() if p.alive} | self._ports.descriptors
-        wanted |= self._guests.descriptors
-        present = {s for s, _ in self._poller.sockets if isinstance(s, int)} - self._watched
-        for descriptor in present - wanted:
+    def _watch_descriptors(self) -> None:
+        """Register new descriptors with the poller, and remove closed ones."""
+        readers = self._ports.descriptors | self._starter.descriptors | self._lifelines
+        wanted = dict.fromkeys({self._signals, *readers}, zmq.POLLIN) | self._guests.descriptors
+        present = {s: flags for s, flags in self._poller.sockets if isinstance(s, int)}
+        for descriptor in present.keys() - wanted.keys():
             self._poller.unregister(descriptor)
-        for descriptor in wanted - present:
-            self._poller.register(descriptor, zmq.POLLIN)
+        for descriptor, flags in wanted.items() - present.items():
+            self._poller.register(descriptor, flags)
+
+    def _reap_children(self) -> None:
+        self._starter.reap()
+        self._guests.step()  # a host's last report comes before its end
+        for process in self._processes.values():
+            self._reap(process)
+        for companion in self._companions:
+            companion.step()
 
     def _reap(self, process: NodeProcess) -> None:
-        if not process.alive:
+        if (exited := process.reap()) is None:
             return
-        descriptor = process.pidfd
-        exited = process.reap()
-        if exited is None:
-            return
-        with contextlib.suppress(KeyError):  # the process started and ended within one turn
-            self._poller.unregister(descriptor)
         self._messages.ended(process, self._spec.names)
         lost = self._observer.lost(process.node)
         self._observer.forget(process.node)
@@ -463,6 +456,7 @@ class Supervisor:
             "groups": self._spec.groups,
             "run_dir": str(self._run_dir),
             "data_dir": str(self._spec.data_dir),
+            "failures": {x.name: x.failure for x in self._companions} | self._ports.failures,
             "control": {
                 "frames_in": self._frames_in,
                 "malformed": self._malformed,
@@ -517,9 +511,7 @@ class Supervisor:
             self._refuse(pending.client, pending.number, error)
         self._pending.clear()
         self._faults.close()
-        for descriptor in self._watched:
-            self._poller.unregister(descriptor)
-        self._watched.clear()
+        self._lifelines.clear()
         self._leaving = self._operations.stop_all()
 
     def _step_leaving(self) -> bool:
@@ -538,30 +530,18 @@ class Supervisor:
 def supervise(spec: ClusterSpec, options: argparse.Namespace, starter: Starter) -> None:
     """Take the locks, run the cluster until it ends, and leave only the data."""
     run_dir, lifeline = options.run_dir, options.lifeline_fd
+    raise_descriptor_limit()
     wakeup = catch_signals()
     if spec.on:
         connect(spec.on)  # first, so that a failure leaves no data directory
-    make_private(run_dir.parent)
-    make_private(run_dir)
-    check_socket_paths(run_dir, spec.nodes)
-    with contextlib.ExitStack() as stack:
-        holder = Holder(os.getpid(), spec.name, spec.cluster_id, str(run_dir), str(spec.data_dir))
-        stack.callback(remove_empty, run_dir)
-        take_lock(stack, run_dir, holder, f"cluster {spec.name!r} is already running")
-        stack.callback(remove_run_files, run_dir, keep=frozenset({LOCK_FILE}))
-        remove_run_files(run_dir, keep=frozenset({LOCK_FILE}))
-        make_data_dir(spec.data_dir)
-        take_lock(stack, spec.data_dir / DATA_LOCK_FILE, holder, "data directory in use")
-        spec = prepare_data_dir(spec)
-        if spec.kafka:
-            continue_timeline(spec.data_dir)
-        redirect_output(spec.data_dir / "supervisor.log")
-        supervisor = Supervisor(spec, run_dir, options.node_program, starter)
-        stack.callback(supervisor.close)
-        supervisor.open()
-        supervisor.watch(wakeup, *([] if lifeline is None else [lifeline]))
-        report(options.report_fd, {"ok": True, "pid": os.getpid()})
-        supervisor.run()
+    with occupy_directories(spec, run_dir) as stored:
+        supervisor = Supervisor(stored, run_dir, options.node_program, starter)
+        with contextlib.closing(supervisor):
+            supervisor.open()
+            supervisor.watch(wakeup, *([] if lifeline is None else [lifeline]))
+            report(options.report_fd, {"ok": True, "pid": os.getpid()})
+            options.report_fd = None
+            supervisor.run()
 
 
 def main(arguments: list[str] | None = None) -> int:
@@ -578,10 +558,13 @@ def main(arguments: list[str] | None = None) -> int:
             gc.enable()
             supervise(spec, options, starter)
     except CommandError as error:
-        with contextlib.suppress(OSError):  # it was reported already, and the descriptor is closed
-            report(options.report_fd, {"ok": False} | error.encode())
+        report(options.report_fd, {"ok": False} | error.encode())
         sys.stderr.write(f"{error}\n")
         return int(error.exit_code)
+    except Exception as error:  # the launcher may no longer see our stderr
+        failure = start_failure(f"{type(error).__name__}: {error}")
+        report(options.report_fd, {"ok": False} | failure.encode())
+        raise
     return int(Exit.HELD)
 
 

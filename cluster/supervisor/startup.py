@@ -8,13 +8,27 @@ import json
 import os
 import signal
 import sys
+from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
-from cluster.spec import SPEC_BYTES_MAX, ClusterSpec
+from cluster.spec import SPEC_BYTES_MAX, ClusterSpec, prepare_data_dir
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.exits import UnfitEnvironmentError
-from cluster.system.paths import FileLock, Holder, how_to_end
+from cluster.system.paths import (
+    DATA_LOCK_FILE,
+    LOCK_FILE,
+    FileLock,
+    Holder,
+    check_socket_paths,
+    how_to_end,
+    make_private,
+    remove_run_files,
+)
+from cluster.system.timeline import continue_timeline
+from wal.common.system.waiting import nonblocking_pipe
+
+STOP_SIGNALS: Final = frozenset({signal.SIGTERM, signal.SIGINT, signal.SIGHUP})
 
 
 def parse_arguments(arguments: list[str] | None) -> argparse.Namespace:
@@ -39,6 +53,30 @@ def read_spec(name: str, data_dir: Path) -> ClusterSpec:
     if name == "-":
         return ClusterSpec.from_json(sys.stdin.buffer.read(SPEC_BYTES_MAX + 1), data_dir)
     return ClusterSpec.from_json(Path(name).read_bytes(), data_dir)
+
+
+@contextlib.contextmanager
+def occupy_directories(spec: ClusterSpec, run_dir: Path) -> Iterator[ClusterSpec]:
+    """Lock and prepare both directories, and yield the stored specification. Afterwards only the data is left.
+
+    The lock in the run directory says that the cluster's name is in use, the other that its data is.
+    """
+    make_private(run_dir.parent)
+    make_private(run_dir)
+    check_socket_paths(run_dir, spec.nodes)
+    with contextlib.ExitStack() as stack:
+        holder = Holder(os.getpid(), spec.name, spec.cluster_id, str(run_dir), str(spec.data_dir))
+        stack.callback(remove_empty, run_dir)
+        take_lock(stack, run_dir, holder, f"cluster {spec.name!r} is already running")
+        stack.callback(remove_run_files, run_dir, keep=frozenset({LOCK_FILE}))
+        remove_run_files(run_dir, keep=frozenset({LOCK_FILE}))
+        make_data_dir(spec.data_dir)
+        take_lock(stack, spec.data_dir / DATA_LOCK_FILE, holder, "data directory in use")
+        spec = prepare_data_dir(spec)
+        if spec.kafka:
+            continue_timeline(spec.data_dir)
+        redirect_output(spec.data_dir / "supervisor.log")
+        yield spec
 
 
 def remove_empty(directory: Path) -> None:
@@ -83,11 +121,16 @@ def redirect_output(path: Path) -> None:
 
 
 def catch_signals() -> int:
-    """Convert the signals that end a cluster to bytes in a pipe. Return the reading end."""
-    read_end, write_end = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
-    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
-        signal.signal(number, lambda *_: None)
+    """Have the number of each SIGCHLD and each of `STOP_SIGNALS` written to a pipe. Return the reading end."""
+    read_end, write_end = nonblocking_pipe()
     signal.set_wakeup_fd(write_end)
+    numbers = {*STOP_SIGNALS, signal.SIGCHLD}
+    for number in numbers:
+        signal.signal(number, lambda *_: None)
+    signal.siginterrupt(
+        signal.SIGCHLD, False
+    )  # it is frequent, and not every library repeats a call
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, numbers)  # the launcher may have blocked them
     return read_end
 
 

@@ -37,13 +37,15 @@ from node.guest.role import Role
 from node.guest.streams import QUEUE_BYTES_MAX, Stream, Streams
 from node.guest.wire import RAFTDECK, WAL, Envelope, Head, MistakeError, decode_line, envelope_of
 from node.lanes.admin import AdminError, AdminLane
-from node.lifeline import die_with_parent
 from node.sockets import Socket, has_message
 from node.status.log import log_snapshot
 from node.status.metrics import NodeSnapshot, WalSnapshot, plain
 from node.storage.guard import read_end
 from wal import CorruptLogError, OsFilesystem, WalError
 from wal.common.quantities import MS, SECOND
+from wal.common.system.machine import raise_descriptor_limit
+from wal.common.system.orphans import die_with_parent
+from wal.common.system.waiting import Wake
 
 if TYPE_CHECKING:
     from node.guest.wal_service import WalService
@@ -80,8 +82,8 @@ class Host:
         self._is_stopping = self._has_child_news = False
         self._flood = FloodWatch(time.monotonic_ns)
         self._token = 0
-        self._wake_read, self._wake_write = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
-        self._streams.watch(self._wake_read, self._woken)
+        self._wake = Wake()
+        self._streams.watch(self._wake.fd, lambda _: self._wake.drain())
 
     def run(self) -> NodeExit:
         """Run the guest until a stop is requested or it fails."""
@@ -90,7 +92,7 @@ class Host:
             self._open_wal()
         files = config.data_dir / "files"
         files.mkdir(exist_ok=True)
-        signal.set_wakeup_fd(self._wake_write, warn_on_full_buffer=False)
+        signal.set_wakeup_fd(self._wake.write_fd, warn_on_full_buffer=False)
         for number in (*_STOP_SIGNALS, signal.SIGCHLD):
             signal.signal(number, self._signalled)
         try:
@@ -117,7 +119,7 @@ class Host:
         look_ns, is_asked = 0, True
         while not self._is_stopping:
             due_ns = 0 if is_asked else min(look_ns, network.next_ns, admin.next_ns)
-            events = streams.epoll.poll(max(0, due_ns - time.monotonic_ns()) / 1e9)
+            events = streams.wait(max(0, due_ns - time.monotonic_ns()) / 1e9)
             now = time.monotonic_ns()
             is_asked |= admin.push(now) or any(fd == self._admin_fd for fd, _ in events)
             if is_asked:
@@ -130,21 +132,12 @@ class Host:
                 look_ns = now + (_STARTING_LOOK_NS if self._early else _LOOK_NS)
                 self._look(now)
             streams.flush()
-            # Any use of a ZeroMQ socket may hide a waiting request from epoll (`node.waiter`).
+            # Any use of a ZeroMQ socket may hide a waiting request from the selector (`node.waiter`).
             is_asked = (admin.report_notes() or is_asked) and has_message(socket)
 
     def _signalled(self, number: int, _: object) -> None:
         self._is_stopping |= number in _STOP_SIGNALS
         self._has_child_news = True
-
-    def _woken(self, _: int) -> None:
-        os.read(self._wake_read, 1 << 16)
-
-    def _wake(self) -> None:
-        try:
-            os.write(self._wake_write, b"\0")
-        except BlockingIOError:
-            return  # the loop wakes up anyway
 
     def _look(self, now: int) -> None:
         """Check the guest's processes, send `init`, and watch its deadline."""
@@ -340,11 +333,12 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -P -m node.guest")
     parser.add_argument("--config", type=Path, required=True)
     parser.add_argument("--parent-pid", type=int, required=True)
-    parser.add_argument("--lifeline-fd", type=int, help="not needed: the kernel ends the host")
+    parser.add_argument("--lifeline-fd", type=int, help="not needed: the host is killed")
     parsed = parser.parse_args()
     if not die_with_parent(parsed.parent_pid):
         return NodeExit.CLEAN
     os.setsid()
+    raise_descriptor_limit()
     try:
         return Host(NodeConfig.load(parsed.config)).run()
     except (StartError, WalError, OSError) as error:

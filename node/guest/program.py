@@ -1,4 +1,10 @@
-"""The guest's own process: starts it, feeds its stdin, and says what is wrong if it fails."""
+"""The guest's own process: starts it, feeds its stdin, and says what is wrong if it fails.
+
+The guest is not in the host's process group: a wrapper's `kill 0` would look like a request to stop. Each of its
+groups is killed when the host ends, however that happens. The host looks for new groups twice a second, and the
+supervisor when the host ends. On Linux, only a session that is younger than that when its host is killed from outside
+can escape. Elsewhere a daemon can too, if its parent exits at once.
+"""
 
 from __future__ import annotations
 
@@ -12,10 +18,12 @@ from pathlib import Path
 from typing import Final
 
 import msgspec
+import psutil
 
-from node.guest.family import Family, adopt_orphans, kill_at_exit, new_group
 from node.guest.streams import OnLine, Stream, Streams
 from node.guest.wire import DIRECTORY_VARIABLE, LINE_BYTES_MAX, MistakeError, quoted
+from wal.common.system.family import Family
+from wal.common.system.orphans import GroupGuard, adopt_orphans, new_group, reap_children
 
 STOP_S: Final = 1.0
 """How long a guest may take to end after SIGTERM."""
@@ -41,7 +49,8 @@ class Program:
         """Start it. The caller leads its own session. Raises `MistakeError`."""
         assert os.getsid(0) == os.getpid()
         self._command = command
-        self._family = Family(os.getpid())
+        self._family = Family(os.getpid(), psutil.pids())
+        self._groups = GroupGuard()
         adopt_orphans()
         environment = {name: text for name, text in os.environ.items() if name != "PYTHONPATH"}
         environment |= {DIRECTORY_VARIABLE: str(files), "PWD": command.directory}
@@ -52,7 +61,7 @@ class Program:
         self._stderr, its_stderr = os.pipe()
         try:
             with new_group() as group:
-                self._guarded = {group: kill_at_exit(group)}
+                self._groups.guard({group})
                 self._process = subprocess.Popen(
                     command.arguments,
                     stdin=its_stdin,
@@ -79,12 +88,7 @@ class Program:
 
     def guard_children(self) -> None:
         """Make sure that new process groups of the guest end with the host."""
-        groups = self._family.groups()
-        for group in groups - self._guarded.keys():
-            self._guarded[group] = kill_at_exit(group)
-        for group in self._guarded.keys() - groups:
-            for end in self._guarded.pop(group):
-                os.close(end)
+        self._groups.guard(self._family.groups())
 
     def check(self) -> None:
         """Raise `MistakeError` if the guest has ended, or its output can no longer be read."""
@@ -94,9 +98,9 @@ class Program:
                 f"wrote more than {LINE_BYTES_MAX >> 20} MiB without a newline, beginning with"
                 f" {self._unfinished()}; end each message with a newline",
             )
-        if (code := self._process.poll()) is None:
-            self._reap_orphans()
+        if (code := reap_children().get(self._process.pid)) is None:
             return
+        self._process.returncode = code
         for _ in range(_LAST_READS):
             self.stdout.read()
         how = (
@@ -106,12 +110,6 @@ class Program:
         )
         advice = "" if code else "; a node must keep reading stdin until it is stopped"
         raise MistakeError("crash", f"{how}{advice}")
-
-    def _reap_orphans(self) -> None:
-        while ended := os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT):
-            if ended.si_pid == self._process.pid:
-                return  # its SIGCHLD causes the next check
-            os.waitpid(ended.si_pid, 0)
 
     def missing_init(self) -> MistakeError:
         """Return the mistake of a guest that has not answered `init`."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import os
-import select
+import selectors
 import socket
 from collections.abc import Callable
 from pathlib import Path
@@ -33,25 +33,26 @@ class Streams:
     """Waits for streams and other descriptors, and calls their readers."""
 
     def __init__(self) -> None:
-        self.epoll = select.epoll()
+        self.selector = selectors.DefaultSelector()
         self.unflushed: dict[Stream, None] = {}
         self.open: dict[Stream, None] = {}
-        self._ready: dict[int, Callable[[int], None]] = {}
+        self.readers: dict[int, Callable[[int], None]] = {}
         self._listeners: list[socket.socket] = []
 
     def watch(self, fd: int, ready: Callable[[int], None]) -> None:
-        """Call `ready` with the events of epoll whenever a descriptor is readable."""
-        self._ready[fd] = ready
-        self.epoll.register(fd, select.EPOLLIN)
+        """Call `ready` with the events of `selectors` whenever a descriptor is readable."""
+        self.readers[fd] = ready
+        self.selector.register(fd, selectors.EVENT_READ)
 
     def forget(self, fd: int) -> None:
         """Stop waiting for a descriptor."""
-        del self._ready[fd]
-        self.epoll.unregister(fd)
+        del self.readers[fd]
+        self.selector.unregister(fd)
 
     def listen(self, path: Path, accepted: Callable[[int], object]) -> None:
         """Pass the descriptor of each new connection to `accepted`. Raises OSError."""
-        listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
+        listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+        listener.setblocking(False)
         self._listeners.append(listener)
         path.unlink(missing_ok=True)
         listener.bind(str(path))
@@ -69,15 +70,20 @@ class Streams:
 
     def connect(self, path: Path, on_line: OnLine | None = None) -> Stream | None:
         """Return a new connection; None if no process listens there."""
-        with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK) as made:
+        with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as made:
+            made.setblocking(False)
             if made.connect_ex(str(path)):
                 return None
             return Stream(self, made.detach(), on_line)
 
+    def wait(self, timeout_s: float) -> list[tuple[int, int]]:
+        """Return the descriptors that are ready, with their events."""
+        return [(key.fd, mask) for key, mask in self.selector.select(timeout_s)]
+
     def dispatch(self, events: list[tuple[int, int]]) -> None:
-        """Handle what `epoll.poll` has returned."""
+        """Handle what `wait` has returned."""
         for fd, mask in events:
-            if (ready := self._ready.get(fd)) is not None:
+            if (ready := self.readers.get(fd)) is not None:
                 ready(mask)
 
     def flush(self) -> None:
@@ -91,7 +97,7 @@ class Streams:
             stream.close()
         for listener in self._listeners:
             listener.close()
-        self.epoll.close()
+        self.selector.close()
 
 
 OnLine = Callable[["Stream", bytes], None]
@@ -110,7 +116,7 @@ class Stream:
         self._streams = streams
         self._on_line = on_line
         self._queue = bytearray()
-        self._awaits_room = False
+        self.awaits_room = False
         os.set_blocking(fd, False)
         streams.open[self] = None
         streams.watch(fd, self._ready)
@@ -121,7 +127,7 @@ class Stream:
             return False
         self._queue += line
         self._queue += b"\n"
-        if not self._awaits_room:
+        if not self.awaits_room:
             self._streams.unflushed[self] = None
         return True
 
@@ -139,15 +145,15 @@ class Stream:
             return False
         is_alive = True
         try:
-            with contextlib.suppress(BlockingIOError):  # epoll tells when there is room
+            with contextlib.suppress(BlockingIOError):  # the selector tells when there is room
                 del self._queue[: os.write(self.fd, self._queue)]
         except OSError:  # the other end is gone, but its last lines may still wait
             self._queue.clear()
             is_alive = False
-        if self._awaits_room != bool(self._queue):
-            self._awaits_room = bool(self._queue)
-            mask = select.EPOLLIN | (select.EPOLLOUT if self._queue else 0)
-            self._streams.epoll.modify(self.fd, mask)
+        if self.awaits_room != bool(self._queue):
+            self.awaits_room = bool(self._queue)
+            mask = selectors.EVENT_READ | (selectors.EVENT_WRITE if self._queue else 0)
+            self._streams.selector.modify(self.fd, mask)
         return is_alive
 
     def read(self) -> bool:
@@ -177,7 +183,7 @@ class Stream:
             os.close(self.fd)
 
     def _ready(self, mask: int) -> None:
-        if mask & select.EPOLLOUT:
+        if mask & selectors.EVENT_WRITE:
             self.flush()
-        if mask & ~select.EPOLLOUT:
+        if mask & selectors.EVENT_READ:
             self.read()

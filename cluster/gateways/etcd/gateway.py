@@ -1,20 +1,9 @@
-"""The gateway of etcd's API. It forks one process for each port (`cluster.gateways.ports`).
-
-    python -P -m cluster.gateways.etcd.gateway RUN_DIR SUPERVISOR_PID
-
-The supervisor starts it, and starts it again if it ends. It keeps no state that matters.
-"""
+"""Runs one port of etcd's API (`cluster.gateways.ports`). It keeps no state that matters."""
 
 from __future__ import annotations
 
 import gc
-import os
 from typing import Final
-
-if __name__ == "__main__":
-    gc.disable()  # until `serve` has frozen the loaded code
-    # Otherwise aiohttp reads all root certificates twice, for connections that no port makes.
-    os.environ["SSL_CERT_FILE"] = os.devnull
 
 from cluster.client.api import timeout_for
 from cluster.client.in_loop import InLoopClient

@@ -8,18 +8,16 @@ A fork takes milliseconds, and a new interpreter a third of a second (ADR 32). O
 3. The child takes its descriptors, environment and command line, and sends its pid.
 4. The supervisor confirms. Without that the child exits, so a late child never runs beside its replacement.
 
-The forker must never create a thread or a ZeroMQ context, because those do not survive a fork.
+A forker must never create a thread, a ZeroMQ context or an object of gRPC, because those do not survive a fork.
 """
 
 from __future__ import annotations
 
 import contextlib
-import ctypes
 import fcntl
 import gc
 import os
 import runpy
-import select
 import signal
 import socket
 import sys
@@ -29,14 +27,12 @@ from typing import Final, NoReturn
 
 import msgspec
 
-from cluster.system.pidfd import pidfd_open
-from node.lanes.admission import raised_limit
-from node.lifeline import die_with_parent
+from wal.common.system.machine import raise_descriptor_limit
+from wal.common.system.orphans import die_with_parent
+from wal.common.system.processes import show_command
 
 _REQUEST_BYTES_MAX: Final = 1 << 16
 _DESCRIPTORS_MAX: Final = 8
-_ARGUMENTS_FIELD: Final = 45
-"""Where the two addresses of the command line are in /proc/PID/stat, counted from the field after the name."""
 
 
 class Launch(msgspec.Struct, frozen=True):
@@ -45,13 +41,15 @@ class Launch(msgspec.Struct, frozen=True):
     module: str
     arguments: Sequence[str]
     streams: tuple[int, int, int]
-    """The descriptors that become its stdin, stdout and stderr."""
+    """The descriptors that become its stdin, stdout and stderr. `subprocess.PIPE` as stderr: see `Child`."""
     kept: tuple[int, ...] = ()
     """Further descriptors. They keep their numbers."""
     variables: Mapping[str, str] = {}
     """Additions to the environment."""
     paths: tuple[str, ...] = ()
     """Directories that Python searches first for modules."""
+    name: str = ""
+    """What `top` shows for a fork."""
 
     @property
     def command(self) -> list[str]:
@@ -59,47 +57,47 @@ class Launch(msgspec.Struct, frozen=True):
         return [sys.executable, "-P", "-m", self.module, *self.arguments]
 
 
-def serve(requests: socket.socket, supervisor: int, run_dir: Path) -> NoReturn:
-    """Turn a fresh fork of the supervisor into the forker."""
+def serve(requests: socket.socket, supervisor: int, run_dir: Path, loaded: str) -> NoReturn:
+    """Turn a child of the supervisor into a forker. `ps` shows `run_dir` and the module that it has `loaded`."""
     try:
         if die_with_parent(supervisor):
-            raised_limit()
+            raise_descriptor_limit()
             nothing = os.open(os.devnull, os.O_RDWR)
             _keep_only({0: nothing, 1: nothing, 2: nothing, 3: requests.detach()})
-            _show_command(["raftdeck-forker", str(run_dir)])
+            show_command(["raftdeck-forker", str(run_dir), loaded])
             os.chdir("/")
-            gc.enable()  # the supervisor has turned it off while it loads
-            for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
+            gc.enable()  # it was off while the code was loaded
+            for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGCHLD):
                 signal.signal(number, signal.SIG_DFL)  # `nohup` and `&` ignore some
-            signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # the kernel reaps the middle processes
             _fork_on_request(socket.socket(fileno=3), supervisor)
     finally:
-        os._exit(1)  # the supervisor notices it at its next request
+        os._exit(1)
 
 
 def _fork_on_request(requests: socket.socket, supervisor: int) -> None:
-    """Serve until the end of file. In a child, this returns only if its start was abandoned."""
+    """Serve for ever. In a child, this returns only if its start was abandoned."""
     while (request := socket.recv_fds(requests, _REQUEST_BYTES_MAX, _DESCRIPTORS_MAX))[0]:
-        if os.fork() == 0:
+        adopted, tell_adopted = os.pipe()
+        if (middle := os.fork()) == 0:
             requests.close()
-            middle = pidfd_open(os.getpid())
+            os.close(tell_adopted)
             if os.fork() == 0:
-                select.select([middle], [], [])
+                os.read(adopted, 1)  # the end of file comes when the middle process is gone
                 if die_with_parent(supervisor):  # before anybody knows its pid, and can freeze it
                     _become(msgspec.json.decode(request[0], type=Launch), *request[1])
             return
-        for descriptor in request[1]:
+        os.waitpid(middle, 0)
+        for descriptor in (tell_adopted, adopted, *request[1]):
             os.close(descriptor)
 
 
 def _become(launch: Launch, channel: int, *descriptors: int) -> None:
     """Run the module, if the supervisor confirms."""
-    signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     numbers = (0, 1, 2, *launch.kept)
     spare = max(numbers) + 1
     _keep_only(dict(zip(numbers, descriptors, strict=True)) | {spare: channel})
     os.environ.update(launch.variables)
-    _show_command(launch.command)
+    show_command(launch.command, launch.name)
     os.write(spare, b"%d" % os.getpid())
     if os.read(spare, 1):
         os.close(spare)
@@ -133,15 +131,6 @@ def _keep_only(descriptors: Mapping[int, int]) -> None:
     copies = {n: fcntl.fcntl(old, fcntl.F_DUPFD, above) for n, old in descriptors.items()}
     for number, copy in copies.items():
         os.dup2(copy, number)
-    for number in set(map(int, os.listdir("/proc/self/fd"))) - descriptors.keys():
+    for number in set(map(int, os.listdir("/dev/fd"))) - descriptors.keys():
         with contextlib.suppress(OSError):  # the descriptor of the listing is closed already
             os.close(number)
-
-
-def _show_command(words: Sequence[str]) -> None:
-    """Overwrite the command line that `ps` shows. It has the size of the supervisor's, which is the longest."""
-    fields = Path("/proc/self/stat").read_bytes().rpartition(b")")[2].split()
-    start, end = map(int, fields[_ARGUMENTS_FIELD : _ARGUMENTS_FIELD + 2])
-    if size := end - start:
-        line = b"\0".join(map(os.fsencode, words))[: size - 1]
-        ctypes.memmove(start, line.ljust(size, b"\0"), size)

@@ -3,20 +3,18 @@
 from __future__ import annotations
 
 import contextlib
-import os
 import resource
 import signal
 import time
 from dataclasses import replace
-from typing import TYPE_CHECKING
+
+import psutil
 
 from cluster.supervisor.children.home import MEASURE_INTERVAL_S, LocalHome, Usage
 from cluster.supervisor.children.starter import Starter
 from node.config import NodeConfig
-from node.guest.family import Family
-
-if TYPE_CHECKING:
-    import psutil
+from wal.common.system.family import Family
+from wal.common.system.processes import first_free_descriptor, set_soft_limit
 
 
 class GuestHome(LocalHome):
@@ -33,9 +31,10 @@ class GuestHome(LocalHome):
         self._starts += 1
         options = {**self._config.entry_options, "start": self._starts}
         self._config = replace(self._config, entry_options=options)
+        strangers = psutil.pids()
         super().spawn()
         assert self.pid is not None
-        self._family = Family(self.pid)
+        self._family = Family(self.pid, strangers)
         self._members: dict[int, psutil.Process] = {}
         self._used: tuple[float | None, int | None] = None, None
         self._used_at = 0.0
@@ -52,29 +51,24 @@ class GuestHome(LocalHome):
             self._family.signal(number)
 
     def reap(self) -> int | None:
-        """See `Home`. It first kills the groups that were too young for the host to know."""
-        flags = os.WEXITED | os.WNOHANG | os.WNOWAIT
-        if self.pid is not None and os.waitid(os.P_PID, self.pid, flags):
+        """See `Home`. It also kills the groups that were too young for the host to know."""
+        if (code := super().reap()) is not None:
             self._family.signal(signal.SIGKILL)
-        return super().reap()
+        return code
 
     def limit(self, kind: int, soft: int | None) -> None:
         """See `Home`. A small program is far below any fixed limit of descriptors, so it gets its own."""
         if self.pid is not None:
-            usual = resource.prlimit(self.pid, kind)[0]
+            usual = set_soft_limit(self.pid, kind)
             for pid in self._family.members():
                 with contextlib.suppress(ProcessLookupError, FileNotFoundError, PermissionError):
-                    hard = resource.prlimit(pid, kind)[1]
                     wanted = usual if soft is None else soft
                     if soft is not None and kind == resource.RLIMIT_NOFILE:
-                        wanted = _first_free_descriptor(pid)
-                    is_possible = hard == resource.RLIM_INFINITY or 0 <= wanted <= hard
-                    resource.prlimit(pid, kind, (wanted if is_possible else hard, hard))
+                        wanted = first_free_descriptor(pid)
+                    set_soft_limit(pid, kind, wanted)
 
     def usage(self) -> Usage | None:
         """See `Home`. CPU time and memory are those of the program with its children."""
-        import psutil
-
         if (own := super().usage()) is None:
             return None
         if (now := time.monotonic()) >= self._used_at + MEASURE_INTERVAL_S:
@@ -90,8 +84,3 @@ class GuestHome(LocalHome):
 
     def _remove_sockets(self) -> None:
         """Keep them: they tell the other hosts that this one has started once. A host replaces its own."""
-
-
-def _first_free_descriptor(pid: int) -> int:
-    taken = set(map(int, os.listdir(f"/proc/{pid}/fd")))
-    return min(set(range(len(taken) + 1)) - taken)

@@ -2,11 +2,8 @@
 
 A home only starts, signals and measures. `cluster.supervisor.children.processes` says what that means.
 
-The main thread must start the process: the node sets PR_SET_PDEATHSIG, and the kernel sends that signal
-when the *thread* that started the process ends.
-
-The parent opens a pidfd before it can have reaped the child. It uses the pidfd to notice the end and to
-send signals. So no signal can reach another process that got the same pid later.
+The main thread must start the process, because Linux kills it when the *thread* that started it ends.
+SIGCHLD tells the supervisor that a process may have ended, also one on another host.
 
 The lifeline is a pipe whose write end only the parent has. When the node reads end of file, the parent is
 dead, whatever killed it.
@@ -14,25 +11,23 @@ dead, whatever killed it.
 
 from __future__ import annotations
 
-import contextlib
 import os
-import resource
 import signal
 import time
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
+from typing import Final, NamedTuple, Protocol
 
+import psutil
+
+from cluster.supervisor.children.child import Child
 from cluster.supervisor.children.forker import Launch
 from cluster.supervisor.children.nodelog import NodeLog
-from cluster.supervisor.children.starter import Child, Starter
+from cluster.supervisor.children.starter import Starter
 from cluster.system.names import NUMBERED
-from cluster.system.pidfd import pidfd_open, pidfd_send_signal
 from node.config import NodeConfig
 from node.fault_rules import Rule
 from node.identity import write_atomically
-
-if TYPE_CHECKING:
-    import psutil
+from wal.common.system.processes import set_soft_limit
 
 MEASURE_INTERVAL_S: Final = 0.5
 
@@ -53,8 +48,8 @@ class Home(Protocol):
     """The address of its host; None: this machine."""
     pid: int | None
     """None without a process, and until another host has told it."""
-    pidfd: int
-    """Becomes readable when the process ends; -1 without a process."""
+    has_process: bool
+    """True from `spawn` until `reap` has returned the exit code."""
     clock_ahead_ns: int
     """The host's monotonic clock minus ours."""
 
@@ -91,7 +86,7 @@ class LocalHome:
     ) -> None:
         self.log = NodeLog(config.data_dir / "node.log")
         self.pid: int | None = None
-        self.pidfd = -1
+        self.has_process = False
         self._config, self._module, self._paths, self._starter = config, module, paths, starter
         self._config_path = config.run_dir / f"{NUMBERED(config.node)}.json"
         self._child: Child | None = None
@@ -120,7 +115,7 @@ class LocalHome:
         finally:
             os.close(output)
             os.close(read_end)
-        self.pid, self.pidfd = self._child.pid, pidfd_open(self._child.pid)
+        self.pid, self.has_process = self._child.pid, True
         self._lifeline, self._usual_limits = write_end, {}
         self._measured, self._usage = None, Usage(False, None, None)
 
@@ -132,20 +127,16 @@ class LocalHome:
     def signal(self, number: signal.Signals) -> None:
         """See `Home`."""
         if self._child is not None:
-            with contextlib.suppress(ProcessLookupError):  # it has just ended; `reap` will tell how
-                pidfd_send_signal(self.pidfd, number)
+            self._child.send_signal(number)
 
     def limit(self, kind: int, soft: int | None) -> None:
         """See `Home`."""
         if self.pid is not None:
-            usual, hard = resource.prlimit(self.pid, kind)
-            usual = self._usual_limits.setdefault(kind, usual)
-            resource.prlimit(self.pid, kind, (usual if soft is None else soft, hard))
+            usual = self._usual_limits.setdefault(kind, set_soft_limit(self.pid, kind))
+            set_soft_limit(self.pid, kind, usual if soft is None else soft)
 
     def usage(self) -> Usage | None:
         """See `Home`. CPU time and memory are read at most every half second: CPU time counts in 10 ms."""
-        import psutil
-
         if self.pid is None:
             return None
         now, (_, cpu_percent, rss_bytes) = time.monotonic(), self._usage
@@ -168,9 +159,8 @@ class LocalHome:
         """See `Home`."""
         if self._child is None or (code := self._child.poll()) is None:
             return None
-        os.close(self.pidfd)
         os.close(self._lifeline)
-        self._child, self.pid, self.pidfd, self._lifeline = None, None, -1, -1
+        self._child, self.pid, self.has_process, self._lifeline = None, None, False, -1
         return code
 
     def share_rules(self, rules: Sequence[Rule]) -> bool:

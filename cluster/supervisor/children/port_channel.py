@@ -1,9 +1,7 @@
 """What the supervisor and the process of a port tell each other: lines of JSON on a pair of sockets.
 
-1. The supervisor asks the gateway for a process: it sends the node's number and one socket of a new pair.
-2. The gateway forks. The child sends a line with its pid, and its pidfd, so that the supervisor can signal it.
-3. The supervisor sends `Order`s, and the port answers each with a `Receipt`. The first order has a `View`, and
-   its receipt says that the port listens.
+The port's socket is its stdin. The supervisor sends `Order`s, and the port answers each with a `Receipt`. The first
+order has a `View`, and its receipt says that the port listens.
 
 A port exits at the end of file. Both sides are the same installation, so the messages have no version.
 """

@@ -4,9 +4,9 @@ Theory of operation. In every turn of its loop, the supervisor makes each port m
 process while the node has one, and that process is stopped while the node's is. So no verb and no fault needs to
 know about ports. A verb only waits at its end until they match (`settle`).
 
-The gateway of an API is a companion that has loaded the code, and forks the ports (`cluster.gateways.ports`). The
-supervisor signals them itself. It also keeps their numbers bound, so that the kernel gives them to nobody while a
-node is dead. It sends a frame only when something has changed that matters to a port.
+A port is a child like any other (`cluster.gateways.ports`). On Linux the supervisor keeps its number bound, so that
+the kernel gives it to nobody while the node is dead. It sends a frame only when something has changed that matters
+to a port.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ import os
 import resource
 import signal
 import socket
+import subprocess
 import time
 from collections.abc import Container, Generator, Iterable, Mapping
 from dataclasses import replace
@@ -24,29 +25,30 @@ from typing import Final
 
 from cluster.faults.client_rules import ClientRule
 from cluster.spec import ClusterSpec
-from cluster.supervisor.children.companions import RESTART_S, Companion, launch_of
+from cluster.supervisor.children.child import Child
+from cluster.supervisor.children.companions import RESTART_S
+from cluster.supervisor.children.forker import Launch
 from cluster.supervisor.children.port_channel import Lines, Order, Receipt, View, line_of
 from cluster.supervisor.children.processes import NodeProcess
 from cluster.supervisor.children.starter import Starter
 from cluster.supervisor.events import EventLog
 from cluster.system.endpoints import HOST, Api, Published
-from cluster.system.pidfd import pidfd_send_signal
 from cluster.view.frames import ClusterFrame, NodeFrame, ProcessState
+from wal.common.system.processes import is_frozen, set_soft_limit
+from wal.common.system.sockets import CAN_RESERVE_PORTS
 
 SETTLE_S: Final = 10.0
-"""A port follows within milliseconds, but a gateway that has just started loads its code for a second."""
+"""A port follows within milliseconds, but loading its code takes a second."""
 EAGER_S: Final = 2.0
 """After a change, the ports want frequent frames for this time, because more changes usually follow."""
-CLOSE_S: Final = 2.0
 
 
 class _Process:
-    """One process of a port, from the request to fork it until its end."""
+    """One process of a port."""
 
-    def __init__(self, channel: socket.socket, life: int) -> None:
-        self.channel, self.life = channel, life
-        self.pid = self.pidfd = -1
-        self.listens = self.is_stopped = self.is_killed = self.has_ended = False
+    def __init__(self, child: Child, channel: socket.socket, life: int) -> None:
+        self.child, self.channel, self.life = child, channel, life
+        self.listens = self.is_stopped = self.is_killed = False
         self.view: View | None = None
         self.rules: tuple[ClientRule, ...] = ()
         self.open_orders = 0
@@ -58,23 +60,19 @@ class _Process:
         self._usual_files_max = 0
 
     def receive(self, ready: Container[object]) -> None:
-        """Take the pidfd and the receipts, and notice the end."""
+        """Take the receipts."""
+        has_news = self.channel.fileno() in ready or self.child.returncode is not None
         with contextlib.suppress(BlockingIOError):
-            while not self.is_killed and self.channel.fileno() in ready:
+            while has_news and not self.is_killed:
                 self._read()
-        self.has_ended = self.pidfd in ready if self.pidfd >= 0 else self.is_killed
 
     def _read(self) -> None:
         try:
-            received, descriptors, _, _ = socket.recv_fds(self.channel, 1 << 16, 1)
+            received = self.channel.recv(1 << 16)
         except ConnectionResetError:
-            received, descriptors = b"", []
-        if not received:
+            received = b""
+        if not received:  # only its exit closes the channel
             self.kill()
-        if descriptors:
-            self.pidfd = descriptors[0]
-            pid, _, received = received.partition(b"\n")
-            self.pid = int(pid)
         for receipt in self._receipts.feed(received):
             self.open_orders -= 1
             self.listens, self.problem = not receipt.problem, receipt.problem
@@ -95,43 +93,22 @@ class _Process:
         """Stop the process, or let it run."""
         if wanted != self.is_stopped:
             self.is_stopped = wanted
-            self._signal(signal.SIGSTOP if wanted else signal.SIGCONT)
+            self.child.send_signal(signal.SIGSTOP if wanted else signal.SIGCONT)
 
     def limit_files(self, soft: int | None) -> None:
         """Limit its descriptors. None: its own limit."""
         if soft != self._files_max:
             self._files_max = soft
             with contextlib.suppress(ProcessLookupError):
-                usual, hard = resource.prlimit(self.pid, resource.RLIMIT_NOFILE)
-                usual = self._usual_files_max = self._usual_files_max or usual
-                resource.prlimit(self.pid, resource.RLIMIT_NOFILE, (soft or usual, hard))
-
-    def has_stopped(self) -> bool:
-        """Tell whether SIGSTOP has arrived."""
-        import psutil
-
-        try:
-            return bool(psutil.Process(self.pid).status() == psutil.STATUS_STOPPED)
-        except psutil.Error:
-            return False
+                pid, kind = self.child.pid, resource.RLIMIT_NOFILE
+                self._usual_files_max = self._usual_files_max or set_soft_limit(pid, kind)
+                set_soft_limit(pid, kind, soft or self._usual_files_max)
 
     def kill(self) -> None:
-        """End the process. One that has not sent its pidfd yet exits before it listens."""
+        """End the process. The starter reaps it."""
         self.is_killed = True
-        self._signal(signal.SIGKILL)
+        self.child.send_signal(signal.SIGKILL)
         self.channel.close()
-
-    def close(self) -> None:
-        """End the process, and forget it."""
-        self.kill()
-        if self.pidfd >= 0:
-            os.close(self.pidfd)
-        self.pidfd, self.has_ended = -1, True
-
-    def _signal(self, number: signal.Signals) -> None:
-        if self.pidfd >= 0:
-            with contextlib.suppress(ProcessLookupError):  # `receive` sees the end
-                pidfd_send_signal(self.pidfd, number)
 
 
 class _Port:
@@ -141,8 +118,11 @@ class _Port:
         self.node, self.number = node, number
         self.reserved: socket.socket | None = None
         self.process: _Process | None = None
-        self.is_published = False
+        self.is_published = self.awaits_forker = False
         self.problem = ""
+        """Why it cannot listen on its number."""
+        self.failure = ""
+        """Why its last process did not get as far as that."""
         self.life = 0
         """The life of the node for which a process was last requested."""
         self.retry_at = 0.0
@@ -163,23 +143,24 @@ class _Port:
         """Tell whether it matches its node. One that waits for its restart cannot do better."""
         process = self.process
         if process is None:
-            return True
+            return not self.awaits_forker
         if process.is_killed:
             return False
         if self.node.state is ProcessState.FROZEN:
-            return process.pidfd < 0 or process.has_stopped()
+            return is_frozen(process.child.pid)
         return process.listens and not process.open_orders
 
     def close(self) -> None:
         """Give the port up."""
         if self.process is not None:
-            self.process.close()
+            self.process.kill()
+            self.process.child.end()
         if self.reserved is not None:
             self.reserved.close()
 
 
 class _Gateway:
-    """The ports of one API, and the process that forks them."""
+    """The ports of one API."""
 
     def __init__(
         self, api: Api, first: int, run_dir: Path, events: EventLog, starter: Starter
@@ -188,13 +169,14 @@ class _Gateway:
         self.ports: dict[int, _Port] = {}
         self.rules: tuple[ClientRule, ...] = ()
         self._first, self._run_dir, self._events = first, run_dir, events
-        # Both ends stay open here, so that requests wait for a gateway that starts again.
-        self._requests, self._input = socket.socketpair(type=socket.SOCK_SEQPACKET)
-        self._requests.setblocking(False)
-        launch = launch_of(f"cluster.gateways.{api}.gateway", run_dir, self._input.fileno())
-        self.companion = Companion(f"the {api} gateway", launch, events, starter)
+        self._starter, self._module = starter, f"cluster.gateways.{api}.gateway"
+        self._variables = {"GRPC_VERBOSITY": os.environ.get("GRPC_VERBOSITY", "NONE")}
         self._view: View | None = None
         self._published = Published()
+
+    def open(self) -> None:
+        """Begin to load the code, so that a port starts within milliseconds."""
+        self._starter.preload(self._module, self._run_dir, self._variables)
 
     def step(
         self, nodes: Mapping[int, NodeProcess], frame: ClusterFrame, ready: Container[object]
@@ -214,8 +196,8 @@ class _Gateway:
             if port.process is not None:
                 self._check(port, port.process, ready)
             if port.process is None:
-                self._fork(port)
-            elif port.process.pidfd >= 0 and not port.process.is_killed:
+                self._start_if_due(port)
+            if port.process is not None and not port.process.is_killed:
                 self._follow(port, port.process, self._view)
         self._publish()
 
@@ -226,43 +208,57 @@ class _Gateway:
             process.kill()
         process.receive(ready)
         if process.listens:
-            port.is_published, port.problem = True, ""
+            port.is_published, port.problem, port.failure = True, "", ""
         elif process.problem:
             port.problem = process.problem
-        if process.has_ended:
-            process.close()
+        if process.child.returncode is not None:
+            process.kill()
             port.process = None
             if is_wanted and not port.problem:
-                node = port.node.node
-                text = f"the {self.api} port of n{node} ended, and starts again; see supervisor.log"
-                self._events.add("gateway", text, cause="system", node=node)
+                text = f"{_name(self.api, port)} {process.child.describe_end()}"
+                port.failure = text if process.child.has_failed and not process.listens else ""
+                self._tell(port, f"{text}; it starts again")
 
-    def _fork(self, port: _Port) -> None:
+    def _tell(self, port: _Port, text: str) -> None:
+        self._events.add("gateway", text, cause="system", node=port.node.node)
+
+    def _start_if_due(self, port: _Port) -> None:
         node, now = port.node, time.monotonic()
+        port.awaits_forker = False
         if port.reserved is None:
             return
+        if not CAN_RESERVE_PORTS:
+            port.reserved.close()  # it has only chosen the number
         if node.state is not ProcessState.RUNNING:
             port.is_published = True
+        elif self._starter.is_loading(self._module):
+            port.awaits_forker = True
         elif node.starts != port.life or now >= port.retry_at:
             port.life, port.retry_at = node.starts, now + RESTART_S
             try:
-                ours, theirs = socket.socketpair()
-                with theirs, contextlib.ExitStack() as undo:
-                    undo.callback(ours.close)
-                    socket.send_fds(self._requests, [b"%d" % node.node], [theirs.fileno()])
-                    undo.pop_all()
+                port.process = self._start(node)
             except OSError as error:
-                port.problem = f"its process cannot start: {error.strerror}"
-                return
-            ours.setblocking(False)
-            port.process = _Process(ours, node.starts)
+                port.failure = f"{_name(self.api, port)} cannot start: {error.strerror}"
+                self._tell(port, port.failure)
+
+    def _start(self, node: NodeProcess) -> _Process:
+        arguments = str(self._run_dir), str(os.getpid()), str(node.node)
+        ours, theirs = socket.socketpair()
+        with theirs, contextlib.ExitStack() as undo:
+            undo.callback(ours.close)
+            streams, name = (theirs.fileno(), 1, subprocess.PIPE), f"{self.api}-n{node.node}"
+            launch = Launch(self._module, arguments, streams, variables=self._variables, name=name)
+            child = self._starter.start(launch)
+            undo.pop_all()
+        ours.setblocking(False)
+        return _Process(child, ours, node.starts)
 
     def _follow(self, port: _Port, process: _Process, view: View) -> None:
         node = port.node
-        is_frozen = node.state is ProcessState.FROZEN
-        port.is_published |= is_frozen
+        is_paused = node.state is ProcessState.FROZEN
+        port.is_published |= is_paused
         # A frozen port gets no views: at its thaw they would be old. It does get its faults.
-        is_behind = view is not process.view and not is_frozen
+        is_behind = view is not process.view and not is_paused
         if process.unsent:
             pass
         elif is_behind and any(part.node == node.node for part in view.frame.nodes):
@@ -282,15 +278,6 @@ class _Gateway:
             with contextlib.suppress(OSError):  # the next turn tries again
                 now.write(self._run_dir, self.api)
                 self._published = now
-
-    def close(self) -> None:
-        """End all processes. A gateway that has forked reaps its children before it exits."""
-        has_forked = any(port.is_published for port in self.ports.values())
-        for port in self.ports.values():
-            port.close()
-        self._requests.close()
-        self.companion.close(CLOSE_S if has_forked else 0)
-        self._input.close()
 
 
 class Ports:
@@ -313,16 +300,21 @@ class Ports:
         self._essence: object = None
         self._eager_until = 0.0
 
+    def open(self) -> None:
+        """Prepare the start of the ports. `step` starts them."""
+        for gateway in self._gateways:
+            gateway.open()
+
     @property
-    def companions(self) -> list[Companion]:
-        """The gateways."""
-        return [gateway.companion for gateway in self._gateways]
+    def failures(self) -> dict[str, str]:
+        """By API: why one of its ports did not start."""
+        return {api: port.failure for api, port in self._each() if port.failure}
 
     @property
     def descriptors(self) -> set[int]:
         """What `step` waits for."""
         processes = (port.process for _, port in self._each() if port.process)
-        return {number for x in processes for number in (x.pidfd, x.channel.fileno())} - {-1}
+        return {process.channel.fileno() for process in processes} - {-1}
 
     @property
     def are_eager(self) -> bool:
@@ -360,20 +352,24 @@ class Ports:
             yield  # the loop calls `step`
             late = [_silent(api, port) for api, port in self._each() if not port.is_settled()]
             if not late or time.monotonic() > deadline:
-                return late
+                return late + list(self.failures.values())
         return []
 
     def close(self) -> None:
-        """End all ports and gateways."""
-        for gateway in self._gateways:
-            gateway.close()
+        """End all ports."""
+        for _, port in self._each():
+            port.close()
 
     def _each(self) -> list[tuple[Api, _Port]]:
         return [(each.api, port) for each in self._gateways for port in each.ports.values()]
 
 
+def _name(api: Api, port: _Port) -> str:
+    return f"the {api} port of n{port.node.node}"
+
+
 def _silent(api: Api, port: _Port) -> str:
-    return f"the {api} port of n{port.node.node} does not answer; see supervisor.log"
+    return f"{_name(api, port)} does not answer; see supervisor.log"
 
 
 def _essence(part: NodeFrame) -> object:

@@ -157,17 +157,12 @@ class NodeProcess:
     @property
     def alive(self) -> bool:
         """True while there is a process that has not been reaped."""
-        return self.home.pidfd >= 0
+        return self.home.has_process
 
     @property
     def pid(self) -> int | None:
         """The process id while alive."""
         return self.home.pid
-
-    @property
-    def pidfd(self) -> int:
-        """Becomes readable when the process ends; -1 if there is no process."""
-        return self.home.pidfd
 
     @property
     def starts(self) -> int:

@@ -1,6 +1,8 @@
-"""Starts the children of a supervisor or keeper: through the forker if possible, else as new interpreters.
+"""Starts all children of a supervisor or keeper: through a forker if possible, else as new interpreters.
 
-Both ways give a child of this process with the same command line, descriptors and environment.
+Both ways give a child of this process with the same command line, descriptors and environment, which ends when
+this process does. The kernel ends a fork. A watchdog ends a new interpreter, because that may be frozen before it
+can ask the kernel. Only Linux has forkers: other systems cannot adopt their forks.
 """
 
 from __future__ import annotations
@@ -8,139 +10,197 @@ from __future__ import annotations
 import contextlib
 import gc
 import os
-import signal
 import socket
 import subprocess
+from collections.abc import Container, Mapping
+from dataclasses import dataclass
 from importlib import import_module
 from pathlib import Path
-from typing import Final, Protocol
+from typing import Final
 
 import msgspec
+import psutil
 
-from cluster.supervisor.children import forker
+from cluster.supervisor.children.child import Child
 from cluster.supervisor.children.environment import module_environment
-from cluster.supervisor.children.forker import Launch
+from cluster.supervisor.children.forker import Launch, serve
 from node.console import say
-from node.guest.family import adopt_orphans, leave_orphans
+from wal.common.system.orphans import (
+    Watchdog,
+    adopt_orphans,
+    kernel_ends_orphans,
+    leave_orphans,
+    reap_children,
+)
+from wal.common.system.processes import is_frozen
 
 FORK_TIMEOUT_S: Final = 2.0
 """A fork takes about 5 ms. The supervisor waits this long at most once, because it then ends the forker."""
+_ANY_MODULE: Final = ""
+_PRELOAD_MODULE: Final = "cluster.supervisor.children.preload"
 
 
-class Child(Protocol):
-    """A child process, as `subprocess.Popen` describes it."""
+@dataclass(slots=True)
+class _Forker:
+    process: Child
+    requests: socket.socket
+    is_loading: bool
 
-    pid: int
-    returncode: int | None
-
-    def poll(self) -> int | None:
-        """Reap it if it has ended. Return its exit code, or the signal below zero."""
-
-
-class _Forked:
-    """A `Child` that the forker has made."""
-
-    def __init__(self, pid: int) -> None:
-        self.pid = pid
-        self.returncode: int | None = None
-
-    def poll(self) -> int | None:
-        if self.returncode is None and (ended := os.waitpid(self.pid, os.WNOHANG))[0]:
-            self.returncode = os.waitstatus_to_exitcode(ended[1])
-        return self.returncode
-
-
-class Starter:
-    """Starts processes. For the main thread only."""
-
-    def __init__(self) -> None:
-        self._forker: tuple[int, socket.socket] | None = None
-        """Its pid, and the socket for requests."""
-        self._has_adopted = False
-        self._children: list[Child] = []
-
-    def open_forker(self, module: str, run_dir: Path) -> None:
-        """Load a module, and fork the forker. Call it before this process handles signals.
-
-        From then on, all children must come from `start`. A process with threads gets no forker.
-        """
-        import_module(module)
-        if len(os.listdir("/proc/self/task")) > 1:
-            return
-        gc.freeze()  # otherwise a collection would copy the pages that the processes share
-        ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
-        with theirs:
-            supervisor = os.getpid()
-            if (pid := os.fork()) == 0:
-                ours.close()
-                forker.serve(theirs, supervisor, run_dir)
-        self._forker = pid, ours
-
-    def start(self, launch: Launch) -> Child:
-        """Start a process. Raises OSError."""
-        child = self._fork(launch)
-        if child is None:
-            stdin, stdout, stderr = launch.streams
-            child = subprocess.Popen(
-                launch.command,
-                stdin=stdin,
-                stdout=stdout,
-                stderr=stderr,
-                cwd="/",
-                env=module_environment(launch.paths) | dict(launch.variables),
-                pass_fds=launch.kept,
-            )
-        self._children = [each for each in self._children if each.returncode is None] + [child]
-        return child
-
-    def _fork(self, launch: Launch) -> Child | None:
-        """Return None if there is no forker, or if it fails."""
-        if self._forker is None:
-            return None
+    def fork(self, launch: Launch) -> int:
+        """Return the pid of a new child. Raises OSError or UnicodeEncodeError."""
         assert not launch.paths, "they could replace modules that the forker has loaded"
-        pid, requests = self._forker
+        if self.process.poll() is not None or is_frozen(self.process.pid):
+            raise ChildProcessError("it has ended or is frozen")
         ours, theirs = socket.socketpair()
         with ours, theirs:
             ours.settimeout(FORK_TIMEOUT_S)
+            adopt_orphans()
             try:
-                if os.waitid(os.P_PID, pid, os.WEXITED | os.WSTOPPED | os.WNOHANG | os.WNOWAIT):
-                    raise ChildProcessError("it has ended or is frozen")
-                self._has_adopted = True
-                adopt_orphans()
                 descriptors = [theirs.fileno(), *launch.streams, *launch.kept]
-                socket.send_fds(requests, [msgspec.json.encode(launch)], descriptors)
+                socket.send_fds(self.requests, [msgspec.json.encode(launch)], descriptors)
                 theirs.close()
                 if not (answer := ours.recv(16)):
                     raise ChildProcessError("it did not fork")
                 ours.send(b"!")
-                return _Forked(int(answer))
-            except (OSError, UnicodeEncodeError) as error:
-                say(f"ended the forker ({error}); processes now start as new interpreters")
-                self.close()
-                return None
+                return int(answer)
             finally:
-                with contextlib.suppress(OSError):  # then `adopt_orphans` has failed too
-                    leave_orphans()
+                leave_orphans()
 
-    def reap_strays(self) -> None:
-        """Reap the strangers that were adopted during a fork, such as the program of a host that just died."""
-        if not self._has_adopted:
+
+class Starter:
+    """Starts and reaps processes. For the main thread only."""
+
+    def __init__(self) -> None:
+        self._forkers: dict[str, _Forker] = {}
+        """By the module that they start."""
+        self._children: dict[int, Child] = {}
+        self._spawned: set[int] = set()
+        self._has_adopted = False
+        self._watchdog = Watchdog()
+
+    def open_forker(self, module: str, run_dir: Path) -> None:
+        """Load a module, and fork the forker for all children. Call it before this process handles signals.
+
+        From then on, all children must come from `start`. A process with threads gets no forker.
+        """
+        if not kernel_ends_orphans():
             return
-        own = {child.pid for child in self._children if child.returncode is None}
-        with contextlib.suppress(ChildProcessError):  # there is no child at all
-            while ended := os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT):
-                if ended.si_pid in own:
-                    return  # its owner reaps it, and the next call goes on
-                if self._forker is not None and ended.si_pid == self._forker[0]:
-                    say("the forker has ended; processes now start as new interpreters")
-                    self.close()
-                else:
-                    os.waitpid(ended.si_pid, 0)
+        import_module(module)
+        if psutil.Process().num_threads() > 1:
+            return
+        gc.freeze()  # otherwise a collection would copy the pages that the processes share
+        ours, theirs = socket.socketpair(type=socket.SOCK_DGRAM)
+        with theirs:
+            supervisor = os.getpid()
+            if (pid := os.fork()) == 0:
+                ours.close()
+                serve(theirs, supervisor, run_dir, module)
+        self._children[pid] = process = Child(pid)
+        self._forkers[_ANY_MODULE] = _Forker(process, ours, is_loading=False)
+
+    def preload(self, module: str, run_dir: Path, variables: Mapping[str, str]) -> None:
+        """Start a forker for one module whose imports are slow, and which the other children must not have."""
+        if kernel_ends_orphans():
+            ours, theirs = socket.socketpair(type=socket.SOCK_DGRAM)
+            with theirs:
+                arguments = module, str(run_dir), str(os.getpid())
+                launch = Launch(_PRELOAD_MODULE, arguments, (theirs.fileno(), 1, 2), (), variables)
+                self._forkers[module] = _Forker(self.start(launch), ours, is_loading=True)
+
+    def is_loading(self, module: str) -> bool:
+        """Tell whether `start` would be quicker after a wait."""
+        forker = self._forkers.get(module)
+        return forker is not None and forker.is_loading and not is_frozen(forker.process.pid)
+
+    def start(self, launch: Launch) -> Child:
+        """Start a process. Raises OSError."""
+        stderr = -1
+        with contextlib.ExitStack() as always, contextlib.ExitStack() as undo:
+            if launch.streams[2] == subprocess.PIPE:
+                stderr, its_stderr = os.pipe()
+                undo.callback(os.close, stderr)
+                always.callback(os.close, its_stderr)
+                os.set_blocking(stderr, False)
+                launch = msgspec.structs.replace(launch, streams=(*launch.streams[:2], its_stderr))
+            pid = self._fork(launch) or self._spawn(launch)
+            undo.pop_all()
+        self._children[pid] = child = Child(pid, stderr)
+        self._update_watchdog()
+        return child
+
+    def _fork(self, launch: Launch) -> int | None:
+        for module in (launch.module, _ANY_MODULE):
+            if (forker := self._forkers.get(module)) is not None and not forker.is_loading:
+                self._has_adopted = True
+                try:
+                    return forker.fork(launch)
+                except (OSError, UnicodeEncodeError) as error:
+                    say(f"ended the forker ({error}); processes start more slowly without it")
+                    self._end_forker(module)
+        return None
+
+    def _spawn(self, launch: Launch) -> int:
+        stdin, stdout, stderr = launch.streams
+        process = subprocess.Popen(
+            launch.command,
+            stdin=stdin,
+            stdout=stdout,
+            stderr=stderr,
+            cwd="/",
+            env=module_environment(launch.paths) | dict(launch.variables),
+            pass_fds=launch.kept,
+        )
+        process.returncode = 0  # `Child` reaps it, so Popen must not
+        self._spawned.add(process.pid)
+        return process.pid
+
+    @property
+    def descriptors(self) -> set[int]:
+        """What `receive` waits for."""
+        loading = {each.requests.fileno() for each in self._forkers.values() if each.is_loading}
+        return loading | {child.stderr for child in self._children.values() if child.stderr >= 0}
+
+    def receive(self, ready: Container[object]) -> None:
+        """Take the news of the children. `ready` has the `descriptors` that are readable."""
+        for forker in self._forkers.values():
+            if forker.requests.fileno() in ready:
+                forker.is_loading = False
+        for child in self._children.values():
+            if child.stderr in ready:
+                child.copy_stderr()
+
+    def reap(self) -> None:
+        """Give each child that has ended its `returncode`. Call it after SIGCHLD."""
+        if (
+            self._has_adopted
+        ):  # perhaps also strangers, such as the program of a host that just died
+            for pid, code in reap_children().items():
+                if pid in self._children:
+                    self._children[pid].record_end(code)
+        self._children = {pid: each for pid, each in self._children.items() if each.poll() is None}
+        for module, forker in list(self._forkers.items()):
+            if forker.process.returncode is not None:
+                say(
+                    f"a forker {forker.process.describe_end()}; processes start more slowly without it"
+                )
+                self._end_forker(module)
+        self._update_watchdog()
+
+    def _update_watchdog(self) -> None:
+        self._spawned &= {pid for pid, child in self._children.items() if child.returncode is None}
+        try:
+            self._watchdog.guard(self._spawned)
+        except OSError as error:  # the next call tries again
+            say(f"the watchdog cannot start, so a frozen child could outlive this process: {error}")
+
+    def _end_forker(self, module: str) -> None:
+        forker = self._forkers.pop(module)
+        forker.process.end()
+        forker.requests.close()
 
     def close(self) -> None:
-        """End the forker. The children go on."""
-        if self._forker is not None:
-            (pid, requests), self._forker = self._forker, None
-            requests.close()
-            os.kill(pid, signal.SIGKILL)
-            os.waitpid(pid, 0)
+        """End the forkers and the watchdog. Call it when the other children have ended."""
+        for module in list(self._forkers):
+            self._end_forker(module)
+        self.reap()
+        self._watchdog.close()

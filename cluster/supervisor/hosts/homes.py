@@ -158,7 +158,7 @@ class RemoteHome:
         self.log = NodeLog(config.data_dir / "node.log")
         self.host: str | None = host
         self.pid: int | None = None
-        self.pidfd = -1
+        self.has_process = False
         self.clock_ahead_ns = 0
         self.is_lost = False
         self._hosts, self._config = hosts, config
@@ -183,7 +183,7 @@ class RemoteHome:
         self._config.data_dir.mkdir(exist_ok=True, mode=0o700)
         os.close(self.log.open())
         with self._changed:
-            self.pidfd, self._usage = os.eventfd(0, os.EFD_CLOEXEC), Usage(False, None, None)
+            self.has_process, self._usage = True, Usage(False, None, None)
             self._order("spawn")
 
     def signal(self, number: signal.Signals) -> None:
@@ -204,8 +204,7 @@ class RemoteHome:
         with self._changed:
             code, self._ended = self._ended, None
             if code is not None:
-                os.close(self.pidfd)
-                self.pid, self.pidfd = None, -1
+                self.pid, self.has_process = None, False
             return code
 
     def share_rules(self, rules: Sequence[Rule]) -> bool:
@@ -226,7 +225,7 @@ class RemoteHome:
 
     @property
     def _is_alive(self) -> bool:
-        return self.pidfd >= 0 and self._ended is None
+        return self.has_process and self._ended is None
 
     def _order(self, *order: Any) -> None:
         with self._changed:
@@ -319,7 +318,7 @@ class RemoteHome:
     def _end(self, code: int) -> None:
         self._orders.clear()
         self._ended = code
-        os.eventfd_write(self.pidfd, 1)
+        os.kill(os.getpid(), signal.SIGCHLD)  # wakes the supervisor, as the end of a child does
 
     def _append(self, output: bytes) -> None:
         if output:

@@ -73,7 +73,8 @@ class Keeper:
         make_private(self._run_dir.parent)
         make_private(self._run_dir)
         config = replace(config, run_dir=self._run_dir, data_dir=data_dir)
-        self._home = LocalHome(config, "node", (), Starter())
+        self._starter = Starter()
+        self._home = LocalHome(config, "node", (), self._starter)
         self._told_bytes = 0
         with contextlib.suppress(FileNotFoundError):  # it is the first start
             self._told_bytes = self._home.log.path.stat().st_size
@@ -82,6 +83,7 @@ class Keeper:
         """Carry out orders, and report. Raises OSError."""
         for name, *arguments in orders:
             getattr(self, name)(*arguments)
+        self._starter.reap()
         pid, usage, ended = self._home.pid, self._home.usage(), self._home.reap()
         return Report(time.monotonic_ns(), pid, usage, ended, self._new_output())
 

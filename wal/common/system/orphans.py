@@ -8,7 +8,6 @@ session that reads pids from a pipe, and kills them at the end of file.
 from __future__ import annotations
 
 import contextlib
-import ctypes
 import fcntl
 import os
 import signal
@@ -20,6 +19,8 @@ import time
 from collections.abc import Iterator, Set
 from typing import Final
 
+from wal.common.system import libc
+
 WATCHDOG_NAME: Final = "raftdeck-watchdog"
 _WATCHDOG_SCRIPT: Final = "pids=; while read -r line; do pids=$line; done; kill -s KILL -- $pids"
 _PARENT_CHECK_S: Final = 1.0
@@ -29,7 +30,7 @@ _PR_SET_CHILD_SUBREAPER: Final = 36
 
 def kernel_ends_orphans() -> bool:
     """Tell whether this system has Linux's calls for that, and so needs no watchdog."""
-    return hasattr(fcntl, "F_SETSIG") and hasattr(ctypes.CDLL(None), "prctl")
+    return hasattr(fcntl, "F_SETSIG") and libc.find("prctl") is not None
 
 
 def die_with_parent(parent_pid: int) -> bool:
@@ -39,7 +40,7 @@ def die_with_parent(parent_pid: int) -> bool:
     within a second, but not after an `exec` or while we are frozen. For those cases the parent needs a `Watchdog`.
     """
     if kernel_ends_orphans():
-        _prctl(_PR_SET_PDEATHSIG, "PR_SET_PDEATHSIG", signal.SIGKILL)
+        _prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
     elif parent_is_alive(parent_pid):
         threading.Thread(target=_follow, args=(parent_pid,), name="parent", daemon=True).start()
     return parent_is_alive(parent_pid)
@@ -59,13 +60,13 @@ def _follow(parent_pid: int) -> None:
 def adopt_orphans() -> None:
     """On Linux, become the parent of every descendant whose own parent ends. The caller must reap them."""
     if kernel_ends_orphans():
-        _prctl(_PR_SET_CHILD_SUBREAPER, "PR_SET_CHILD_SUBREAPER", 1)
+        _prctl(_PR_SET_CHILD_SUBREAPER, 1)
 
 
 def leave_orphans() -> None:
     """End `adopt_orphans`. Those that were adopted stay."""
     if kernel_ends_orphans():
-        _prctl(_PR_SET_CHILD_SUBREAPER, "PR_SET_CHILD_SUBREAPER", 0)
+        _prctl(_PR_SET_CHILD_SUBREAPER, 0)
 
 
 def reap_children() -> dict[int, int]:
@@ -77,10 +78,8 @@ def reap_children() -> dict[int, int]:
     return codes
 
 
-def _prctl(option: int, name: str, value: int) -> None:
-    if ctypes.CDLL(None, use_errno=True).prctl(option, int(value), 0, 0, 0):
-        number = ctypes.get_errno()
-        raise OSError(number, f"prctl({name}): {os.strerror(number)}")
+def _prctl(option: int, value: int) -> None:
+    libc.call("prctl", option, int(value), 0, 0, 0)
 
 
 class Watchdog:
