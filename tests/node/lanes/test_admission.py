@@ -16,6 +16,7 @@ import zmq
 
 from node.lanes import admission
 from node.lanes.admission import Admission, shut_path
+from wal.common.system.machine import DESCRIPTORS_MAX
 
 GENEROUS_S = 20.0
 ROOM = 40
@@ -34,7 +35,7 @@ class Guarded:
         self.router.setsockopt(zmq.LINGER, 0)
         self.router.bind(f"ipc://{path}")
         # The guard opens again at 7/8 of its limit. That must be above what earlier tests left open.
-        share = (psutil.Process().num_fds() * 8 // 7 + ROOM) / admission.DESCRIPTORS_MAX
+        share = (psutil.Process().num_fds() * 8 // 7 + ROOM) / DESCRIPTORS_MAX
         self.guard = Admission(self.context, [(self.router, path, share)], self.said.append)
         self.is_open = True
         stack.callback(self.close)  # also after a failure, or the context would never end
@@ -59,7 +60,7 @@ class Guarded:
 
 @pytest.fixture
 def guarded(monkeypatch: pytest.MonkeyPatch) -> Iterator[Guarded]:
-    monkeypatch.setattr(admission, "raised_limit", lambda: admission.DESCRIPTORS_MAX)
+    monkeypatch.setattr(admission, "raise_descriptor_limit", lambda: DESCRIPTORS_MAX)
     with tempfile.TemporaryDirectory(prefix="rd-") as directory, ExitStack() as stack:
         shut_path(Path(directory, "s")).touch()  # left by a life that was killed
         yield Guarded(Path(directory, "s"), stack)
@@ -110,5 +111,5 @@ def test_the_limit_is_raised_as_far_as_it_may(monkeypatch: pytest.MonkeyPatch) -
         given: list[tuple[int, int]] = []
         monkeypatch.setattr(resource, "getrlimit", lambda _, own=(soft, hard): own)
         monkeypatch.setattr(resource, "setrlimit", lambda _, new, to=given: to.append(new))
-        assert admission.raised_limit() == counted
+        assert admission.raise_descriptor_limit() == counted
         assert given == ([] if raised is None else [raised])

@@ -31,7 +31,7 @@ NAMESPACE = ("unshare", "--mount", "--propagation", "private")
 """Mounts in it end with the process, and with them their loop devices: however that process ends."""
 TOOLS = ("mkfs.ext4", "mount", "umount", "unshare", "losetup", "cp")
 
-pytestmark = [pytest.mark.process, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.process, pytest.mark.linux, pytest.mark.timeout(400)]
 
 
 def needed() -> str:
