@@ -19,7 +19,6 @@ import re
 import shlex
 from collections.abc import Mapping
 from dataclasses import KW_ONLY, asdict, dataclass, field, fields, replace
-from importlib.util import find_spec
 from pathlib import Path
 from random import SystemRandom
 from typing import Any, Final
@@ -30,7 +29,7 @@ from cluster.system.exits import CommandError, MissingExtraError, UnfitEnvironme
 from cluster.system.names import NUMBERED, NodeNames
 from cluster.system.paths import SPEC_FILE, check_name
 from node.config import ConfigError, EntryOption, NodeConfig, NodeSettings, policy_from
-from wal.common.extras import install_hint
+from wal.common import extras
 
 KEEPERS_S: Final = 80.0
 """A node on Ray gets this much longer to start, because its keeper needs a new process of Ray. On a busy host that has
@@ -210,10 +209,12 @@ def check_on(on: object) -> None:
         raise UsageError(text)
 
 
-def require_extra(extra: str, module: str) -> None:
-    """Raise `MissingExtraError` unless a module of one of raftdeck's extras is installed."""
-    if find_spec(module) is None:
-        raise MissingExtraError(f"{module} is missing; {install_hint(extra)}")
+def require_extra(extra: str, module: str, *, install: bool = True) -> None:
+    """Call `wal.common.extras.require`, and raise its error as `MissingExtraError`."""
+    try:
+        extras.require(extra, module, install=install)
+    except extras.ExtraError as error:
+        raise MissingExtraError(str(error)) from None
 
 
 def load_spec(data_dir: Path) -> ClusterSpec | None:

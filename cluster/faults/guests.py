@@ -8,15 +8,16 @@ from cluster.system.exits import UsageError
 from node.kinds import GUEST, NodeKind
 
 
-def refusal(action: str, kind: NodeKind = GUEST) -> str:
+def refusal(action: Action | str, kind: NodeKind = GUEST) -> str:
     """Return why a verb cannot work on a kind of node; "" if it can."""
-    verb, refused = ACTIONS_BY_NAME[action], kind.refused_verbs
-    return "" if verb.word == "heal" else refused.get(action) or refused.get(verb.group, "")
+    verb = ACTIONS_BY_NAME[action] if isinstance(action, str) else action
+    refused = kind.refused_verbs
+    return "" if verb.word == "heal" else refused.get(verb.name) or refused.get(verb.group, "")
 
 
 def check_fits(verb: Action, given: Options, kind: NodeKind) -> None:
     """Raise `UsageError` if a verb with these options cannot work on a kind of node."""
-    if why := refusal(verb.name, kind):
+    if why := refusal(verb, kind):
         raise UsageError(f"{verb.command} does not work with --bin: {why}")
     how = "write type:NAME" if kind.names_messages else "type:NAME is only for a cluster with --bin"
     for word in str(given["messages"]).split(",") if "messages" in given else ():

@@ -82,7 +82,7 @@ class Faults:
 
     def ask_or_act(self, action: Action, selector: str, cause: str) -> None:
         """Run a verb, after a question if nothing undoes it."""
-        if why := refusal(action.name, self._deck.kind):
+        if why := refusal(action, self._deck.kind):
             self._deck.say(f"{action.name}: {why}")
         elif action.asks:
             words = (action.effect or action.help).removesuffix(".")

@@ -43,7 +43,7 @@ def keys_for(kind: NodeKind, keys: Iterable[Key]) -> tuple[Key, ...]:
 
 def verbs_for(kind: NodeKind, actions: Iterable[Action]) -> tuple[Action, ...]:
     """Return the verbs that work on these nodes."""
-    usable = tuple(action for action in actions if not refusal(action.name, kind))
+    usable = tuple(action for action in actions if not refusal(action, kind))
     if kind.exposes_timers:
         return usable
     words = "its messages wait, but its timers keep running"

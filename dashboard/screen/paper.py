@@ -9,8 +9,8 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from textual import events
 from textual.app import ComposeResult
 
-from cluster.bench.paper.run import CASES, Point, Settings, smr_vs_wal
-from cluster.bench.replication.contestants import Say
+from cluster.bench.harness import Say
+from cluster.bench.paper.run import CASES, PaperBench, Point, smr_vs_wal
 from cluster.bench.report import BenchReport
 from cluster.system.exits import CommandError, Exit
 from dashboard.presenter.paper import paper_rows
@@ -37,7 +37,7 @@ class PaperApp(StyledApp[None]):
         """The entry size that is shown, from 1; 0: the one that is measured now."""
         self._left = False
 
-    def show(self, settings: Settings, note: Say) -> BenchReport:
+    def show(self, settings: PaperBench, note: Say) -> BenchReport:
         """Run the bench. Raises its errors, and KeyboardInterrupt if the user leaves before its end."""
         with ThreadPoolExecutor(1) as thread:
             report = thread.submit(smr_vs_wal, settings, self.say, self.add)

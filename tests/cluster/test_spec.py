@@ -167,7 +167,7 @@ def test_recording_can_be_turned_off_and_on_and_stays_so(tmp_path, home, monkeyp
     from click.testing import CliRunner
 
     from cluster.local import LocalCluster
-    from dashboard.cli.common.support import State
+    from dashboard.cli.common.running import State
     from dashboard.cli.main import raftdeck
 
     seen = []

@@ -23,6 +23,7 @@ from aetcd.rpc import rpc_pb2_grpc as stubs
 
 from cluster import ClusterSpec, LocalCluster, Store
 from cluster.bench.etcd import run as bench
+from cluster.bench.harness import run_bench
 from cluster.bench.peers.etcd import find_etcd
 from cluster.bench.peers.speed import require_etcd
 from cluster.check.recorder import HistoryRecorder
@@ -187,7 +188,7 @@ def test_a_client_in_the_event_loop_answers_waits_times_out_and_closes(cluster):
 @long
 def test_the_bench_of_single_calls_has_every_figure(home, tmp_path):
     require_etcd()
-    report = bench.etcd(bench.Settings(tmp_path, ["calls"], rounds=1, seconds=0.2), print)
+    report = run_bench(bench.EtcdBench(tmp_path, ["calls"], rounds=1, seconds=0.2), print)
     assert [row["who"] for row in report.rows] == ["raftdeck", "echo", "etcd"]
     assert all(row[name] > 0 for row in report.rows for name in row if name.endswith("_ms"))
     assert len(next(bench.sections(report)).rows) == 6
