@@ -22,9 +22,10 @@ from cluster.bench.claims.claims import Measurement, Run
 from cluster.bench.page import figure
 from cluster.bench.report import commit
 from cluster.system.exits import CommandError, Exit
-from dashboard.cli.common.support import note
-from dashboard.cli.measure.bench import data_option, scratch
+from dashboard.cli.common.output import note
 from dashboard.cli.measure.claims_run import Runner, measure_all, write_whole
+from dashboard.cli.measure.execution import scratch
+from dashboard.cli.measure.options import data_option
 from scripts.reference import table as markdown_table
 
 ROOT = Path(__file__).resolve().parents[1]

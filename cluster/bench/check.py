@@ -10,13 +10,14 @@ import io
 import os
 import statistics
 import time
-from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
+from cluster.bench.harness import Bench, Results, Row, Say, by_turns, timed
 from cluster.bench.page import Section
-from cluster.bench.report import BenchReport, Ratio, commit, limit, machine, required
+from cluster.bench.report import BenchReport, Ratio, limit, required
 from cluster.check.budget import Budget
 from cluster.check.formats.detect import read_history
 from cluster.check.formats.exports import export_history
@@ -25,7 +26,8 @@ from cluster.check.judge import Rules, judge
 from cluster.check.linearizable.methods import Method
 from cluster.check.sample import SampleSpec, sample_history
 from cluster.check.verdict import Verdict
-from cluster.system.text import read_text
+from cluster.system.exits import UnfitEnvironmentError, UsageError
+from cluster.system.text import printable, read_text
 
 _LIMITS_S: Final = {"witness": 10.0, "wgl": 60.0}
 _LABELLED_LIMIT_S: Final = 10.0
@@ -33,9 +35,11 @@ _WORDS: Final = {"linearizable": Verdict.PASS, "not-linearizable": Verdict.FAIL}
 
 
 @dataclass(frozen=True, slots=True)
-class Settings:
+class CheckBench(Bench):
     """What to measure."""
 
+    name = "check"
+    directory = Path()
     operations: int = 100_000
     keys: int = 100
     processes: int = 20
@@ -43,53 +47,42 @@ class Settings:
     labelled: Path | None = None
     """A directory with VERDICTS.tsv: a file name and its verdict per line."""
 
-
-def check_bench(settings: Settings, tell: Callable[[str], object]) -> BenchReport:
-    """Run the bench. Raises HistoryError, OSError for labelled histories that cannot be read."""
-    spec = SampleSpec(
-        settings.operations, settings.keys, settings.processes, "unique", crash_percent=1.0
-    )
-    stream = io.StringIO()
-    export_history(sample_history(spec), "jsonl", stream, "register")
-    content = stream.getvalue().encode()
-    seconds: dict[str, list[float]] = {"read": [], "witness": [], "zones": [], "wgl": []}
-    for number in range(1, settings.rounds + 1):
-        for way in (Method.WITNESS, Method.ZONES, Method.SEARCH):
-            read, judged = _measure(content, way)
-            seconds["read"].append(read)
-            seconds[way.value].append(read + judged)
-        tell(f"round {number} of {settings.rounds}")
-    facts = machine(Path.cwd())
-    rows: list[dict[str, Any]] = []
-    ratios: list[Ratio] = []
-    for name, values in seconds.items():
-        middle = statistics.median(values)
-        rows.append(
+    def measure(self, say: Say) -> Results:
+        """Judge one history by each method, and then the labelled ones."""
+        spec = SampleSpec(self.operations, self.keys, self.processes, "unique", crash_percent=1.0)
+        stream = io.StringIO()
+        export_history(sample_history(spec), "jsonl", stream, "register")
+        content, ways = stream.getvalue().encode(), (Method.WITNESS, Method.ZONES, Method.SEARCH)
+        taken = by_turns({x.value: partial(_measure, content, x) for x in ways}, self.rounds, say)
+        seconds = {"read": statistics.median(read for own in taken.values() for read, _ in own)}
+        seconds |= {name: statistics.median(map(sum, own)) for name, own in taken.items()}
+        rows: list[Row] = [
             {
-                "what": f"{name}, {settings.operations:,} operations, {settings.keys} keys",
+                "what": f"{name}, {self.operations:,} operations, {self.keys} keys",
                 "seconds": round(middle, 3),
-                "per_s": round(settings.operations / middle),
+                "per_s": round(self.operations / middle),
                 "load": round(os.getloadavg()[0], 2),
             }
-        )
-        if name in _LIMITS_S:
-            ratios.append(limit(f"{name}_seconds", middle, _LIMITS_S[name]))
-    if settings.labelled is not None:
-        row, more = _labelled(settings.labelled)
-        rows.append(row)
-        ratios += more
-    return BenchReport("check", rows, ratios, facts, commit())
+            for name, middle in seconds.items()
+        ]
+        ratios = [limit(f"{name}_seconds", seconds[name], most) for name, most in _LIMITS_S.items()]
+        if self.labelled is None:
+            return Results(rows, ratios)
+        try:
+            row, more = _labelled(self.labelled)
+        except HistoryError as error:
+            raise UsageError(printable(f"{self.labelled}: {error}")) from None
+        except OSError as error:
+            raise UnfitEnvironmentError(f"{error.filename}: {error.strerror}") from None
+        return Results([*rows, row], ratios + more)
 
 
 def _measure(content: bytes, way: Method) -> tuple[float, float]:
     """Return the seconds to read a history and to judge it. It must pass."""
-    began = time.perf_counter()
-    history = read_history(content)
-    read = time.perf_counter()
-    judgement = judge(history, "register", Rules(Budget(600, 1 << 14), way))
-    ended = time.perf_counter()
+    read_s, history = timed(read_history, content)
+    judge_s, judgement = timed(judge, history, "register", Rules(Budget(600, 1 << 14), way))
     assert judgement.verdict is Verdict.PASS, judgement.findings[0]
-    return read - began, ended - read
+    return read_s, judge_s
 
 
 def _labelled(directory: Path) -> tuple[dict[str, Any], list[Ratio]]:

@@ -1,13 +1,15 @@
-"""The results of a bench for people: sections that become text for a terminal, or one HTML file."""
+"""The results of a bench for people: sections that become text for a terminal, or one HTML or SVG file."""
 
 from __future__ import annotations
 
+import html
 import math
+import re
 import textwrap
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import takewhile
-from typing import Final
+from typing import Any, Final
 
 from cluster.bench.report import BenchReport
 from cluster.view.page import Element, element, render
@@ -19,9 +21,13 @@ KEY_COLUMNS: Final = (
     "NODES", "CASE", "WHO", "VALUE", "COST", "SCENARIO", "SYSTEM", "PROFILE", "INPUT", "BATCH KIB", "CODEC",
 )  # fmt: skip
 """At the start of a table, these columns identify a row. Each part of a wide table repeats them."""
+BAR_CELLS: Final = 24
+BAR: Final = re.compile("(█+)")
 _LEFT, _RIGHT, _HEIGHT = 58, 345, 150
 _COLOURS: Final = ("#2b7bd6", "#e07b1f", "#1f9e89", "#a050c8", "#8a9097", "#d0455a")
 
+Columns = Mapping[str, str | Callable[[Mapping[str, Any]], str | float | None]]
+"""By heading: the field of a row that a column shows ("ours.p50_ms"), or a function of the row."""
 Curve = Mapping[int, float]
 """Values by their place on the horizontal axis."""
 
@@ -81,6 +87,24 @@ class Section:
         )
 
 
+def table(
+    title: str, rows: Sequence[Mapping[str, Any]], columns: Columns, *paragraphs: str
+) -> list[Section]:
+    """Return a section with a line for each row of a report; none without rows."""
+    cells = [[x(row) if callable(x) else _field(row, x) for x in columns.values()] for row in rows]
+    return [Section(title, paragraphs, tuple(columns), cells)] if rows else []
+
+
+def _field(row: Mapping[str, Any], path: str) -> Any:
+    name, _, rest = path.partition(".")
+    return _field(row[name], rest) if rest else row.get(name)
+
+
+def bar(share: float) -> str:
+    """Return a cell that shows a share from 0 to 1, such as `Chart.share`."""
+    return "█" * max(1, round(BAR_CELLS * min(1, share)))
+
+
 def figure(value: str | float | None) -> str:
     """Return a cell as text. A number below 100 gets three digits."""
     if value is None or isinstance(value, str):
@@ -110,7 +134,7 @@ def as_text(sections: Sequence[Section], width: int = 200) -> str:
 
 
 def _text_tables(section: Section, width: int) -> Iterator[str]:
-    def table(places: list[int]) -> str:
+    def part(places: list[int]) -> str:
         cells = [[figure(row[place]) for place in places] for row in section.rows]
         return aligned([section.columns[place] for place in places], cells, section.numeric)
 
@@ -118,11 +142,23 @@ def _text_tables(section: Section, width: int) -> Iterator[str]:
     keys = [place for place, _ in enumerate(names)]
     shown = keys
     for place in range(len(keys), len(section.columns)):
-        if shown != keys and max(map(len, table([*shown, place]).splitlines())) > width:
-            yield table(shown)
+        if shown != keys and max(map(len, part([*shown, place]).splitlines())) > width:
+            yield part(shown)
             shown = keys
         shown = [*shown, place]
-    yield table(shown)
+    yield part(shown)
+
+
+def as_svg(sections: Sequence[Section]) -> str:
+    """Return the text of the sections as a picture that needs no other file."""
+    lines = as_text(sections).splitlines()
+    size = f"{9 * max(map(len, lines)) + 20} {18 * len(lines) + 20}"
+    texts = (f'<text x="10" y="{18 * n}">{html.escape(x)}</text>' for n, x in enumerate(lines, 1))
+    body = BAR.sub(r'<tspan fill="green">\1</tspan>', "\n".join(texts))
+    return (
+        f'<svg xmlns="http://www.w3.org/2000/svg" xml:space="preserve" viewBox="0 0 {size}"'
+        f' font-family="monospace" font-size="14"><rect width="100%" height="100%" fill="#fff"/>\n{body}\n</svg>\n'
+    )
 
 
 def as_html(report: BenchReport, sections: Sequence[Section]) -> str:

@@ -24,6 +24,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from cluster.system.exits import Exit
+from wal.common.system.counters import cpu_model
+from wal.common.system.machine import usable_cpus
 
 BENCH_SCHEMA: Final = "raftdeck.bench/1"
 _GIT_TIMEOUT_S: Final = 10.0
@@ -72,8 +74,7 @@ def judge(name: str, value: float | None, goal: float | None, *, disturbed: bool
     `disturbed`: something happened that can only have lowered the value (an election, an error). Then a
     value below its goal proves nothing.
     """
-    if value is not None:
-        value = round(value, 4)
+    value = rounded(value)
     if value is None or goal is None:
         return Ratio(name, value, goal)
     reached = value >= goal
@@ -101,6 +102,11 @@ def median(values: Iterable[float | None]) -> float | None:
     """Return the median; None without values."""
     known = [value for value in values if value is not None]
     return statistics.median(known) if known else None
+
+
+def rounded(value: float | None, digits: int = 4) -> float | None:
+    """Round a value that may be unknown."""
+    return None if value is None else round(value, digits)
 
 
 def quotient(ours: float | None, other: float | None) -> float | None:
@@ -180,8 +186,8 @@ def machine(directory: Path) -> dict[str, Any]:
     from wal import checksum
 
     return {
-        "cpu": _cpu_model(),
-        "cores": len(os.sched_getaffinity(0)),
+        "cpu": cpu_model(),
+        "cores": usable_cpus(),
         "memory_gib": round(psutil.virtual_memory().total / 2**30, 1),
         "kernel": f"{platform.system()} {platform.release()}",
         "file_system": file_system(directory),
@@ -200,15 +206,6 @@ def file_system(directory: Path) -> str:
     mounts = [p for p in psutil.disk_partitions(all=True) if place.is_relative_to(p.mountpoint)]
     found = max(mounts, key=lambda mount: len(mount.mountpoint), default=None)
     return found.fstype if found else "unknown"
-
-
-def _cpu_model() -> str:
-    try:
-        lines = Path("/proc/cpuinfo").read_text("utf-8", "replace").splitlines()
-    except OSError:
-        return platform.machine()
-    names = (line.partition(":")[2].strip() for line in lines if line.startswith("model name"))
-    return next(names, platform.machine())
 
 
 def commit() -> str | None:

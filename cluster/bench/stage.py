@@ -2,58 +2,37 @@
 
 from __future__ import annotations
 
-import contextlib
 import json
 import os
-import shutil
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.bench.children import ANSWER_TIMEOUT_S, start_driver
-from cluster.bench.replication.driver import PacedPlan
-from cluster.local import LocalCluster
-from cluster.spec import ClusterSpec
-from cluster.system.closing import Closing
-from wal import SyncPolicy
+import psutil
 
-READY_TIMEOUT_S: Final = 60.0
+from cluster.bench.children import ANSWER_TIMEOUT_S
+from cluster.bench.replication.contestants import LoadedCluster
+from cluster.bench.replication.driver import PacedPlan
+from wal import SyncPolicy
+from wal.common.system.counters import cpu_seconds, waited_seconds
+
 SEGMENT_BYTES: Final = 16 << 20
 """A quarter of the default, so that a log reuses its segments after seconds, not minutes."""
 WARM_S: Final = 2.0
 WARM_STEPS_MAX: Final = 12
-_TICKS: Final = os.sysconf("SC_CLK_TCK")
-_PAGE: Final = os.sysconf("SC_PAGE_SIZE")
-
-
-def cpu_seconds(pid: int) -> float:
-    """Return the CPU time of a process and all its threads. /proc has it only in steps of 10 ms."""
-    return time.clock_gettime(~pid << 3 | 2)  # the number that `clock_getcpuclockid` returns
-
-
-def waited_seconds(pid: int) -> float:
-    """Return how long the threads of a process were ready to run and had no core.
-
-    0 if the kernel does not count it (CONFIG_SCHED_INFO).
-    """
-    waited_ns = 0
-    for thread in Path(f"/proc/{pid}/task").iterdir():
-        with contextlib.suppress(OSError):  # it has ended meanwhile, or nothing is counted
-            waited_ns += int((thread / "schedstat").read_text().split()[1])
-    return waited_ns / 1e9
 
 
 def rss_bytes(pid: int) -> int:
     """Return the resident memory of a process."""
-    return int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * _PAGE
+    return int(psutil.Process(pid).memory_info().rss)
 
 
-def busy_seconds(line: str) -> float:
-    """Return the busy time of all cores, from the first line of /proc/stat."""
-    user, nice, system, _idle, _iowait, irq, softirq = map(int, line.split()[1:8])
-    return (user + nice + system + irq + softirq) / _TICKS
+def busy_seconds() -> float:
+    """Return the busy time of all cores."""
+    times = psutil.cpu_times()
+    return sum(getattr(times, name, 0.0) for name in ("user", "nice", "system", "irq", "softirq"))
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,7 +51,7 @@ class Reading:
     busy_s: float
     """CPU time of the whole machine."""
     rss_bytes: int
-    """CPU time of the first dashboard; 0 without one."""
+    """Resident memory of the first dashboard; 0 without one."""
     waited_s: float = 0.0
     """How long its threads waited for a core."""
 
@@ -86,37 +65,18 @@ class Reading:
         return max(0.0, others / max(1e-9, self.at_s - before.at_s))
 
 
-class Stage(Closing):
-    """A `LocalCluster` and the process that loads it. For one thread, with one load at a time."""
+class Stage(LoadedCluster):
+    """A cluster whose load runs while dashboards are read. For one thread, with one load at a time."""
 
     def __init__(self, nodes: int, directory: Path) -> None:
-        self.name = f"bench-{os.getpid()}"
-        directory.mkdir(parents=True)
-        spec = ClusterSpec(
-            name=self.name,
-            data_dir=directory / "data",
-            nodes=nodes,
-            wal=SyncPolicy(segment_bytes=SEGMENT_BYTES),
-        )
-        with contextlib.ExitStack() as stack:
-            stack.callback(shutil.rmtree, directory, ignore_errors=True)
-            self._cluster = stack.enter_context(LocalCluster.launch(spec))
-            self._cluster.wait_ready(READY_TIMEOUT_S)
-            self._load = start_driver(self._cluster, directory / "load.err")
-            stack.callback(self._load.end)
-            self._load.hear()
-            self._stack = stack.pop_all()
-
-    def close(self) -> None:
-        """End its processes."""
-        self._stack.close()
+        super().__init__(nodes, directory, SyncPolicy(segment_bytes=SEGMENT_BYTES))
+        self.name = self.cluster.spec.name
 
     def warm(self) -> None:
         """Write until every log reuses old segments."""
         for _ in range(WARM_STEPS_MAX):
             self.drive(PacedPlan(WARM_S, outstanding=32, value_bytes=64 << 10, keys=64))
-            frame = self._cluster.frame()
-            if all(part.snapshot and part.snapshot.wal.recycled for part in frame.nodes):
+            if self._recycles():
                 return
 
     def drive(self, plan: PacedPlan) -> dict[str, Any]:
@@ -129,30 +89,29 @@ class Stage(Closing):
     def begin(self, plan: PacedPlan) -> None:
         """Begin a load. `end` waits for its result."""
         self._until = time.monotonic() + plan.seconds + ANSWER_TIMEOUT_S
-        self._load.tell(json.dumps(asdict(plan)))
+        self._driver.tell(json.dumps(asdict(plan)))
 
     def end(self, meanwhile: Callable[[], object] = lambda: None) -> dict[str, Any]:
         """Wait until a load ends, and return its results."""
-        while not self._load.speaks() and time.monotonic() < self._until:
+        while not self._driver.speaks() and time.monotonic() < self._until:
             meanwhile()
-        return self._load.hear()
+        return self._driver.hear()
 
     def wait_applied(self) -> None:
         """Wait until all nodes have applied everything."""
-        nodes = self._cluster.spec.nodes
-        self._cluster.wait_for(
-            lambda frame: len(frame.caught_up()) == nodes, READY_TIMEOUT_S, "nodes lag behind"
+        nodes = self.cluster.spec.nodes
+        self.cluster.wait_for(
+            lambda frame: len(frame.caught_up()) == nodes, ANSWER_TIMEOUT_S, "nodes lag behind"
         )
 
     def reading(self, watched: Sequence[int]) -> Reading:
         """Read all counters now. `watched` are the process ids of the dashboards."""
-        frame = self._cluster.frame()
+        frame = self.cluster.frame()
         nodes = [part.process.pid for part in frame.nodes if part.process.pid is not None]
         shown = [part.snapshot for part in frame.nodes if part.snapshot is not None]
         lanes = [lane for each in shown for lane in each.traffic.lanes]
         nodes_cpu, watched_cpu = (sum(map(cpu_seconds, pids)) for pids in (nodes, watched))
-        around = (self._cluster.supervisor_pid, self._load.pid, os.getpid())
-        first_line = Path("/proc/stat").read_text().partition("\n")[0]
+        around = (self.cluster.supervisor_pid, self._driver.pid, os.getpid())
         return Reading(
             at_s=time.monotonic(),
             frames=sum(lane.frames_in + lane.frames_out for lane in lanes),
@@ -162,7 +121,7 @@ class Stage(Closing):
             nodes_cpu_s=nodes_cpu,
             watched_cpu_s=watched_cpu,
             own_cpu_s=nodes_cpu + watched_cpu + sum(map(cpu_seconds, around)),
-            busy_s=busy_seconds(first_line),
+            busy_s=busy_seconds(),
             rss_bytes=rss_bytes(watched[0]) if watched else 0,
             waited_s=waited_seconds(watched[0]) if watched else 0.0,
         )

@@ -14,32 +14,29 @@ import contextlib
 import json
 import secrets
 import shutil
-import subprocess
-import sys
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Final
 
-from cluster.bench.children import ANSWER_TIMEOUT_S, ChildError, running
+from cluster.bench.children import ANSWER_TIMEOUT_S, ChildError, run_python
+from cluster.bench.harness import Bench, Needs, Results, Say, by_turns, temporary, timed
 from cluster.bench.page import Section
 from cluster.bench.peers.etcd import etcd_command, find_etcd
 from cluster.bench.peers.members import Members, wait_until
-from cluster.bench.report import BenchReport, Ratio, commit, median, quotient
+from cluster.bench.report import BenchReport, Ratio, median, quotient
 from cluster.chaos.etcd_client import Gateway
 from cluster.client.types import FOLLOWER, ClientError
 from cluster.local import LocalCluster, end_cluster_of
 from cluster.spec import require_extra
-from cluster.supervisor.children.processes import module_environment
 from cluster.system.endpoints import Published
 from cluster.system.exits import OperationFailedError
 from node.limits import MIB
 from node.raft.types import NodeId
 
 NODES: Final = 3
-BYTES_WANTED: Final = NODES * 256 * MIB
 PYTHON: Final = "python"
 ETCD: Final = "etcd"
 CASES: Final[Mapping[str, tuple[str, str]]] = {
@@ -55,37 +52,40 @@ _KEY, _VALUE = "key", "value"
 
 
 @dataclass(frozen=True, slots=True)
-class Settings:
+class StartBench(Bench):
     """The number of rounds. One more round comes first, to fill the caches."""
 
+    name = "start"
     directory: Path
     rounds: int = 5
 
+    def needs(self) -> Needs:
+        """See `Bench`."""
+        require_extra("etcd", "aetcd")
+        return Needs(NODES * 256 * MIB)
 
-def start(settings: Settings, say: Callable[[str], None]) -> BenchReport:
-    """Run the bench. Raises `CommandError`. No figure has a goal."""
-    require_extra("etcd", "aetcd")
-    if (etcd := find_etcd()) is None:
-        say("etcd is not installed, so `up --etcd` is measured alone")
-    rounds = []
-    with running(settings.directory, BYTES_WANTED, say) as facts:
-        for number in range(settings.rounds + 1):
-            say(f"round {number} of {settings.rounds}" if number else "warming up")
-            rounds.append(_round(settings.directory / "round", etcd))
-    taken = {name: [round(one[name], 4) for one in rounds[1:]] for name in rounds[0]}
-    rows, ratios = [], []
-    for name, (title, reference) in CASES.items():
-        seconds, beside = median(taken[name]), median(taken.get(reference, ()))
-        rows.append(
-            {
-                "section": "start", "case": name, "what": title, "seconds": seconds,
-                "beside": beside and REFERENCES[reference], "beside_seconds": beside,
-                "seconds_rounds": taken[name],
-            }
-        )  # fmt: skip
-        if ratio := quotient(seconds, beside):
-            ratios.append(Ratio(f"{name}_s_vs_{reference}", round(ratio, 4)))
-    return BenchReport("start", rows, ratios, facts, commit())
+    def measure(self, say: Say) -> Results:
+        """No figure has a goal."""
+        if (etcd := find_etcd()) is None:
+            say("etcd is not installed, so `up --etcd` is measured alone")
+        turn = partial(_round, self.directory / "round", etcd)
+        say("warming up")
+        turn()
+        (rounds,) = by_turns({"all": turn}, self.rounds, say).values()
+        taken = {name: [round(one[name], 4) for one in rounds] for name in rounds[0]}
+        rows, ratios = [], []
+        for name, (title, reference) in CASES.items():
+            seconds, beside = median(taken[name]), median(taken.get(reference, ()))
+            rows.append(
+                {
+                    "section": "start", "case": name, "what": title, "seconds": seconds,
+                    "beside": beside and REFERENCES[reference], "beside_seconds": beside,
+                    "seconds_rounds": taken[name],
+                }
+            )  # fmt: skip
+            if ratio := quotient(seconds, beside):
+                ratios.append(Ratio(f"{name}_s_vs_{reference}", round(ratio, 4)))
+        return Results(rows, ratios)
 
 
 def sections(report: BenchReport) -> list[Section]:
@@ -99,31 +99,25 @@ def sections(report: BenchReport) -> list[Section]:
 def _round(directory: Path, etcd: Path | None) -> dict[str, float]:
     """Return the seconds of each case and reference."""
     seconds: dict[str, float] = {}
-
-    @contextlib.contextmanager
-    def timed(name: str) -> Iterator[None]:
-        began = time.monotonic()
-        yield
-        seconds[name] = time.monotonic() - began
-
+    where = "--cluster", str(directory)
     with _scratch(directory):
-        with timed("up"):
-            _up(directory)
-        with timed(PYTHON):
-            _python("-c", "import zmq, msgpack, psutil")
-        with timed("kv_put"):
-            _raftdeck("kv", "put", _KEY, _VALUE, "--cluster", str(directory))
-        with timed("status"):
-            _raftdeck("status", "--cluster", str(directory))
+        seconds["up"], _ = timed(_up, directory)
+        seconds[PYTHON], _ = timed(run_python, "-c", "import zmq, msgpack, psutil")
+        seconds["kv_put"], _ = timed(_raftdeck, "kv", "put", _KEY, _VALUE, *where)
+        seconds["status"], _ = timed(_raftdeck, "status", *where)
         with LocalCluster.attach(str(directory)) as cluster:
             seconds["restart"] = _restart_s(cluster)
-    with _scratch(directory), timed("up_etcd"):
-        run_dir = _up(directory, "--etcd", "--etcd-port", "0")
-        _await_put(Published.read(run_dir, "etcd").ports[1])
+    with _scratch(directory):
+        up_s, run_dir = timed(_up, directory, "--etcd", "--etcd-port", "0")
+        seconds["up_etcd"] = up_s + timed(_await_put, Published.read(run_dir, "etcd").ports[1])[0]
     if etcd is not None:
-        with _scratch(directory), contextlib.ExitStack() as stack, timed(ETCD):
-            members = Members(etcd_command(etcd), NODES, directory, proxies=False)
-            _await_put(stack.enter_context(members).ports[0])
+        began = time.monotonic()
+        with (
+            temporary(directory),
+            Members(etcd_command(etcd), NODES, directory, proxies=False) as members,
+        ):
+            _await_put(members.ports[0])
+            seconds[ETCD] = time.monotonic() - began
     return seconds
 
 
@@ -138,18 +132,8 @@ def _scratch(directory: Path) -> Iterator[None]:
         shutil.rmtree(directory)
 
 
-def _python(*words: str) -> str:
-    done = subprocess.run(
-        [sys.executable, "-P", *words], env=module_environment(), stdin=subprocess.DEVNULL,
-        capture_output=True, text=True, check=False,
-    )  # fmt: skip
-    if done.returncode:
-        raise ChildError(f"python {' '.join(words)}: exit {done.returncode}: {done.stderr.strip()}")
-    return done.stdout
-
-
 _raftdeck: Final = partial(
-    _python, "-c", "import sys; from dashboard.entry import main; sys.exit(main())"
+    run_python, "-c", "import sys; from dashboard.entry import main; sys.exit(main())"
 )
 """Runs what the installed command runs, also in a checkout that is not installed."""
 

@@ -7,12 +7,12 @@ from collections import deque
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 import psutil
 
-from cluster.bench.dlog.stage import PATIENCE_S, VALUE, staged
-from cluster.bench.replication.contestants import Say
+from cluster.bench.dlog.stage import TIMEOUT_S, VALUE, staged
+from cluster.bench.harness import Row, Say
 from cluster.dlog.admin import Admin
 from cluster.dlog.consumer import Consumer
 from cluster.dlog.producer import Producer, Receipt
@@ -24,7 +24,6 @@ from node.dlog.quorums import Replication
 from node.dlog.records import Record
 from wal.common.quantiles import quantile
 
-Row = dict[str, Any]
 PARTITIONS_PER_NODE: Final = 10
 PRODUCERS: Final = 10
 _BATCH: Final = 250
@@ -60,7 +59,7 @@ def tables(directory: Path, seconds: float, say: Say) -> Iterator[Row]:
 
 def _used(cluster: LocalCluster) -> tuple[float, ...]:
     """Return the sums over all nodes: CPU seconds, fsyncs of the logs, bytes sent, and memory."""
-    frame = cluster.wait_for(lambda x: len(dlog.reports(x)) == len(x.nodes), PATIENCE_S)
+    frame = cluster.wait_for(lambda x: len(dlog.reports(x)) == len(x.nodes), TIMEOUT_S)
     processes = [psutil.Process(part.process.pid) for part in frame.nodes]
     lanes = [x for part in frame.nodes if part.snapshot for x in part.snapshot.traffic.lanes]
     return (
@@ -81,7 +80,7 @@ def _row(count: int, began: float, times: list[float]) -> Row:
 def _write(admin: Admin, log: str, seconds: float) -> Row:
     """Keep eight batches in flight. They go to the partitions in turn."""
     flying, times = deque[tuple[float, Receipt]](), list[float]()
-    with Producer(admin.endpoints, log, timeout=PATIENCE_S) as producer:
+    with Producer(admin.endpoints, log, timeout=TIMEOUT_S) as producer:
         began, partitions = time.monotonic(), len(admin.log(log).partitions)
         while flying or time.monotonic() < began + seconds:
             while len(flying) < 8 and time.monotonic() < began + seconds:
@@ -97,7 +96,7 @@ def _write(admin: Admin, log: str, seconds: float) -> Row:
 
 def _read(admin: Admin, log: str) -> Row:
     count, times = 0, []
-    with Consumer(admin.endpoints, log, follow=False, timeout=PATIENCE_S) as consumer:
+    with Consumer(admin.endpoints, log, follow=False, timeout=TIMEOUT_S) as consumer:
         began = time.monotonic()
         while not consumer.has_ended:
             asked_at = time.monotonic()
@@ -112,7 +111,7 @@ def _transact(admin: Admin, log: str, seconds: float) -> Row:
 
     def work(number: int) -> None:
         with TransactionalProducer(
-            admin.endpoints, f"bench {number}", expire_s=PATIENCE_S, timeout=PATIENCE_S
+            admin.endpoints, f"bench {number}", expire_s=TIMEOUT_S, timeout=TIMEOUT_S
         ) as producer:
             while (begun := time.monotonic()) < began + seconds or not times:
                 with producer.transaction():

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import json
-import os
 import re
-import time
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
@@ -25,13 +23,13 @@ from cluster.analytics.rows import base_rows, with_columns
 from cluster.analytics.segments import FileName, write_segment
 from cluster.analytics.warehouse import engine
 from cluster.bench.children import ChildError
-from cluster.bench.replication.contestants import Say
+from cluster.bench.harness import Row, Say, by_turns, timed
 from cluster.bench.report import median
 from cluster.system.exits import OperationFailedError
 from node.dlog.records import Batch, Head, Origin, Record, Totals, pack
 from wal.common.extras import install_hint
+from wal.common.system.machine import usable_cpus
 
-Row = dict[str, Any]
 SEGMENT_ROWS: Final = 250_000
 USERS: Final = 100_000
 FIRST_MS: Final = 1_767_225_600_000
@@ -109,19 +107,13 @@ class Files:
         return context
 
 
-def _timed(work: Callable[[], Any]) -> tuple[float, Any]:
-    began = time.perf_counter()
-    result = work()
-    return 1e3 * (time.perf_counter() - began), result
-
-
 def _first(context: datafusion.SessionContext, query: str) -> Any:
     return context.sql(query).to_arrow_table()[0][0].as_py()
 
 
 def _engines(files: Files, say: Say) -> dict[str, Callable[[str], Any]]:
     """Return a function for each engine that answers a query by its name."""
-    context, threads = files.context(), len(os.sched_getaffinity(0))
+    context, threads = files.context(), usable_cpus()
 
     def text(name: str, pattern: str) -> str:
         return QUERIES[name].format(
@@ -201,22 +193,17 @@ def _in_rows(files: Files) -> Mapping[str, Callable[[], object]]:
 
 
 def queries(files: Files, rounds: int, say: Say) -> Iterator[Row]:
-    """Run the four queries on all engines by turns. Raises `ChildError` if their results differ."""
+    """Run the four queries on all engines by turns. Raises `CommandError` if their results differ."""
     in_rows = _in_rows(files)
     engines = {**_engines(files, say), "Python rows": lambda name: in_rows[name]()}
-    times = defaultdict[tuple[str, str], list[float]](list)
-    for number in range(rounds):
-        for name in QUERIES:
-            results = {}
-            for who, answer in engines.items():
-                ms, result = _timed(partial(answer, name))
-                times[who, name].append(ms)
-                results[who] = int(result)
-            if len(set(results.values())) > 1:
-                raise OperationFailedError(f"the engines disagree on the query {name}: {results}")
-        say(f"queries: round {number + 1} of {rounds}")
+    sides = {(who, x): partial(timed, engines[who], x) for x in QUERIES for who in engines}
+    taken = by_turns(sides, rounds, say)
+    for name in QUERIES:
+        results = {who: {int(result) for _, result in taken[who, name]} for who in engines}
+        if len(set.union(*results.values())) > 1:
+            raise OperationFailedError(f"the engines disagree on the query {name}: {results}")
     for who in engines:
-        yield {"who": who, **{name: median(times[who, name]) for name in QUERIES}}
+        yield {"who": who, **{x: median(1e3 * s for s, _ in taken[who, x]) for x in QUERIES}}
 
 
 def storage(files: Files, rounds: int) -> Iterator[Row]:
@@ -226,7 +213,7 @@ def storage(files: Files, rounds: int) -> Iterator[Row]:
         return {"who": who, "claimed": claimed, "measured": measured}
 
     def ms(context: datafusion.SessionContext, texts: list[str]) -> float:
-        return median(_timed(partial(_first, context, text))[0] for text in texts) or 0
+        return median(1e3 * timed(_first, context, text)[0] for text in texts) or 0
 
     path = files.paths("orders")[0]
     rows, size = pq.read_table(path), path.stat().st_size

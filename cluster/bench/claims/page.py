@@ -5,12 +5,14 @@ from __future__ import annotations
 import textwrap
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from itertools import groupby
 from typing import Any, Final
 
 import msgspec
 
 from cluster.bench.claims.claims import Claim, Finding, Measurement, Verdict, judge, rows_of, table
+from cluster.bench.engines.tables import Tables
 from cluster.bench.page import Section
 from cluster.bench.report import BenchReport
 
@@ -77,6 +79,22 @@ def as_section(run: str, report: BenchReport, needs: str) -> Section:
     if len(judged) < len(found):
         texts.append(f"This run cannot judge {len(found) - len(judged)} further claims. {needs}")
     return Section("The paper's claims", texts)
+
+
+def engines_sections(report: BenchReport) -> list[Section]:
+    """Return the tables of `bench engines`, and its verdicts."""
+    return [*Tables(report).sections(), as_section("engines", report, "They need --peers.")]
+
+
+def paper_sections(report: BenchReport) -> list[Section]:
+    """Return the tables of `bench smr-vs-wal`, and its verdicts."""
+    from cluster.bench.paper.tables import sections
+
+    nodes = [row["nodes"] for row in report.section("measured")]
+    is_comparable = nodes[:1] + nodes[-1:] == [3, 11]
+    judged = report if is_comparable else replace(report, rows=report.section("programs"))
+    needs = "The paper compares 3 with 11 nodes: add --nodes 3,7,11"
+    return [*sections(report), as_section("smr-vs-wal", judged, needs)]
 
 
 def as_text(found: Sequence[Finding], width: int) -> str:

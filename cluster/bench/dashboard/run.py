@@ -11,20 +11,19 @@ from __future__ import annotations
 
 import contextlib
 import random
-import shutil
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import asdict, dataclass, fields
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import asdict, dataclass
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.bench.children import ChildError
 from cluster.bench.dashboard.screens import Screen, pump, shut
+from cluster.bench.harness import Bench, Needs, Results, Row, Say, by_turns, medians_of
 from cluster.bench.page import Section
 from cluster.bench.replication.driver import PacedPlan
-from cluster.bench.report import BenchReport, Ratio, commit, limit, machine, median
+from cluster.bench.report import BenchReport, Ratio, limit, median, rounded
 from cluster.bench.stage import Reading, Stage
-from cluster.system.exits import UnfitEnvironmentError
 from wal.common.quantiles import quantile
 
 NODES: Final = 11
@@ -33,7 +32,6 @@ WATCHED: Final = 0.3
 DASHBOARDS: Final = 5
 OTHERS_MAX: Final = 0.2
 """Part of a core. If other programs use more, a missed limit proves nothing."""
-BYTES_NEEDED: Final = 8_000_000_000
 ECHO_TIMEOUT_S: Final = 2.0
 SETTLE_S: Final = 1.0
 KEY_GAPS_S: Final = (0.15, 0.35)
@@ -43,22 +41,6 @@ KB_PER_S_MAX: Final = 150.0
 ECHO_MS_MAX: Final = 100.0
 ECHO_FULL_MS_MAX: Final = 120.0
 CHANGE_MAX: Final = 0.05
-
-Say = Callable[[str], None]
-
-
-@dataclass(frozen=True, slots=True)
-class Settings:
-    """How long and how often. The files are in `directory`, and removed at the end."""
-
-    directory: Path
-    nodes: int = NODES
-    full_s: float = 4.0
-    window_s: float = 20.0
-    keys: int = 100
-    rounds: int = 5
-    round_s: float = 8.0
-    warm: bool = True
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,62 +60,73 @@ def change(without: Sequence[float], beside: Sequence[float]) -> float | None:
     return None if after is None or not before else after / before - 1
 
 
-def dashboard(settings: Settings, say: Say) -> BenchReport:
-    """Run the bench. CommandError if it cannot be run; every process and file is gone at the end."""
-    free = shutil.disk_usage(settings.directory).free
-    if free < BYTES_NEEDED:
-        raise UnfitEnvironmentError(
-            f"{settings.directory}: {free / 1e9:.1f} GB are free, this bench may need"
-            f" {BYTES_NEEDED / 1e9:.0f} GB for a while; give --data a directory on another disk",
-        )
-    facts = machine(settings.directory)
+@dataclass(frozen=True, slots=True)
+class DashboardBench(Bench):
+    """How long and how often. The files are in `directory`, and removed at the end."""
+
+    name = "dashboard"
+    directory: Path
+    nodes: int = NODES
+    full_s: float = 4.0
+    window_s: float = 20.0
+    keys: int = 100
+    rounds: int = 5
+    round_s: float = 8.0
+    warm: bool = True
+
+    def needs(self) -> Needs:
+        """See `Bench`."""
+        return Needs(8_000_000_000, linux=True)
+
+    def measure(self, say: Say) -> Results:
+        """Find the full load, watch one dashboard, and compare five with none."""
+        say(f"{self.nodes} nodes: starting and warming up")
+        with Stage(self.nodes, self.directory / "ours") as stage:
+            if self.warm:
+                stage.warm()
+            stage.drive(PacedPlan(self.full_s / 2))
+            full = stage.drive(PacedPlan(self.full_s))
+            rate, rows = full["acked"] / full["seconds"], []
+            say(f"full load: {rate:,.0f} puts a second")
+            with _shown(stage, 1) as (screen,):
+                for case, pace in (("half_load", HALF * rate), ("full_load", None)):
+                    rows.append(_watch(stage, screen, self, case, pace))
+                    say(_told(rows[-1]))
+            rows.append(_compare(stage, self, WATCHED * rate, say))
+        return Results(rows, ratios(rows))
+
+
+@contextlib.contextmanager
+def _shown(stage: Stage, count: int) -> Iterator[list[Screen]]:
+    screens: list[Screen] = []
     try:
-        say(f"{settings.nodes} nodes: starting and warming up")
-        with Stage(settings.nodes, settings.directory / "ours") as stage:
-            rows = _measure(stage, settings, say)
-    except ChildError as error:
-        raise UnfitEnvironmentError(f"{error}; see: raftdeck doctor") from None
-    return BenchReport("dashboard", rows, ratios(rows), facts, commit())
-
-
-def _measure(stage: Stage, settings: Settings, say: Say) -> list[dict[str, Any]]:
-    if settings.warm:
-        stage.warm()
-    stage.drive(PacedPlan(settings.full_s / 2))
-    full = stage.drive(PacedPlan(settings.full_s))
-    rate = full["acked"] / full["seconds"]
-    say(f"full load: {rate:,.0f} puts a second")
-    rows = []
-    with contextlib.ExitStack() as stack:
-        screen = stack.enter_context(contextlib.closing(Screen(stage.name)))
-        stack.callback(shut, [screen])
-        screen.wait_shown()
-        pump([screen], SETTLE_S)
-        for case, share in (("half_load", HALF), ("full_load", None)):
-            pace = None if share is None else share * rate
-            rows.append(_watch(stage, screen, settings, case, pace))
-            say(_told(rows[-1]))
-    rows.append(_compare(stage, settings, WATCHED * rate, say))
-    return rows
+        for _ in range(count):
+            screens.append(Screen(stage.name))
+        for screen in screens:
+            screen.wait_shown()
+        pump(screens, SETTLE_S)
+        yield screens
+    finally:
+        shut(screens)
 
 
 # ---- one dashboard -----------------------------------------------------------------------------
 
 
 def _watch(
-    stage: Stage, screen: Screen, settings: Settings, case: str, rate: float | None
+    stage: Stage, screen: Screen, bench: DashboardBench, case: str, rate: float | None
 ) -> dict[str, Any]:
     """Observe a dashboard without keys for a while, then press keys, under one load."""
-    keys_s = settings.keys * sum(KEY_GAPS_S) / 2 * 1.5
-    seconds = SETTLE_S + settings.window_s + keys_s
+    keys_s = bench.keys * sum(KEY_GAPS_S) / 2 * 1.5
+    seconds = SETTLE_S + bench.window_s + keys_s
     stage.begin(PacedPlan(seconds, rate=rate))
     pump([screen], SETTLE_S)
     whole = before = stage.reading([screen.pid])
     written = screen.bytes_read
-    pump([screen], settings.window_s)
+    pump([screen], bench.window_s)
     after = stage.reading([screen.pid])
     written = screen.bytes_read - written
-    echoes = press(screen, settings.keys, random.Random(1))
+    echoes = press(screen, bench.keys, random.Random(1))
     last = stage.reading([screen.pid])
     others = last.others_since(whole)
     seen = stage.end(partial(pump, [screen], 0.02))
@@ -141,7 +134,7 @@ def _watch(
     passed = after.at_s - before.at_s
     return {
         "case": case,
-        "nodes": settings.nodes,
+        "nodes": bench.nodes,
         "ops_per_s": round(seen["acked"] / seen["seconds"], 1),
         "p99_ms": seen["p99_ms"],
         "window_s": round(passed, 2),
@@ -151,8 +144,8 @@ def _watch(
         "rss_mb_end": round(after.rss_bytes / 1e6, 1),
         "keys": len(echoes),
         "keys_unseen": sum(each >= ECHO_TIMEOUT_S * 1e3 for each in echoes),
-        "key_echo_p50_ms": _rounded(quantile(echoes, 0.5)),
-        "key_echo_p99_ms": _rounded(quantile(echoes, 0.99)),
+        "key_echo_p50_ms": rounded(quantile(echoes, 0.5), 2),
+        "key_echo_p99_ms": rounded(quantile(echoes, 0.99), 2),
         "waited_of_keys": round((last.waited_s - after.waited_s) / (last.at_s - after.at_s), 3),
         "others_of_one_core": round(others, 2),
         "elections": after.term - before.term,
@@ -182,10 +175,6 @@ def note_of(others: float, elections: int, unsent: int, errors: int) -> str | No
     return "; ".join(notes + [f"{n} {what}" for what, n in counts.items() if n]) or None
 
 
-def _rounded(value: float | None) -> float | None:
-    return None if value is None else round(value, 2)
-
-
 def _told(row: Mapping[str, Any]) -> str:
     return (
         f"{row['case']}: {row['ops_per_s']:,.0f} puts a second; the dashboard takes"
@@ -197,41 +186,33 @@ def _told(row: Mapping[str, Any]) -> str:
 # ---- five dashboards ---------------------------------------------------------------------------
 
 
-def _compare(stage: Stage, settings: Settings, rate: float, say: Say) -> dict[str, Any]:
+def _compare(stage: Stage, bench: DashboardBench, rate: float, say: Say) -> dict[str, Any]:
     """Measure the cost of a put on the nodes without a dashboard and with five, in turns."""
-    samples: dict[str, list[PerOperation]] = {"without": [], "with": []}
-    others, elections, lost = 0.0, 0, {"unsent": 0, "errors": 0}
-    plan = PacedPlan(settings.round_s, rate=rate)
-    for number in range(1, settings.rounds + 1):
-        for name, count in (("without", 0), ("with", DASHBOARDS)):
-            with contextlib.ExitStack() as stack:
-                screens: list[Screen] = []
-                stack.callback(shut, screens)
-                for _ in range(count):
-                    screens.append(Screen(stage.name))
-                for screen in screens:
-                    screen.wait_shown()
-                pump(screens, SETTLE_S)
-                pids = [screen.pid for screen in screens]
-                before = stage.reading(pids)
-                stage.begin(plan)
-                pump(screens, settings.round_s)
-                seen = stage.end(partial(pump, screens, 0.02))
-                after = stage.reading(pids)
-            stage.wait_applied()
-            samples[name].append(per_operation(before, after, seen["acked"]))
-            others = max(others, after.others_since(before))
-            elections += after.term - before.term
-            for what in lost:
-                lost[what] += seen[what]
-        cpu = ", ".join(f"{name} {taken[-1].cpu_us:.1f} µs" for name, taken in samples.items())
-        say(f"dashboards, round {number} of {settings.rounds}: CPU of the nodes per put {cpu}")
-    return compared(samples, settings.nodes) | {
+    others: list[float] = []
+    troubles: Counter[str] = Counter()
+
+    def turn(count: int) -> PerOperation:
+        with _shown(stage, count) as screens:
+            pids = [screen.pid for screen in screens]
+            before = stage.reading(pids)
+            stage.begin(PacedPlan(bench.round_s, rate=rate))
+            pump(screens, bench.round_s)
+            seen = stage.end(partial(pump, screens, 0.02))
+            after = stage.reading(pids)
+        stage.wait_applied()
+        others.append(after.others_since(before))
+        elections = after.term - before.term
+        troubles.update(elections=elections, unsent=seen["unsent"], errors=seen["errors"])
+        return per_operation(before, after, seen["acked"])
+
+    say("CPU time of the nodes per put, without dashboards and with them")
+    sides = {"without": partial(turn, 0), "with": partial(turn, DASHBOARDS)}
+    samples = by_turns(sides, bench.rounds, say, lambda cost: f"{cost.cpu_us:.1f} µs")
+    return compared(samples, bench.nodes) | {
         "ops_per_s": round(rate, 1),
-        "others_of_one_core": round(others, 2),
-        "elections": elections,
-        **lost,
-        "note": note_of(others, elections, lost["unsent"], lost["errors"]),
+        "others_of_one_core": round(max(others), 2),
+        **troubles,
+        "note": note_of(max(others), **troubles),
     }
 
 
@@ -248,24 +229,16 @@ def per_operation(before: Reading, after: Reading, acked: int) -> PerOperation:
 
 def compared(samples: Mapping[str, Sequence[PerOperation]], nodes: int) -> dict[str, Any]:
     """Return a row: medians of both sides, the changes, and every round."""
-    names = [spec.name for spec in fields(PerOperation)]
-    values = {
-        who: {name: [getattr(each, name) for each in taken] for name in names}
-        for who, taken in samples.items()
-    }
-    row: dict[str, Any] = {"case": "five_dashboards", "nodes": nodes, "dashboards": DASHBOARDS}
-    for who, taken in samples.items():
-        row[who] = {name: _three(median(values[who][name])) for name in names} | {
-            "rounds": [{k: _three(v) for k, v in asdict(each).items()} for each in taken]
-        }
+    row: Row = {"case": "five_dashboards", "nodes": nodes, "dashboards": DASHBOARDS}
+    rounds = {who: list(map(asdict, taken)) for who, taken in samples.items()}
+    for who, own in rounds.items():
+        middle, *each = ({k: rounded(v) for k, v in x.items()} for x in (medians_of(own), *own))
+        row[who] = middle | {"rounds": each}
     row["changes"] = {
-        name: _three(change(values["without"][name], values["with"][name])) for name in names
+        name: rounded(change(*([x[name] for x in rounds[who]] for who in ("without", "with"))))
+        for name in rounds["with"][0]
     }
     return row
-
-
-def _three(value: float | None) -> float | None:
-    return None if value is None else round(value, 4)
 
 
 # ---- ratios, and for a person ------------------------------------------------------------------
@@ -306,15 +279,10 @@ _SHOWN: Final = (
 
 def sections(report: BenchReport) -> list[Section]:
     """Return the results for people."""
-    own, nodes = [], []
-    for row in report.rows:
-        if row["case"] != "five_dashboards":
-            own.append(
-                [row["case"].replace("_", " "), *(row[k] for k in _SHOWN), row["note"] or ""]
-            )
-            continue
-        for who, text in (("without", "no dashboard"), ("with", f"{row['dashboards']} dashboards")):
-            nodes.append([text, *(row[who][k] for k in ("frames", "bytes", "cpu_us"))])
+    *single, five = report.rows
+    own = [[x["case"].replace("_", " "), *(x[k] for k in _SHOWN), x["note"] or ""] for x in single]
+    sides = {"no dashboard": five["without"], f"{five['dashboards']} dashboards": five["with"]}
+    nodes = [[text, x["frames"], x["bytes"], x["cpu_us"]] for text, x in sides.items()]
     return [
         Section("Cost of the dashboard", (), _COLUMNS, own),
         Section("Work of the nodes, per put", (), ("CASE", "FRAMES", "BYTES", "CPU µS"), nodes),

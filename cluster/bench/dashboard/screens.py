@@ -10,7 +10,6 @@ import contextlib
 import fcntl
 import os
 import re
-import select
 import signal
 import struct
 import subprocess
@@ -22,6 +21,7 @@ from typing import Final
 
 from cluster.bench.children import ChildError
 from cluster.supervisor.children.processes import module_environment
+from wal.common.system.waiting import readable
 
 COLUMNS: Final = 120
 LINES: Final = 36
@@ -34,7 +34,7 @@ CARRIED_BYTES: Final = 256
 """The beginning of a row may arrive in two reads."""
 _PROGRAM: Final = """
 import fcntl, sys, termios
-from node.lifeline import die_with_parent
+from wal.common.system.orphans import die_with_parent
 fcntl.ioctl(0, termios.TIOCSCTTY, 0)
 if not die_with_parent(int(sys.argv.pop(1))):
     sys.exit(0)
@@ -107,9 +107,7 @@ class Screen:
         return self._process.poll() is not None
 
     def read(self) -> None:
-        """Read the available output, without waiting."""
-        if not select.select([self.master], [], [], 0)[0]:
-            return
+        """Read some output. `pump` calls this when there is any."""
         try:
             painted = os.read(self.master, READ_BYTES)
         except OSError:
@@ -169,7 +167,7 @@ def pump(
     deadline = time.monotonic() + seconds
     while not until():
         left = max(0.0, deadline - time.monotonic())
-        ready = select.select([*by_end], [], [], left)[0]
+        ready = readable([*by_end], left)
         for end in ready:
             by_end[end].read()
             if by_end[end].ended:

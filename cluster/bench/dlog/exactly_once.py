@@ -4,18 +4,17 @@ from __future__ import annotations
 
 import contextlib
 import random
-import time
 from collections import defaultdict
 from collections.abc import Callable, Iterator
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from cluster.bench.children import running
 from cluster.bench.dlog.run import write_for
-from cluster.bench.dlog.stage import PATIENCE_S, VALUE, staged
-from cluster.bench.page import Section
-from cluster.bench.replication.contestants import Say
-from cluster.bench.report import BenchReport, Ratio, commit, median, quotient
+from cluster.bench.dlog.stage import TIMEOUT_S, VALUE, staged
+from cluster.bench.harness import Bench, Needs, Results, Row, Say, by_turns, timed
+from cluster.bench.page import Section, table
+from cluster.bench.report import BenchReport, Ratio, median, quotient
 from cluster.dlog.admin import Admin
 from cluster.dlog.group_consumer import GroupConsumer
 from cluster.dlog.percolator.client import Percolator
@@ -29,52 +28,58 @@ SAMPLES: Final = 200
 PLAIN, IDEMPOTENT, TRANSACTION = "plain", "idempotent", "transaction, 1 partition"
 
 
-def exactly_once(directory: Path, rounds: int, say: Say, on: str = "") -> BenchReport:
-    """Run the bench, with the nodes here or `on` the hosts of Ray. Raises `CommandError`."""
-    times, rates = defaultdict[str, list[float]](list), defaultdict[str, list[float]](list)
-    with (
-        running(directory, 2_000 * MIB, say) as facts,
-        staged(directory, 3, on) as (_cluster, admin),
-        contextlib.ExitStack() as stack,
-    ):
-        admin.create("bench", retain_bytes=64 * MIB)
-        producers = {
-            who: stack.enter_context(
-                Producer(admin.endpoints, "bench", timeout=PATIENCE_S, idempotent=who != PLAIN)
-            )
-            for who in (PLAIN, IDEMPOTENT)
-        }
-        writes = _writes(admin, producers, stack)
-        write_for(producers[PLAIN], 2.0)  # until the logs reuse segments
-        for number in range(rounds):
+@dataclass(frozen=True, slots=True)
+class ExactlyOnceBench(Bench):
+    """Each kind of write on three nodes."""
+
+    name = "exactly-once"
+    directory: Path
+    rounds: int = 5
+    on: str = ""
+
+    def needs(self) -> Needs:
+        """See `Bench`."""
+        return Needs(2_000 * MIB)
+
+    def measure(self, say: Say) -> Results:
+        """Each round has single writes in a random order, and then the rates."""
+        times, rates = defaultdict[str, list[float]](list), defaultdict[str, list[float]](list)
+
+        def turn() -> None:
             for _ in range(SAMPLES):
                 for who in random.sample(list(writes), len(writes)):
-                    began = time.perf_counter()
-                    writes[who]()
-                    times[who].append(1e3 * (time.perf_counter() - began))
+                    times[who].append(1e3 * timed(writes[who])[0])
             for who in (PLAIN, IDEMPOTENT, IDEMPOTENT, PLAIN):
                 rates[who].append(write_for(producers[who], 0.5))
-            say(f"round {number + 1} of {rounds}")
-    rows = [
-        {
-            "section": "cost",
-            "who": who,
-            "p50_ms": quantile(own, 0.5),
-            "p99_ms": quantile(own, 0.99),
-            "per_s": median(rates[who]),
-        }
-        for who in writes
-        for own in [times[who]]
-    ]
-    p50 = {who: quantile(own, 0.5) or 0 for who, own in times.items()}
-    ratios = [
-        Ratio("idempotent_latency_vs_plain", quotient(p50[IDEMPOTENT], p50[PLAIN])),
-        Ratio(
-            "idempotent_rate_vs_plain", quotient(median(rates[IDEMPOTENT]), median(rates[PLAIN]))
-        ),
-        Ratio("transaction_adds_ms", p50[TRANSACTION] - p50[IDEMPOTENT]),
-    ]
-    return BenchReport("exactly-once", rows, ratios, facts, commit()).with_nodes_on(on)
+
+        with staged(self.directory, 3, self.on) as (_, admin), contextlib.ExitStack() as stack:
+            admin.create("bench", retain_bytes=64 * MIB)
+            producers = {
+                who: stack.enter_context(
+                    Producer(admin.endpoints, "bench", timeout=TIMEOUT_S, idempotent=who != PLAIN)
+                )
+                for who in (PLAIN, IDEMPOTENT)
+            }
+            writes = _writes(admin, producers, stack)
+            write_for(producers[PLAIN], 2.0)  # until the logs reuse segments
+            by_turns({"all": turn}, self.rounds, say)
+        rows: list[Row] = [
+            {
+                "section": "cost",
+                "who": who,
+                "p50_ms": quantile(times[who], 0.5),
+                "p99_ms": quantile(times[who], 0.99),
+                "per_s": median(rates[who]),
+            }
+            for who in writes
+        ]
+        plain, idempotent, transaction, *_ = rows
+        ratios = [
+            Ratio("idempotent_latency_vs_plain", quotient(idempotent["p50_ms"], plain["p50_ms"])),
+            Ratio("idempotent_rate_vs_plain", quotient(idempotent["per_s"], plain["per_s"])),
+            Ratio("transaction_adds_ms", transaction["p50_ms"] - idempotent["p50_ms"]),
+        ]
+        return Results(rows, ratios)
 
 
 def _writes(
@@ -83,7 +88,7 @@ def _writes(
     admin.create("wide", 4)
     admin.create("idle")
     atomic = stack.enter_context(
-        TransactionalProducer(admin.endpoints, "bench", expire_s=PATIENCE_S)
+        TransactionalProducer(admin.endpoints, "bench", expire_s=TIMEOUT_S)
     )
     member = stack.enter_context(
         GroupConsumer(admin.endpoints, "idle", "bench", start="latest", session_s=60)
@@ -116,7 +121,5 @@ def sections(report: BenchReport) -> Iterator[Section]:
         "The times are for one write at a time, by turns. The rates are for 1,000 outstanding records. The"
         " document claims less than 5 % more latency for idempotence, and 10 to 20 ms more for a transaction."
     )
-    cells = [list(row.values())[1:] for row in report.rows]
-    yield Section(
-        "3 nodes, records of 1 KiB", [text], ("WHO", "P50 ms", "P99 ms", "RECORDS/s"), cells
-    )
+    columns = {"WHO": "who", "P50 ms": "p50_ms", "P99 ms": "p99_ms", "RECORDS/s": "per_s"}
+    yield from table("3 nodes, records of 1 KiB", report.rows, columns, text)

@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 import time
-from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import closing
+from dataclasses import dataclass
+from functools import partial
 from itertools import pairwise, product
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.bench.children import running
+from cluster.bench.harness import Bench, Needs, Results, Say, by_turns
 from cluster.bench.page import Section
-from cluster.bench.replication.contestants import Say
-from cluster.bench.report import BenchReport, commit, limit, median, required
+from cluster.bench.report import BenchReport, limit, median, required
 from node.dlog.ids import EPOCH_MS, VARIANTS, Snowflake, SparseCounter, Variant, document_id
 
 BLOCKS: Final = (1, 16, 256, 4_096)
@@ -21,12 +21,23 @@ STEP_MS: Final = 4
 IDS_PER_MS: Final = (3_000, 4_096)
 
 
-def ids(directory: Path, target: int, say: Say) -> BenchReport:
-    """Run the bench. Each counter counts up to `target`."""
-    with running(directory, 2 * target, say) as facts:
-        costs = defaultdict[tuple[Variant, int], list[float]](list)
-        for _, variant, block in product(range(5), VARIANTS, BLOCKS):
-            costs[variant, block].append(_increment_us(directory / variant, variant, block))
+@dataclass(frozen=True, slots=True)
+class IdsBench(Bench):
+    """Each counter counts up to `target`."""
+
+    name = "ids"
+    directory: Path
+    target: int = 10**9
+
+    def needs(self) -> Needs:
+        """See `Bench`."""
+        return Needs(2 * self.target)
+
+    def measure(self, say: Say) -> Results:
+        """Measure the counters, and then the ids."""
+        directory, target = self.directory, self.target
+        cases = product(VARIANTS, BLOCKS)
+        costs = by_turns({x: partial(_increment_us, directory / x[0], *x) for x in cases}, 5)
         rows: list[dict[str, Any]] = []
         for variant in VARIANTS:
             say(f"{variant}: counting to {target:,}")
@@ -40,8 +51,8 @@ def ids(directory: Path, target: int, say: Say) -> BenchReport:
             counts = {"ids": len(made), "duplicates": len(made) - len(set(made))}
             counts["inversions"] = sum(later < earlier for earlier, later in pairwise(made))
             rows.append({"section": "snowflake", "who": who, "per_ms": rate, **counts})
-    wrong = sum(x["duplicates"] + x["inversions"] for x in rows if x.get("who") == "raftdeck")
-    return BenchReport("ids", rows, [required(limit("our_wrong_ids", wrong, 0))], facts, commit())
+        wrong = sum(x["duplicates"] + x["inversions"] for x in rows if x.get("who") == "raftdeck")
+        return Results(rows, [required(limit("our_wrong_ids", wrong, 0))])
 
 
 def _increment_us(path: Path, variant: Variant, block: int) -> float:

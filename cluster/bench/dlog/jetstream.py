@@ -14,9 +14,9 @@ from pathlib import Path
 from typing import Any
 
 from cluster.bench.children import ChildError
-from cluster.bench.dlog.stage import PATIENCE_S, VALUE
+from cluster.bench.dlog.stage import TIMEOUT_S, VALUE
 from cluster.bench.peers.members import free_ports
-from node.lifeline import die_with_parent
+from wal.common.system.orphans import die_with_parent
 
 
 def program() -> str | None:
@@ -41,9 +41,9 @@ def failover_ms(directory: Path, outstanding: int) -> float:
             servers.append(stack.enter_context(server))
             stack.callback(server.kill)
         try:
-            return asyncio.run(asyncio.wait_for(_measure(servers, urls, outstanding), PATIENCE_S))
+            return asyncio.run(asyncio.wait_for(_measure(servers, urls, outstanding), TIMEOUT_S))
         except TimeoutError:
-            raise ChildError(f"NATS did not answer within {PATIENCE_S:g} s") from None
+            raise ChildError(f"NATS did not answer within {TIMEOUT_S:g} s") from None
 
 
 async def _measure(

@@ -13,11 +13,10 @@ from pathlib import Path
 from statistics import fmean
 from typing import Any, Final
 
-from cluster.bench.children import running
-from cluster.bench.dlog.stage import PATIENCE_S, staged
+from cluster.bench.dlog.stage import TIMEOUT_S, staged
+from cluster.bench.harness import Bench, Needs, Results, Say, Turns
 from cluster.bench.page import Section
-from cluster.bench.replication.contestants import Say
-from cluster.bench.report import BenchReport, commit, limit, required
+from cluster.bench.report import BenchReport, limit, required
 from cluster.dlog.admin import Admin
 from cluster.dlog.consumer import Consumer
 from cluster.dlog.errors import DataLossError
@@ -38,9 +37,10 @@ BLOCK: Final = 12
 
 
 @dataclass(frozen=True, slots=True)
-class Settings:
+class DataLossLab(Bench):
     """`kill` of the `nodes` are destroyed in each round."""
 
+    name = "data-loss lab"
     directory: Path
     rules: Sequence[Rule] = RULES
     nodes: int = 9
@@ -49,37 +49,37 @@ class Settings:
     rounds: int = 3
     seed: int | None = None
 
+    def needs(self) -> Needs:
+        """See `Bench`."""
+        if 2 * self.kill >= self.nodes:
+            text = f"--kill: at most {(self.nodes - 1) // 2} of {self.nodes} nodes"
+            raise UsageError(f"{text}, because Raft needs a majority to keep the epochs")
+        return Needs(self.nodes * 32 * MIB)
 
-def lab(settings: Settings, say: Say) -> BenchReport:
-    """Run the lab. Raises `CommandError`."""
-    if 2 * settings.kill >= settings.nodes:
-        text = f"--kill: at most {(settings.nodes - 1) // 2} of {settings.nodes} nodes"
-        raise UsageError(f"{text}, because Raft needs a majority to keep the epochs")
-    rows, chance = [], random.Random(settings.seed)
-    with running(settings.directory, settings.nodes * 32 * MIB, say) as facts:
-        for number in range(1, settings.rounds + 1):
-            victims = sorted(chance.sample(range(1, settings.nodes + 1), settings.kill))
-            say(f"round {number} of {settings.rounds}: {names(victims)} will lose their files")
-            found = _round(settings, victims)
+    def measure(self, say: Say) -> Results:
+        """Each round has a new cluster."""
+        rows, chance = [], random.Random(self.seed)
+        for number in Turns(self.rounds):
+            victims = sorted(chance.sample(range(1, self.nodes + 1), self.kill))
+            say(f"round {number} of {self.rounds}: {names(victims)} will lose their files")
+            found = _round(self, victims)
             say("  lost records: " + ", ".join(f"{row['section']} {row['lost']}" for row in found))
             rows += found
-    wrong = sum(
-        abs(x["lost"] - x["doomed"]) + abs(x["records"] - x["read"] - x["lost"]) for x in rows
-    )
-    return BenchReport(
-        "data-loss lab", rows, [required(limit("unexplained_records", wrong, 0))], facts, commit()
-    )
+        wrong = sum(
+            abs(x["lost"] - x["doomed"]) + abs(x["records"] - x["read"] - x["lost"]) for x in rows
+        )
+        return Results(rows, [required(limit("unexplained_records", wrong, 0))])
 
 
-def _round(settings: Settings, victims: list[int]) -> list[dict[str, Any]]:
-    nodes, copies, kill = settings.nodes, settings.copies, settings.kill
-    with staged(settings.directory, nodes, dlog_groups=nodes) as (cluster, admin):
+def _round(bench: DataLossLab, victims: list[int]) -> list[dict[str, Any]]:
+    nodes, copies, kill = bench.nodes, bench.copies, bench.kill
+    with staged(bench.directory, nodes, dlog_groups=nodes) as (cluster, admin):
         used: dict[str, Counter[Nodes]] = {}
-        for rule in dict.fromkeys(settings.rules):
+        for rule in dict.fromkeys(bench.rules):
             how = Replication(copies, copies // 2 + 1, 1, rule, BLOCK, max(1, copies - 1))
             _fill(admin, rule, how)
             used[rule] = _copysets(admin, rule)
-        cluster.wait_for(dlog.is_repaired, PATIENCE_S, "not all records have all their copies")
+        cluster.wait_for(dlog.is_repaired, TIMEOUT_S, "not all records have all their copies")
         selector = ",".join(f"n{node}" for node in victims)
         cluster.act("kill", selector)
         for node in victims:
@@ -104,7 +104,7 @@ def _round(settings: Settings, victims: list[int]) -> list[dict[str, Any]]:
 
 def _fill(admin: Admin, name: str, how: Replication) -> None:
     admin.create(name, PARTITIONS, replication=how)
-    with Producer(admin.endpoints, name, timeout=PATIENCE_S) as producer:
+    with Producer(admin.endpoints, name, timeout=TIMEOUT_S) as producer:
         for _ in range(BATCHES):
             for partition in range(PARTITIONS):
                 producer.send(b"precious", partition=partition)
@@ -126,7 +126,7 @@ def _copysets(admin: Admin, name: str) -> Counter[Nodes]:
 def _count(admin: Admin, name: str) -> dict[str, int]:
     read = lost = 0
     admin.seal(name, accept_loss=True)
-    with Consumer(admin.endpoints, name, follow=False, timeout=PATIENCE_S) as consumer:
+    with Consumer(admin.endpoints, name, follow=False, timeout=TIMEOUT_S) as consumer:
         while not consumer.has_ended:
             try:
                 read += len(consumer.poll())
@@ -140,21 +140,10 @@ def sections(report: BenchReport) -> Iterator[Section]:
     first, table = report.rows[0], []
     for rule in RULES:
         if rows := report.section(rule):
-            mean = {
-                x: fmean(row[x] for row in rows)
-                for x in ("copysets", "p_formula", "expected", "lost")
-            }
+            figures = ("copysets", "p_formula", "expected", "lost")
+            copysets, chance, expected, lost = (fmean(row[x] for row in rows) for x in figures)
             hits = f"{sum(row['lost'] > 0 for row in rows)} of {len(rows)}"
-            table.append(
-                (
-                    rule,
-                    round(mean["copysets"]),
-                    100 * mean["p_formula"],
-                    hits,
-                    mean["expected"],
-                    mean["lost"],
-                )
-            )
+            table.append((rule, round(copysets), 100 * chance, hits, expected, lost))
     texts = (
         (
             "A record is lost if its whole copyset dies. P(LOSS) is the formula's chance that a round loses any"

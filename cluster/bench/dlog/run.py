@@ -7,19 +7,19 @@ import os
 import signal
 import time
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from itertools import pairwise
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.bench.children import BarePipe, running
 from cluster.bench.dlog import jetstream
-from cluster.bench.dlog.stage import PATIENCE_S, VALUE, staged
-from cluster.bench.page import Section
-from cluster.bench.replication.contestants import Case, Say
-from cluster.bench.report import BenchReport, commit, judge, limit, median, quotient
+from cluster.bench.dlog.stage import TIMEOUT_S, VALUE, staged
+from cluster.bench.harness import Bench, Needs, Results, Row, Say, by_turns, medians_of
+from cluster.bench.page import Columns, Section, table
+from cluster.bench.replication.contestants import BareSide, Case
+from cluster.bench.report import BenchReport, judge, limit, median, quotient
 from cluster.client.types import ClientError
 from cluster.dlog.admin import Admin
 from cluster.dlog.consumer import Consumer
@@ -34,7 +34,6 @@ from node.dlog.records import Record
 from node.limits import KIB, MIB
 from wal.common.extras import install_hint
 
-Row = dict[str, Any]
 OUTSTANDING: Final = 1_000
 MANY: Final = 64
 PHASES: Final = ("detection", "election", "sealing", "recovery", "opening", "client")
@@ -43,34 +42,36 @@ QUORUMS: Final = ((3, 2, 1), (3, 2, 2), (3, 3, 1), (3, 1, 3))
 
 
 @dataclass(frozen=True, slots=True)
-class Settings:
+class DlogBench(Bench):
     """`seconds` is one turn of the part `speed`."""
 
+    name = "dlog"
     directory: Path
     parts: Sequence[str] = ("speed", "failover", "leader", "quorums")
     rounds: int = 5
     seconds: float = 2.0
     on: str = ""
-    """Where the nodes run (`ClusterSpec.on`). The bare pipe and the clients always run here."""
 
+    def needs(self) -> Needs:
+        """See `Bench`."""
+        if self.on and "failover" in self.parts:
+            text = "the part failover needs one clock for all nodes; leave out --on, or choose another part"
+            raise UsageError(text)
+        return Needs(4_000 * MIB, linux="speed" in self.parts)
 
-def dlog(settings: Settings, say: Say) -> BenchReport:
-    """Run the bench. Raises `CommandError`."""
-    if settings.on and "failover" in settings.parts:
-        text = "the part failover needs one clock for all nodes; leave out --on, or choose another part"
-        raise UsageError(text)
-    parts = {"speed": _speed, "failover": _failover, "leader": _leader, "quorums": _quorums}
-    with running(settings.directory, 4_000 * MIB, say) as facts:
-        rows = [{"section": x, **row} for x in settings.parts for row in parts[x](settings, say)]
-    found, ratios = {(row["section"], row["who"]): row for row in rows}, []
-    if "speed" in settings.parts:
-        rates = (found["speed", who]["per_s"] for who in ("raftdeck", "bare pipe"))
-        ratios.append(judge("vs_bare_pipe", quotient(*rates), 0.6))
-    if "failover" in settings.parts:
-        ratios.append(limit("failover_p50_ms", found["failover", "raftdeck"]["total"], 150))
-        many = found["failover", f"{MANY} partitions"]["max"]
-        ratios.append(limit(f"failover_{MANY}_max_ms", many, 1_000))
-    return BenchReport("dlog", rows, ratios, facts, commit()).with_nodes_on(settings.on)
+    def measure(self, say: Say) -> Results:
+        """Run the parts."""
+        parts = {"speed": _speed, "failover": _failover, "leader": _leader, "quorums": _quorums}
+        rows = [{"section": x, **row} for x in self.parts for row in parts[x](self, say)]
+        found, ratios = {(row["section"], row["who"]): row for row in rows}, []
+        if "speed" in self.parts:
+            rates = (found["speed", who]["per_s"] for who in ("raftdeck", "bare pipe"))
+            ratios.append(judge("vs_bare_pipe", quotient(*rates), 0.6))
+        if "failover" in self.parts:
+            ratios.append(limit("failover_p50_ms", found["failover", "raftdeck"]["total"], 150))
+            many = found["failover", f"{MANY} partitions"]["max"]
+            ratios.append(limit(f"failover_{MANY}_max_ms", many, 1_000))
+        return Results(rows, ratios)
 
 
 def write_for(producer: Producer, seconds: float) -> float:
@@ -84,53 +85,45 @@ def write_for(producer: Producer, seconds: float) -> float:
     return (producer.acknowledged - before) / (time.monotonic() - began)
 
 
-def _speed(settings: Settings, say: Say) -> list[Row]:
-    rates: dict[str, list[float]] = {"raftdeck": [], "bare pipe": [], "a consumer": []}
+def _speed(bench: DlogBench, say: Say) -> list[Row]:
+    def produce() -> float:
+        rate = write_for(producer, bench.seconds)
+        cluster.wait_for(view.is_repaired, TIMEOUT_S)
+        return rate
+
+    def consume() -> float:
+        with Consumer(admin.endpoints, "bench", follow=False) as consumer:
+            began, count = time.monotonic(), 0
+            while not consumer.has_ended:
+                with contextlib.suppress(TrimmedError):
+                    count += len(consumer.poll())
+            return count / (time.monotonic() - began)
+
     with (
-        staged(settings.directory, 3, settings.on) as (cluster, admin),
-        BarePipe(3, settings.directory / "bare") as bare,
+        staged(bench.directory, 3, bench.on) as (cluster, admin),
+        BareSide(3, bench.directory / "bare") as bare,
     ):
         admin.create("bench", retain_bytes=64 * MIB)
-        with Producer(admin.endpoints, "bench", timeout=PATIENCE_S) as producer:
-            write_for(producer, 2 * settings.seconds)  # until the logs reuse segments
-            for _ in range(settings.rounds):
-                rates["raftdeck"].append(write_for(producer, settings.seconds))
-                cluster.wait_for(view.is_repaired, PATIENCE_S)
-                seen = bare.run(Case.of(KIB, OUTSTANDING).plan(settings.seconds))
-                rates["bare pipe"].append(seen["acked"] / seen["seconds"])
-                bare.counters()
-                with Consumer(admin.endpoints, "bench", follow=False) as consumer:
-                    began, count = time.monotonic(), 0
-                    while not consumer.has_ended:
-                        with contextlib.suppress(TrimmedError):
-                            count += len(consumer.poll())
-                    rates["a consumer"].append(count / (time.monotonic() - began))
-                say(", ".join(f"{who} {its[-1]:,.0f}/s" for who, its in rates.items()))
+        pipe = partial(bare.measure, Case.of(KIB, OUTSTANDING), bench.seconds)
+        sides = {"raftdeck": produce, "bare pipe": lambda: pipe().ops_per_s, "a consumer": consume}
+        with Producer(admin.endpoints, "bench", timeout=TIMEOUT_S) as producer:
+            write_for(producer, 2 * bench.seconds)  # until the logs reuse segments
+            rates = by_turns(sides, bench.rounds, say, "{:,.0f}/s".format)
     return [{"who": who, "per_s": median(its), "rounds": its} for who, its in rates.items()]
 
 
-def _failover(settings: Settings, say: Say) -> list[Row]:
+def _failover(bench: DlogBench, say: Say) -> list[Row]:
     sides: dict[str, Callable[[], Row]] = {
-        "raftdeck": partial(_kill_sequencer, settings.directory, 1),
-        f"{MANY} partitions": partial(_kill_sequencer, settings.directory, MANY),
+        "raftdeck": partial(_kill_sequencer, bench.directory, 1),
+        f"{MANY} partitions": partial(_kill_sequencer, bench.directory, MANY),
     }
     if jetstream.program():
-        sides["JetStream"] = lambda: {
-            "total": jetstream.failover_ms(settings.directory / "nats", 100)
-        }
+        sides["JetStream"] = lambda: {"total": jetstream.failover_ms(bench.directory / "nats", 100)}
     else:
         say(f"without JetStream: install the package nats-server, and {install_hint('peers')}")
-    samples: dict[str, list[Row]] = {who: [] for who in sides}
-    for _ in range(settings.rounds):
-        for who, measure in sides.items():
-            samples[who].append(measure())
-        say(", ".join(f"{who} {its[-1]['total']:,.0f} ms" for who, its in samples.items()))
+    samples = by_turns(sides, bench.rounds, say, lambda row: f"{row['total']:,.0f} ms")
     return [
-        {
-            "who": who,
-            **{x: median(row[x] for row in its) for x in its[0]},
-            "max": max(row["total"] for row in its),
-        }
+        {"who": who, **medians_of(its), "max": max(row["total"] for row in its)}
         for who, its in samples.items()
     ]
 
@@ -141,7 +134,7 @@ def _led_by_first(cluster: LocalCluster, partitions: int) -> ClusterFrame:
             (1, "active")
         ]
 
-    return cluster.wait_for(is_settled, PATIENCE_S, "n1 does not lead all partitions")
+    return cluster.wait_for(is_settled, TIMEOUT_S, "n1 does not lead all partitions")
 
 
 def _kill_sequencer(directory: Path, partitions: int) -> Row:
@@ -150,7 +143,7 @@ def _kill_sequencer(directory: Path, partitions: int) -> Row:
         admin.create("bench", partitions)
         pid = _led_by_first(cluster, partitions).node(1).process.pid
         assert pid is not None
-        with Producer(admin.endpoints, "bench", timeout=PATIENCE_S, buffer_bytes=MIB) as producer:
+        with Producer(admin.endpoints, "bench", timeout=TIMEOUT_S, buffer_bytes=MIB) as producer:
             until = time.monotonic() + 0.5
             while time.monotonic() < until:
                 producer.send_many(100 * [Record(VALUE)])
@@ -172,7 +165,7 @@ def _kill_sequencer(directory: Path, partitions: int) -> Row:
     return {**dict(zip(PHASES, spans, strict=True)), "total": (acked - killed) / 1e6}
 
 
-def _leader(settings: Settings, say: Say) -> Iterator[Row]:
+def _leader(bench: DlogBench, say: Say) -> Iterator[Row]:
     def used(frame: ClusterFrame) -> tuple[int, int]:
         own = frame.node(1).snapshot
         assert own is not None
@@ -180,24 +173,24 @@ def _leader(settings: Settings, say: Say) -> Iterator[Row]:
         return own.wal.bytes_written + view.reports(frame)[1].written_bytes, sent
 
     say("the bytes of a sequencer")
-    with staged(settings.directory, 4, settings.on, preferred_leader=1) as (cluster, admin):
+    with staged(bench.directory, 4, bench.on, preferred_leader=1) as (cluster, admin):
         for logs, who in enumerate(("stores", "coordinates"), 1):
             admin.create(who, sequencer_stores=who == "stores")
             before = used(_led_by_first(cluster, logs))
-            with Producer(admin.endpoints, who, timeout=PATIENCE_S) as producer:
-                write_for(producer, settings.seconds / 2)
-            after = used(cluster.wait_for(view.is_repaired, PATIENCE_S))
+            with Producer(admin.endpoints, who, timeout=TIMEOUT_S) as producer:
+                write_for(producer, bench.seconds / 2)
+            after = used(cluster.wait_for(view.is_repaired, TIMEOUT_S))
             disk, sent = (
                 (b - a) / producer.acknowledged for a, b in zip(before, after, strict=True)
             )
             yield {"who": who, "disk_bytes": disk, "sent_bytes": sent, "io_bytes": disk + sent}
 
 
-def _quorums(settings: Settings, say: Say) -> list[Row]:
+def _quorums(bench: DlogBench, say: Say) -> list[Row]:
     rows: dict[str, Row] = {}
     for victim in ("n3", "n1"):
         say(f"quorums: {victim} dies")
-        with staged(settings.directory, 3, settings.on, preferred_leader=1) as (cluster, admin):
+        with staged(bench.directory, 3, bench.on, preferred_leader=1) as (cluster, admin):
             for quorums in QUORUMS:
                 log = admin.create(
                     "N{}-W{}-R{}".format(*quorums), replication=Replication(*quorums)
@@ -207,7 +200,7 @@ def _quorums(settings: Settings, say: Say) -> list[Row]:
                 rows.setdefault(log.name, {"who": log.name, "promised": promised, "worked": []})
                 _write_one(admin, log.name)
             _led_by_first(cluster, len(QUORUMS))
-            cluster.wait_for(view.is_repaired, PATIENCE_S)
+            cluster.wait_for(view.is_repaired, TIMEOUT_S)
             cluster.act("kill", victim)
             for name, row in rows.items():
                 tries = (_write_one, _read_all) if victim == "n3" else (_write_one,)
@@ -232,12 +225,12 @@ def _read_all(admin: Admin, name: str) -> bool:
 
 def sections(report: BenchReport) -> Iterator[Section]:
     """Yield the tables of a report."""
-    cells: list[Sequence[Any]]
-    if rows := report.section("speed"):
-        cells = [(row["who"], row["per_s"], row["per_s"] * KIB / 1e6) for row in rows]
-        yield Section(
-            "3 nodes, 1 KiB records, 1,000 outstanding", (), ("WHO", "RECORDS/s", "MB/s"), cells
-        )
+    columns: Columns = {
+        "WHO": "who",
+        "RECORDS/s": "per_s",
+        "MB/s": lambda row: row["per_s"] * KIB / 1e6,
+    }
+    yield from table("3 nodes, 1 KiB records, 1,000 outstanding", report.section("speed"), columns)
     if rows := report.section("failover"):
         claimed = {
             "who": "claimed (8.7)",
@@ -246,37 +239,24 @@ def sections(report: BenchReport) -> Iterator[Section]:
             "opening": 150,
             "total": 650,
         }
-        columns = ("who", *PHASES, "total", "max")
+        columns = {name.upper(): name for name in ("who", *PHASES, "total", "max")}
         text = (
             "Medians in ms, until a record is acknowledged that was sent after the kill. On one machine the"
             " kernel reports the broken connection at once. If a host is silent, detection takes an election"
             " timeout instead. JetStream always waits for its timeout."
         )
-        cells = [[row.get(name) for name in columns] for row in (*rows, claimed)]
-        yield Section(
-            "kill -9 of the sequencer under load", [text], [x.upper() for x in columns], cells
-        )
-    if rows := report.section("leader"):
-        text = "Bytes for each record of 1 KiB, with N = 3. The document claims 99 % less I/O."
-        cells = [list(row.values())[1:] for row in rows]
-        yield Section(
-            "What a sequencer writes and sends", [text], ("WHO", "DISK", "NETWORK", "BOTH"), cells
-        )
-    if rows := report.section("quorums"):
-        text = (
-            "How many of 3 nodes may fail, by enumeration. In brackets: whether it worked after one real node"
-            " was killed. DISKS may be lost without losing an acknowledged record."
-        )
-        cells = []
-        for row in rows:
-            disks, *others = row["promised"]
-            tried = zip(others, row["worked"], strict=True)
-            cells.append(
-                (row["who"], disks, *(f"{n} ({'yes' if ok else 'no'})" for n, ok in tried))
-            )
-        yield Section(
-            "What (N, W, R) promises",
-            [text],
-            ("CASE", "DISKS", "WRITES", "READS", "FAILOVER"),
-            cells,
-        )
+        yield from table("kill -9 of the sequencer under load", [*rows, claimed], columns, text)
+    text = "Bytes for each record of 1 KiB, with N = 3. The document claims 99 % less I/O."
+    columns = {"WHO": "who", "DISK": "disk_bytes", "NETWORK": "sent_bytes", "BOTH": "io_bytes"}
+    yield from table("What a sequencer writes and sends", report.section("leader"), columns, text)
+    text = (
+        "How many of 3 nodes may fail, by enumeration. In brackets: whether it worked after one real node"
+        " was killed. DISKS may be lost without losing an acknowledged record."
+    )
+    tried = {name: partial(_tried, n) for n, name in enumerate(("WRITES", "READS", "FAILOVER"))}
+    columns = {"CASE": "who", "DISKS": lambda row: row["promised"][0], **tried}
+    yield from table("What (N, W, R) promises", report.section("quorums"), columns, text)
+
+
+def _tried(place: int, row: Mapping[str, Any]) -> str:
+    return f"{row['promised'][place + 1]} ({'yes' if row['worked'][place] else 'no'})"

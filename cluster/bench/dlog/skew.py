@@ -18,13 +18,12 @@ from dataclasses import dataclass
 from itertools import product
 from pathlib import Path
 from random import Random
-from typing import Any, Final
+from typing import Final
 
-from cluster.bench.children import running
 from cluster.bench.dlog.stage import staged
+from cluster.bench.harness import Bench, Needs, Results, Row, Say
 from cluster.bench.page import Chart, Section
-from cluster.bench.replication.contestants import Say
-from cluster.bench.report import BenchReport, commit, limit, required
+from cluster.bench.report import BenchReport, limit, required
 from cluster.dlog.errors import AbortedError
 from cluster.dlog.map import Map
 from cluster.dlog.percolator.timestamps import SOURCES, Source, Timestamps
@@ -40,7 +39,6 @@ from wal import SyncPolicy
 from wal.common.quantiles import quantile
 from wal.common.quantities import MS, SECOND
 
-Row = dict[str, Any]
 CLIENTS: Final = 4
 PAIRS: Final = 8
 WORK_NS_MAX: Final = 6 * MS
@@ -48,22 +46,11 @@ WORK_NS_MAX: Final = 6 * MS
 _TITLES: Final = {"real": "3 real nodes", "simulated": "3 simulated nodes"}
 
 
-@dataclass(frozen=True, slots=True)
-class Settings:
-    """Each source runs `transactions` at each skew, but for at most `seconds`."""
-
-    directory: Path
-    parts: Sequence[str] = tuple(_TITLES)
-    skews_ms: Sequence[int] = (0, 1, 3, 10, 30, 100)
-    transactions: int = 1_000
-    seconds: float = 5.0
-
-
 class _Trial:
     """One source at one skew."""
 
-    def __init__(self, settings: Settings, source: Source, skew_ms: int) -> None:
-        self._settings, self._source, self._skew_ms = settings, source, skew_ms
+    def __init__(self, bench: SkewBench, source: Source, skew_ms: int) -> None:
+        self._bench, self._source, self._skew_ms = bench, source, skew_ms
         self._counts: Counter[str] = Counter()
         self._written = defaultdict[int, set[int]](set)
         self._times_ms: list[float] = []
@@ -86,8 +73,8 @@ class _Trial:
     async def _work(self, client: int, shared: Map) -> None:
         loop, chance = shared.loop, Random(client)
         timestamps = Timestamps(shared, self._source, client, self._skew_ms)
-        end = loop.now + int(self._settings.seconds * SECOND)
-        while len(self._times_ms) < self._settings.transactions and loop.now < end:
+        end = loop.now + int(self._bench.seconds * SECOND)
+        while len(self._times_ms) < self._bench.transactions and loop.now < end:
             began, transaction = loop.now, Transaction(shared, timestamps, secrets.randbits(62))
             try:
                 await self._transact(transaction, loop, chance)
@@ -149,29 +136,41 @@ class _QuietWorld(World):
             super()._deliver(source, target, frame)
 
 
-def skew(settings: Settings, say: Say) -> BenchReport:
-    """Run the bench. Raises `CommandError`."""
-    rows = []
-    with (
-        running(settings.directory, 1_000 * MIB, say) as facts,
-        staged(settings.directory, 3) as (_, admin),
-    ):
-        shared = admin.session.map_of(admin.map)
-        for part, skew_ms in product(settings.parts, settings.skews_ms):
-            for source in SOURCES:
-                trial = _Trial(settings, source, skew_ms)
-                row = (
-                    admin.session.run(trial.run, shared)
-                    if part == "real"
-                    else _QuietWorld().measure(trial)
+@dataclass(frozen=True, slots=True)
+class SkewBench(Bench):
+    """Each source runs `transactions` at each skew, but for at most `seconds`."""
+
+    name = "skew"
+    directory: Path
+    parts: Sequence[str] = tuple(_TITLES)
+    skews_ms: Sequence[int] = (0, 1, 3, 10, 30, 100)
+    transactions: int = 1_000
+    seconds: float = 5.0
+
+    def needs(self) -> Needs:
+        """See `Bench`."""
+        return Needs(1_000 * MIB)
+
+    def measure(self, say: Say) -> Results:
+        """Run a trial for each part, skew and source."""
+        rows = []
+        with staged(self.directory, 3) as (_, admin):
+            shared = admin.session.map_of(admin.map)
+            for part, skew_ms in product(self.parts, self.skews_ms):
+                for source in SOURCES:
+                    trial = _Trial(self, source, skew_ms)
+                    row = (
+                        admin.session.run(trial.run, shared)
+                        if part == "real"
+                        else _QuietWorld().measure(trial)
+                    )
+                    rows.append({"section": part, **row})
+                found = ", ".join(
+                    f"{x['who']} {x['anomalies']:,.0f}" for x in rows[-len(SOURCES) :]
                 )
-                rows.append({"section": part, **row})
-            found = ", ".join(f"{x['who']} {x['anomalies']:,.0f}" for x in rows[-len(SOURCES) :])
-            say(f"{part}, {skew_ms} ms: {found}")
-    wrong = sum(row["anomalies"] for row in rows if row["who"] != "snowflake")
-    return BenchReport(
-        "skew", rows, [required(limit("anomalies_of_safe_sources", wrong, 0))], facts, commit()
-    )
+                say(f"{part}, {skew_ms} ms: {found}")
+        wrong = sum(row["anomalies"] for row in rows if row["who"] != "snowflake")
+        return Results(rows, [required(limit("anomalies_of_safe_sources", wrong, 0))])
 
 
 def sections(report: BenchReport) -> Iterator[Section]:

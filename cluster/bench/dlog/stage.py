@@ -4,19 +4,16 @@ from __future__ import annotations
 
 import contextlib
 import secrets
-import shutil
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.bench.children import ChildError
-from cluster.client.types import ClientError
+from cluster.bench.clusters import launched
 from cluster.dlog.admin import Admin
 from cluster.local import LocalCluster
-from cluster.spec import ClusterSpec
 from node.limits import KIB
 
-PATIENCE_S: Final = 60.0
+TIMEOUT_S: Final = 60.0
 VALUE: Final = secrets.token_bytes(KIB)
 
 
@@ -24,18 +21,9 @@ VALUE: Final = secrets.token_bytes(KIB)
 def staged(
     directory: Path, nodes: int, on: str = "", **settings: Any
 ) -> Iterator[tuple[LocalCluster, Admin]]:
-    """Run a cluster, here or `on` the hosts of Ray. Remove its files afterwards.
-
-    A client's error becomes a `ChildError`.
-    """
-    name = f"bench-{secrets.token_hex(4)}"
-    spec = ClusterSpec(name, directory / name, nodes, on=on, is_scratch=bool(on), **settings)
-    try:
-        with LocalCluster.launch(spec) as cluster:
-            cluster.wait_ready(PATIENCE_S)
-            with Admin(cluster.endpoints(), PATIENCE_S) as admin:
-                yield cluster, admin
-    except ClientError as error:
-        raise ChildError(str(error)) from error
-    finally:
-        shutil.rmtree(directory / name, ignore_errors=True)
+    """Give a cluster, as `launched` does, and a client that administers its logs."""
+    with (
+        launched(directory, nodes, on=on, **settings) as cluster,
+        Admin(cluster.endpoints(), TIMEOUT_S) as admin,
+    ):
+        yield cluster, admin

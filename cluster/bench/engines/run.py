@@ -13,29 +13,23 @@ import shutil
 import subprocess
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
+from itertools import chain
 from pathlib import Path
 from typing import Any, Final
 
 import psutil
 
-from cluster.bench.children import Child, running
+from cluster.bench.children import Child
 from cluster.bench.engines.worker import KEY_BYTES, SELF_TEST, VALUE_BYTES
-from cluster.bench.report import (
-    BenchReport,
-    Ratio,
-    commit,
-    judge,
-    limit,
-    median,
-    quotient,
-    required,
-)
+from cluster.bench.harness import Bench, Needs, Results, Row, Say, by_turns, temporary
+from cluster.bench.report import Ratio, judge, limit, median, quotient, required
 from cluster.spec import require_extra
-from cluster.supervisor.children.processes import module_environment
 from cluster.system.exits import UnfitEnvironmentError
 from node.config import DISK_ENGINES, ENGINES
+from wal.common.system.counters import device_written_bytes, unshared_bytes, written_bytes
 
 SIZES_GB: Final = (16, 24, 32, 40, 48, 64)
 PEERS: Final = ("badger", "bbolt")
@@ -49,54 +43,50 @@ _PACKAGES: Final = "golang-go golang-github-dgraph-io-badger-dev golang-github-c
 
 
 @dataclass(frozen=True, slots=True)
-class Settings:
+class EnginesBench(Bench):
     """The stores have 1/`scale` of the paper's sizes. The paper has six samples of each."""
 
+    name = "engines"
     directory: Path
     scale: int = 256
     rounds: int = 6
     names: Sequence[str] = ENGINES
 
+    def needs(self) -> Needs:
+        """See `Bench`."""
+        for _, _, library in DISK_ENGINES.values():
+            require_extra("engines", library)
+        largest = SIZES_GB[-1] * 10**9 // self.scale
+        if 2 * largest > psutil.virtual_memory().available:
+            raise UnfitEnvironmentError(
+                f"a store of {largest / 1e9:.1f} GB is too large for the engine memory; raise --scale",
+            )
+        return Needs(5 * largest, linux=True)
 
-def engines(settings: Settings, say: Callable[[str], None]) -> BenchReport:
-    """Run the bench. Raises `CommandError`."""
-    for _, _, library in DISK_ENGINES.values():
-        require_extra("engines", library)
-    largest = SIZES_GB[-1] * 10**9 // settings.scale
-    if 2 * largest > psutil.virtual_memory().available:
-        raise UnfitEnvironmentError(
-            f"a store of {largest / 1e9:.1f} GB is too large for the engine memory; raise --scale",
-        )
-    with running(settings.directory, 5 * largest, say) as facts:
-        if set(PEERS) & set(settings.names):
+    def measure(self, say: Say) -> Results:
+        """Measure a store that writes everything three times, and then the engines."""
+        if set(PEERS) & set(self.names):
             say("building BadgerDB and bbolt")
-            _build_peers(settings.directory)
-        rows = [{"section": SELF_TEST, **self_test(settings.directory)}]
-        for sample in range(1, settings.rounds + 1):
-            for name in settings.names:
-                say(f"round {sample} of {settings.rounds}: {name}")
-                rows += [
-                    {"section": "store", "sample": sample, **row} for row in _grown(name, settings)
-                ]
-    return BenchReport("engines", rows, _ratios(rows), facts | {"scale": settings.scale}, commit())
+            _build_peers(self.directory)
+        with _store(SELF_TEST, self.directory) as store:
+            rows = [{"section": SELF_TEST, **store.grow(SELF_TEST_KEYS)}]
+        taken = by_turns({x: partial(_grown, x, self, say) for x in self.names}, self.rounds, say)
+        for sample, stores in enumerate(zip(*taken.values(), strict=True), 1):
+            rows += ({"section": "store", "sample": sample, **row} for row in chain(*stores))
+        return Results(rows, _ratios(rows), {"scale": self.scale})
 
 
-def self_test(directory: Path) -> dict[str, Any]:
-    """Measure a store that writes everything three times."""
-    with _store(SELF_TEST, directory) as store:
-        return store.grow(SELF_TEST_KEYS)
-
-
-def _grown(name: str, settings: Settings) -> Iterator[dict[str, Any]]:
-    with _store(name, settings.directory) as store:
+def _grown(name: str, bench: EnginesBench, say: Say) -> list[Row]:
+    say(name)
+    rows = []
+    with _store(name, bench.directory) as store:
         for size_gb in SIZES_GB:
-            row = store.grow(size_gb * 10**9 // settings.scale // PUT_BYTES)
+            row = store.grow(size_gb * 10**9 // bench.scale // PUT_BYTES)
             row |= store.child.ask("probe") | {"engine": name, "paper_gb": size_gb}
-            memory = psutil.Process(store.child.pid).memory_info()
-            row["memory_mb"] = (memory.rss - memory.shared) / 1e6  # mapped files are page cache
-            if size_gb == SIZES_GB[-1] and name not in PEERS:
-                row |= store.child.ask("verify", GROW_S_MAX)
-            yield row
+            rows.append(row | {"memory_mb": unshared_bytes(store.child.pid) / 1e6})
+        if name not in PEERS:
+            rows[-1] |= store.child.ask("verify", GROW_S_MAX)
+    return rows
 
 
 class _Store:
@@ -124,32 +114,22 @@ class _Store:
         }
 
     def _written(self) -> dict[str, int]:
-        process, kernel = psutil.Process(self.child.pid), -1
-        while kernel != (kernel := process.io_counters().write_chars):
+        kernel = -1
+        while kernel != (kernel := written_bytes(self.child.pid)):
             time.sleep(SETTLED_S)
         os.sync()
-        device = self._directory.stat().st_dev
-        counters = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat")
-        if not counters.exists():  # tmpfs, overlayfs, btrfs
-            return {"kernel": kernel}
-        return {"kernel": kernel, "device": int(counters.read_text().split()[6]) * _SECTOR_BYTES}
+        device = device_written_bytes(self._directory)
+        return {"kernel": kernel} if device is None else {"kernel": kernel, "device": device}
 
 
 @contextlib.contextmanager
 def _store(name: str, parent: Path) -> Iterator[_Store]:
     directory = parent / name
-    directory.mkdir()
     program = parent / "peers" if name in PEERS else None
     command = [*([] if program else ["-m", "cluster.bench.engines.worker"]), name, str(directory)]
-    child = Child(
-        name, command, parent / "errors", environment=module_environment(), program=program
-    )
-    try:
+    with temporary(directory), Child(name, command, parent / "errors", program=program) as child:
         child.hear()
         yield _Store(child, directory)
-    finally:
-        child.end()
-        shutil.rmtree(directory)
 
 
 def _build_peers(directory: Path) -> None:

@@ -8,18 +8,18 @@ from __future__ import annotations
 import contextlib
 import queue
 import secrets
-import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import cycle, islice
 from typing import Any, Final
 
 import grpc
-import psutil
 from aetcd.rpc import rpc_pb2 as pb
 from aetcd.rpc import rpc_pb2_grpc as stubs
 
 from cluster.bench.children import ANSWER_TIMEOUT_S, ChildError
+from cluster.bench.clusters import cores_used
+from cluster.bench.harness import timed
 from cluster.bench.report import median
 from cluster.system.exits import CommandError, Exit
 
@@ -43,19 +43,6 @@ class Side:
         """Raise `CommandError` for a wrong result."""
         if not is_right:
             raise CommandError(Exit.FAILED, f"{self.name} has answered wrongly: {what}")
-
-    def cores(self, seconds: float) -> float:
-        """Return the share of a core that its processes use in the next seconds."""
-        roots = list(map(psutil.Process, self.pids))
-        processes = [*roots, *(child for root in roots for child in root.children(recursive=True))]
-
-        def used_s() -> float:
-            return float(sum(sum(one.cpu_times()[:2]) for one in processes))
-
-        time.sleep(_SETTLE_S)
-        before, began = used_s(), time.monotonic()
-        time.sleep(seconds)
-        return (used_s() - before) / (time.monotonic() - began)
 
 
 class _Stream:
@@ -83,11 +70,11 @@ def measure(side: Side, seconds: float) -> dict[str, float | None]:
         with contextlib.ExitStack() as stack:
             channels = [stack.enter_context(grpc.insecure_channel(x)) for x in side.endpoints]
             found = _latencies(side, channels, max(3, int(CALLS_PER_S * seconds)))
-            found["no_watches_cores"] = side.cores(seconds)
+            found["no_watches_cores"] = cores_used(side.pids, seconds, _SETTLE_S)
             with _streams(islice(cycle(channels), IDLE_WATCHES), seconds) as streams:
                 for number, stream in enumerate(streams):
                     side.check("an idle watch", is_right=stream.create(b"/idle/%d" % number))
-                found["idle_watches_cores"] = side.cores(seconds)
+                found["idle_watches_cores"] = cores_used(side.pids, seconds, _SETTLE_S)
     except grpc.RpcError as error:
         raise ChildError(f"a call to {side.name} failed: {error}") from None
     return found
@@ -103,13 +90,12 @@ def _streams(channels: Iterator[Any], seconds: float) -> Iterator[list[_Stream]]
 def _latencies(side: Side, channels: Sequence[Any], calls: int) -> dict[str, float | None]:
     maps, prefix = list(map(stubs.KVStub, channels)), b"/%s/" % secrets.token_hex(4).encode()
 
-    def timed(what: str, call: Callable[[int, int], bool]) -> float | None:
+    def median_ms(what: str, call: Callable[[int, int], bool]) -> float | None:
         """`call` gets a member and its own number. The first call to each member only connects."""
         times = []
         for number in range(calls + len(maps)):
-            began = time.perf_counter()
-            is_right = call(number % len(maps), number)
-            times.append(1e3 * (time.perf_counter() - began))
+            seconds, is_right = timed(call, number % len(maps), number)
+            times.append(1e3 * seconds)
             side.check(what, is_right=is_right)
         return median(times[len(maps) :])
 
@@ -132,12 +118,12 @@ def _latencies(side: Side, channels: Sequence[Any], calls: int) -> dict[str, flo
         return streams[member].create(prefix + b"c%d" % number)
 
     puts: list[Any] = []
-    found = {"put_ms": timed("a put", put), "get_ms": timed("a get", get)}
+    found = {"put_ms": median_ms("a put", put), "get_ms": median_ms("a get", get)}
     with _streams(iter(channels), calls) as streams:
         for member, stream in enumerate(streams):
             side.check("a new watch", is_right=stream.create(prefix + b"w%d" % member))
-        found["event_ms"] = timed("an event", event)
+        found["event_ms"] = median_ms("an event", event)
         for written in puts:
             written.result()
-        found["create_watch_ms"] = timed("a new watch", create)
+        found["create_watch_ms"] = median_ms("a new watch", create)
     return found

@@ -17,7 +17,7 @@ from aetcd.rpc import rpc_pb2, rpc_pb2_grpc
 from cluster.gateways.etcd.gateway import COLLECT_EVERY
 from cluster.gateways.etcd.server import SERVER_OPTIONS
 from cluster.system.endpoints import HOST
-from node.lanes.admission import raised_limit
+from wal.common.system.machine import raise_descriptor_limit
 
 
 async def serve() -> None:
@@ -56,7 +56,7 @@ async def serve() -> None:
 
 
 if __name__ == "__main__":
-    raised_limit()
+    raise_descriptor_limit()
     gc.freeze()
     gc.set_threshold(COLLECT_EVERY)
     asyncio.run(serve())

@@ -3,25 +3,26 @@
 from __future__ import annotations
 
 import contextlib
-import secrets
 import shutil
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
-from cluster.bench.children import Child, running
+from cluster.bench.children import Child
+from cluster.bench.clusters import launched
 from cluster.bench.engines.worker import key_of
+from cluster.bench.harness import Bench, Needs, Results, Row, Say, by_turns, medians_of, timed
 from cluster.bench.page import Section
 from cluster.bench.peers.speed import EtcdSide, check_perf, require_etcd
-from cluster.bench.report import BenchReport, Ratio, commit, judge, limit, median, quotient
+from cluster.bench.report import BenchReport, Ratio, judge, limit, median, quotient
 from cluster.client.api import Client
 from cluster.client.store import Store, with_prefix
 from cluster.client.types import FOLLOWER
 from cluster.local import LocalCluster
-from cluster.spec import ClusterSpec, require_extra
-from cluster.supervisor.children.processes import module_environment
+from cluster.spec import require_extra
 from cluster.system.endpoints import HOST
 from cluster.system.exits import OperationFailedError
 from node.config import ENGINES
@@ -36,7 +37,7 @@ HISTORY_BYTES: Final = 64 << 20
 """The default with --etcd."""
 PUTS_WHILE_COMPACTING: Final = 300
 """Each of them removes 256 KiB of the history or more, so all of it goes."""
-PATIENCE_S: Final = 300.0
+TIMEOUT_S: Final = 300.0
 _KEYS_COLUMNS: Final = {
     "engine": "WHO", "puts_per_s": "FILL PUTS/s", "restart_s": "RESTART s", "rebuild_s": "REBUILD s",
     "first_scan_per_s": "FIRST SCAN/s", "scan_per_s": "SCAN/s", "compaction_p99_ms": "PUT p99 ms",
@@ -50,9 +51,10 @@ _CALLS_ROWS: Final = {
 
 
 @dataclass(frozen=True, slots=True)
-class Settings:
+class EtcdBench(Bench):
     """`seconds` is one turn of the parts `calls` and `gateway`."""
 
+    name = "etcd"
     directory: Path
     parts: Sequence[str] = ("gateway", "keys", "calls")
     engines: Sequence[str] = ENGINES
@@ -62,14 +64,19 @@ class Settings:
     in_order: bool = False
     """Whether the keys are written in their order. Then neighbours also lie together in memory."""
 
+    def needs(self) -> Needs:
+        """See `Bench`."""
+        if set(self.parts) != {"keys"}:
+            require_extra("etcd", "aetcd")
+            require_etcd()
+        return Needs(10_000 * self.keys)
 
-def etcd(settings: Settings, say: Callable[[str], None]) -> BenchReport:
-    """Run the bench. Raises `CommandError`."""
-    rows: list[dict[str, Any]] = []
-    ratios: list[Ratio] = []
-    with running(settings.directory, 10_000 * settings.keys, say) as facts:
-        if "gateway" in settings.parts:
-            rates = _gateway(settings, say)
+    def measure(self, say: Say) -> Results:
+        """Run the parts."""
+        rows: list[Row] = []
+        ratios: list[Ratio] = []
+        if "gateway" in self.parts:
+            rates = _gateway(self, say)
             rows += [
                 {"section": "gateway", "who": who, "puts_per_s": x} for who, x in rates.items()
             ]
@@ -77,24 +84,24 @@ def etcd(settings: Settings, say: Callable[[str], None]) -> BenchReport:
             ratios.append(
                 judge("gateway_vs_etcd", quotient(rates["raftdeck"], rates["etcd"]), None)
             )
-        for engine in settings.engines if "keys" in settings.parts else ():
-            say(f"{engine}: {settings.keys:,} keys")
-            row = _many_keys(engine, settings)
-            rows.append({"section": "keys", "engine": engine, "keys": settings.keys, **row})
+        for engine in self.engines if "keys" in self.parts else ():
+            say(f"{engine}: {self.keys:,} keys")
+            row = _many_keys(engine, self)
+            rows.append({"section": "keys", "engine": engine, "keys": self.keys, **row})
             ratios += [
                 limit(f"restart_s_{engine}", row["restart_s"], 10),
                 judge(f"scan_keys_per_s_{engine}", row["scan_per_s"], 200_000),
                 limit(f"compaction_p99_ms_{engine}", row["compaction_p99_ms"], 100),
             ]
-        if "calls" in settings.parts:
-            sides = _calls(settings, say)
+        if "calls" in self.parts:
+            sides = _calls(self, say)
             rows += [{"section": "calls", "who": who, **row} for who, row in sides.items()]
             ratios += [
                 judge(f"{name}_vs_{who}", quotient(sides["raftdeck"][name], sides[who][name]), None)
                 for name in _CALLS_ROWS
                 for who in (("etcd", "echo") if name.endswith("_ms") else ("etcd",))
             ]
-    return BenchReport("etcd", rows, ratios, facts, commit())
+        return Results(rows, ratios)
 
 
 def sections(report: BenchReport) -> Iterator[Section]:
@@ -122,30 +129,19 @@ def sections(report: BenchReport) -> Iterator[Section]:
 
 
 @contextlib.contextmanager
-def _cluster(directory: Path, **settings: Any) -> Iterator[tuple[LocalCluster, Store]]:
-    spec = ClusterSpec(f"bench-{secrets.token_hex(4)}", directory / "cluster", **settings)
-    with LocalCluster.launch(spec) as cluster, Client(cluster.endpoints(), PATIENCE_S) as client:
-        cluster.wait_ready(PATIENCE_S)
-        yield cluster, Store(client)
-    shutil.rmtree(spec.data_dir)
-
-
-@contextlib.contextmanager
 def _servers(directory: Path) -> Iterator[tuple[LocalCluster, Store, EtcdSide, Child]]:
     """Start raftdeck, etcd, and the server that stores nothing."""
-    require_extra("etcd", "aetcd")
-    require_etcd()
-    with contextlib.ExitStack() as stack:
-        cluster, store = stack.enter_context(_cluster(directory, etcd=True, etcd_port=0))
-        real = stack.enter_context(EtcdSide(directory / "etcd"))
-        module = ["-m", "cluster.bench.etcd.echo"]
-        echo = Child("echo", module, directory / "errors", environment=module_environment())
-        stack.callback(echo.end)
-        yield cluster, store, real, echo
+    with (
+        launched(directory, etcd=True, etcd_port=0) as cluster,
+        Client(cluster.endpoints(), TIMEOUT_S) as client,
+        EtcdSide(directory / "etcd") as real,
+        Child("echo", ["-m", "cluster.bench.etcd.echo"], directory / "errors") as echo,
+    ):
+        yield cluster, Store(client), real, echo
 
 
-def _calls(settings: Settings, say: Callable[[str], None]) -> dict[str, dict[str, float | None]]:
-    with _servers(settings.directory) as (cluster, _, real, echo):
+def _calls(bench: EtcdBench, say: Say) -> dict[str, dict[str, float | None]]:
+    with _servers(bench.directory) as (cluster, _, real, echo):
         from cluster.bench.etcd.calls import Side, measure  # it needs the extra `etcd`
 
         sides = (
@@ -153,47 +149,39 @@ def _calls(settings: Settings, say: Callable[[str], None]) -> dict[str, dict[str
             Side("echo", [f"{HOST}:{echo.hear()['port']}"], [echo.pid], stores=False),
             Side("etcd", [f"{HOST}:{port}" for port in real.members.ports], real.members.pids),
         )
-        rounds = []
-        for number in range(settings.rounds):
-            say(f"single calls: round {number + 1} of {settings.rounds}")
-            rounds.append({side.name: measure(side, settings.seconds) for side in sides})
-    return {
-        side.name: {name: median(one[side.name][name] for one in rounds) for name in _CALLS_ROWS}
-        for side in sides
-    }
+        say("single calls")
+        turns = {side.name: partial(measure, side, bench.seconds) for side in sides}
+        taken = by_turns(turns, bench.rounds, say)
+    return {who: medians_of(own) for who, own in taken.items()}
 
 
-def _gateway(settings: Settings, say: Callable[[str], None]) -> dict[str, float | None]:
-    seconds = settings.seconds
-    rates: dict[str, list[float]] = {"raftdeck": [], "echo": [], "etcd": []}
-    with _servers(settings.directory) as (cluster, store, real, echo):
+def _gateway(bench: EtcdBench, say: Say) -> dict[str, float | None]:
+    seconds = bench.seconds
+    with _servers(bench.directory) as (cluster, store, real, echo):
         ours, bare = cluster.etcd_endpoints()[1], f"{HOST}:{echo.hear()['port']}"
-        for _ in range(settings.rounds):
-            rates["raftdeck"].append(
-                check_perf(ours, lambda: store.do(ReadSummary()).revision, seconds)
-            )
-            rates["echo"].append(check_perf(bare, lambda: echo.ask("")["puts"], seconds))
-            rates["etcd"].append(real.measure(seconds).ops_per_s)
-            say("puts/s: " + ", ".join(f"{who} {each[-1]:,.0f}" for who, each in rates.items()))
+        sides: dict[str, Callable[[], float]] = {
+            "raftdeck": lambda: check_perf(ours, lambda: store.do(ReadSummary()).revision, seconds),
+            "echo": lambda: check_perf(bare, lambda: echo.ask("")["puts"], seconds),
+            "etcd": lambda: real.measure(seconds).ops_per_s,
+        }
+        rates = by_turns(sides, bench.rounds, say, "{:,.0f} puts/s".format)
     return {who: median(each) for who, each in rates.items()}
 
 
-def _many_keys(engine: str, settings: Settings) -> dict[str, float | None]:
-    keys, value = settings.keys, bytes(VALUE_BYTES)
-    names = (
-        sorted(map(key_of, range(keys))) if settings.in_order else list(map(key_of, range(keys)))
-    )
-    with _cluster(settings.directory, engine=engine, history_bytes=HISTORY_BYTES) as (
-        cluster,
-        store,
+def _many_keys(engine: str, bench: EtcdBench) -> dict[str, float | None]:
+    keys, value = bench.keys, bytes(VALUE_BYTES)
+    names = sorted(map(key_of, range(keys))) if bench.in_order else list(map(key_of, range(keys)))
+    with (
+        launched(bench.directory, engine=engine, history_bytes=HISTORY_BYTES) as cluster,
+        Client(cluster.endpoints(), TIMEOUT_S) as client,
     ):
-        began = time.monotonic()
+        store, began = Store(client), time.monotonic()
         for first in range(0, keys, BULK):
-            store.client.put_many((key, value) for key in names[first : first + BULK])
+            client.put_many((key, value) for key in names[first : first + BULK])
         filled_s = time.monotonic() - began
-        restarts = [_restart_s(cluster, store.client) for _ in range(settings.rounds)]
-        rebuild_s = _restart_s(cluster, store.client, lost="engine")
-        scans = [keys / _scan_s(store, keys) for _ in range(settings.rounds + 1)]
+        restarts = [_restart_s(cluster, client) for _ in range(bench.rounds)]
+        rebuild_s = _restart_s(cluster, client, lost="engine")
+        scans = [keys / _scan_s(store, keys) for _ in range(bench.rounds + 1)]
         waits = _waits_of_a_compaction(store)
     return {
         "puts_per_s": keys / filled_s,
@@ -208,20 +196,14 @@ def _many_keys(engine: str, settings: Settings) -> dict[str, float | None]:
 
 def _waits_of_a_compaction(store: Store) -> list[float]:
     """Return the time of the compaction itself, and of each put while the nodes remove the history."""
-
-    def timed(request: Compact | Put) -> float:
-        began = time.monotonic()
-        store.do(request)
-        return time.monotonic() - began
-
-    first = timed(Compact(store.do(ReadSummary()).revision))
+    first, _ = timed(store.do, Compact(store.do(ReadSummary()).revision))
     time.sleep(GRACE_MS / 1000)
-    return [first, *(timed(Put(key_of(number))) for number in range(PUTS_WHILE_COMPACTING))]
+    return [first, *(timed(store.do, Put(key_of(n)))[0] for n in range(PUTS_WHILE_COMPACTING))]
 
 
 def _restart_s(cluster: LocalCluster, client: Client, lost: str = "") -> float:
     """Kill a follower, remove its directory `lost`, and start it."""
-    cluster.wait_for(lambda frame: len(frame.caught_up()) == len(frame.nodes), PATIENCE_S)
+    cluster.wait_for(lambda frame: len(frame.caught_up()) == len(frame.nodes), TIMEOUT_S)
     (node,) = cluster.act("kill", "follower").nodes
     if lost:
         shutil.rmtree(cluster.spec.node_dir(node) / lost, ignore_errors=True)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import shutil
 import signal
 import time
 from collections.abc import Callable, Mapping
@@ -13,14 +12,13 @@ from typing import Any, Final
 
 import zmq
 
-from cluster.bench.children import ChildError
+from cluster.bench.children import ChildError, Resources
+from cluster.bench.clusters import launched
 from cluster.bench.failover.outage import Outage
 from cluster.client.types import ClientError
 from cluster.load.probe import Probe
-from cluster.local import READY_TIMEOUT_S, LocalCluster
-from cluster.spec import ClusterSpec
+from cluster.local import READY_TIMEOUT_S
 from cluster.supervisor.observe.status_view import StatusView
-from cluster.system.closing import Closing
 from node.config import lane_endpoint
 from node.lanes.admin import AdminPool, Reply
 from node.status.metrics import NodeSnapshot
@@ -34,21 +32,16 @@ LOOK_S: Final = 0.02
 """How often the nodes are asked for a new leader. They report the time of its election themselves."""
 
 
-class OurSide(Closing):
+class OurSide(Resources):
     """A cluster of three nodes under a light load."""
 
     def __init__(self, directory: Path) -> None:
-        """Start it. Its files are in `directory` until `close`."""
-        spec = ClusterSpec(
-            name=f"failover-{os.getpid()}", data_dir=directory, nodes=NODES, recording_bytes=0
-        )
+        """Start it. Its files are below `directory` until `close`."""
         with contextlib.ExitStack() as stack:
-            stack.callback(shutil.rmtree, directory, ignore_errors=True)
-            self._cluster = stack.enter_context(LocalCluster.launch(spec))
-            self._cluster.wait_ready(READY_TIMEOUT_S)
+            self._cluster = stack.enter_context(launched(directory, NODES, recording_bytes=0))
             context: zmq.Context[Any] = zmq.Context()
             stack.callback(context.term)
-            run_dir = self._cluster.run_dir
+            run_dir, spec = self._cluster.run_dir, self._cluster.spec
             endpoints = {node: lane_endpoint(run_dir, node, "admin") for node in spec.node_ids}
             self._pool = AdminPool(context, endpoints)
             stack.callback(self._pool.close)
@@ -57,10 +50,6 @@ class OurSide(Closing):
             stack.callback(self._probe.close)
             self._stack = stack.pop_all()
 
-    def close(self) -> None:
-        """End every process and remove every file."""
-        self._stack.close()
-
     def _put(self, number: int) -> bool:
         try:
             self._client.put(b"key-%d" % (number % 100), b"value")
@@ -68,8 +57,8 @@ class OurSide(Closing):
             return False
         return True
 
-    def measure(self, case: str) -> Outage | None:
-        """See `cluster.bench.failover.run.Side`."""
+    def measure(self, case: str) -> Outage:
+        """Cause one event, repair its damage, and return what it cost."""
         self._wait_well()
         self._probe.forget()
         self._probe.first_after(time.monotonic())
@@ -84,16 +73,15 @@ class OurSide(Closing):
         began_s = time.monotonic()
         begin()
         try:
-            outage = self._follow(began_s, leader, state.term)
+            return self._follow(began_s, leader, state.term)
         finally:
             end()
-        return outage
 
     def _events(
         self, case: str, leader: int, pid: int
     ) -> tuple[Callable[[], object], Callable[[], object]]:
         """Return two functions: one causes the event, and one repairs the damage."""
-        heir = leader % NODES + 1
+        successor = leader % NODES + 1
         stall = {"kind": "stall", "for_ms": STALL_MS}
         return {
             "kill": (
@@ -109,7 +97,7 @@ class OurSide(Closing):
                 lambda: self._ask(leader, "fault", {"kind": "heal"}),
             ),
             "transfer": (
-                lambda: self._ask(leader, "transfer", {"to": heir}),
+                lambda: self._ask(leader, "transfer", {"to": successor}),
                 lambda: None,
             ),
         }[case]

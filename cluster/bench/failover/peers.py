@@ -43,10 +43,8 @@ class EtcdSide(PeerSide):
         self._target = (self._target + 1) % len(self._links)
         return False
 
-    def measure(self, case: str) -> Outage | None:
-        """See `cluster.bench.failover.run.Side`. etcd has no way to make a disk hang."""
-        if case == "stall":
-            return None
+    def measure(self, case: str) -> Outage:
+        """As `OurSide.measure`, but without `stall`: etcd has no way to make a disk hang."""
         members = self.members
         wait_until(
             lambda: len(members.frame().following()) == len(members.ports), "etcd does not recover"

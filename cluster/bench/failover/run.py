@@ -22,21 +22,25 @@ time between two acknowledged writes: what a client notices. With `--peers`, etc
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Mapping, Sequence
+import os
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, fields
+from functools import partial
+from itertools import product
 from pathlib import Path
-from typing import Any, Final, Protocol
+from typing import Any, Final
 
-from cluster.bench.children import ChildError
 from cluster.bench.failover.ours import OurSide
 from cluster.bench.failover.outage import Outage
 from cluster.bench.failover.peers import EtcdSide
-from cluster.bench.page import Section
+from cluster.bench.harness import Bench, Results, Say, by_turns
+from cluster.bench.page import Section, table
 from cluster.bench.peers.etcd import find_etcd
-from cluster.bench.report import BenchReport, Ratio, commit, limit, machine
-from cluster.system.exits import MissingExtraError, UnfitEnvironmentError
+from cluster.bench.report import BenchReport, Ratio, limit, rounded
+from cluster.system.exits import MissingExtraError
 from wal.common.extras import install_hint
 from wal.common.quantiles import quantile
+from wal.common.system.machine import usable_cpus
 
 CASES: Final = ("kill", "freeze", "stall", "transfer")
 _LIMITS: Final = (
@@ -50,58 +54,32 @@ BUSY_LOAD: Final = 1.0
 """With more load per core before the bench, a missed limit proves nothing."""
 PARTS: Final = tuple(spec.name for spec in fields(Outage))
 
-Say = Callable[[str], None]
-
 
 @dataclass(frozen=True, slots=True)
-class Settings:
+class FailoverBench(Bench):
     """How often each case is measured, and where the files are (removed at the end)."""
 
+    name = "failover"
     directory: Path
     rounds: int = 50
     peers: bool = False
 
-
-class Side(Protocol):
-    """A cluster whose leader can fail."""
-
-    def measure(self, case: str) -> Outage | None:
-        """Cause one event, wait until all is well again, and return what it cost. None: not possible."""
-
-
-def failover(settings: Settings, say: Say) -> BenchReport:
-    """Run the bench. Every process and file is gone at the end."""
-    facts = machine(settings.directory)
-    try:
-        samples = _measure(settings, say)
-    except (ChildError, TimeoutError) as error:
-        raise UnfitEnvironmentError(f"{error}; see: raftdeck doctor") from None
-    rows = [row(case, name, taken) for (case, name), taken in samples.items()]
-    busy = facts["load_before"] > BUSY_LOAD * facts["cores"]
-    return BenchReport("failover", rows, ratios(samples, busy=busy), facts, commit())
-
-
-def _measure(settings: Settings, say: Say) -> dict[tuple[str, str], list[Outage]]:
-    """Measure every case on every side, by turns. Return the results by (case, side)."""
-    samples: dict[tuple[str, str], list[Outage]] = {}
-    with contextlib.ExitStack() as stack:
-        sides: dict[str, Side] = {}
-        if settings.peers:
-            program = find_etcd()
-            if program is None:
-                raise MissingExtraError(f"etcd is missing; {install_hint('peers')}")
-            sides["etcd"] = stack.enter_context(EtcdSide(program, settings.directory / "etcd"))
-        sides["ours"] = stack.enter_context(OurSide(settings.directory / "ours"))
-        for number in range(1, settings.rounds + 1):
-            told = []
-            for case in CASES:
-                for name, side in sides.items():
-                    outage = side.measure(case)
-                    if outage is not None:
-                        samples.setdefault((case, name), []).append(outage)
-                        told.append(f"{case} {name} {outage.total_ms:.0f} ms")
-            say(f"round {number} of {settings.rounds}: {', '.join(told)}")
-    return samples
+    def measure(self, say: Say) -> Results:
+        """Measure every case on every side, by turns."""
+        busy = os.getloadavg()[0] > BUSY_LOAD * usable_cpus()
+        with contextlib.ExitStack() as stack:
+            sides: dict[str, EtcdSide | OurSide] = {}
+            if self.peers:
+                if (program := find_etcd()) is None:
+                    raise MissingExtraError(f"etcd is missing; {install_hint('peers')}")
+                sides["etcd"] = stack.enter_context(EtcdSide(program, self.directory / "etcd"))
+            sides["ours"] = stack.enter_context(OurSide(self.directory))
+            events = [event for event in product(CASES, sides) if event != ("stall", "etcd")]
+            turns = {f"{case} {who}": partial(sides[who].measure, case) for case, who in events}
+            taken = by_turns(turns, self.rounds, say, lambda outage: f"{outage.total_ms:.0f} ms")
+        samples = dict(zip(events, taken.values(), strict=True))
+        rows = [row(case, who, own) for (case, who), own in samples.items()]
+        return Results(rows, ratios(samples, busy=busy))
 
 
 def row(case: str, name: str, taken: Sequence[Outage]) -> dict[str, Any]:
@@ -109,11 +87,10 @@ def row(case: str, name: str, taken: Sequence[Outage]) -> dict[str, Any]:
     values: dict[str, Any] = {"case": case, "who": name, "rounds": len(taken)}
     for part in PARTS:
         reported = (getattr(outage, part) for outage in taken)
-        middle = quantile((ms for ms in reported if ms is not None), 0.5)
-        values[part] = None if middle is None else round(middle, 1)
+        values[part] = rounded(quantile((ms for ms in reported if ms is not None), 0.5), 1)
     for fraction in (0.9, 0.99):
         slow = quantile([outage.total_ms for outage in taken], fraction)
-        values[f"total_p{fraction * 100:.0f}_ms"] = None if slow is None else round(slow, 1)
+        values[f"total_p{fraction * 100:.0f}_ms"] = rounded(slow, 1)
     values["every_total_ms"] = [round(outage.total_ms, 1) for outage in taken]
     return values
 
@@ -131,19 +108,17 @@ def ratios(samples: Mapping[tuple[str, str], Sequence[Outage]], *, busy: bool) -
     ]
 
 
-_COLUMNS: Final = (
-    ("TOTAL P50", "total_ms"),
-    ("P90", "total_p90_ms"),
-    ("P99", "total_p99_ms"),
-    ("DETECTION", "detection_ms"),
-    ("ELECTION", "election_ms"),
-    ("FIRST COMMIT", "commit_ms"),
-    ("GAP", "gap_ms"),
-)
-
-
 def sections(report: BenchReport) -> list[Section]:
     """Return the results for people."""
-    columns = ("CASE", "WHO", *(name for name, _ in _COLUMNS))
-    rows = [(row["case"], row["who"], *(row[key] for _, key in _COLUMNS)) for row in report.rows]
-    return [Section("Time until the next write, in ms; its parts are medians", (), columns, rows)]
+    columns = {
+        "CASE": "case",
+        "WHO": "who",
+        "TOTAL P50": "total_ms",
+        "P90": "total_p90_ms",
+        "P99": "total_p99_ms",
+        "DETECTION": "detection_ms",
+        "ELECTION": "election_ms",
+        "FIRST COMMIT": "commit_ms",
+        "GAP": "gap_ms",
+    }
+    return table("Time until the next write, in ms; its parts are medians", report.rows, columns)

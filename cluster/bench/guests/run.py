@@ -10,22 +10,22 @@ Every message is recorded, as in `raftdeck test`.
 from __future__ import annotations
 
 import contextlib
-import secrets
-import shutil
 import sys
 import time
 from collections import deque
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
+from cluster.bench.clusters import launched
 from cluster.bench.guests import relay
+from cluster.bench.harness import Bench, Results, Row, Say, by_turns
 from cluster.bench.page import Section
-from cluster.bench.report import BenchReport, commit, judge, limit, machine, median
+from cluster.bench.report import BenchReport, judge, limit, median
 from cluster.guest.client import GuestClient
 from cluster.local import LocalCluster
-from cluster.spec import ClusterSpec
 from cluster.supervisor.children.processes import NodeProgram
 
 MESSAGES_PER_S_GOAL: Final = 5_000
@@ -36,35 +36,37 @@ _ECHO: Final = {"type": "echo", "echo": "hello"}
 
 
 @dataclass(frozen=True, slots=True)
-class Settings:
+class GuestsBench(Bench):
     """The size of a run. The goal for messages is for 25 nodes."""
 
+    name = "guests"
     directory: Path
     nodes: int = 25
     seconds: float = 3.0
     rounds: int = 5
 
+    def measure(self, say: Say) -> Results:
+        """Each round has new clusters."""
+        (rounds,) = by_turns({"all": partial(_round, self)}, self.rounds, say).values()
+        rows = [{"section": "guests", "round": n, **row} for n, row in enumerate(rounds, 1)]
+        goal = MESSAGES_PER_S_GOAL if self.nodes == 25 else None
+        first_s = median(row["first_answer_s"] for row in rows)
+        ratios = [limit("seconds to the first answer of 5 nodes", first_s, FIRST_ANSWER_S_MAX)]
+        for part in ("echo", "gossip"):
+            rate = median(row[f"{part}_per_s"] for row in rows)
+            ratios.append(judge(f"{part}: messages per second", rate, goal))
+        return Results(rows, ratios)
 
-def guests(settings: Settings, tell: Callable[[str], None]) -> BenchReport:
-    """Run the bench. Raises `CommandError`."""
-    facts, rows = machine(settings.directory), []
-    for number in range(1, settings.rounds + 1):
-        tell(f"round {number} of {settings.rounds}")
-        began = time.monotonic()
-        with _cluster(settings.directory, 5) as (_, client):
-            client.call(1, _ECHO, timeout_s=TIMEOUT_S)
-            row: dict[str, Any] = {"first_answer_s": round(time.monotonic() - began, 3)}
-        with _cluster(settings.directory, settings.nodes) as (cluster, client):
-            row["echo_per_s"] = _messages_per_s(cluster, client, settings, _echo)
-            row["gossip_per_s"] = _messages_per_s(cluster, client, settings, _gossip)
-        rows.append({"section": "guests", "round": number, "nodes": settings.nodes, **row})
-    goal = MESSAGES_PER_S_GOAL if settings.nodes == 25 else None
-    first_s = median(row["first_answer_s"] for row in rows)
-    ratios = [limit("seconds to the first answer of 5 nodes", first_s, FIRST_ANSWER_S_MAX)]
-    for part in ("echo", "gossip"):
-        rate = median(row[f"{part}_per_s"] for row in rows)
-        ratios.append(judge(f"{part}: messages per second", rate, goal))
-    return BenchReport("guests", rows, ratios, facts, commit())
+
+def _round(bench: GuestsBench) -> Row:
+    began = time.monotonic()
+    with _cluster(bench.directory, 5) as (_, client):
+        client.call(1, _ECHO, timeout_s=TIMEOUT_S)
+        row = {"nodes": bench.nodes, "first_answer_s": round(time.monotonic() - began, 3)}
+    with _cluster(bench.directory, bench.nodes) as (cluster, client):
+        row["echo_per_s"] = _messages_per_s(cluster, client, bench, _echo)
+        row["gossip_per_s"] = _messages_per_s(cluster, client, bench, _gossip)
+    return row
 
 
 def sections(report: BenchReport) -> list[Section]:
@@ -79,34 +81,33 @@ def sections(report: BenchReport) -> list[Section]:
 
 @contextlib.contextmanager
 def _cluster(directory: Path, nodes: int) -> Iterator[tuple[LocalCluster, GuestClient]]:
-    spec = ClusterSpec(f"bench-{secrets.token_hex(4)}", directory / "data", nodes, guests=True)
     program = NodeProgram.of_guest([sys.executable, "-I", "-S", relay.__file__])
-    with LocalCluster.launch(spec, program) as cluster:
-        cluster.wait_ready(TIMEOUT_S)
-        with GuestClient(cluster.run_dir, nodes) as client:
-            yield cluster, client
-    shutil.rmtree(spec.data_dir)
+    with (
+        launched(directory, nodes, program, guests=True) as cluster,
+        GuestClient(cluster.run_dir, nodes) as client,
+    ):
+        yield cluster, client
 
 
 def _messages_per_s(
     cluster: LocalCluster,
     client: GuestClient,
-    settings: Settings,
-    load: Callable[[GuestClient, Settings], None],
+    bench: GuestsBench,
+    load: Callable[[GuestClient, GuestsBench], None],
 ) -> int:
     def count() -> int:
         report = cluster.guest_report()
         return report.client_messages + report.server_messages - report.dropped_messages
 
-    cluster.messages(watch_s=settings.seconds + 1)
+    cluster.messages(watch_s=bench.seconds + 1)
     before, began = count(), time.monotonic()
-    load(client, settings)
+    load(client, bench)
     return round((count() - before) / (time.monotonic() - began))
 
 
-def _echo(client: GuestClient, settings: Settings) -> None:
-    end = time.monotonic() + settings.seconds
-    nodes = [*range(1, settings.nodes + 1)] * OPEN_PER_NODE
+def _echo(client: GuestClient, bench: GuestsBench) -> None:
+    end = time.monotonic() + bench.seconds
+    nodes = [*range(1, bench.nodes + 1)] * OPEN_PER_NODE
     waiting = deque((node, client.submit(node, _ECHO, timeout_s=TIMEOUT_S)) for node in nodes)
     while waiting:
         node, answer = waiting.popleft()
@@ -115,9 +116,9 @@ def _echo(client: GuestClient, settings: Settings) -> None:
             waiting.append((node, client.submit(node, _ECHO, timeout_s=TIMEOUT_S)))
 
 
-def _gossip(client: GuestClient, settings: Settings) -> None:
+def _gossip(client: GuestClient, bench: GuestsBench) -> None:
     body = {"type": "gossip", "rumours": OPEN_PER_NODE}
-    nodes = range(1, settings.nodes + 1)
+    nodes = range(1, bench.nodes + 1)
     for answer in [client.submit(node, body, timeout_s=TIMEOUT_S) for node in nodes]:
         answer.result()
-    time.sleep(settings.seconds)
+    time.sleep(bench.seconds)

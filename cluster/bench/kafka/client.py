@@ -12,7 +12,7 @@ from typing import Any, Final
 import confluent_kafka as confluent
 
 from cluster.bench.children import ChildError
-from cluster.bench.dlog.stage import PATIENCE_S
+from cluster.bench.dlog.stage import TIMEOUT_S
 
 _POLL_RECORDS: Final = 1_000
 
@@ -40,7 +40,7 @@ def produce(servers: str, lines: Path, topic: str) -> float:
     """
     with _reported(), lines.open("rb", 1 << 20) as file:
         producer = confluent.Producer({"bootstrap.servers": servers})
-        producer.list_topics(topic, PATIENCE_S)
+        producer.list_topics(topic, TIMEOUT_S)
         began = time.monotonic()
         for line in file:
             while True:
@@ -49,7 +49,7 @@ def produce(servers: str, lines: Path, topic: str) -> float:
                     break
                 except BufferError:
                     producer.poll(0.01)
-        if left := producer.flush(PATIENCE_S):
+        if left := producer.flush(TIMEOUT_S):
             raise ChildError(f"confluent-kafka: {left:,} records were not acknowledged in time")
         return time.monotonic() - began
 
@@ -61,11 +61,11 @@ def consume(servers: str, count: int, topic: str) -> tuple[int, int, float]:
     with _consumer(
         servers, **{"fetch.queue.backoff.ms": 10, "enable.auto.commit": False}
     ) as consumer:
-        consumer.list_topics(topic, PATIENCE_S)
+        consumer.list_topics(topic, TIMEOUT_S)
         began = time.monotonic()
         consumer.assign([confluent.TopicPartition(topic, 0, 0)])
         while found < count:
-            if not (messages := consumer.consume(min(_POLL_RECORDS, count - found), PATIENCE_S)):
+            if not (messages := consumer.consume(min(_POLL_RECORDS, count - found), TIMEOUT_S)):
                 break
             found += len(messages)
             size += sum(len(message.value()) for message in messages)
@@ -77,7 +77,7 @@ def waiting(servers: str, topic: str) -> Iterator[None]:
     """Keep the only member of a group waiting for records. librdkafka's threads fetch without a poll."""
     with _consumer(servers) as consumer:
         consumer.subscribe([topic])
-        deadline = time.monotonic() + PATIENCE_S
+        deadline = time.monotonic() + TIMEOUT_S
         while not consumer.assignment():
             if time.monotonic() > deadline:
                 raise ChildError("confluent-kafka: the consumer got no partition")
@@ -89,6 +89,6 @@ def metadata(servers: str) -> tuple[int, float]:
     """Return the number of partitions that have a leader, and the seconds of a new client for Metadata."""
     with _reported():
         client, began = confluent.Producer({"bootstrap.servers": servers}), time.monotonic()
-        topics = client.list_topics(timeout=PATIENCE_S).topics.values()
+        topics = client.list_topics(timeout=TIMEOUT_S).topics.values()
         seconds = time.monotonic() - began
     return sum(x.leader >= 0 for topic in topics for x in topic.partitions.values()), seconds

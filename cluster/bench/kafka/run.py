@@ -5,27 +5,23 @@ from __future__ import annotations
 import contextlib
 import json
 import secrets
-import subprocess
-import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
-import psutil
-
-from cluster.bench.children import ChildError, running
-from cluster.bench.dlog.stage import PATIENCE_S, staged
-from cluster.bench.page import Section
-from cluster.bench.report import BenchReport, commit, judge, median, quotient
-from cluster.bench.stage import cpu_seconds
+from cluster.bench.children import run_python
+from cluster.bench.clusters import cores_used, family_cpu_seconds
+from cluster.bench.dlog.stage import TIMEOUT_S, staged
+from cluster.bench.harness import Bench, Needs, Results, Row, Say, by_turns, medians_of
+from cluster.bench.page import Section, table
+from cluster.bench.report import BenchReport, judge, quotient
 from cluster.dlog.admin import Admin
 from cluster.dlog.consumer import Consumer
 from cluster.local import LocalCluster
 from cluster.spec import require_extra
-from cluster.supervisor.children.processes import module_environment
 from cluster.system.exits import CommandError, Exit
 from cluster.view import dlog as view
 from node.limits import KIB
@@ -35,13 +31,12 @@ TOPICS: Final = 10
 """They share the partitions of the part `metadata`."""
 _SETTLE_S: Final = 1.0
 
-Row = dict[str, Any]
-
 
 @dataclass(frozen=True, slots=True)
-class Settings:
+class KafkaBench(Bench):
     """`records` and `seconds` are one turn of the parts `records` and `idle`."""
 
+    name = "kafka"
     directory: Path
     parts: Sequence[str] = ("records", "idle", "metadata")
     rounds: int = 5
@@ -49,60 +44,43 @@ class Settings:
     seconds: float = 5.0
     partitions: int = 1_000
 
+    def needs(self) -> Needs:
+        """See `Bench`."""
+        require_extra("kafka", "kafka")
+        require_extra("peers", "confluent_kafka")
+        return Needs(12 * KIB * self.records)
 
-def kafka(settings: Settings, say: Callable[[str], None]) -> BenchReport:
-    """Run the bench. Raises `CommandError`, with `Exit.FAILED` for a wrong answer. No figure has a goal."""
-    require_extra("kafka", "kafka")
-    require_extra("peers", "confluent_kafka")
-    parts = {"records": _records, "idle": _idle, "metadata": _metadata}
-    rows: list[Row] = []
-    with running(settings.directory, 12 * KIB * settings.records, say) as facts:
-        for part in dict.fromkeys(settings.parts):
-            with staged(settings.directory, 3, kafka=True, kafka_port=0) as (cluster, admin):
-                turns, found = parts[part](cluster, admin, settings), list[Row]()
-                for number in range(1, settings.rounds + 1):
-                    say(f"{part}: round {number} of {settings.rounds}")
-                    found += ({"who": who, **turn()} for who, turn in turns.items())
-            rows += ({"section": part, **_medians(found, who)} for who in turns)
-    by_name, ratios = {(row["section"], row["who"]): row for row in rows}, []
-    for name in ("produce", "consume") if "records" in settings.parts else ():
-        rates = (by_name["records", who][f"{name}_per_s"] for who in (KAFKA, NATIVE))
-        ratios.append(judge(f"{name}_vs_dlog", quotient(*rates), None))
-    return BenchReport("kafka", rows, ratios, facts, commit())
+    def measure(self, say: Say) -> Results:
+        """Raises `CommandError` with `Exit.FAILED` for a wrong answer. No figure has a goal."""
+        parts = {"records": _records, "idle": _idle, "metadata": _metadata}
+        rows: list[Row] = []
+        for part in dict.fromkeys(self.parts):
+            say(part)
+            with staged(self.directory, 3, kafka=True, kafka_port=0) as (cluster, admin):
+                taken = by_turns(parts[part](cluster, admin, self), self.rounds, say)
+            rows += ({"section": part, "who": who, **medians_of(own)} for who, own in taken.items())
+        by_name, ratios = {(row["section"], row["who"]): row for row in rows}, []
+        for name in ("produce", "consume") if "records" in self.parts else ():
+            rates = (by_name["records", who][f"{name}_per_s"] for who in (KAFKA, NATIVE))
+            ratios.append(judge(f"{name}_vs_dlog", quotient(*rates), None))
+        return Results(rows, ratios)
 
 
 def sections(report: BenchReport) -> Iterator[Section]:
     """Yield the tables of a report."""
-    tables = {
-        "records": (
-            "Records of 1 KiB, one partition on three nodes",
-            "CPU: the time of all nodes and brokers for each record that is produced.",
-            {"produce_per_s": "PRODUCE/s", "produce_cpu_us": "CPU µs", "consume_per_s": "CONSUME/s"},
-        ),
-        "idle": (
-            "An idle cluster",
-            "The share of a core that the nodes, the brokers and the supervisor use together.",
-            {"cores": "CORES"},
-        ),
-        "metadata": (
-            "Metadata of all topics", "", {"partitions": "PARTITIONS", "ms": "ms"},
-        ),
-    }  # fmt: skip
-    for part, (title, text, columns) in tables.items():
-        if rows := report.section(part):
-            cells = [[row["who"], *(row[name] for name in columns)] for row in rows]
-            yield Section(title, [text] if text else [], ("WHO", *columns.values()), cells)
-
-
-def _medians(found: Sequence[Row], who: str) -> Row:
-    own = [row for row in found if row["who"] == who]
-    return {"who": who} | {x: median(row[x] for row in own) for x in own[0] if x != "who"}
-
-
-def _cpu_s(cluster: LocalCluster) -> float:
-    """Return the CPU time of the supervisor, the nodes, the gateway and its brokers."""
-    supervisor = psutil.Process(cluster.supervisor_pid)
-    return sum(cpu_seconds(x.pid) for x in (supervisor, *supervisor.children(recursive=True)))
+    title = "Records of 1 KiB, one partition on three nodes"
+    text = "CPU: the time of all nodes and brokers for each record that is produced."
+    columns = {
+        "PRODUCE/s": "produce_per_s",
+        "CPU µs": "produce_cpu_us",
+        "CONSUME/s": "consume_per_s",
+    }
+    yield from table(title, report.section("records"), {"WHO": "who", **columns}, text)
+    text = "The share of a core that the nodes, the brokers and the supervisor use together."
+    columns = {"WHO": "who", "CORES": "cores"}
+    yield from table("An idle cluster", report.section("idle"), columns, text)
+    columns = {"WHO": "who", "PARTITIONS": "partitions", "ms": "ms"}
+    yield from table("Metadata of all topics", report.section("metadata"), columns)
 
 
 def _check(what: str, found: object, expected: object) -> None:
@@ -111,12 +89,12 @@ def _check(what: str, found: object, expected: object) -> None:
 
 
 def _records(
-    cluster: LocalCluster, admin: Admin, settings: Settings
+    cluster: LocalCluster, admin: Admin, bench: KafkaBench
 ) -> dict[str, Callable[[], Row]]:
     """Both sides produce the lines of one file to a new log, and read them back."""
     from cluster.bench.kafka import client
 
-    lines, count = settings.directory / "lines", settings.records
+    lines, count = bench.directory / "lines", bench.records
     with lines.open("w") as file:
         file.writelines(f"{secrets.token_hex(KIB // 2)}\n" for _ in range(count))
     servers = cluster.kafka_bootstrap()
@@ -126,11 +104,11 @@ def _records(
     ) -> Row:
         name = admin.create(f"bench-{secrets.token_hex(4)}").name
         admin.offsets(name)  # it waits for the sequencer
-        before = _cpu_s(cluster)
+        before = family_cpu_seconds(cluster.supervisor_pid)
         produce_s = produce(name)
-        cpu_s = _cpu_s(cluster) - before
+        cpu_s = family_cpu_seconds(cluster.supervisor_pid) - before
         _check("the end of the log", admin.offsets(name)[0].stop, count)
-        cluster.wait_for(view.is_repaired, PATIENCE_S)
+        cluster.wait_for(view.is_repaired, TIMEOUT_S)
         *found, consume_s = consume(name)
         _check("the number and size of the records", found, [count, count * KIB])
         admin.remove(name)
@@ -153,13 +131,8 @@ def _records(
 def _produce(cluster: LocalCluster, lines: Path, name: str) -> float:
     """Return the seconds that `raftdeck dlog produce` reports. They do not include its start."""
     words = ["dlog", "produce", name, "-c", cluster.spec.name, "--input", str(lines), "--json"]
-    ended = subprocess.run(
-        [sys.executable, "-P", "-m", "dashboard.cli.main", *words, "--timeout", str(PATIENCE_S)],
-        capture_output=True, text=True, check=False, env=module_environment(),
-    )  # fmt: skip
-    if ended.returncode:
-        raise ChildError(f"raftdeck dlog produce: {ended.stderr.strip()}")
-    return float(json.loads(ended.stdout)["seconds"])
+    printed = run_python("-m", "dashboard.cli.main", *words, "--timeout", str(TIMEOUT_S))
+    return float(json.loads(printed)["seconds"])
 
 
 def _consume(admin: Admin, name: str) -> tuple[int, int, float]:
@@ -173,15 +146,13 @@ def _consume(admin: Admin, name: str) -> tuple[int, int, float]:
         return count, size, time.monotonic() - began
 
 
-def _idle(cluster: LocalCluster, admin: Admin, settings: Settings) -> dict[str, Callable[[], Row]]:
+def _idle(cluster: LocalCluster, admin: Admin, bench: KafkaBench) -> dict[str, Callable[[], Row]]:
     from cluster.bench.kafka import client
 
     def turn(consumer: Callable[[], contextlib.AbstractContextManager[None]]) -> Row:
         with consumer():
-            time.sleep(min(_SETTLE_S, settings.seconds))
-            before, began = _cpu_s(cluster), time.monotonic()
-            time.sleep(settings.seconds)
-            return {"cores": (_cpu_s(cluster) - before) / (time.monotonic() - began)}
+            settle_s = min(_SETTLE_S, bench.seconds)
+            return {"cores": cores_used([cluster.supervisor_pid], bench.seconds, settle_s)}
 
     waiting = partial(client.waiting, cluster.kafka_bootstrap(), admin.create("idle").name)
     return {
@@ -191,11 +162,11 @@ def _idle(cluster: LocalCluster, admin: Admin, settings: Settings) -> dict[str, 
 
 
 def _metadata(
-    cluster: LocalCluster, admin: Admin, settings: Settings
+    cluster: LocalCluster, admin: Admin, bench: KafkaBench
 ) -> dict[str, Callable[[], Row]]:
     from cluster.bench.kafka import client
 
-    each = max(1, settings.partitions // TOPICS)
+    each = max(1, bench.partitions // TOPICS)
     for number in range(TOPICS):
         admin.offsets(admin.create(f"topic-{number}", each).name)
 

@@ -11,29 +11,28 @@ follower without clients, which sends only short acknowledgements.
 from __future__ import annotations
 
 import contextlib
-import secrets
-import shutil
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
+from itertools import chain
 from pathlib import Path
 from typing import Any, Final
 
-import psutil
-
-from cluster.bench.children import ANSWER_TIMEOUT_S, running
+from cluster.bench.clusters import launched
+from cluster.bench.harness import Bench, Needs, Results, Row, Say, by_turns, temporary
 from cluster.bench.kubernetes.server import ApiServer, missing_program
 from cluster.bench.kubernetes.traffic import DATA_BYTES, WRITE_TIMEOUT_S, Traffic, flaws
 from cluster.bench.page import Section
 from cluster.bench.peers.members import wait_until
 from cluster.bench.peers.speed import EtcdSide, require_etcd
-from cluster.bench.report import BenchReport, commit, judge, limit, median, quotient, required
-from cluster.local import LocalCluster
-from cluster.spec import ClusterSpec, require_extra
+from cluster.bench.report import BenchReport, judge, limit, median, quotient, required
+from cluster.spec import require_extra
 from cluster.system.endpoints import HOST
 from cluster.system.exits import UnfitEnvironmentError
 from node.config import DISK_ENGINES, ENGINES
 from wal import SyncPolicy
+from wal.common.system.counters import written_bytes
 
 ETCD: Final = "etcd"
 WRITES_PER_S: Final = 50
@@ -41,20 +40,6 @@ FROZEN_S: Final = 60
 """kube-apiserver needs up to 40 s to drop a silent member: it pings after 30 s, and waits 10 s for the answer."""
 FILL_STEP_BYTES: Final = 64 << 10
 """The log writes zeros ahead of its records. The default step of 4 MiB would be too coarse for a short run."""
-DISK_BYTES: Final = 4 << 30
-
-Row = dict[str, Any]
-
-
-@dataclass(frozen=True, slots=True)
-class Settings:
-    """`objects` is the number of ConfigMaps in a turn of `written`. `frozen` uses the first of `engines`."""
-
-    directory: Path
-    parts: Sequence[str] = ("written", "frozen")
-    engines: Sequence[str] = ENGINES
-    objects: int = 2_500
-    rounds: int = 5
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,31 +57,39 @@ class _Members:
         return min(self.endpoints.keys() - {self.leader})
 
 
-def kubernetes(settings: Settings, say: Callable[[str], None]) -> BenchReport:
-    """Run the bench. Raises `CommandError`."""
-    if missing := missing_program():
-        raise UnfitEnvironmentError(missing)
-    require_etcd()
-    require_extra("etcd", "aetcd")
-    for engine in DISK_ENGINES.keys() & settings.engines:
-        require_extra("engines", DISK_ENGINES[engine][2])
-    parts = {"written": (_written, settings.engines), "frozen": (_frozen, settings.engines[:1])}
-    rows: list[Row] = []
-    with running(settings.directory, DISK_BYTES, say) as facts:
-        for part in dict.fromkeys(settings.parts):
-            measure, engines = parts[part]
-            for number in range(1, settings.rounds + 1):
-                for who in (ETCD, *engines):
-                    say(f"{part}, round {number} of {settings.rounds}: {who}")
-                    with _members(who, settings.directory / "turn") as members:
-                        rows.append({"section": part, "who": who, **measure(members, settings)})
-                    for flaw in rows[-1]["flaws"]:
-                        say(f"{who}: {flaw}")
-    ratios = [required(limit("flaws", sum(len(row["flaws"]) for row in rows), 0))]
-    if "frozen" in settings.parts:
-        ours, real = (_median(rows, "frozen", who, "writes") for who in (settings.engines[0], ETCD))
-        ratios.append(judge("frozen_writes_vs_etcd", quotient(ours, real), 0.8))
-    return BenchReport("kubernetes", rows, ratios, facts, commit())
+@dataclass(frozen=True, slots=True)
+class KubernetesBench(Bench):
+    """`objects` is the number of ConfigMaps in a turn of `written`. `frozen` uses the first of `engines`."""
+
+    name = "kubernetes"
+    directory: Path
+    parts: Sequence[str] = ("written", "frozen")
+    engines: Sequence[str] = ENGINES
+    objects: int = 2_500
+    rounds: int = 5
+
+    def needs(self) -> Needs:
+        """See `Bench`."""
+        if missing := missing_program():
+            raise UnfitEnvironmentError(missing)
+        require_etcd()
+        require_extra("etcd", "aetcd")
+        for engine in DISK_ENGINES.keys() & self.engines:
+            require_extra("engines", DISK_ENGINES[engine][2])
+        return Needs(4 << 30, linux="written" in self.parts)
+
+    def measure(self, say: Say) -> Results:
+        """Run the parts. Each turn is a row."""
+        rows: list[Row] = []
+        for part in dict.fromkeys(self.parts):
+            engines = self.engines if part == "written" else self.engines[:1]
+            sides = {who: partial(_turn, self, part, who, say) for who in (ETCD, *engines)}
+            rows += chain(*zip(*by_turns(sides, self.rounds, say).values(), strict=True))
+        ratios = [required(limit("flaws", sum(len(row["flaws"]) for row in rows), 0))]
+        if "frozen" in self.parts:
+            ours, real = (_median(rows, "frozen", who, "writes") for who in (self.engines[0], ETCD))
+            ratios.append(judge("frozen_writes_vs_etcd", quotient(ours, real), 0.8))
+        return Results(rows, ratios)
 
 
 def sections(report: BenchReport) -> Iterator[Section]:
@@ -124,16 +117,17 @@ def _median(rows: Sequence[Any], part: str, who: str, field: str) -> float | Non
     return median(row[field] for row in rows if (row["section"], row["who"]) == (part, who))
 
 
-def _written(members: _Members, settings: Settings) -> Row:
-    follower = psutil.Process(members.pid_of(members.follower))
-    with ApiServer([members.endpoints[members.leader]], settings.directory / "turn/api") as server:
-        before, began = follower.io_counters().write_chars, time.monotonic()
+def _written(members: _Members, bench: KubernetesBench) -> Row:
+    follower = members.pid_of(members.follower)
+    assert follower is not None
+    with ApiServer([members.endpoints[members.leader]], bench.directory / "turn/api") as server:
+        before, began = written_bytes(follower), time.monotonic()
         with Traffic(server, WRITES_PER_S) as traffic:
-            traffic.await_writes(settings.objects)
+            traffic.await_writes(bench.objects)
             rate = len(traffic.acknowledged) / (time.monotonic() - began)
             traffic.finish()
             stored = traffic.listed()
-        written = follower.io_counters().write_chars - before
+        written = written_bytes(follower) - before
     return {
         "writes": len(traffic.acknowledged),
         "writes_per_s": round(rate, 1),
@@ -142,9 +136,9 @@ def _written(members: _Members, settings: Settings) -> Row:
     }
 
 
-def _frozen(members: _Members, settings: Settings) -> Row:
+def _frozen(members: _Members, bench: KubernetesBench) -> Row:
     with (
-        ApiServer(members.endpoints.values(), settings.directory / "turn/api") as server,
+        ApiServer(members.endpoints.values(), bench.directory / "turn/api") as server,
         Traffic(server, WRITES_PER_S) as traffic,
     ):
         traffic.await_writes(WRITES_PER_S)
@@ -158,17 +152,19 @@ def _frozen(members: _Members, settings: Settings) -> Row:
     return {"writes": writes, "failed": failed, "flaws": found}
 
 
-@contextlib.contextmanager
-def _members(who: str, directory: Path) -> Iterator[_Members]:
-    directory.mkdir()
-    with (_etcd if who == ETCD else _raftdeck)(who, directory / "store") as members:
-        yield members
-    shutil.rmtree(directory)
+def _turn(bench: KubernetesBench, part: str, who: str, say: Say) -> Row:
+    say(f"{part}: {who}")
+    start, measure = _etcd if who == ETCD else _raftdeck, _written if part == "written" else _frozen
+    with temporary(bench.directory / "turn") as directory, start(who, directory) as members:
+        row = measure(members, bench)
+    for flaw in row["flaws"]:
+        say(f"{who}: {flaw}")
+    return {"section": part, "who": who, **row}
 
 
 @contextlib.contextmanager
 def _etcd(who: str, directory: Path) -> Iterator[_Members]:
-    with EtcdSide(directory) as side:
+    with EtcdSide(directory / who) as side:
         real = side.members
         leader = wait_until(lambda: real.frame().leader(), f"{who} has no leader")
         endpoints = {node: f"{HOST}:{port}" for node, port in enumerate(real.ports, 1)}
@@ -177,12 +173,8 @@ def _etcd(who: str, directory: Path) -> Iterator[_Members]:
 
 @contextlib.contextmanager
 def _raftdeck(engine: str, directory: Path) -> Iterator[_Members]:
-    spec = ClusterSpec(
-        f"bench-{secrets.token_hex(4)}", directory, engine=engine, etcd=True, etcd_port=0,
-        wal=SyncPolicy(fill_step_bytes=FILL_STEP_BYTES),
-    )  # fmt: skip
-    with LocalCluster.launch(spec) as cluster:
-        cluster.wait_ready(ANSWER_TIMEOUT_S)
+    wal = SyncPolicy(fill_step_bytes=FILL_STEP_BYTES)
+    with launched(directory, engine=engine, etcd=True, etcd_port=0, wal=wal) as cluster:
         yield _Members(
             cluster.etcd_endpoints(),
             wait_until(lambda: cluster.frame().leader(), "raftdeck has no leader"),

@@ -11,7 +11,6 @@ from __future__ import annotations
 import contextlib
 import json
 import os
-import shutil
 import signal
 import sys
 import time
@@ -20,14 +19,13 @@ from itertools import cycle, islice
 from pathlib import Path
 from typing import Final
 
-from cluster.bench.children import ANSWER_TIMEOUT_S, Child
+from cluster.bench.children import ANSWER_TIMEOUT_S, Child, Resources
+from cluster.bench.harness import temporary
 from cluster.bench.replication.bare_pipe import KEY_BYTES, Plan, encode_plan, make_values, tell
 from cluster.bench.replication.contestants import Case, Sample
-from cluster.supervisor.children.processes import module_environment
-from cluster.system.closing import Closing
-from node.lifeline import die_with_parent
 from node.limits import MIB
 from wal import AppendHandle, Log, LogIdentity, OsFilesystem
+from wal.common.system.orphans import die_with_parent
 from wal.frame import batch_record
 
 _GROUP: Final = 0
@@ -36,28 +34,20 @@ WARM_SEGMENTS: Final = 3
 """From this segment on, a log overwrites old ones."""
 
 
-class Logs(Closing):
+class Logs(Resources):
     """Several such processes. Their files are in `directory` until `close`."""
 
     def __init__(self, count: int, directory: Path) -> None:
-        directory.mkdir(parents=True)
         self._children: list[Child] = []
         with contextlib.ExitStack() as stack:
-            stack.callback(shutil.rmtree, directory, ignore_errors=True)
+            stack.enter_context(temporary(directory))
             for name in (f"log-{number + 1}" for number in range(count)):
                 command = ["-m", __name__, str(directory / name), str(os.getpid())]
-                child = Child(
-                    name, command, directory / f"{name}.err", environment=module_environment()
-                )
-                stack.callback(child.end)
-                self._children.append(child)
+                child = Child(name, command, directory / f"{name}.err")
+                self._children.append(stack.enter_context(child))
             for child in self._children:
                 child.hear()
             self._stack = stack.pop_all()
-
-    def close(self) -> None:
-        """End its processes."""
-        self._stack.close()
 
     def measure(self, count: int, case: Case, seconds: float) -> Sample:
         """Let `count` logs write at the same time, each the whole case. Return their sum."""

@@ -15,28 +15,18 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from cluster.bench.children import running
+from cluster.bench.harness import Bench, Needs, Results, Row, Say, run_bench
 from cluster.bench.paper import programs
 from cluster.bench.paper.logs import Logs
 from cluster.bench.paper.tables import FEWEST, GROUPED, LOGS, NODES, PER_ENTRY, ratios
-from cluster.bench.replication.contestants import Case, OurSide, Sample, Say, Turn, take_turns
-from cluster.bench.replication.run import NODE_BYTES, Row, head_of
-from cluster.bench.report import BenchReport, commit
+from cluster.bench.replication.contestants import Case, OurSide, Sample, Turn, take_turns
+from cluster.bench.replication.run import NODE_BYTES, head_of
+from cluster.bench.report import BenchReport
 from node.limits import KIB, MIB
 from wal import SyncPolicy
 
 CASES: Final = (Case(programs.ENTRY_BYTES, 1_000, 16), Case(16 * KIB, 240, 16), Case(MIB, 16, 16))
 """With few keys, because the paper is about logs, and not about snapshots."""
-
-
-@dataclass(frozen=True, slots=True)
-class Settings:
-    """`nodes` is ascending; without any, only the paper's programs run. `seconds`: of one turn."""
-
-    directory: Path
-    nodes: tuple[int, ...] = NODES
-    rounds: int = 5
-    seconds: float = 0.4
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,27 +42,43 @@ class Point:
 Watch = Callable[[Point], None]
 
 
-def smr_vs_wal(settings: Settings, say: Say, watch: Watch = lambda _: None) -> BenchReport:
-    """Run the bench. `watch` gets each turn. Raises `CommandError`; processes and files are gone at the end."""
-    directory, most = settings.directory, max(settings.nodes, default=0)
-    with (
-        running(directory, 2 * most * NODE_BYTES, say) as facts,
-        Logs(most, directory / "logs") as logs,
-    ):
-        measured = [row for n in settings.nodes for row in _measure(settings, n, logs, say, watch)]
-        printed = [*programs.smr(directory), *programs.wal(directory)]
-    rows = [*measured, *({"section": "programs"} | asdict(x) for x in printed)]
-    return BenchReport("smr-vs-wal", rows, ratios(measured), facts, commit())
+@dataclass(frozen=True, slots=True)
+class PaperBench(Bench):
+    """`nodes` is ascending; without any, only the paper's programs run. `seconds`: of one turn."""
+
+    name = "smr-vs-wal"
+    directory: Path
+    nodes: tuple[int, ...] = NODES
+    rounds: int = 5
+    seconds: float = 0.4
+    watch: Watch = lambda _: None
+
+    def needs(self) -> Needs:
+        """See `Bench`."""
+        return Needs(2 * max(self.nodes, default=0) * NODE_BYTES, linux=bool(self.nodes))
+
+    def measure(self, say: Say) -> Results:
+        """Measure the three systems, and run the two programs."""
+        with Logs(max(self.nodes, default=0), self.directory / "logs") as logs:
+            measured = [row for nodes in self.nodes for row in _measure(self, nodes, logs, say)]
+        printed = [*programs.smr(self.directory), *programs.wal(self.directory)]
+        rows = [*measured, *({"section": "programs"} | asdict(x) for x in printed)]
+        return Results(rows, ratios(measured))
 
 
-def _measure(settings: Settings, nodes: int, logs: Logs, say: Say, watch: Watch) -> Iterator[Row]:
+def smr_vs_wal(bench: PaperBench, say: Say, watch: Watch = lambda _: None) -> BenchReport:
+    """Run the bench, and give each turn to `watch`. Raises `CommandError`."""
+    return run_bench(replace(bench, watch=watch), say)
+
+
+def _measure(bench: PaperBench, nodes: int, logs: Logs, say: Say) -> Iterator[Row]:
     def watched(system: str, case: Case, turn: Turn) -> Sample:
         sample = turn()
-        watch(Point(system, nodes, case.value_bytes, sample.mb_per_s))
+        bench.watch(Point(system, nodes, case.value_bytes, sample.mb_per_s))
         return sample
 
     say(f"{nodes} nodes: starting and warming up")
-    directory, seconds = settings.directory, settings.seconds
+    directory, seconds = bench.directory, bench.seconds
     with (
         OurSide(nodes, directory / "per-entry", SyncPolicy(commit="record")) as per_entry,
         OurSide(nodes, directory / "grouped") as grouped,
@@ -86,6 +92,6 @@ def _measure(settings: Settings, nodes: int, logs: Logs, say: Say, watch: Watch)
                 GROUPED: partial(grouped.measure, case, seconds),
             }
             turns = {name: partial(watched, name, case, turn) for name, turn in turns.items()}
-            if settings.nodes[0] < nodes == settings.nodes[-1]:
-                turns[FEWEST] = partial(logs.measure, settings.nodes[0], case, seconds)
-            yield take_turns(head_of("measured", nodes, case), turns, settings.rounds, say)
+            if bench.nodes[0] < nodes == bench.nodes[-1]:
+                turns[FEWEST] = partial(logs.measure, bench.nodes[0], case, seconds)
+            yield take_turns(head_of("measured", nodes, case), turns, bench.rounds, say)

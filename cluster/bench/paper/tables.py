@@ -33,8 +33,6 @@ WAL_CLAIMED: Final = (
     (830, 880, 930, 980, 1050),
 )
 """MB/s in tables 1 to 3, and 4 to 6. Tables 7 to 9 repeat them."""
-NOISE: Final = 0.1
-"""A smaller change does not count. The paper claims a growth of a quarter."""
 
 _REASON: Final = (
     "The paper is 'Efficient Management of Disk Throughput in Distributed Architectures'."

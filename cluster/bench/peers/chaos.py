@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 import time
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from functools import partial
 from importlib.metadata import version
 from pathlib import Path
@@ -16,11 +17,12 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from cluster.bench.harness import Bench, Needs, Results, Say
 from cluster.bench.page import Section
 from cluster.bench.peers.etcd import etcd_command
 from cluster.bench.peers.members import Command, Members
 from cluster.bench.peers.speed import require_peers, syncobj_command
-from cluster.bench.report import BenchReport, commit, limit, machine, required
+from cluster.bench.report import BenchReport, limit, required
 from cluster.chaos.clients import Clients
 from cluster.chaos.etcd_client import Gateway
 from cluster.chaos.evidence import REAL, SAMPLE_S, Evidence, new_directory
@@ -43,27 +45,43 @@ RATE: Final = 20
 """All three can do this. PySyncObj takes about 0.2 s for an operation."""
 
 
-def compare(names: Sequence[str], seed: int, out: Path, tell: Callable[[str], None]) -> BenchReport:
-    """Run each scenario on each product. Reports go below `out`. Raises `CommandError`, OSError."""
-    etcd = require_peers()
-    runs: dict[str, Callable[[Scenario, int, Path], Result]] = {
-        REAL: run_scenario,
-        "etcd": partial(run_on, "etcd", etcd_command(etcd)),
-        "PySyncObj": partial(run_on, "PySyncObj", syncobj_command),
-    }
-    out.mkdir(parents=True, exist_ok=True)
-    facts, rows = machine(out), []
-    for name in names:
-        for product, run in runs.items():
-            result = run(
-                for_all_products(load(name)), seed, new_directory(out, f"{name}-{product}", seed)
-            )
-            tell(f"{product:<10} {result}")
-            rows.append(_row(result))
-    wrong = sum(row["history"] == Verdict.FAIL for row in rows if row["system"].startswith(REAL))
-    return BenchReport(
-        "peers", rows, [required(limit("our_wrong_histories", wrong, 0))], facts, commit()
-    )
+@dataclass(frozen=True, slots=True)
+class PeersBench(Bench):
+    """The report of each run stays below `directory`."""
+
+    name = "peers"
+    directory: Path
+    names: Sequence[str] = SCENARIOS
+    seed: int = 1
+
+    def needs(self) -> Needs:
+        """See `Bench`."""
+        require_peers()
+        try:
+            self.directory.mkdir(parents=True, exist_ok=True)
+        except OSError as error:
+            raise UnfitEnvironmentError(str(error)) from None
+        return Needs()
+
+    def measure(self, say: Say) -> Results:
+        """Run each scenario on each product."""
+        etcd = require_peers()
+        runs: dict[str, Callable[[Scenario, int, Path], Result]] = {
+            REAL: run_scenario,
+            "etcd": partial(run_on, "etcd", etcd_command(etcd)),
+            "PySyncObj": partial(run_on, "PySyncObj", syncobj_command),
+        }
+        rows = []
+        for name in self.names:
+            for product, run in runs.items():
+                directory = new_directory(self.directory, f"{name}-{product}", self.seed)
+                result = run(for_all_products(load(name)), self.seed, directory)
+                say(f"{product:<10} {result}")
+                rows.append(_row(result))
+        wrong = sum(
+            row["history"] == Verdict.FAIL for row in rows if row["system"].startswith(REAL)
+        )
+        return Results(rows, [required(limit("our_wrong_histories", wrong, 0))])
 
 
 def for_all_products(scenario: Scenario) -> Scenario:

@@ -3,11 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-import glob
 import http.client
-import os
-import re
-import shutil
 import signal
 import socket
 import subprocess
@@ -17,17 +13,20 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
-from cluster.bench.children import ANSWER_TIMEOUT_S, ChildError
+import psutil
+
+from cluster.bench.children import ANSWER_TIMEOUT_S, ChildError, Resources
+from cluster.bench.harness import temporary
 from cluster.bench.peers.proxy import HOST, Proxy
 from cluster.chaos.etcd_client import TIMEOUT_S, post
 from cluster.chaos.stepped import SteppedSystem
 from cluster.faults.fault import ActiveFault
 from cluster.supervisor.children.processes import module_environment
-from cluster.system.closing import Closing
 from cluster.view.frames import ClusterFrame, NodeFrame, ProcessState, ProcessTruth
 from node.fault_rules import Rule
 from node.status.metrics import GroupSnapshot, NodeSnapshot
 from wal.common.quantities import MS
+from wal.common.system.sockets import CAN_RESERVE_PORTS
 
 T = TypeVar("T")
 
@@ -68,7 +67,7 @@ def wait_until(look: Callable[[], T | None], trouble: str) -> T:
     return found
 
 
-class Members(SteppedSystem, Closing):
+class Members(SteppedSystem, Resources):
     """A running cluster. It can be killed, frozen and cut."""
 
     def __init__(
@@ -86,7 +85,9 @@ class Members(SteppedSystem, Closing):
         for name in ("logs", "data"):
             (directory / name).mkdir()
         with contextlib.ExitStack() as opening:
-            ports = _reserve_ports(opening, 3 * count)
+            ports = (
+                _reserve_ports(opening, 3 * count) if CAN_RESERVE_PORTS else free_ports(3 * count)
+            )
             self.ports, inner = ports[::3], ports[1::3]
             outer = ports[2::3] if proxies else inner
             self._commands = {
@@ -100,11 +101,7 @@ class Members(SteppedSystem, Closing):
             for node in self._commands:
                 self.start(node)
                 opening.callback(self.kill, node)
-            self._open = opening.pop_all()
-
-    def close(self) -> None:
-        """Kill all members."""
-        self._open.close()
+            self._stack = opening.pop_all()
 
     @property
     def pids(self) -> list[int]:
@@ -190,15 +187,12 @@ class Members(SteppedSystem, Closing):
     # --- on the threads of the proxies ----------------------------------------------------
 
     def _owner(self, port: int) -> int | None:
-        """Find the member that has this local port. psutil would parse all sockets for each member."""
-        table = Path("/proc/net/tcp").read_text(encoding="ascii")
-        rows = re.findall(rf": 0100007F:{port:04X} (.*)", table)
-        sockets = {f"socket:[{row.split()[7]}]" for row in rows}
+        """Find the member that has this local port."""
         for node, process in list(self._processes.items()):
-            for path in glob.glob(f"/proc/{process.pid}/fd/*"):
-                with contextlib.suppress(OSError):  # it was closed meanwhile
-                    if os.readlink(path) in sockets:
-                        return node
+            with contextlib.suppress(psutil.Error):  # it has ended
+                links = psutil.Process(process.pid).net_connections("tcp4")
+                if any(link.laddr == (HOST, port) for link in links):
+                    return node
         return None
 
     def _is_cut(self, node: int, other: int) -> bool:
@@ -212,25 +206,20 @@ class Members(SteppedSystem, Closing):
         return bool(cuts)
 
 
-class PeerSide(Closing):
+class PeerSide(Resources):
     """One side of a comparison: three members that reach each other directly."""
 
     def __init__(self, command: Command, directory: Path) -> None:
         """Start them, and wait until all know the leader. Their files are in `directory` until `close`."""
         self._name = directory.name
-        directory.mkdir(parents=True)
         with contextlib.ExitStack() as stack:
-            stack.callback(shutil.rmtree, directory, ignore_errors=True)
+            stack.enter_context(temporary(directory))
             self.members = stack.enter_context(Members(command, 3, directory, proxies=False))
             wait_until(
                 lambda: len(self.members.frame().following()) == 3,
                 f"not all members of {self._name} have a leader",
             )
             self._stack = stack.pop_all()
-
-    def close(self) -> None:
-        """End its processes, and remove its files."""
-        self._stack.close()
 
     def _leader(self) -> int:
         return wait_until(lambda: self.members.frame().leader(), f"{self._name} has no leader")

@@ -7,12 +7,13 @@ when packets are lost for a while.
 from __future__ import annotations
 
 import contextlib
-import select
 import socket
 import socketserver
 import threading
 from collections.abc import Callable
 from typing import Any, Final
+
+from wal.common.system.waiting import readable
 
 HOST: Final = "127.0.0.1"
 _LOOK_S: Final = 0.02
@@ -49,7 +50,7 @@ class Proxy(socketserver.ThreadingTCPServer):
             for side in other:
                 side.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             while not self._closing.is_set():
-                for side in select.select(list(other), [], [], 10 * _LOOK_S)[0]:
+                for side in readable(list(other), 10 * _LOOK_S):
                     if not (content := side.recv(1 << 16)):
                         return
                     while self._is_cut(member):

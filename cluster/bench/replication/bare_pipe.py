@@ -18,7 +18,7 @@ that nothing of this project can slow it down.
 - What is missing is what Raft is for: terms, elections, log matching, retries, sessions, recovery,
   flow control, membership. Nothing here survives anything.
 
-`cluster.bench.children.BarePipe` starts a leader, which starts its followers (so that all nodes
+`contestants.BareSide` starts a leader, which starts its followers (so that all nodes
 are in one session, as the nodes of a cluster are), and a client:
 
     python -P bare_pipe.py leader|follower|client JSON
@@ -36,6 +36,9 @@ keys) and `values`, two parts.
     question   nothing; answered by a node's counters as JSON
     reply      u64 request · one code per put · u32 crc
 """
+
+# It runs only on Linux, and cannot use the portable calls of the project.
+# mypy: disable-error-code="attr-defined"
 
 from __future__ import annotations
 

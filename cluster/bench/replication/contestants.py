@@ -8,30 +8,29 @@ have caught up, and have finished their snapshots.
 from __future__ import annotations
 
 import contextlib
+import json
 import os
-import shutil
+import tempfile
+import time
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, fields, replace
 from pathlib import Path
 from typing import Any, Final
 
-import psutil
-
-from cluster.bench.children import ANSWER_TIMEOUT_S, BarePipe, start_driver
+from cluster.bench.children import ANSWER_TIMEOUT_S, Child, ChildError, Resources
+from cluster.bench.clusters import READY_TIMEOUT_S, launched
+from cluster.bench.harness import Row, Say, by_turns, temporary
+from cluster.bench.replication import bare_pipe
 from cluster.bench.replication.bare_pipe import Plan, encode_plan
 from cluster.bench.replication.driver import PacedPlan
-from cluster.bench.report import median
-from cluster.bench.stage import cpu_seconds
-from cluster.local import LocalCluster
-from cluster.spec import ClusterSpec
-from cluster.system.closing import Closing
+from cluster.bench.report import median, rounded
 from cluster.view.frames import ClusterFrame
 from node.limits import KIB, MIB
 from node.storage.snapshots import SNAPSHOT_DIRECTORY
 from wal import SyncPolicy
+from wal.common.system.counters import cpu_seconds, written_bytes
 
-READY_TIMEOUT_S: Final = 120.0
 WRITE_SECONDS_MAX: Final = 300.0
 """Time for a load that ends after a number of bytes."""
 WARM_STEPS_MAX: Final = 24
@@ -40,8 +39,6 @@ KEYS_MAX: Final = 10_000
 STATE_BYTES: Final = 64 * MIB
 OUTSTANDING_BYTES_MAX: Final = 250 * MIB
 """A client refuses operations beyond 256 MiB (`ClientConfig.pending_bytes_max`)."""
-
-Say = Callable[[str], None]
 
 
 def size_text(size: int) -> str:
@@ -108,10 +105,7 @@ def take_turns(
     head: Mapping[str, Any], sides: Mapping[str, Turn], rounds: int, say: Say
 ) -> dict[str, Any]:
     """Measure the sides in turns (A B A B …). Return a row: `head`, the medians of each, `rounds` and `note`."""
-    samples: dict[str, list[Sample]] = {name: [] for name in sides}
-    for _ in range(rounds):
-        for name, turn in sides.items():
-            samples[name].append(turn())
+    samples = by_turns(sides, rounds)
     row = {name: medians(taken) for name, taken in samples.items()}
     speeds = ", ".join(f"{name} {side['ops_per_s']:,.0f}" for name, side in row.items())
     say(f"{head['section']}, {head['nodes']} nodes, {head['case']}: {speeds} ops/s")
@@ -119,12 +113,10 @@ def take_turns(
     return {**head, "rounds": rounds, **row, "note": "; ".join(troubles) or None}
 
 
-def medians(samples: Sequence[Sample]) -> dict[str, Any]:
+def medians(samples: Sequence[Sample]) -> Row:
     """Return the median of each figure, and the speed of each round."""
-    values: dict[str, Any] = {}
-    for name in (spec.name for spec in fields(Sample) if spec.name != "trouble"):
-        middle = median(getattr(sample, name) for sample in samples)
-        values[name] = None if middle is None else round(middle, 4)
+    names = (spec.name for spec in fields(Sample) if spec.name != "trouble")
+    values = {name: rounded(median(getattr(x, name) for x in samples)) for name in names}
     return values | {"ops_per_s_rounds": [round(sample.ops_per_s, 1) for sample in samples]}
 
 
@@ -134,7 +126,7 @@ def _usage(nodes: Sequence[int], client: int) -> Counter[str]:
         leader=_cpu_ns(nodes[0]),
         followers=sum(map(_cpu_ns, nodes[1:])),
         client=_cpu_ns(client),
-        written=sum(psutil.Process(pid).io_counters().write_chars for pid in nodes),
+        written=sum(map(written_bytes, nodes)),
     )
 
 
@@ -165,42 +157,42 @@ def _sample(seen: Mapping[str, Any], used: Counter[str], nodes: int) -> Sample:
     )
 
 
-def bench_spec(nodes: int, directory: Path, on: str = "") -> ClusterSpec:
-    """Return a cluster with the default settings, whose data is below `directory`, or `on` the hosts of Ray."""
-    name = f"bench-{os.getpid()}-{directory.name}"
-    return ClusterSpec(
-        name=name, data_dir=directory / "data", nodes=nodes, on=on, is_scratch=bool(on)
-    )
-
-
-class OurSide(Closing):
-    """A `LocalCluster` and the process that drives its client."""
+class LoadedCluster(Resources):
+    """A cluster and the process that loads it (`driver`). Their files are in `directory` until `close`."""
 
     def __init__(
         self, nodes: int, directory: Path, wal: SyncPolicy | None = None, on: str = ""
     ) -> None:
-        directory.mkdir(parents=True)
-        self._spec = replace(bench_spec(nodes, directory, on), wal=wal or SyncPolicy())
-        self._filled = Case(0, 0, 0)
         with contextlib.ExitStack() as stack:
-            stack.callback(shutil.rmtree, directory, ignore_errors=True)
-            self.cluster = stack.enter_context(LocalCluster.launch(self._spec))
-            self.cluster.wait_ready(READY_TIMEOUT_S)
-            self._driver = start_driver(self.cluster, directory / "driver.err")
-            stack.callback(self._driver.end)
+            enter = stack.enter_context
+            enter(temporary(directory))
+            self.cluster = enter(launched(directory, nodes, on=on, wal=wal or SyncPolicy()))
+            endpoints = self.cluster.endpoints()
+            config = {
+                "parent": os.getpid(),
+                "cluster_id": endpoints.cluster_id.hex(),
+                "nodes": dict(endpoints.nodes),
+            }
+            command = ["-m", "cluster.bench.replication.driver", json.dumps(config)]
+            self._driver = enter(Child("the bench's client", command, directory / "driver.err"))
             self._driver.hear()
             self._stack = stack.pop_all()
 
-    def close(self) -> None:
-        """End its processes."""
-        self._stack.close()
+    def _recycles(self) -> bool:
+        return all(x.snapshot and x.snapshot.wal.recycled for x in self.cluster.frame().nodes)
+
+
+class OurSide(LoadedCluster):
+    """Our cluster as one side of a comparison."""
+
+    _filled = Case(0, 0, 0)
 
     def warm(self) -> None:
         """Write until every log overwrites old segments, as the bare pipe does from its start."""
         case = Case(MIB, 16, 1)
         for _ in range(WARM_STEPS_MAX):
-            self.write(case, self._spec.wal.segment_bytes)
-            if all(x.snapshot and x.snapshot.wal.recycled for x in self.cluster.frame().nodes):
+            self.write(case, self.cluster.spec.wal.segment_bytes)
+            if self._recycles():
                 return
 
     def fill(self, case: Case) -> None:
@@ -221,7 +213,7 @@ class OurSide(Closing):
         frame = self._wait_idle()
         parts = sorted(frame.nodes, key=lambda part: part.node != frame.leader())
         pids = [part.process.pid for part in parts if part.process.pid is not None]
-        if self._spec.on:  # the kernels that count for these processes are elsewhere
+        if self.cluster.spec.on:  # the kernels that count for these processes are elsewhere
             counted = _counters(frame)
             seen = self._drive(case, seconds, **options)
             sample = _sample(seen, _counters(self._wait_idle()) - counted, len(pids))
@@ -238,8 +230,8 @@ class OurSide(Closing):
 
     def _wait_idle(self) -> ClusterFrame:
         def is_idle(frame: ClusterFrame) -> bool:
-            unfinished = self._spec.data_dir.glob(f"*/{SNAPSHOT_DIRECTORY}/*.snap.tmp")
-            return len(frame.caught_up()) == self._spec.nodes and not any(unfinished)
+            unfinished = self.cluster.spec.data_dir.glob(f"*/{SNAPSHOT_DIRECTORY}/*.snap.tmp")
+            return len(frame.caught_up()) == self.cluster.spec.nodes and not any(unfinished)
 
         return self.cluster.wait_for(is_idle, READY_TIMEOUT_S, "nodes lag behind")
 
@@ -258,23 +250,45 @@ def _counters(frame: ClusterFrame) -> Counter[str]:
     return sums
 
 
-class BareSide(Closing):
-    """A `BarePipe`, measured in the same way."""
+class BareSide(Resources):
+    """The processes of one bare pipe, measured in the same way. Its files are in `directory` until `close`."""
 
     def __init__(self, nodes: int, directory: Path) -> None:
-        self._pipe = BarePipe(nodes, directory)
+        def start(role: str) -> Child:
+            command = [bare_pipe.__file__, role, json.dumps(config)]
+            name, errors = f"bare pipe, {role}", directory / f"{role}.err"
+            return Child(
+                name, command, errors, environment=os.environ, new_session=role == "leader"
+            )
 
-    def close(self) -> None:
-        """End its processes."""
-        self._pipe.close()
+        with contextlib.ExitStack() as stack:
+            config = {
+                # Sockets need a short path.
+                "directory": stack.enter_context(tempfile.TemporaryDirectory(prefix="bare-")),
+                "data": str(stack.enter_context(temporary(directory))),
+                "nodes": nodes,
+                "node": 1,
+                "parent": os.getpid(),
+            }
+            self._leader = stack.enter_context(start("leader"))
+            self._pids: list[int] = self._leader.hear()["pids"]
+            self._client = stack.enter_context(start("client"))
+            self._leader.hear()
+            self._stack = stack.pop_all()
 
     def measure(self, case: Case, seconds: float) -> Sample:
         """Drive a case for about `seconds`."""
         before = self._counters()
-        seen = self._pipe.run(case.plan(seconds))
-        return _sample(seen, self._counters() - before, len(self._pipe.node_pids))
+        seen = self._client.ask(encode_plan(case.plan(seconds)), seconds + ANSWER_TIMEOUT_S)
+        return _sample(seen, self._counters() - before, len(self._pids))
 
     def _counters(self) -> Counter[str]:
-        pipe = self._pipe
-        nodes = [Counter(node) for node in pipe.counters()]
-        return sum(nodes, _usage(pipe.node_pids, pipe.client_pid))
+        """Return the sums over all nodes, when all have applied the same."""
+        deadline = time.monotonic() + ANSWER_TIMEOUT_S
+        while True:
+            found = [Counter[str](node) for node in self._leader.ask("counters")["nodes"]]
+            if len({(each["applied"], each["keys"], each["entries"]) for each in found}) == 1:
+                return sum(found, _usage(self._pids, self._client.pid))
+            if time.monotonic() > deadline:
+                raise ChildError(f"bare pipe: the nodes differ: {found}")
+            time.sleep(bare_pipe.ANNOUNCE_MS / 1e3)

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 from typing import Any, Final
 
-from cluster.bench.page import Chart, Section
+from cluster.bench.page import Chart, Columns, Section, table
 from cluster.bench.replication.run import BARE, OURS, READS
 from cluster.bench.report import BenchReport, quotient
 
@@ -50,33 +51,23 @@ def _lines(row: Mapping[str, Any]) -> Iterator[list[Any]]:
 
 
 def _matrix(rows: Rows) -> Section:
-    columns = (
-        "NODES",
-        "CASE",
-        "WRITES/S",
-        "BARE PIPE",
-        "RATIO",
-        "MB/S",
-        "P50 MS",
-        "P99 MS",
-        "READS/S",
-    )
-    lines, charts = [], dict[str, dict[str, dict[int, float]]]()
+    columns: Columns = {
+        "NODES": "nodes",
+        "CASE": "case",
+        "WRITES/S": "ours.ops_per_s",
+        "BARE PIPE": "bare_pipe.ops_per_s",
+        "RATIO": lambda row: quotient(row[OURS]["ops_per_s"], row[BARE]["ops_per_s"]),
+        "MB/S": "ours.mb_per_s",
+        "P50 MS": "ours.p50_ms",
+        "P99 MS": "ours.p99_ms",
+        "READS/S": "our_reads.ops_per_s",
+    }
+    charts: dict[str, dict[str, dict[int, float]]] = {}
     for row in rows:
-        writes, bare, reads = (row[side]["ops_per_s"] for side in _CURVES)
-        ours = [row[OURS][name] for name in ("mb_per_s", "p50_ms", "p99_ms")]
-        lines.append(
-            [row["nodes"], row["case"], writes, bare, quotient(writes, bare), *ours, reads]
-        )
         curves = charts.setdefault(f"{row['case']} outstanding: ops/s", {})
         for side, name in _CURVES.items():
             curves.setdefault(name, {})[row["nodes"]] = row[side]["ops_per_s"]
+    title = "Nodes, value sizes and outstanding operations"
     text = "Reads are linearizable. These turns are short, so most of them contain no snapshot."
-    drawn = [Chart(*chart) for chart in charts.items()]
-    return Section(
-        "Nodes, value sizes and outstanding operations",
-        [text, *notes_of(rows)],
-        columns,
-        lines,
-        drawn,
-    )
+    (section,) = table(title, rows, columns, text, *notes_of(rows))
+    return replace(section, charts=[Chart(*chart) for chart in charts.items()])

@@ -19,24 +19,18 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.bench.children import running
+from cluster.bench.clusters import READY_TIMEOUT_S, bench_spec
+from cluster.bench.harness import Bench, Needs, Results, Row, Say
 from cluster.bench.peers.speed import EtcdSide, SyncObjSide, require_peers
-from cluster.bench.replication.contestants import (
-    READY_TIMEOUT_S,
-    STATE_BYTES,
-    BareSide,
-    Case,
-    OurSide,
-    Say,
-    bench_spec,
-    take_turns,
-)
-from cluster.bench.report import BenchReport, Ratio, commit, judge, limit, median, quotient
+from cluster.bench.replication.contestants import STATE_BYTES, BareSide, Case, OurSide, take_turns
+from cluster.bench.report import Ratio, judge, limit, median, quotient
 from cluster.local import LocalCluster
 from cluster.system.exits import UsageError
 from node.limits import KIB, MIB
 from node.storage.compaction import LOG_STATES, LOG_STATES_SMALL
 
+PARTS_ON_RAY: Final = ("goals", "matrix")
+PARTS: Final = (*PARTS_ON_RAY, "written", "state", "start")
 OURS: Final = "ours"
 BARE: Final = "bare_pipe"
 READS: Final = "our_reads"
@@ -64,15 +58,14 @@ AT_MOST: Final = {"written_per_user_byte": 1.5, "first_put_s_11": 4.0}
 NODE_BYTES: Final = 1_200 * MIB
 """Disk space of a node with a small state, with spare segments, two snapshots and the bare pipe's file."""
 
-Row = dict[str, Any]
-
 
 @dataclass(frozen=True, slots=True)
-class Settings:
+class ReplicationBench(Bench):
     """What is measured, how often and how long, and where the files are (removed at the end)."""
 
+    name = "replication"
     directory: Path
-    parts: tuple[str, ...] = ("goals", "matrix", "written", "state", "start")
+    parts: tuple[str, ...] = PARTS
     nodes: tuple[int, ...] = (1, 3, 5, 7, 9, 11)
     value_bytes: tuple[int, ...] = (100, KIB, 16 * KIB, MIB)
     outstanding: tuple[int, ...] = (1, 64, 1_000)
@@ -81,7 +74,6 @@ class Settings:
     """Of one turn. In the matrix it is an eighth of this, and in `written` 30 times this."""
     state_bytes: int = 1_024 * MIB
     on: str = ""
-    """Where our nodes run (`ClusterSpec.on`). The bare pipe and the client always run here."""
 
     def cases(self, nodes: int) -> list[tuple[Case, str]]:
         """Return what is compared with the bare pipe, each case with its part. Small values come first."""
@@ -90,29 +82,25 @@ class Settings:
         found += [(case, "goals") for case in GOAL_CASES.get(nodes, (SMALL,))]
         return sorted(each for each in found if each[1] in self.parts)
 
-    def bytes_wanted(self) -> int:
-        """Return the disk space of the largest part."""
+    def needs(self) -> Needs:
+        """See `Bench`."""
+        if "peers" in self.parts:
+            require_peers()
+        if self.on and not set(self.parts) <= set(PARTS_ON_RAY):
+            raise UsageError("with --on, there are only the parts goals and matrix")
         states = {"written": WRITTEN.keys * MIB, "state": self.state_bytes}
         state = max(states.get(part, 0) for part in self.parts)
-        nodes = max((count for count in self.nodes if self.cases(count)), default=0)
-        return max(nodes * NODE_BYTES, 3 * (NODE_BYTES + (LOG_STATES + 4) * state))
+        nodes = max(filter(self.cases, self.nodes), default=0)
+        largest = max(nodes * NODE_BYTES, 3 * (NODE_BYTES + (LOG_STATES + 4) * state))
+        return Needs(largest, linux=True)
 
-
-def replication(settings: Settings, say: Say) -> BenchReport:
-    """Run the bench. CommandError if it cannot be run; every process and file is gone at the end."""
-    if "peers" in settings.parts:
-        require_peers()
-    if settings.on and not set(settings.parts) <= {"goals", "matrix"}:
-        raise UsageError("with --on, there are only the parts goals and matrix")
-    rows: list[Row] = []
-    with running(settings.directory, settings.bytes_wanted(), say) as facts:
-        for nodes in filter(settings.cases, settings.nodes):
-            rows += _beside_bare_pipe(settings, nodes, say)
-        rows += [run(settings, say) for part, run in _OTHER_PARTS.items() if part in settings.parts]
-    ratios = [ratio for row in rows for ratio in ratios_of(row)]
-    if settings.on:  # every figure beside the bare pipe, and not only those that have a goal
-        ratios = [judge(name, x, None) for row in rows for name, x in _figures(row).items()]
-    return BenchReport("replication", rows, ratios, facts, commit()).with_nodes_on(settings.on)
+    def measure(self, say: Say) -> Results:
+        """Run the parts."""
+        rows: list[Row] = []
+        for nodes in filter(self.cases, self.nodes):
+            rows += _beside_bare_pipe(self, nodes, say)
+        rows += [run(self, say) for part, run in _OTHER_PARTS.items() if part in self.parts]
+        return Results(rows, [ratio for row in rows for ratio in ratios_of(row)])
 
 
 def head_of(section: str, nodes: int, case: Case) -> Row:
@@ -127,16 +115,16 @@ def head_of(section: str, nodes: int, case: Case) -> Row:
     }
 
 
-def _beside_bare_pipe(settings: Settings, nodes: int, say: Say) -> Iterator[Row]:
-    cases = settings.cases(nodes)
+def _beside_bare_pipe(bench: ReplicationBench, nodes: int, say: Say) -> Iterator[Row]:
+    cases = bench.cases(nodes)
     say(f"{nodes} nodes: starting and warming up for {len(cases)} cases")
     with (
-        OurSide(nodes, settings.directory / f"ours-{nodes}", on=settings.on) as ours,
-        BareSide(nodes, settings.directory / f"bare-{nodes}") as bare,
+        OurSide(nodes, bench.directory / f"ours-{nodes}", on=bench.on) as ours,
+        BareSide(nodes, bench.directory / f"bare-{nodes}") as bare,
     ):
         ours.warm()
         for case, part in cases:
-            seconds = settings.seconds / (8 if part == "matrix" else 1)
+            seconds = bench.seconds / (8 if part == "matrix" else 1)
             ours.fill(case)
             bare.measure(case, seconds / 4)
             sides = {
@@ -149,39 +137,39 @@ def _beside_bare_pipe(settings: Settings, nodes: int, say: Say) -> Iterator[Row]
                 sides[OURS] = partial(ours.write, case, period)
             if part == "matrix" or case == SMALL:
                 sides[READS] = partial(ours.measure, case, seconds / 2, reads=True)
-            yield take_turns(head_of(part, nodes, case), sides, settings.rounds, say)
+            yield take_turns(head_of(part, nodes, case), sides, bench.rounds, say)
 
 
-def _peers(settings: Settings, say: Say) -> Row:
+def _peers(bench: ReplicationBench, say: Say) -> Row:
     """Compare with etcd and PySyncObj. Their clients have no bulks, so ours uses one future per put."""
     say("peers: starting etcd and PySyncObj")
     with (
-        OurSide(3, settings.directory / "ours") as ours,
-        EtcdSide(settings.directory / "etcd") as etcd,
-        SyncObjSide(settings.directory / "pysyncobj") as syncobj,
+        OurSide(3, bench.directory / "ours") as ours,
+        EtcdSide(bench.directory / "etcd") as etcd,
+        SyncObjSide(bench.directory / "pysyncobj") as syncobj,
     ):
         ours.warm()
         ours.fill(SMALL)
         sides = {
-            OURS: partial(ours.measure, SMALL, settings.seconds, singly=True),
-            "etcd": partial(etcd.measure, settings.seconds),
-            "pysyncobj": partial(syncobj.measure, SMALL, settings.seconds),
+            OURS: partial(ours.measure, SMALL, bench.seconds, singly=True),
+            "etcd": partial(etcd.measure, bench.seconds),
+            "pysyncobj": partial(syncobj.measure, SMALL, bench.seconds),
         }
         versions = {"etcd": etcd.members.version, "pysyncobj": syncobj.members.version}
         head = head_of("peers", 3, SMALL) | {"batch": 1, "versions": versions}
-        return take_turns(head, sides, settings.rounds, say)
+        return take_turns(head, sides, bench.rounds, say)
 
 
-def _written(settings: Settings, say: Say) -> Row:
+def _written(bench: ReplicationBench, say: Say) -> Row:
     """Count what a new cluster writes to its files. A count needs neither rounds nor a yardstick."""
-    seconds = 30 * settings.seconds
+    seconds = 30 * bench.seconds
     say(f"written: loading a new cluster for {seconds:g} s")
-    with OurSide(3, settings.directory / "written") as ours:
+    with OurSide(3, bench.directory / "written") as ours:
         sides = {OURS: partial(ours.measure, WRITTEN, seconds)}
         return take_turns(head_of("written", 3, WRITTEN), sides, 1, say)
 
 
-def _state(settings: Settings, say: Say) -> Row:
+def _state(bench: ReplicationBench, say: Say) -> Row:
     """Compare a large with a small state.
 
     A turn on the large one writes the log between two snapshots, and has one in its first half. With
@@ -189,29 +177,29 @@ def _state(settings: Settings, say: Say) -> Row:
     """
     large, small = (
         Case(STATE_VALUE_BYTES, 1_000, size // STATE_VALUE_BYTES)
-        for size in (settings.state_bytes, STATE_BYTES)
+        for size in (bench.state_bytes, STATE_BYTES)
     )
-    period = LOG_STATES * settings.state_bytes
+    period = LOG_STATES * bench.state_bytes
     say(f"state: filling; then each turn writes {period / 1e9:.1f} GB, which takes minutes in all")
     with (
-        OurSide(3, settings.directory / "large") as big,
-        OurSide(3, settings.directory / "small") as little,
+        OurSide(3, bench.directory / "large") as big,
+        OurSide(3, bench.directory / "small") as little,
     ):
         little.warm()
         little.fill(small)
         big.fill(large)
-        big.write(large, period * 3 // 4 - settings.state_bytes)
+        big.write(large, period * 3 // 4 - bench.state_bytes)
         sides = {
             "large_state": partial(big.write, large, period),
             "small_state": partial(little.write, small, period // 2),
         }
-        return take_turns(head_of("state", 3, large), sides, settings.rounds, say)
+        return take_turns(head_of("state", 3, large), sides, bench.rounds, say)
 
 
-def _start(settings: Settings, say: Say) -> Row:
+def _start(bench: ReplicationBench, say: Say) -> Row:
     """Measure the time from the launch of a new cluster to its first acknowledged put."""
-    directory, times = settings.directory / "start", []
-    for _ in range(settings.rounds):
+    directory, times = bench.directory / "start", []
+    for _ in range(bench.rounds):
         with contextlib.ExitStack() as stack:
             stack.callback(shutil.rmtree, directory, ignore_errors=True)
             began = time.monotonic()
@@ -222,7 +210,7 @@ def _start(settings: Settings, say: Say) -> Row:
     return {"section": "start", "nodes": START_NODES, "seconds_rounds": times, "note": None}
 
 
-_OTHER_PARTS: Final[Mapping[str, Callable[[Settings, Say], Row]]] = {
+_OTHER_PARTS: Final[Mapping[str, Callable[[ReplicationBench, Say], Row]]] = {
     "peers": _peers,
     "written": _written,
     "state": _state,

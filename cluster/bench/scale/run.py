@@ -7,15 +7,15 @@ these rows. Nothing here is measured: all figures follow from the given report.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Annotated, Any, Final, Literal
 
 import msgspec
 
-from cluster.bench.page import Chart, Section
-from cluster.bench.replication.contestants import Say, size_text
-from cluster.bench.replication.run import Row
+from cluster.bench.harness import Row, Say
+from cluster.bench.page import Chart, Columns, Section, table
+from cluster.bench.replication.contestants import size_text
 from cluster.bench.report import BenchReport, judge, median
 from cluster.bench.scale.model import COSTS, TERMS, LoadCase, cost_of, fit
 from cluster.sim.world.priced import Price, PricedWorld, Prices
@@ -185,29 +185,19 @@ def sections(report: BenchReport) -> list[Section]:
         f" network costs, 1,000 outstanding puts, {ONE_WAY_NS // 1000} µs per way and {SYNC_NS // 1000} µs per sync."
         " It leaves out large values, and loads whose limit is the disk."
     )
-    lines = [
-        (
-            size_text(x["value_bytes"]), x["nodes"], x["ops_per_s"], x["ops_per_s"] * x["value_bytes"] / 1e6,
-            x["limit"], *map(x["simulated"].get, ("ops_per_s", "p50_ms", "elections")),
-        )
-        for x in rows
-    ]  # fmt: skip
-    columns = (
-        "VALUE",
-        "NODES",
-        "MODEL OPS/S",
-        "MB/S",
-        "LIMIT",
-        "SIMULATED OPS/S",
-        "P50 MS",
-        "ELECTIONS",
-    )
+    columns: Columns = {
+        "VALUE": lambda row: size_text(row["value_bytes"]),
+        "NODES": "nodes",
+        "MODEL OPS/S": "ops_per_s",
+        "MB/S": lambda row: row["ops_per_s"] * row["value_bytes"] / 1e6,
+        "LIMIT": "limit",
+        "SIMULATED OPS/S": "simulated.ops_per_s",
+        "P50 MS": "simulated.p50_ms",
+        "ELECTIONS": "simulated.elections",
+    }
+    (speeds,) = table("Real hosts: predicted, not measured", rows, columns, text)
     charts = [_chart([x for x in rows if x["value_bytes"] == size]) for size in BATCHES]
-    return [
-        fitted,
-        each,
-        Section("Real hosts: predicted, not measured", [text], columns, lines, charts),
-    ]
+    return [fitted, each, replace(speeds, charts=charts)]
 
 
 def _chart(rows: Sequence[Mapping[str, Any]]) -> Chart:

@@ -6,6 +6,9 @@ group, no thread and no limit. Each function creates its file, prepares it, runs
 file. Only the loop is timed, including the encoding of records, if there is any.
 """
 
+# It runs only on Linux, and cannot use the portable calls of the project.
+# mypy: disable-error-code="attr-defined"
+
 from __future__ import annotations
 
 import os

@@ -11,8 +11,9 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from cluster.bench.wal.variants import Variant
+from wal.cwal.writer import CwalOptions
 
-SEED3: Final[Mapping[str, tuple[float, float]]] = {
+WORKSHOP: Final[Mapping[str, tuple[float, float]]] = {
     "writes per second": (238.0, 17_857.0),
     "ms per write": (4.19, 0.06),
     "fsyncs": (1_000, 10),
@@ -22,7 +23,7 @@ SEED3: Final[Mapping[str, tuple[float, float]]] = {
 
 
 @dataclass(frozen=True, slots=True)
-class Claim4:
+class ArticleCase:
     """One line of CWal's benchmarks: 1,000 records of 1,000 bytes."""
 
     name: str
@@ -30,28 +31,38 @@ class Claim4:
     """What it claims for the whole run."""
     variant: Variant
     batch: int
+    """With `variant`: how `bench wal` runs it on our log."""
+    writer: tuple[str, CwalOptions] | None = None
+    """Its name in `bench cwal`, and how that runs it on a CWal file."""
 
 
-SEED4: Final[tuple[Claim4, ...]] = (
-    Claim4(
+ARTICLE: Final[tuple[ArticleCase, ...]] = (
+    ArticleCase(
         "no flush, no sync", 2_931,
         Variant("", "naive,commit=buffered,driver=thread,gather_bytes=8192,gather_us=1000"), 1_000,
+        ("no sync", CwalOptions(0)),
     ),
-    Claim4("flush, no sync", 3_556, Variant("", "naive,commit=buffered"), 1),
-    Claim4("sync, period 1", 107_601, Variant("", "naive"), 1),
-    Claim4("sync, period 10", 63_919, Variant("", "naive,commit=buffered", "periods"), 10),
-    Claim4("overwriting batches of 31", 98_265, Variant("", "naive,prepare=recycle"), 1),
-    Claim4("overwriting batches of 10", 101_750, Variant("", "naive,prepare=recycle"), 1),
+    ArticleCase("flush, no sync", 3_556, Variant("", "naive,commit=buffered"), 1),
+    ArticleCase("sync, period 1", 107_601, Variant("", "naive"), 1, ("sync per entry", CwalOptions(1))),
+    ArticleCase(
+        "sync, period 10", 63_919, Variant("", "naive,commit=buffered", "periods"), 10,
+        ("sync per 10", CwalOptions(10)),
+    ),
+    ArticleCase(
+        "overwriting batches of 31", 98_265, Variant("", "naive,prepare=recycle"), 1,
+        ("overwrite 31, sync per entry", CwalOptions(1, 31)),
+    ),
+    ArticleCase(
+        "overwriting batches of 10", 101_750, Variant("", "naive,prepare=recycle"), 1,
+        ("overwrite 10, sync per entry", CwalOptions(1, 10)),
+    ),
 )  # fmt: skip
 """CWal's stream has its own buffer, so without a flush it writes every 8 KiB. Its batched mode still syncs
 every entry, and starts again at the top of the file after each batch. Our log overwrites a recycled segment
 instead, so the batch size makes no difference here; `bench cwal` runs the mode itself."""
 
-SYNC_INCREASE_CLAIMED: Final = 0.35
-"""CWal's article: fsync "causes a 35 % increase in time"."""
 
-
-def seed3_rows(measured: Mapping[str, Mapping[str, Any]]) -> list[dict[str, Any]]:
+def workshop_rows(measured: Mapping[str, Mapping[str, Any]]) -> list[dict[str, Any]]:
     """Compare the workshop's table with ours. `measured`: "naive" and "optimised" → a row of values."""
     figures = {
         "writes per second": "ops_per_s",
@@ -60,7 +71,7 @@ def seed3_rows(measured: Mapping[str, Mapping[str, Any]]) -> list[dict[str, Any]
         "system calls": "calls",
     }
     rows = []
-    for metric, (naive, optimised) in SEED3.items():
+    for metric, (naive, optimised) in WORKSHOP.items():
         ours = [measured[side][figures[metric]] for side in ("naive", "optimised")]
         rows.append(
             {
@@ -72,16 +83,16 @@ def seed3_rows(measured: Mapping[str, Mapping[str, Any]]) -> list[dict[str, Any]
     return rows
 
 
-def seed4_rows(measured_ms: Sequence[float]) -> list[dict[str, Any]]:
+def article_rows(measured_ms: Sequence[float]) -> list[dict[str, Any]]:
     """Compare CWal's table with ours. Both are in ms for 1,000 records, and relative to its own "flush"."""
-    claimed_flush, measured_flush = SEED4[1].ms, measured_ms[1]
+    claimed_flush, measured_flush = ARTICLE[1].ms, measured_ms[1]
     return [
         {
             "section": "cwal", "case": claim.name, "claimed_ms": claim.ms,
             "measured_ms": round(ms, 3), "claimed_vs_flush": round(claim.ms / claimed_flush, 2),
             "measured_vs_flush": round(ms / measured_flush, 2),
         }
-        for claim, ms in zip(SEED4, measured_ms, strict=True)
+        for claim, ms in zip(ARTICLE, measured_ms, strict=True)
     ]  # fmt: skip
 
 

@@ -9,17 +9,21 @@ a batch in the log, divided by its size without compression.
 from __future__ import annotations
 
 import random
+import shutil
 import sysconfig
 import time
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
+from itertools import product
 from pathlib import Path
 from struct import pack
 from typing import Any, Final
 
-from cluster.bench.page import Section
-from cluster.bench.report import BenchReport, Ratio, commit, judge, limit, machine, median
+from cluster.bench.harness import Bench, Results, Row, Say, by_turns, medians_of
+from cluster.bench.page import Columns, Section, table
+from cluster.bench.report import BenchReport, Ratio, judge, limit
 from cluster.system.exits import UsageError
 from node.compression import BatchCompression
 from node.kv.commands import encode, put
@@ -37,11 +41,11 @@ NOISE: Final = "noise"
 
 
 @dataclass(frozen=True, slots=True)
-class Settings:
+class CompressionBench(Bench):
     """How to run."""
 
+    name = "compression"
     directory: Path
-    """Directory for the logs, on the disk to be measured."""
     input: Path | None = None
     """A file or a directory of files; None: the sources of the running Python."""
     batch_kib: tuple[int, ...] = (64, 1024)
@@ -49,47 +53,27 @@ class Settings:
     megabytes: int = 16
     """Uncompressed bytes per measurement."""
 
-
-@dataclass(slots=True)
-class _Turn:
-    """One measurement."""
-
-    plain: int
-    stored: int
-    batches: int
-    skipped: int
-    build_s: float
-    restore_s: float
-    wall_s: float
-    cpu_s: float
-
-
-def compression(settings: Settings, tell: Callable[[str], None]) -> BenchReport:
-    """Measure every codec with every input. They take turns."""
-    codecs = list(_installed(tell))
-    inputs = {_name(settings.input): _read(settings.input), NOISE: _noise()}
-    rows: list[dict[str, Any]] = []
-    for name, content in inputs.items():
-        for kib in settings.batch_kib:
-            bodies = list(_bodies(content, kib << 10, settings.megabytes << 20))
-            tell(f"{name}, batches of {kib} KiB: {settings.rounds} rounds")
-            turns: dict[Codec, list[_Turn]] = {codec: [] for codec in codecs}
-            for number in range(settings.rounds + 1):
-                for codec in codecs:
-                    turn = _measure(settings.directory / f"{name}-{kib}-{number}", codec, bodies)
-                    if number:  # the first round fills caches, and does not count
-                        turns[codec].append(turn)
-            rows += [_row(name, kib, codec, found) for codec, found in turns.items()]
-    facts = machine(settings.directory)
-    return BenchReport("compression", rows, _ratios(rows, _name(settings.input)), facts, commit())
+    def measure(self, say: Say) -> Results:
+        """Measure every codec with every input."""
+        codecs, place = list(_installed(say)), self.directory / "log"
+        inputs = {_name(self.input): _read(self.input), NOISE: random.Random(1).randbytes(4 << 20)}
+        rows: list[Row] = []
+        for name, kib in product(inputs, self.batch_kib):
+            bodies = list(_bodies(inputs[name], kib << 10, self.megabytes << 20))
+            say(f"{name}, batches of {kib} KiB: {self.rounds} rounds")
+            sides = {x.name.lower(): partial(_measure, place, x, bodies) for x in codecs}
+            by_turns(sides, 1)  # fills the caches
+            for codec, own in by_turns(sides, self.rounds).items():
+                rows.append({"input": name, "batch_kib": kib, "codec": codec, **medians_of(own)})
+        return Results(rows, _ratios(rows, _name(self.input)))
 
 
-def _installed(tell: Callable[[str], None]) -> Iterator[Codec]:
+def _installed(say: Say) -> Iterator[Codec]:
     for codec in CODECS.values():
         try:
             require(codec)
         except MissingCodecError as error:
-            tell(f"left out: {error}")
+            say(f"left out: {error}")
         else:
             yield codec
 
@@ -121,10 +105,6 @@ def _read(source: Path | None) -> bytes:
     return content[:INPUT_BYTES_MAX]
 
 
-def _noise() -> bytes:
-    return random.Random(1).randbytes(4 << 20)
-
-
 def _bodies(content: bytes, batch_bytes: int, total: int) -> Iterator[tuple[int, bytes]]:
     """Yield (count, body) of batches of puts, `total` bytes together. The input repeats."""
     offset = sent = number = 0
@@ -144,10 +124,9 @@ def _bodies(content: bytes, batch_bytes: int, total: int) -> Iterator[tuple[int,
 # ---- one measurement ---------------------------------------------------------------------------
 
 
-def _measure(directory: Path, codec: Codec, bodies: Sequence[tuple[int, bytes]]) -> _Turn:
+def _measure(place: Path, codec: Codec, bodies: Sequence[tuple[int, bytes]]) -> Row:
     """Store compressed batches, then decompress them. The log is removed."""
     ours = BatchCompression(codec, time.thread_time_ns)
-    place = directory.with_name(f"{directory.name}-{codec.name.lower()}")
     log, _ = Log.open(OsFilesystem(), str(place), LogIdentity(bytes(16), 1), OpenOptions(POLICY))
     batches: list[Batch] = []
     waiting: deque[Any] = deque()
@@ -166,46 +145,18 @@ def _measure(directory: Path, codec: Codec, bodies: Sequence[tuple[int, bytes]])
         wall, cpu = time.perf_counter() - wall, time.process_time() - cpu
     finally:
         log.abort()
-        _remove(place)
+        shutil.rmtree(place)
     for batch in batches:
         ours.plain(batch)
-    return _Turn(
-        plain=sum(64 + len(body) for _, body in bodies),
-        stored=sum(batch.meta.size for batch in batches),
-        batches=len(batches),
-        skipped=ours.skipped,
-        build_s=ours.compress_ns / 1e9,
-        restore_s=ours.decompress_ns / 1e9,
-        wall_s=wall,
-        cpu_s=cpu,
-    )
-
-
-def _remove(directory: Path) -> None:
-    for path in directory.iterdir():
-        path.unlink()
-    directory.rmdir()
-
-
-def _row(name: str, kib: int, codec: Codec, turns: Sequence[_Turn]) -> dict[str, Any]:
-    plain = turns[0].plain
-    compress = median(turn.build_s for turn in turns) or 0.0
-    restore = median(turn.restore_s for turn in turns) or 0.0
+    plain = sum(64 + len(body) for _, body in bodies)
     return {
-        "input": name,
-        "batch_kib": kib,
-        "codec": codec.name.lower(),
-        "stored": round(turns[0].stored / plain, 4),
-        "skipped_share": round(turns[0].skipped / turns[0].batches, 2),
-        "compress_ms_per_mb": round(compress * 1e3 / (plain / 1e6), 3),
-        "restore_ms_per_mb": round(restore * 1e3 / (plain / 1e6), 3),
-        "cpu_ms_per_mb": _per_mb(median(turn.cpu_s for turn in turns), plain),
-        "mb_per_s": round(plain / 1e6 / (median(turn.wall_s for turn in turns) or 1.0), 1),
+        "stored": round(sum(batch.meta.size for batch in batches) / plain, 4),
+        "skipped_share": round(ours.skipped / len(batches), 2),
+        "compress_ms_per_mb": round(ours.compress_ns / plain, 3),  # ms per MB is ns per byte
+        "restore_ms_per_mb": round(ours.decompress_ns / plain, 3),
+        "cpu_ms_per_mb": round(cpu * 1e9 / plain, 3),
+        "mb_per_s": round(plain / 1e6 / wall, 1),
     }
-
-
-def _per_mb(seconds: float | None, size: int) -> float:
-    return round((seconds or 0.0) * 1e3 / (size / 1e6), 3)
 
 
 def _ratios(rows: Sequence[dict[str, Any]], text: str) -> list[Ratio]:
@@ -228,26 +179,17 @@ def _ratios(rows: Sequence[dict[str, Any]], text: str) -> list[Ratio]:
     return found
 
 
-_COLUMNS: Final = (
-    "INPUT", "BATCH KIB", "CODEC", "STORED %", "LEFT PLAIN %", "COMPRESS MS/MB", "RESTORE MS/MB",
-    "CPU MS/MB", "MB/S",
-)  # fmt: skip
-
-
 def sections(report: BenchReport) -> list[Section]:
     """Return the results for people."""
-    rows = [
-        [
-            row["input"],
-            row["batch_kib"],
-            row["codec"],
-            100 * row["stored"],
-            100 * row["skipped_share"],
-            row["compress_ms_per_mb"],
-            row["restore_ms_per_mb"],
-            row["cpu_ms_per_mb"],
-            row["mb_per_s"],
-        ]
-        for row in report.rows
-    ]
-    return [Section("Size and time, relative to the uncompressed bytes", (), _COLUMNS, rows)]
+    columns: Columns = {
+        "INPUT": "input",
+        "BATCH KIB": "batch_kib",
+        "CODEC": "codec",
+        "STORED %": lambda row: 100 * row["stored"],
+        "LEFT PLAIN %": lambda row: 100 * row["skipped_share"],
+        "COMPRESS MS/MB": "compress_ms_per_mb",
+        "RESTORE MS/MB": "restore_ms_per_mb",
+        "CPU MS/MB": "cpu_ms_per_mb",
+        "MB/S": "mb_per_s",
+    }
+    return table("Size and time, relative to the uncompressed bytes", report.rows, columns)

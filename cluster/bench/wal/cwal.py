@@ -13,14 +13,16 @@ variant.
 from __future__ import annotations
 
 import random
-import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
+from cluster.bench.harness import Bench, Results, Row, Say, by_turns, temporary, timed
 from cluster.bench.page import Section
-from cluster.bench.report import BenchReport, Ratio, commit, judge, machine, median, quotient
+from cluster.bench.report import BenchReport, Ratio, judge, median, quotient, rounded
+from cluster.bench.wal.claims import ARTICLE
 from wal import OsFilesystem
 from wal.cwal.format import CwalStop
 from wal.cwal.reader import MappedReader, MirrorReader, read_file
@@ -31,125 +33,88 @@ ENTRY_BYTES: Final = 1_000
 FS: Final = OsFilesystem()
 
 
+def _append(options: CwalOptions, paths: Sequence[str], entries: Sequence[bytes]) -> int:
+    writer = CwalWriter(FS, paths, options)
+    for data in entries:
+        writer.append(data)
+    writer.abort()
+    return writer.syncs
+
+
+def _append_in_background(paths: Sequence[str], entries: Sequence[bytes]) -> int:
+    background = AsyncCwalWriter(FS, paths, CwalOptions())
+    for handle in [background.append(data) for data in entries]:
+        handle.wait()
+    background.close()
+    return background.writer.syncs
+
+
+VARIANTS: Final[Mapping[str, tuple[int, Callable[..., int]]]] = {
+    **{x.writer[0]: (1, partial(_append, x.writer[1])) for x in ARTICLE if x.writer},
+    "asynchronous": (1, _append_in_background),
+    "two copies, sync per entry": (2, partial(_append, CwalOptions(1))),
+    "two copies, asynchronous": (2, _append_in_background),
+}
+"""By name: the number of copies, and a function that writes them and returns its syncs."""
+_CLAIMED_US: Final = {x.writer[0]: x.ms / ENTRIES for x in ARTICLE if x.writer}
+
+
 @dataclass(frozen=True, slots=True)
-class Settings:
+class CwalBench(Bench):
     """How to run."""
 
+    name = "cwal"
     directory: Path
     rounds: int = 5
     read_megabytes: int = 64
 
-
-Variant = tuple[str, Callable[[Path, Sequence[bytes]], int], float | None]
-"""Name, function (it returns its syncs), and CWal's µs per entry."""
-
-
-def _written(copies: int, options: CwalOptions, *, waits: bool = True) -> Callable[..., int]:
-    def write(directory: Path, entries: Sequence[bytes]) -> int:
-        paths = [f"{directory}/{copy}.cwal" for copy in range(copies)]
-        if not waits:
-            background = AsyncCwalWriter(FS, paths, options)
-            handles = [background.append(data) for data in entries]
-            for handle in handles:
-                handle.wait()
-            background.close()
-            return background.writer.syncs
-        writer = CwalWriter(FS, paths, options)
-        for data in entries:
-            writer.append(data)
-        writer.abort()
-        return writer.syncs
-
-    return write
+    def measure(self, say: Say) -> Results:
+        """Measure every variant of writing and reading."""
+        say("writing")
+        stream = random.Random(1)
+        entries = [stream.randbytes(ENTRY_BYTES) for _ in range(ENTRIES)]
+        sides = {name: partial(_writing, self.directory, name, entries) for name in VARIANTS}
+        rows: list[Row] = [
+            {
+                "what": name,
+                "us_per_entry": rounded(median(1e6 * seconds / ENTRIES for seconds, _ in own), 1),
+                "syncs": own[-1][1],
+                "seed4_us_per_entry": _CLAIMED_US.get(name),
+            }
+            for name, own in by_turns(sides, self.rounds, say).items()
+        ]
+        rows += _reading(self, entries, say)
+        return Results(rows, _ratios(rows))
 
 
-VARIANTS: Final[Sequence[Variant]] = (
-    ("no sync", _written(1, CwalOptions(0)), 2_931 / ENTRIES),
-    ("sync per entry", _written(1, CwalOptions(1)), 107_601 / ENTRIES),
-    ("sync per 10", _written(1, CwalOptions(10)), 63_919 / ENTRIES),
-    ("overwrite 31, sync per entry", _written(1, CwalOptions(1, 31)), 98_265 / ENTRIES),
-    ("overwrite 10, sync per entry", _written(1, CwalOptions(1, 10)), 101_750 / ENTRIES),
-    ("asynchronous", _written(1, CwalOptions(), waits=False), None),
-    ("two copies, sync per entry", _written(2, CwalOptions(1)), None),
-    ("two copies, asynchronous", _written(2, CwalOptions(), waits=False), None),
-)
+def _writing(directory: Path, name: str, entries: Sequence[bytes]) -> tuple[float, int]:
+    copies, write = VARIANTS[name]
+    with temporary(directory / "run") as place:
+        return timed(write, [f"{place}/{copy}.cwal" for copy in range(copies)], entries)
 
 
-def cwal(settings: Settings, tell: Callable[[str], None]) -> BenchReport:
-    """Measure every variant of writing and reading. They take turns."""
-    stream = random.Random(1)
-    entries = [stream.randbytes(ENTRY_BYTES) for _ in range(ENTRIES)]
-    seconds: dict[str, list[float]] = {name: [] for name, _, _ in VARIANTS}
-    syncs: dict[str, int] = {}
-    for number in range(settings.rounds):
-        tell(f"writing, round {number + 1} of {settings.rounds}")
-        for name, write, _ in VARIANTS:
-            with _Place(settings.directory) as place:
-                began = time.perf_counter()
-                syncs[name] = write(place, entries)
-                seconds[name].append(time.perf_counter() - began)
-    rows: list[dict[str, Any]] = [
-        {
-            "what": name,
-            "us_per_entry": round((median(seconds[name]) or 0.0) / ENTRIES * 1e6, 1),
-            "syncs": syncs[name],
-            "seed4_us_per_entry": said,
-        }
-        for name, _, said in VARIANTS
-    ]
-    rows += _reading(settings, entries, tell)
-    facts = machine(settings.directory)
-    return BenchReport("cwal", rows, _ratios(rows), facts, commit())
-
-
-class _Place:
-    """Give a new directory, and remove it afterwards."""
-
-    def __init__(self, parent: Path) -> None:
-        self._path = parent / "run"
-
-    def __enter__(self) -> Path:
-        self._path.mkdir()
-        return self._path
-
-    def __exit__(self, *_: object) -> None:
-        for path in self._path.iterdir():
-            path.unlink()
-        self._path.rmdir()
-
-
-def _reading(
-    settings: Settings, entries: Sequence[bytes], tell: Callable[[str], None]
-) -> list[dict[str, Any]]:
-    with _Place(settings.directory) as place:
+def _reading(bench: CwalBench, entries: Sequence[bytes], say: Say) -> Iterator[Row]:
+    say("reading")
+    with temporary(bench.directory / "run") as place:
         paths = [f"{place}/{copy}.cwal" for copy in range(2)]
         writer = CwalWriter(FS, paths, CwalOptions(0))
-        for _ in range(max(1, settings.read_megabytes * 1_000_000 // (ENTRIES * ENTRY_BYTES))):
+        for _ in range(max(1, bench.read_megabytes * 1_000_000 // (ENTRIES * ENTRY_BYTES))):
             writer.append_all(entries)
         writer.close()
-        readers: dict[str, Callable[[], int]] = {
-            "read in chunks": lambda: _chunks(paths[0]),
-            "read mapped": lambda: _mapped(paths[0]),
-            "read two copies": lambda: _mirrored(paths),
+        sides = {
+            "read in chunks": partial(timed, _chunks, paths[0]),
+            "read mapped": partial(timed, _mapped, paths[0]),
+            "read two copies": partial(timed, _mirrored, paths),
         }
-        seconds: dict[str, list[float]] = {name: [] for name in readers}
-        counts: dict[str, int] = {}
-        for number in range(settings.rounds):
-            tell(f"reading, round {number + 1} of {settings.rounds}")
-            for name, read in readers.items():
-                began = time.perf_counter()
-                counts[name] = read()
-                seconds[name].append(time.perf_counter() - began)
-        assert set(counts.values()) == {writer.entries}, "every reader sees every entry"
-        size = writer.bytes_written
-    return [
-        {
+        taken = by_turns(sides, bench.rounds, say)
+    for name, own in taken.items():
+        assert {count for _, count in own} == {writer.entries}, "every reader sees every entry"
+        us = median(1e6 * seconds for seconds, _ in own) or 1.0
+        yield {
             "what": name,
-            "us_per_entry": round((median(each) or 0.0) / counts[name] * 1e6, 2),
-            "mb_per_s": round(size / 1e6 / (median(each) or 1.0)),
+            "us_per_entry": round(us / writer.entries, 2),
+            "mb_per_s": round(writer.bytes_written / us),
         }
-        for name, each in seconds.items()
-    ]
 
 
 def _chunks(path: str) -> int:
@@ -176,7 +141,7 @@ def _ratios(rows: Sequence[dict[str, Any]]) -> list[Ratio]:
         ),
         judge("mapped_vs_chunks", quotient(cost["read in chunks"], cost["read mapped"]), None),
         judge("sync_cost_here", quotient(cost["sync per entry"], cost["no sync"]), None),
-        judge("sync_cost_claimed", 107_601 / 2_931, None),
+        judge("sync_cost_claimed", _CLAIMED_US["sync per entry"] / _CLAIMED_US["no sync"], None),
     ]
 
 

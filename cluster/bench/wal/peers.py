@@ -6,18 +6,19 @@ whole databases and also update an index. So the ratio shows what a log alone sa
 
 from __future__ import annotations
 
-import shutil
 import sqlite3
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing
+from functools import partial
 from importlib import import_module
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Any, Final
 
+from cluster.bench.harness import Say, Turns, by_turns, temporary
 from cluster.bench.report import median
-from cluster.bench.wal.variants import Turns, WriteCase
+from cluster.bench.wal.variants import WriteCase
 
 Peer = Callable[[Path, Sequence[bytes], int], float]
 """Write records into a new directory, with this many per commit. Return the seconds of the writing."""
@@ -80,7 +81,7 @@ PEERS: Final[Mapping[str, tuple[str, Peer]]] = {
 
 
 def peers(
-    directory: Path, turns: Turns, shape: WriteCase, ours: Peer, say: Callable[[str], None]
+    directory: Path, turns: Turns, shape: WriteCase, ours: Peer, say: Say
 ) -> list[dict[str, Any]]:
     """Measure our log and every other installed one.
 
@@ -88,23 +89,19 @@ def peers(
     """
     installed = {name: run for name, (module, run) in PEERS.items() if find_spec(module)}
     payloads, rows = shape.payloads(), []
+    runs: dict[str, Peer] = {"ours": ours, **installed}
+
+    def turn(name: str, batch: int) -> float:
+        with temporary(directory / "peer") as place:
+            return runs[name](place, payloads, batch)
+
     for batch in (1, shape.batch):
-        runs: dict[str, Peer] = {"ours": ours, **installed}
-        taken: dict[str, list[float]] = {name: [] for name in runs}
-        for _ in turns:
-            for name, run in runs.items():
-                place = directory / "peer"
-                place.mkdir()
-                try:
-                    taken[name].append(run(place, payloads, batch))
-                finally:
-                    shutil.rmtree(place, ignore_errors=True)
-        for name, seconds in taken.items():
+        for name, seconds in by_turns({x: partial(turn, x, batch) for x in runs}, turns).items():
             per_s = round(shape.records / (median(seconds) or 1e-9), 1)
             rows.append(
                 {
                     "section": "peers", "case": name, "batch": batch, "record_bytes": shape.record_bytes,
-                    "rounds": turns.taken, "ops_per_s": per_s,
+                    "rounds": len(seconds), "ops_per_s": per_s,
                 }
             )  # fmt: skip
             say(f"peers, {batch} per commit: {name} {per_s:,.0f}/s")

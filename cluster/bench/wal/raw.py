@@ -7,24 +7,23 @@ does. So the benchmark measures the time from `append` to the acknowledgement, a
 from __future__ import annotations
 
 import os
-import re
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
+from cluster.bench.harness import Say, Turns, by_turns, timed
 from cluster.bench.report import median
 from cluster.bench.wal import bare as wal_bare
-from cluster.bench.wal.variants import IDENTITY, Turns, WriteCase, fresh_log
+from cluster.bench.wal.variants import IDENTITY, WriteCase, fresh_log
 from wal import Log, OsFilesystem, Record, RecordHeader, SyncPolicy, batch_record, recover
 from wal.frame import FramePrefix, frame_head, padding_for
 from wal.policy import Prepare
 from wal.segment import segment_name
-
-Say = Callable[[str], None]
 
 SEGMENT_BYTES: Final = 64 << 20
 SPARES: Final = 4
@@ -46,8 +45,9 @@ the client's default."""
 class Feed:
     """Consecutive batches of one size. The body is always the same, and its CRC is computed once."""
 
-    def __init__(self, block_bytes: int, index: int) -> None:
-        self._record = batch_record(0, 1, 1, [os.urandom(block_bytes - _FRAME_BYTES)])
+    def __init__(self, block_bytes: int, index: int, entries: int = 1) -> None:
+        """`block_bytes` is the size of a frame with one entry."""
+        self._record = batch_record(0, 1, 1, [os.urandom(block_bytes - _FRAME_BYTES)] * entries)
         self._header = RecordHeader.unpack(self._record.header)
         self.index = index
 
@@ -56,11 +56,11 @@ class Feed:
         made, header = [], self._header
         for _ in range(count):
             packed = RecordHeader(
-                kind=header.kind, count=1, term=1, base_index=self.index,
+                kind=header.kind, count=header.count, term=1, base_index=self.index,
                 payload_len=header.payload_len, payload_crc=header.payload_crc,
             ).pack()  # fmt: skip
             made.append(Record(packed, self._record.body))
-            self.index += 1
+            self.index += header.count
         return made
 
     def buffers(self) -> list[bytes]:
@@ -99,7 +99,7 @@ def raw_limit(directory: Path, turns: Turns, bytes_each: int, say: Say) -> list[
                 totals.append(sum(seconds for _, seconds in slices))
             rows.append(
                 {
-                    "section": "raw", "case": name, "bytes": size, "count": count, "rounds": turns.taken,
+                    "section": "raw", "case": name, "bytes": size, "count": count, "rounds": len(totals),
                     "ours_per_s": _per_s(blocks, ours), "bare_per_s": _per_s(blocks, bare),
                     "ours_mb_per_s": _per_s(blocks * size / 1e6, ours),
                     "bare_mb_per_s": _per_s(blocks * size / 1e6, bare), "spread": spread(totals),
@@ -145,21 +145,20 @@ def _write(log: Log, records: Sequence[Record]) -> float:
 
 def preparations(directory: Path, turns: Turns, count: int, say: Say) -> list[dict[str, Any]]:
     """Write blocks of 4 and 64 KiB, each with a sync, into space that was prepared in four ways."""
+
+    def turn(prepare: Prepare, size: int, blocks: int) -> float:
+        policy = SyncPolicy(segment_bytes=16 << 20, prepare=prepare, driver="inline")
+        with fresh_log(directory / "prepared", policy) as (log, _, index):
+            return _write(log, Feed(size, index).records(blocks))
+
     rows = []
     for name in ("4KiB", "64KiB"):
         size = BLOCKS[name]
-        taken: dict[str, list[float]] = {prepare: [] for prepare in PREPARATIONS}
-        for _ in turns:
-            for prepare in PREPARATIONS:
-                policy = SyncPolicy(segment_bytes=16 << 20, prepare=prepare, driver="inline")
-                with fresh_log(directory / "prepared", policy) as (log, _, index):
-                    feed = Feed(size, index)
-                    taken[prepare].append(_write(log, feed.records(min(count, (8 << 20) // size))))
-        number = min(count, (8 << 20) // size)
-        per_s = {prepare: _per_s(number, seconds) for prepare, seconds in taken.items()}
-        rows.append(
-            {"section": "prepare", "case": name, "bytes": size, "rounds": turns.taken, **per_s}
-        )
+        blocks = min(count, (8 << 20) // size)
+        taken = by_turns({str(x): partial(turn, x, size, blocks) for x in PREPARATIONS}, turns)
+        per_s = {prepare: _per_s(blocks, seconds) for prepare, seconds in taken.items()}
+        rounds = len(taken["append"])
+        rows.append({"section": "prepare", "case": name, "bytes": size, "rounds": rounds, **per_s})
         told = ", ".join(f"{prepare} {value:,.0f}/s" for prepare, value in per_s.items())
         say(f"prepared blocks, {name}: {told}")
     return rows
@@ -189,15 +188,10 @@ def append_cost(directory: Path, turns: Turns) -> dict[str, Any]:
             for start in range(0, shape.records, 100):
                 log.append(records[start : start + 100])
             costs["frame"].append(time.process_time() - started)
-    row = {"section": "cost", "case": "100 B, batches of 100", "rounds": turns.taken}
-    return (
-        row
-        | {"spread": spread(costs["entry"])}
-        | {
-            f"us_per_{name}": round((median(taken) or 0) / shape.records * 1e6, 3)
-            for name, taken in costs.items()
-        }
-    )
+    row = {"section": "cost", "case": "100 B, batches of 100", "rounds": len(costs["entry"])}
+    for name, taken in costs.items():
+        row[f"us_per_{name}"] = round((median(taken) or 0) / shape.records * 1e6, 3)
+    return row | {"spread": spread(costs["entry"])}
 
 
 @contextmanager
@@ -206,18 +200,9 @@ def written(directory: Path, total_bytes: int, entries: int) -> Iterator[Path]:
     place = directory / "written"
     policy = SyncPolicy(segment_bytes=SEGMENT_BYTES, commit="buffered", prepare="append")
     with fresh_log(place, policy) as (log, _, first):
-        index = first
-        body = [os.urandom(1 << 10)] * entries
-        record = batch_record(0, 1, index, body)
-        header = RecordHeader.unpack(record.header)
-        done = 0
+        feed, done = Feed((1 << 10) + _FRAME_BYTES, first, entries), 0
         while done < total_bytes:
-            packed = RecordHeader(
-                kind=header.kind, count=entries, term=1, base_index=index,
-                payload_len=header.payload_len, payload_crc=header.payload_crc,
-            ).pack()  # fmt: skip
-            handle = log.append([Record(packed, record.body)])
-            index += entries
+            handle = log.append(feed.records(1))
             done += handle.size
             if log.queued_bytes > SEGMENT_BYTES:
                 handle.wait(_TIMEOUT_S)
@@ -237,16 +222,15 @@ def recovery(directory: Path, turns: Turns, total_bytes: int, say: Say) -> list[
         with written(directory, size, entries) as place:
             ours, bare, frames, read = [], [], 0, 0
             for _ in turns:
-                started = time.perf_counter()
-                found = recover(OsFilesystem(), str(place), IDENTITY)
-                ours.append(time.perf_counter() - started)
+                seconds, found = timed(recover, OsFilesystem(), str(place), IDENTITY)
+                ours.append(seconds)
                 frames = found.frames
                 paths = [place / segment_name(number) for number in sorted(found.segments)]
                 seconds, read = wal_bare.read_and_checksum(paths)
                 bare.append(seconds)
             rows.append(
                 {
-                    "section": "recovery", "case": case, "rounds": turns.taken, "bytes": read,
+                    "section": "recovery", "case": case, "rounds": len(ours), "bytes": read,
                     "frames": frames, "ours_mb_per_s": _per_s(read / 1e6, ours),
                     "bare_mb_per_s": _per_s(read / 1e6, bare), "spread": spread(bare),
                 }
@@ -261,13 +245,13 @@ def recovery(directory: Path, turns: Turns, total_bytes: int, say: Say) -> list[
 _VERIFY: Final = """\
 import sys
 from wal import OsFilesystem
+from wal.common.system.counters import peak_rss_bytes
 from wal.tools.survey import recovered
 try:
     recovered(OsFilesystem(), sys.argv[1])
 finally:
-    print(open("/proc/self/status").read())
+    print(peak_rss_bytes())
 """
-"""Prints its own maximum, because `ru_maxrss` of a child begins with its parent's memory at the fork."""
 
 
 def scan(directory: Path, total_bytes: int, say: Say) -> dict[str, Any]:
@@ -276,11 +260,10 @@ def scan(directory: Path, total_bytes: int, say: Say) -> dict[str, Any]:
         started = time.perf_counter()
         command = [sys.executable, "-P", "-c", _VERIFY, str(place)]
         child = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=False)
-        [peak_kib] = re.findall(r"^VmHWM:\s*(\d+) kB$", child.stdout, re.MULTILINE)
         seconds = time.perf_counter() - started
     row = {
         "section": "scan", "case": f"{total_bytes / 2**30:.2g} GiB", "bytes": total_bytes,
-        "seconds": round(seconds, 3), "rss_mb": round(int(peak_kib) * 1024 / 1e6, 1),
+        "seconds": round(seconds, 3), "rss_mb": round(int(child.stdout) / 1e6, 1),
         "exit_code": child.returncode,
     }  # fmt: skip
     say(f"scan of {row['case']}: {seconds:.1f} s, {row['rss_mb']} MB resident")

@@ -1,38 +1,31 @@
 """`bench wal`: how much each optimisation of the log improves it, on this disk.
 
 Theory of operation. All variants take turns within one run (A B A B …). Each turn uses a new log that is
-already warmed up (`wal_variants.fresh_log`). The results are ratios of medians. The goals apply to the case
+already warmed up (`variants.fresh_log`). The results are ratios of medians. The goals apply to the case
 of the BookKeeper workshop: 1,000 records of 1 KiB in batches of 100.
 
 Each part gives rows with a `section`: `workshop` and `policies` (the naive log, each optimisation alone, all
-together), `shapes` (record and batch sizes), `raw`, `prepare` and `recovery` (`wal_raw`), `cwal`
-(`wal_claims`), `cost`, `strace`, `scan`, `peers`.
+together), `shapes` (record and batch sizes), `raw`, `prepare` and `recovery` (`raw`), `cwal`
+(`claims`), `cost`, `strace`, `scan`, `peers`.
 """
 
 from __future__ import annotations
 
 import os
-import shutil
 import time
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.bench.report import (
-    BenchReport,
-    Ratio,
-    commit,
-    judge,
-    limit,
-    machine,
-    median,
-    quotient,
-    required,
-)
+import psutil
+
+from cluster.bench.harness import Bench, Needs, Results, Row, Say, Turns, by_turns
+from cluster.bench.report import Ratio, judge, limit, median, quotient, required, rounded
 from cluster.bench.wal import bare as wal_bare
-from cluster.bench.wal import raw as wal_raw
-from cluster.bench.wal.claims import SEED4, seed3_rows, seed4_rows
+from cluster.bench.wal import raw
+from cluster.bench.wal.claims import ARTICLE, article_rows, workshop_rows
 from cluster.bench.wal.peers import peers
 from cluster.bench.wal.strace import cross_check
 from cluster.bench.wal.variants import (
@@ -40,21 +33,16 @@ from cluster.bench.wal.variants import (
     NAIVE,
     VARIANTS,
     Sample,
-    Turns,
     Variant,
     WriteCase,
     run,
 )
-from cluster.system.exits import UnfitEnvironmentError
-
-Say = Callable[[str], None]
 
 CASE: Final = WriteCase(1_000, 1 << 10, 100)
 """From the BookKeeper workshop: 1,000 records, batches of 100. The workshop does not name their size."""
 NODE: Final = "as a node does"
 BARE_NAIVE: Final = "bare loop, naive"
 BARE_GROUPED: Final = "bare loop, grouped"
-IN_MEMORY: Final = frozenset({"tmpfs", "ramfs"})
 SPREAD_MAX: Final = 1.5
 """If the slowest round of a bare loop takes this many times its fastest, other programs used the disk or
 the processors. Then a missed goal proves nothing (`holds` is null)."""
@@ -65,9 +53,10 @@ _BY_NAME: Final = {variant.name: variant for variant in VARIANTS}
 
 
 @dataclass(frozen=True, slots=True)
-class Settings:
+class WalBench(Bench):
     """What is measured, and how long. The files are below `directory`, and removed."""
 
+    name = "wal"
     directory: Path
     quick: bool = False
     rounds: int = 5
@@ -75,14 +64,9 @@ class Settings:
     """Additional policies to measure, as on the command line."""
     with_peers: bool = False
 
-    def turns(self, seconds: float, rounds: int | None = None) -> Turns:
+    def turns(self, seconds: float) -> Turns:
         """Return the rounds of one part. With `quick`, no round begins after `seconds`."""
-        return Turns(rounds or self.rounds, seconds if self.quick else seconds * 20)
-
-    @property
-    def alone(self) -> WriteCase:
-        """The records with which the optimisations are compared one by one."""
-        return WriteCase(300, CASE.record_bytes, CASE.batch) if self.quick else CASE
+        return Turns(self.rounds, seconds if self.quick else seconds * 20)
 
     @property
     def shapes(self) -> tuple[WriteCase, ...]:
@@ -102,48 +86,33 @@ class Settings:
         """Size of the log whose scan is measured for its memory; 0: none."""
         return 0 if self.quick else 4 << 30
 
-    def bytes_wanted(self) -> int:
-        """Return the maximum disk space: the largest log, or eight segments of 64 MiB."""
-        return max(self.recovered_bytes, self.scanned_bytes, 8 * wal_raw.SEGMENT_BYTES) + (1 << 28)
+    def needs(self) -> Needs:
+        """See `Bench`."""
+        largest = max(self.recovered_bytes, self.scanned_bytes, 8 * raw.SEGMENT_BYTES)
+        return Needs(largest + (1 << 28), linux=True)
 
-
-def wal(settings: Settings, say: Say) -> BenchReport:
-    """Run the bench. CommandError if it cannot be run; every file is gone at the end."""
-    directory = settings.directory
-    free, wanted = shutil.disk_usage(directory).free, settings.bytes_wanted()
-    if free < wanted:
-        raise UnfitEnvironmentError(
-            f"{directory}: {free / 1e9:.1f} GB are free, this bench needs {wanted / 1e9:.1f} GB for"
-            " a while; give --data a directory on another disk",
-        )
-    facts = machine(directory)
-    company = Company()
-    if facts["file_system"] in IN_MEMORY:
-        say(f"{directory}: in memory, where fsync costs nothing; --data names a disk")
-    rows = _seed3(settings, say)
-    rows += _policies(settings, say)
-    rows += _shapes(settings, say)
-    rows += wal_raw.raw_limit(
-        directory, settings.turns(4), 8 << 20 if settings.quick else 64 << 20, say
-    )
-    rows += wal_raw.preparations(
-        directory, settings.turns(4), 200 if settings.quick else 1_000, say
-    )
-    rows += _seed4(settings, say)
-    rows.append(wal_raw.append_cost(directory, settings.turns(3)))
-    rows += wal_raw.recovery(directory, settings.turns(3), settings.recovered_bytes, say)
-    rows += cross_check(directory)
-    if settings.scanned_bytes:
-        rows.append(wal_raw.scan(directory, settings.scanned_bytes, say))
-    if settings.with_peers:
-        shape = WriteCase(200, CASE.record_bytes, CASE.batch) if settings.quick else CASE
-        rows += peers(directory, settings.turns(4), shape, _as_peer, say)
-    others = company.cores()
-    if others > OTHERS_MAX:
-        say(f"{others} cores were busy with other things: a goal that is missed proves nothing")
-    facts["others_of_one_core"] = others
-    found = ratios(rows, is_busy=others > OTHERS_MAX)
-    return BenchReport("wal", rows, found, facts, commit())
+    def measure(self, say: Say) -> Results:
+        """Run the parts."""
+        directory, company = self.directory, Company()
+        rows = _workshop(self, say)
+        rows += _policies(self, say)
+        rows += _shapes(self, say)
+        rows += raw.raw_limit(directory, self.turns(4), 8 << 20 if self.quick else 64 << 20, say)
+        rows += raw.preparations(directory, self.turns(4), 200 if self.quick else 1_000, say)
+        rows += _article(self, say)
+        rows.append(raw.append_cost(directory, self.turns(3)))
+        rows += raw.recovery(directory, self.turns(3), self.recovered_bytes, say)
+        rows += cross_check(directory)
+        if self.scanned_bytes:
+            rows.append(raw.scan(directory, self.scanned_bytes, say))
+        if self.with_peers:
+            shape = WriteCase(200, CASE.record_bytes, CASE.batch) if self.quick else CASE
+            rows += peers(directory, self.turns(4), shape, _as_peer, say)
+        others = company.cores()
+        if others > OTHERS_MAX:
+            say(f"{others} cores were busy with other things: a goal that is missed proves nothing")
+        found = ratios(rows, is_busy=others > OTHERS_MAX)
+        return Results(rows, found, {"others_of_one_core": others})
 
 
 class Company:
@@ -161,8 +130,6 @@ class Company:
         return round(max(0.0, others_s / elapsed_s), 2)
 
     def _read(self) -> tuple[float, float]:
-        import psutil
-
         machine, own = psutil.cpu_times(), os.times()
         busy_s = machine.user + machine.nice + machine.system
         return busy_s, own.user + own.system + own.children_user + own.children_system
@@ -171,82 +138,56 @@ class Company:
 # ---- the parts -----------------------------------------------------------------------------------
 
 
-def _seed3(settings: Settings, say: Say) -> list[dict[str, Any]]:
+def _workshop(bench: WalBench, say: Say) -> list[dict[str, Any]]:
     """Measure the naive log and all optimisations together, with the bare loops."""
-    payloads, path = CASE.payloads(), settings.directory / "bare"
-    naive, optimised = _BY_NAME[NAIVE], _BY_NAME[ALL_TOGETHER]
-    taken: dict[str, list[Sample]] = {
-        name: [] for name in (NAIVE, ALL_TOGETHER, BARE_NAIVE, BARE_GROUPED)
-    }
-    turns = settings.turns(12)
-    for _ in turns:
-        for variant in (naive, optimised):
-            taken[variant.name].append(run(settings.directory / "log", variant, CASE, payloads))
-        taken[BARE_NAIVE].append(_bare(wal_bare.naive(path, payloads)))
-        taken[BARE_GROUPED].append(_bare(wal_bare.grouped(path, payloads, CASE.batch)))
-        told = ", ".join(f"{name} {samples[-1].per_s:,.0f}/s" for name, samples in taken.items())
-        say(f"the workshop's case, round {turns.taken} of {turns.rounds}: {told}")
+    payloads, path = CASE.payloads(), bench.directory / "bare"
+    sides = _sides(bench, [_BY_NAME[NAIVE], _BY_NAME[ALL_TOGETHER]], CASE)
+    sides[BARE_NAIVE] = lambda: _bare(wal_bare.naive(path, payloads))
+    sides[BARE_GROUPED] = lambda: _bare(wal_bare.grouped(path, payloads, CASE.batch))
+    say("the workshop's case")
+    taken = by_turns(sides, bench.turns(12), say, lambda sample: f"{sample.per_s:,.0f}/s")
     rows = [_row("case", name, CASE, samples) for name, samples in taken.items()]
-    return rows + seed3_rows({"naive": rows[0], "optimised": rows[1]})
+    return rows + workshop_rows({"naive": rows[0], "optimised": rows[1]})
 
 
 def _bare(timing: wal_bare.Timing) -> Sample:
     return Sample(timing.seconds, CASE.records, timing.writes, timing.syncs, 0, 0.0)
 
 
-def _policies(settings: Settings, say: Say) -> list[dict[str, Any]]:
+def _sides(
+    bench: WalBench, variants: Sequence[Variant], shape: WriteCase
+) -> dict[str, Callable[[], Sample]]:
+    place, payloads = bench.directory / "log", shape.payloads()
+    return {variant.name: partial(run, place, variant, shape, payloads) for variant in variants}
+
+
+def _policies(bench: WalBench, say: Say) -> list[Row]:
     """Measure every variant, and the additional policies."""
-    shape = settings.alone
-    variants = [*VARIANTS, *(Variant(text, text) for text in settings.policies)]
-    samples = _in_turn(settings, settings.turns(20), variants, shape)
+    say("each optimisation alone")
+    shape = replace(CASE, records=300) if bench.quick else CASE
+    variants = [*VARIANTS, *(Variant(text, text) for text in bench.policies)]
+    samples = by_turns(_sides(bench, variants, shape), bench.turns(20), say)
     rows = [_row("policies", name, shape, taken) for name, taken in samples.items()]
-    naive = rows[0]["ops_per_s"]
-    for row in rows:
-        row["vs_naive"] = round(row["ops_per_s"] / naive, 2)
-        lacks = f"; {', '.join(row['missing'])} missing" if row["missing"] else ""
-        say(f"{row['case']}: {row['ops_per_s']:,.0f}/s, {row['vs_naive']:.1f} of naive{lacks}")
-    return rows
+    return [row | {"vs_naive": rounded(_speedup(rows[0], row), 2)} for row in rows]
 
 
-def _shapes(settings: Settings, say: Say) -> list[dict[str, Any]]:
+def _shapes(bench: WalBench, say: Say) -> Iterator[Row]:
     """Measure the naive log, a node's log and all optimisations, for several sizes of records and batches."""
-    rows = []
-    for shape in settings.shapes:
-        variants = [_BY_NAME[name] for name in (NAIVE, NODE, ALL_TOGETHER)]
-        samples = _in_turn(settings, settings.turns(3), variants, shape)
-        rows += [_row("shapes", name, shape, taken) for name, taken in samples.items()]
-        told = ", ".join(f"{row['case']} {row['ops_per_s']:,.0f}/s" for row in rows[-3:])
-        say(f"{shape.record_bytes:,} B in batches of {shape.batch}: {told}")
-    return rows
+    variants = [_BY_NAME[name] for name in (NAIVE, NODE, ALL_TOGETHER)]
+    for shape in bench.shapes:
+        say(f"{shape.record_bytes:,} B in batches of {shape.batch}")
+        samples = by_turns(_sides(bench, variants, shape), bench.turns(3))
+        yield from (_row("shapes", name, shape, taken) for name, taken in samples.items())
 
 
-def _in_turn(
-    settings: Settings, turns: Turns, variants: Sequence[Variant], shape: WriteCase
-) -> dict[str, list[Sample]]:
-    payloads = shape.payloads()
-    samples: dict[str, list[Sample]] = {variant.name: [] for variant in variants}
-    for _ in turns:
-        for variant in variants:
-            taken = run(settings.directory / "log", variant, shape, payloads)
-            samples[variant.name].append(taken)
-    return samples
-
-
-def _seed4(settings: Settings, say: Say) -> list[dict[str, Any]]:
-    """Measure CWal's variants."""
-    records = 200 if settings.quick else 1_000
-    taken: list[list[float]] = [[] for _ in SEED4]
-    for _ in settings.turns(6):
-        for samples, claim in zip(taken, SEED4, strict=True):
-            shape = WriteCase(records, 1_000, min(claim.batch, records))
-            sample = run(settings.directory / "log", claim.variant, shape, shape.payloads())
-            samples.append(sample.seconds * 1e3 * 1_000 / records)
-    rows = seed4_rows([median(samples) or 0.0 for samples in taken])
-    for row in rows:
-        say(
-            f"CWal's article, {row['case']}: {row['measured_vs_flush']} of flush, it claims {row['claimed_vs_flush']}"
-        )
-    return rows
+def _article(bench: WalBench, say: Say) -> list[Row]:
+    say("the cases of CWal's article")
+    records, sides = 200 if bench.quick else 1_000, {}
+    for case in ARTICLE:
+        shape = WriteCase(records, 1_000, min(case.batch, records))
+        sides |= _sides(bench, [replace(case.variant, name=case.name)], shape)
+    taken = by_turns(sides, bench.turns(6), say).values()
+    return article_rows([median(1e6 / sample.per_s for sample in own) or 0.0 for own in taken])
 
 
 def _as_peer(directory: Path, records: Sequence[bytes], batch: int) -> float:
@@ -274,7 +215,7 @@ def _row(section: str, name: str, shape: WriteCase, samples: Sequence[Sample]) -
         "writes": last.writes,
         "fsyncs": last.syncs,
         "calls": last.calls,
-        "spread": wal_raw.spread([sample.seconds for sample in samples]),
+        "spread": raw.spread([sample.seconds for sample in samples]),
         "ops_per_s_rounds": [round(sample.per_s, 1) for sample in samples],
         "missing": list(last.missing),
     }

@@ -1,6 +1,6 @@
 """The variants of our log in `bench wal`: a policy (`wal.policy`) and a way to append records.
 
-All `RUNS` of one shape write the same data. The time includes encoding, but not opening the log, preparing
+All variants of one shape write the same data. The time includes encoding, but not opening the log, preparing
 its file and removing it.
 """
 
@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import shutil
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -34,28 +34,6 @@ SETTLING_FLUSHES: Final = 4
 """Segments are released one at a time, between other jobs. The warm-up leaves one or two."""
 NAIVE: Final = "naive"
 ALL_TOGETHER: Final = "all together"
-
-
-@dataclass(slots=True)
-class Turns:
-    """The rounds of a comparison: a number, or as many as begin within some seconds; at least one.
-
-    On a disk that other programs keep busy, a round may take twenty times as long.
-    """
-
-    rounds: int
-    seconds: float
-    taken: int = 0
-
-    def __iter__(self) -> Iterator[int]:
-        """Yield the numbers of the rounds, from 1."""
-        started = time.monotonic()
-        self.taken = 0
-        while self.taken < self.rounds:
-            if self.taken and time.monotonic() - started > self.seconds:
-                return
-            self.taken += 1
-            yield self.taken
 
 
 @dataclass(frozen=True, slots=True)
@@ -190,9 +168,6 @@ def write_all(
     for start in range(0, shape.records, shape.batch):
         write(log, payloads[start : start + shape.batch], index + start, waits)
     return waits
-
-
-Write = Callable[[Log, Sequence[bytes], int, list[float]], None]
 
 
 def _each(log: Log, payloads: Sequence[bytes], index: int, waits: list[float]) -> None:

@@ -268,8 +268,8 @@ def _present_on_dashboard(
 @contextlib.contextmanager
 def _lab(lesson: Lesson, data: Path | None) -> Iterator[Lab]:
     """Give a lab that is gone afterwards, also if the terminal is closed."""
-    from cluster.bench.children import running
-    from dashboard.cli.measure.bench import scratch
+    from cluster.bench.harness import running
+    from dashboard.cli.measure.execution import scratch
     from dashboard.course.lab import DISK_BYTES, Lab
 
     _require(lesson)

@@ -10,8 +10,11 @@ import click
 
 from cluster.system.exits import CommandError, Exit
 from dashboard.cli.common import encoding
-from dashboard.cli.common.support import json_option, note, print_json, verb
-from dashboard.cli.measure.bench import data_option, new_file, scratch
+from dashboard.cli.common.commands import verb
+from dashboard.cli.common.options import json_option
+from dashboard.cli.common.output import note, print_json
+from dashboard.cli.measure.execution import scratch
+from dashboard.cli.measure.options import data_option, new_file
 
 _FILE = click.Path(path_type=Path, dir_okay=False)
 

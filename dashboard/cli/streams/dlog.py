@@ -364,7 +364,7 @@ def ids(key: str, count: int, **options: Any) -> None:
 
 
 _LAB: Final = LazyVerb(
-    "dashboard.cli.measure.bench_dlog", "lab_command", "Destroy nodes, and count the lost records."
+    "dashboard.cli.measure.bench", "lab_command", "Destroy nodes, and count the lost records."
 )
 
 

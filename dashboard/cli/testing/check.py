@@ -351,33 +351,3 @@ def _tell_checks(document: dict[str, Any]) -> None:
         for text in (headline, *(f"    {line}" for line in found["lines"])):
             # Further lines are indented, so that text of a history cannot look like a verdict.
             click.echo(printable(text, keep="\n\t").replace("\n", "\n    "))
-
-
-@verb("check", example="raftdeck bench check --quick\nraftdeck bench check --labelled DIR --json")
-@click.option("--quick", is_flag=True, help="One round: under a minute.")
-@click.option(
-    "--operations", type=click.IntRange(100), default=100_000, metavar="N", help="[100000]"
-)
-@click.option(
-    "--labelled", type=click.Path(path_type=Path, exists=True, file_okay=False), metavar="DIR",
-    help="Also check the histories that DIR/VERDICTS.tsv names.",
-)  # fmt: skip
-@json_option
-def check_bench_command(quick: bool, operations: int, labelled: Path | None, as_json: bool) -> int:
-    """Measure how long it takes to check 100,000 operations over 100 keys, by each way.
-
-    Goals: 10 s by the committed order, 60 s by search, and the verdict that each labelled history
-    has, within 10 s.
-    """
-    from cluster.bench.check import Settings, check_bench, sections
-    from cluster.check.history import HistoryError
-    from dashboard.cli.measure.bench import conclude_page
-
-    settings = Settings(operations, rounds=1 if quick else 5, labelled=labelled)
-    try:
-        report = check_bench(settings, note)
-    except HistoryError as error:
-        raise CommandError(Exit.USAGE, printable(f"{labelled}: {error}")) from None
-    except OSError as error:
-        raise CommandError(Exit.UNFIT, f"{error.filename}: {error.strerror}") from None
-    return conclude_page(report, sections(report), None, as_json=as_json)

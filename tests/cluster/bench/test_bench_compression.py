@@ -1,23 +1,24 @@
 """`raftdeck bench compression`: what it measures, on little, and what its figures mean."""
 
 import json
+import random
 import sys
 
 import pytest
 
+from cluster.bench.harness import run_bench
 from cluster.bench.page import as_text
-from cluster.bench.wal.compression import NOISE, Settings, compression, sections
+from cluster.bench.wal.compression import NOISE, CompressionBench, sections
 from cluster.system.exits import CommandError, Exit
 from dashboard.cli.measure.bench import compression_command
-from tests.support.paths import ROOT
 
 
 def run(tmp_path, source=None, **changes):
     data = tmp_path / "data"
     data.mkdir()
     said: list[str] = []
-    settings = Settings(data, source, batch_kib=(64,), rounds=2, megabytes=1, **changes)
-    return compression(settings, said.append), said, data
+    settings = CompressionBench(data, source, batch_kib=(64,), rounds=2, megabytes=1, **changes)
+    return run_bench(settings, said.append), said, data
 
 
 def test_text_shrinks_noise_does_not_and_nothing_is_left_behind(tmp_path):
@@ -70,12 +71,16 @@ def test_the_help_says_what_is_measured():
     assert "raftdeck bench compression --quick" in help_text
 
 
-def test_real_logs_shrink_to_a_third(tmp_path):
-    place = ROOT.parent / "shared" / "data" / "loghub"
-    if not place.exists():
-        place = ROOT.parents[1] / "shared" / "data" / "loghub"
-    if not place.exists():
-        pytest.skip("no ../shared/data/loghub beside this checkout")
+def test_a_directory_of_server_logs_shrinks_to_a_third(tmp_path):
+    place, chance = tmp_path / "logs", random.Random(1)
+    place.mkdir()
+    for name, event in (("a", "stored a replica of block"), ("b", "checked the checksum of block")):
+        lines = (
+            f"2026-01-01 12:{n // 60 % 60:02}:{n % 60:02} INFO storage.worker on 10.0.0.{chance.randrange(99)}"
+            f" {event} {chance.randrange(10**6)}\n"
+            for n in range(2_000)
+        )
+        (place / name).write_text("".join(lines))
     report, _, _ = run(tmp_path, place)
-    stored = {row["codec"]: row["stored"] for row in report.rows if row["input"] == "loghub"}
+    stored = {row["codec"]: row["stored"] for row in report.rows if row["input"] == "logs"}
     assert stored["zstd"] < stored["lz4"] < 1 / 3

@@ -2,8 +2,9 @@
 
 import json
 
+from cluster.bench.harness import run_bench
 from cluster.bench.page import as_text
-from cluster.bench.wal.cwal import VARIANTS, Settings, cwal, sections
+from cluster.bench.wal.cwal import VARIANTS, CwalBench, sections
 from dashboard.cli.measure.bench import cwal_command
 
 ENTRIES = 60
@@ -11,7 +12,7 @@ ENTRIES = 60
 
 def test_every_variant_is_measured_and_nothing_is_left_behind(tmp_path, monkeypatch):
     monkeypatch.setattr("cluster.bench.wal.cwal.ENTRIES", ENTRIES)
-    report = cwal(Settings(tmp_path, rounds=1, read_megabytes=2), lambda text: None)
+    report = run_bench(CwalBench(tmp_path, rounds=1, read_megabytes=2), lambda text: None)
     rows = {row["what"]: row for row in report.rows}
     assert len(rows) == len(VARIANTS) + 3
     assert rows["no sync"]["syncs"] == 0

@@ -3,6 +3,7 @@
 import json
 import random
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
@@ -71,11 +72,13 @@ def test_costs_are_per_acknowledged_put():
     assert per_operation(READING, after, 1_000) == PerOperation(2.0, 100.0, 1_000.0, 0.1)
 
 
-def test_others_are_what_the_bench_did_not_use():
+def test_others_are_what_the_bench_did_not_use(monkeypatch):
     after = replace(READING, at_s=12.0, own_cpu_s=8.0, busy_s=11.0)
     assert after.others_since(READING) == pytest.approx(0.5)
     assert replace(after, busy_s=9.0).others_since(READING) == 0.0
-    assert busy_seconds("cpu  100 20 30 4000 50 6 7 8 0 0") == pytest.approx(1.63)
+    times = SimpleNamespace(user=100, nice=20, system=30, idle=4000, iowait=50, irq=6, softirq=7)
+    monkeypatch.setattr("psutil.cpu_times", lambda: times)
+    assert busy_seconds() == 163
 
 
 def test_a_limit_holds_from_below():

@@ -14,6 +14,7 @@ from typing import Any
 import pytest
 import zmq
 
+from cluster.bench.harness import run_bench
 from cluster.bench.page import as_html, as_text, figure
 from cluster.bench.replication import bare_pipe
 from cluster.bench.replication.contestants import Case, Sample, take_turns
@@ -25,10 +26,9 @@ from cluster.bench.replication.run import (
     LARGE,
     SINGLE,
     SMALL,
-    Settings,
+    ReplicationBench,
     head_of,
     ratios_of,
-    replication,
 )
 from cluster.bench.report import BenchReport
 from cluster.client.types import ClientConfig
@@ -132,7 +132,7 @@ def test_small_figures_keep_their_digits():
 
 
 def test_every_case_of_the_matrix_fits_into_the_client_and_its_requests():
-    cases = [case for case, _ in Settings(Path("/nowhere"), ("matrix",)).cases(3)]
+    cases = [case for case, _ in ReplicationBench(Path("/nowhere"), ("matrix",)).cases(3)]
     assert len(cases) == 12
     for case in cases:
         size, bulk = put(b"key-00000000", bytes(case.value_bytes)).size, case.plan(1).bulk
@@ -143,7 +143,7 @@ def test_every_case_of_the_matrix_fits_into_the_client_and_its_requests():
 def test_a_full_disk_is_refused_before_anything_starts(tmp_path, monkeypatch):
     monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=0))
     with pytest.raises(CommandError, match="GB for a while; give --data") as caught:
-        replication(Settings(tmp_path), pytest.fail)
+        run_bench(ReplicationBench(tmp_path), pytest.fail)
     assert caught.value.exit_code is Exit.UNFIT
 
 

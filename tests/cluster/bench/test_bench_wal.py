@@ -11,19 +11,24 @@ from types import ModuleType
 from typing import Any
 from xml.etree import ElementTree
 
+import click
 import pytest
+from click.testing import CliRunner
 
+from cluster.bench.harness import Turns
+from cluster.bench.page import as_text
 from cluster.bench.report import BenchReport, Ratio
 from cluster.bench.wal import bare as wal_bare
 from cluster.bench.wal import raw as wal_raw
-from cluster.bench.wal.charts import drawn, save_svg
-from cluster.bench.wal.claims import SEED3, SEED4, seed3_rows, seed4_rows
+from cluster.bench.wal.claims import ARTICLE, WORKSHOP, article_rows, workshop_rows
 from cluster.bench.wal.peers import PEERS, peers
-from cluster.bench.wal.run import Settings, ratios
+from cluster.bench.wal.run import WalBench, ratios
 from cluster.bench.wal.strace import counted
-from cluster.bench.wal.variants import ALL_TOGETHER, NAIVE, VARIANTS, Turns, Variant, WriteCase, run
+from cluster.bench.wal.tables import sections
+from cluster.bench.wal.variants import ALL_TOGETHER, NAIVE, VARIANTS, Variant, WriteCase, run
 from cluster.system.exits import Exit
 from dashboard.cli.main import main
+from dashboard.cli.measure.execution import conclude
 from wal import SyncPolicy
 
 SMALL = WriteCase(40, 100, 10)
@@ -81,7 +86,6 @@ def test_variants_have_names_of_their_own() -> None:
 def test_rounds_end_when_their_time_is_over_but_one_is_taken() -> None:
     turns = Turns(5, 0.0)
     assert list(turns) == [1]
-    assert turns.taken == 1
     assert list(Turns(5, 1e9)) == [1, 2, 3, 4, 5]
 
 
@@ -223,20 +227,20 @@ def test_the_logs_own_counts_are_those_of_the_kernel(tmp_path: Path) -> None:
 # ---- claims ----------------------------------------------------------------------------------
 
 
-def test_the_claims_are_those_of_the_seeds() -> None:
-    naive, optimised = SEED3["writes per second"]
+def test_the_claims_are_those_of_the_documents() -> None:
+    naive, optimised = WORKSHOP["writes per second"]
     assert round(optimised / naive) == 75, "74.8 by the times: 4,191 ms over 56 ms"
-    assert SEED3["fsyncs"] == (1_000, 10)
-    assert [claim.ms for claim in SEED4] == [2931, 3556, 107601, 63919, 98265, 101750]
+    assert WORKSHOP["fsyncs"] == (1_000, 10)
+    assert [claim.ms for claim in ARTICLE] == [2931, 3556, 107601, 63919, 98265, 101750]
 
 
 def test_what_is_measured_stands_beside_what_is_claimed() -> None:
     side = {"ops_per_s": 10.0, "ms_per_record": 100.0, "fsyncs": 1000, "calls": 2000}
     fast = {"ops_per_s": 500.0, "ms_per_record": 2.0, "fsyncs": 10, "calls": 20}
-    rows = seed3_rows({"naive": side, "optimised": fast})
+    rows = workshop_rows({"naive": side, "optimised": fast})
     assert [row["measured"]["ratio"] for row in rows] == [50.0, 50.0, 100.0, 100.0]
     assert rows[0]["claimed"] == {"naive": 238.0, "optimised": 17857.0, "ratio": 75.0}
-    four = seed4_rows([2.0, 4.0, 400.0, 40.0, 20.0, 60.0])
+    four = article_rows([2.0, 4.0, 400.0, 40.0, 20.0, 60.0])
     assert [row["measured_vs_flush"] for row in four] == [0.5, 1.0, 100.0, 10.0, 5.0, 15.0]
     assert four[2]["claimed_vs_flush"] == 30.26, "the seed's text says 35 %"
 
@@ -295,7 +299,7 @@ def rows_of(**changes: float) -> list[dict[str, Any]]:
         speed("bare loop, naive", 100.0, 2000),
         speed("bare loop, grouped", figures["bare"], 20),
     ]
-    rows += seed3_rows({"naive": rows[0], "optimised": rows[1]})
+    rows += workshop_rows({"naive": rows[0], "optimised": rows[1]})
     rows += [row | {"section": section} for row in rows[:2] for section in ("policies", "shapes")]
     for name in ("4KiB", "64KiB", "1MiB"):
         rows.append(
@@ -307,7 +311,7 @@ def rows_of(**changes: float) -> list[dict[str, Any]]:
     for name in ("4KiB", "64KiB"):
         prepared = {"append": 10.0, "fallocate": 10.0, "zero_fill": 20.0, "recycle": 20.0}
         rows.append({"section": "prepare", "case": name, **prepared})
-    rows += seed4_rows([1.0, 2.0, 90.0, 9.0, 3.0, 8.0])
+    rows += article_rows([1.0, 2.0, 90.0, 9.0, 3.0, 8.0])
     rows.append({"section": "cost", "us_per_entry": figures["cost"], "us_per_frame": 3.0, "case": "", "spread": figures["spread"]})  # fmt: skip
     for case in ("256 KiB batches", "64 KiB batches", "1 KiB batches"):
         rows.append(
@@ -404,7 +408,7 @@ def report() -> BenchReport:
 
 
 def test_the_charts_show_every_section() -> None:
-    text = drawn(report(), colour=False)
+    text = as_text(list(sections(report())), 110)
     for words in (
         "The workshop's case", "claimed, and measured here", "Each optimisation alone", "CWal's table",
         "30 times as much", "Beside the raw disk", "Blocks prepared in four ways", "Recovery, MB/s",
@@ -412,13 +416,19 @@ def test_the_charts_show_every_section() -> None:
     ):  # fmt: skip
         assert words in text, words
     assert "\x1b" not in text
-    assert "\x1b[" in drawn(report(), colour=True)
     assert max(map(len, text.splitlines())) <= 110
+
+
+def test_bars_are_green_on_a_terminal_unless_colours_are_off() -> None:
+    show = click.command()(lambda: conclude(report(), list(sections(report())), {"as_json": False}))
+    for no_color in (None, "1"):
+        text = CliRunner().invoke(show, color=True, env={"NO_COLOR": no_color}).stdout
+        assert ("█" in text, "\x1b[32m█" in text) == (True, no_color is None)
 
 
 def test_the_svg_is_whole_and_needs_nothing_from_a_network(tmp_path: Path) -> None:
     path = tmp_path / "wal.svg"
-    save_svg(report(), path)
+    conclude(report(), list(sections(report())), {"as_json": True, "svg": path})
     text = path.read_text()
     root = ElementTree.fromstring(text)
     assert root.tag.endswith("svg")
@@ -451,8 +461,8 @@ def test_a_disk_without_room_is_unfit(tmp_path: Path, monkeypatch, capsys) -> No
 
 
 def test_quick_settings_write_less_than_full_ones() -> None:
-    quick, full = Settings(Path("/"), quick=True), Settings(Path("/"))
-    assert quick.bytes_wanted() < full.bytes_wanted()
+    quick, full = WalBench(Path("/"), quick=True), WalBench(Path("/"))
+    assert quick.needs().disk_bytes < full.needs().disk_bytes
     assert quick.scanned_bytes == 0
     assert len(quick.shapes) < len(full.shapes)
 

@@ -7,18 +7,18 @@ from pathlib import Path
 
 import pytest
 
-from cluster.bench.failover.run import CASES, Settings, failover
+from cluster.bench.failover.run import CASES, FailoverBench
+from cluster.bench.harness import run_bench
 
 pytestmark = pytest.mark.process
 
 
-@pytest.mark.alone
 @pytest.mark.long("scale")
 def test_one_round_measures_every_case_and_leaves_nothing(home: Path) -> None:
     data = home / "data"
     data.mkdir()
     said: list[str] = []
-    report = failover(Settings(data, rounds=1), said.append)
+    report = run_bench(FailoverBench(data, rounds=1), said.append)
     document = json.loads(json.dumps(report.document()))
     assert [row["case"] for row in document["rows"]] == list(CASES)
     for row in document["rows"]:

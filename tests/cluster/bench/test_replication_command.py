@@ -14,10 +14,11 @@ from pathlib import Path
 import pytest
 
 from cluster.bench.failover.peers import EtcdSide
+from cluster.bench.harness import run_bench
 from cluster.bench.paper import run as paper
 from cluster.bench.peers.etcd import find_etcd
 from cluster.bench.replication.contestants import BareSide, Case, OurSide
-from cluster.bench.replication.run import Settings, replication
+from cluster.bench.replication.run import ReplicationBench
 from cluster.system.exits import Exit
 
 pytestmark = pytest.mark.process
@@ -69,7 +70,7 @@ def test_a_tiny_bench_runs_every_part_and_leaves_nothing(home: Path) -> None:
     """`home` is in the path of every socket and every file."""
     data = home / "data"
     data.mkdir()
-    settings = Settings(
+    settings = ReplicationBench(
         data,
         nodes=(3,),
         value_bytes=(100,),
@@ -78,7 +79,7 @@ def test_a_tiny_bench_runs_every_part_and_leaves_nothing(home: Path) -> None:
         seconds=0.1,
         state_bytes=16 << 20,
     )
-    report = replication(settings, print)
+    report = run_bench(settings, print)
     document = json.loads(json.dumps(report.document()))
     assert {row["section"] for row in document["rows"]} == set(settings.parts)
     assert len([ratio for ratio in report.ratios if ratio.goal]) == 7
@@ -91,7 +92,7 @@ def test_a_tiny_bench_runs_every_part_and_leaves_nothing(home: Path) -> None:
 @pytest.mark.skipif(find_etcd() is None, reason="not installed: etcd")
 def test_the_other_products_are_measured_and_named(home: Path) -> None:
     pytest.importorskip("pysyncobj", reason="not installed: pysyncobj")
-    (row,) = replication(Settings(home, ("peers",), rounds=1, seconds=1), print).rows
+    (row,) = run_bench(ReplicationBench(home, ("peers",), rounds=1, seconds=1), print).rows
     assert all(
         row[name]["ops_per_s"] > 0 and row["versions"][name] for name in ("etcd", "pysyncobj")
     )
@@ -102,7 +103,6 @@ def test_the_other_products_are_measured_and_named(home: Path) -> None:
 @pytest.mark.skipif(find_etcd() is None, reason="not installed: etcd")
 def test_etcd_recovers_from_each_failover_case(home: Path) -> None:
     with EtcdSide(find_etcd(), home / "etcd") as etcd:
-        assert etcd.measure("stall") is None
         for case in ("kill", "freeze", "transfer"):
             leader = etcd.members.frame().leader()
             assert etcd.measure(case).gap_ms > 0
@@ -115,7 +115,7 @@ def test_etcd_recovers_from_each_failover_case(home: Path) -> None:
 @pytest.mark.long("scale")
 def test_the_papers_smr_syncs_each_entry_and_group_commit_does_not(home: Path) -> None:
     points: list[paper.Point] = []
-    report = paper.smr_vs_wal(paper.Settings(home, (1, 3), 1, 0.1), print, points.append)
+    report = paper.smr_vs_wal(paper.PaperBench(home, (1, 3), 1, 0.1), print, points.append)
     for row in report.section("measured"):
         assert row["per_entry"]["entries_per_fsync"] <= 1.1
         if row["batch"] > 1:

@@ -1,0 +1,58 @@
+"""How benches start a cluster of raftdeck, and the measurements that several of them take on it."""
+
+from __future__ import annotations
+
+import contextlib
+import secrets
+import shutil
+import time
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Any, Final
+
+import psutil
+
+from cluster.bench.children import ChildError
+from cluster.client.types import ClientError
+from cluster.local import LocalCluster
+from cluster.spec import ClusterSpec
+from cluster.supervisor.children.processes import NodeProgram
+from wal.common.system.counters import cpu_seconds
+
+READY_TIMEOUT_S: Final = 120.0
+
+
+def bench_spec(nodes: int, directory: Path, on: str = "", **settings: Any) -> ClusterSpec:
+    """Return a new cluster whose data is below `directory`, or `on` the hosts of Ray."""
+    name = f"bench-{secrets.token_hex(4)}"
+    return ClusterSpec(name, directory / name, nodes, on=on, is_scratch=bool(on), **settings)
+
+
+@contextlib.contextmanager
+def launched(
+    directory: Path, nodes: int = 3, program: NodeProgram | None = None, **settings: Any
+) -> Iterator[LocalCluster]:
+    """Give a cluster that is ready, and remove its files afterwards. A client's error becomes a `ChildError`."""
+    spec = bench_spec(nodes, directory, **settings)
+    try:
+        with LocalCluster.launch(spec, program) as cluster:
+            cluster.wait_ready(READY_TIMEOUT_S)
+            yield cluster
+    except ClientError as error:
+        raise ChildError(str(error)) from error
+    finally:
+        shutil.rmtree(spec.data_dir, ignore_errors=True)
+
+
+def family_cpu_seconds(*pids: int) -> float:
+    """Return the CPU time of processes and of all their descendants."""
+    below = (child.pid for pid in pids for child in psutil.Process(pid).children(recursive=True))
+    return sum(map(cpu_seconds, (*pids, *below)))
+
+
+def cores_used(pids: Sequence[int], seconds: float, after_s: float) -> float:
+    """Wait for `after_s`. Return the cores that processes and their descendants use in the next `seconds`."""
+    time.sleep(after_s)
+    before, began = family_cpu_seconds(*pids), time.monotonic()
+    time.sleep(seconds)
+    return (family_cpu_seconds(*pids) - before) / (time.monotonic() - began)

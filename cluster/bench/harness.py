@@ -1,0 +1,160 @@
+"""The harness of all benches: common settings, the checks before a run, interleaved rounds, and the report."""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import shutil
+import time
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, ClassVar, TypeVar
+
+import psutil
+
+from cluster.bench.children import ChildError
+from cluster.bench.report import BenchReport, Ratio, commit, machine, median
+from cluster.system import features
+from cluster.system.exits import UnfitEnvironmentError, is_of_output
+
+Row = dict[str, Any]
+Say = Callable[[str], None]
+"""Takes a line of progress."""
+_Side = TypeVar("_Side")
+_Sample = TypeVar("_Sample")
+
+
+@dataclass(frozen=True, slots=True)
+class Needs:
+    """Free space for a run, and whether it uses counters or baselines that only Linux has."""
+
+    disk_bytes: int = 0
+    linux: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Results:
+    """What a bench has measured. The report shows `facts` with those of the machine."""
+
+    rows: Sequence[Row]
+    ratios: Sequence[Ratio]
+    facts: Row = field(default_factory=dict)
+
+
+class Bench(ABC):
+    """The cases of a bench, and how they are measured.
+
+    A subclass is a dataclass, and each option of its command sets the field of the same name. These mean the same
+    everywhere: `parts` to run, the number of `rounds`, and the `seconds` of one turn.
+    """
+
+    name: ClassVar[str]
+    has_nodes: ClassVar[bool] = True
+    """Whether `on` moves nodes. Their goals were set for one machine, and do not apply then."""
+    directory: Path
+    """For its files, on the disk to be measured."""
+    on: str = ""
+    """Where the nodes run (`ClusterSpec.on`). Clients and baselines always run on this machine."""
+
+    def needs(self) -> Needs:
+        """Return what a run needs. Raise `CommandError` for wrong settings or a missing program."""
+        return Needs()
+
+    @abstractmethod
+    def measure(self, say: Say) -> Results:
+        """Measure all cases, and leave no process behind."""
+
+
+def run_bench(bench: Bench, say: Say) -> BenchReport:
+    """Run a bench, or refuse it before it starts. Raises `CommandError`."""
+    needs = bench.needs()
+    if needs.linux:
+        features.require("benches that read the kernel's counters", f"bench {bench.name}")
+    with running(bench.directory, needs.disk_bytes, say) as facts:
+        found = bench.measure(say)
+    report = BenchReport(bench.name, found.rows, found.ratios, facts | found.facts, commit())
+    return report.with_nodes_on(bench.on) if bench.has_nodes else report
+
+
+@contextlib.contextmanager
+def running(directory: Path, disk_bytes: int, say: Say) -> Iterator[dict[str, Any]]:
+    """Check the disk of a bench, and give the facts of the machine. A failed child is a `CommandError`."""
+    free = shutil.disk_usage(directory).free
+    if free < disk_bytes:
+        raise UnfitEnvironmentError(
+            f"{directory.parent}: {free / 1e9:.1f} GB are free, raftdeck may need"
+            f" {disk_bytes / 1e9:.1f} GB for a while; give --data a directory on another disk",
+        )
+    facts = machine(directory)
+    if disk_bytes and facts["file_system"] in ("tmpfs", "ramfs"):
+        say(f"{directory.parent}: in memory, where fsync costs nothing; --data names a disk")
+    try:
+        yield facts
+    except (ChildError, OSError, psutil.Error) as error:
+        if isinstance(error, OSError) and is_of_output(error):
+            raise
+        raise UnfitEnvironmentError(f"the bench failed: {error}; see: raftdeck doctor") from None
+
+
+@dataclass(frozen=True, slots=True)
+class Turns:
+    """A number of rounds, or as many as begin within some seconds; at least one.
+
+    On a disk that other programs keep busy, a round may take twenty times as long.
+    """
+
+    rounds: int
+    seconds: float = math.inf
+
+    def __iter__(self) -> Iterator[int]:
+        deadline = time.monotonic() + self.seconds
+        for number in range(1, self.rounds + 1):
+            yield number
+            if time.monotonic() >= deadline:
+                return
+
+
+def by_turns(
+    sides: Mapping[_Side, Callable[[], _Sample]],
+    rounds: int | Turns,
+    say: Say = lambda _: None,
+    show: Callable[[_Sample], str] | None = None,
+) -> dict[_Side, list[_Sample]]:
+    """Measure the sides by turns (A B A B …), so that other load affects them alike. Return the samples of each.
+
+    Each round ends with a line of progress, in which `show` describes each sample.
+    """
+    turns = Turns(rounds) if isinstance(rounds, int) else rounds
+    samples: dict[_Side, list[_Sample]] = {side: [] for side in sides}
+    for number in turns:
+        for side, measure in sides.items():
+            samples[side].append(measure())
+        line = f"round {number} of {turns.rounds}"
+        if show is not None:
+            line += ": " + ", ".join(f"{side} {show(own[-1])}" for side, own in samples.items())
+        say(line)
+    return samples
+
+
+def medians_of(samples: Sequence[Mapping[str, float | None]]) -> Row:
+    """Return the median of each figure."""
+    return {name: median(sample[name] for sample in samples) for name in samples[0]}
+
+
+def timed(work: Callable[..., _Sample], *arguments: object) -> tuple[float, _Sample]:
+    """Return the seconds of a call, and its result."""
+    began = time.perf_counter()
+    result = work(*arguments)
+    return time.perf_counter() - began, result
+
+
+@contextlib.contextmanager
+def temporary(directory: Path) -> Iterator[Path]:
+    """Make a directory, and remove it afterwards."""
+    directory.mkdir(parents=True)
+    try:
+        yield directory
+    finally:
+        shutil.rmtree(directory, ignore_errors=True)

@@ -1,0 +1,104 @@
+"""Runs a bench for its command: from the options to the printed report and the exit code."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shutil
+import tempfile
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+
+from cluster.system.exits import CommandError, Exit, is_interrupt
+from dashboard.cli.common.output import note, print_json
+
+if TYPE_CHECKING:
+    from cluster.bench.harness import Bench, Say
+    from cluster.bench.page import Section
+    from cluster.bench.report import BenchReport
+
+_NO_FIELDS: Final = frozenset({"quick", "data", "as_json", "html", "svg"})
+
+
+def only_given(options: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the options that have a value, without those that this module handles itself."""
+    given = {name: x for name, x in options.items() if x is not False and x not in (None, (), "")}
+    return {name: value for name, value in given.items() if name not in _NO_FIELDS}
+
+
+def execute(
+    make: Callable[..., Bench],
+    sections: Callable[[BenchReport], Iterable[Section]],
+    options: Mapping[str, Any],
+    *,
+    quick: Mapping[str, Any] | None = None,
+    run: Callable[[Any, Say], BenchReport] | None = None,
+) -> int:
+    """Make a bench of the options, run it, and print its report. Return the exit code.
+
+    `quick` has the defaults with `--quick`. With the option `--data`, the bench gets a scratch directory.
+    """
+    from cluster.bench.harness import run_bench
+
+    fields = {**(quick if quick and options["quick"] else {}), **only_given(options)}
+    with contextlib.ExitStack() as stack:
+        if "data" in options:
+            fields["directory"] = stack.enter_context(scratch(options["data"]))
+        report = (run or run_bench)(make(**fields), note)
+    return conclude(report, list(sections(report)), options)
+
+
+def conclude(report: BenchReport, sections: Sequence[Section], options: Mapping[str, Any]) -> int:
+    """Print a report, and write the files that the options name. Return the exit code."""
+    from cluster.bench.page import BAR, as_html, as_svg, as_text
+
+    if options["as_json"]:
+        print_json(report.document())
+    else:
+        text = as_text(sections, shutil.get_terminal_size((200, 0)).columns)
+        click.echo(text if "NO_COLOR" in os.environ else BAR.sub(click.style(r"\1", "green"), text))
+        click.echo("\n".join(["", *report.ratio_lines()]))
+        note(report.machine_line())
+        if any(one.holds is False and not one.is_check for one in report.ratios):
+            note("Speed depends on the machine, so a missed goal is not an error.")
+    if wrong := [one.name for one in report.ratios if one.is_wrong]:
+        note(f"a result is wrong: see {', '.join(wrong)}")
+    if path := options.get("html"):
+        _write(path, as_html(report, sections))
+    if path := options.get("svg"):
+        _write(path, as_svg(sections))
+    return int(report.exit_code)
+
+
+def _write(path: Path, text: str) -> None:
+    try:
+        path.write_text(text, encoding="utf-8")
+    except OSError as error:
+        raise CommandError(Exit.UNFIT, f"{path}: {error.strerror}") from None
+    note(f"report: {path}")
+
+
+@contextlib.contextmanager
+def scratch(data: Path | None) -> Iterator[Path]:
+    """Give a new directory below `data` (or the state directory); it is gone afterwards."""
+    from cluster.system.paths import default_data_dir
+
+    parent = (data or default_data_dir("x").parent.parent).absolute()
+    try:
+        parent.mkdir(parents=True, exist_ok=True)
+        directory = Path(tempfile.mkdtemp(prefix="bench-", dir=parent))
+    except OSError as error:
+        raise CommandError(
+            Exit.UNFIT, f"{parent}: {error.strerror}; give --data another directory"
+        ) from None
+    try:
+        yield directory
+    except BaseException as error:
+        if is_interrupt(error):
+            note("interrupted: there is no report")
+        raise
+    finally:
+        shutil.rmtree(directory, ignore_errors=True)

@@ -1,0 +1,102 @@
+"""The options that benches share. One without a value leaves the default of its bench."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+import click
+
+from dashboard.cli.common.options import Decorator, all_of, json_option
+from wal.common.quantities import read_whole, unit_in_name
+
+
+def flag(name: str, text: str) -> Decorator:
+    """Return an option without a value."""
+    return click.option(name, is_flag=True, help=text)
+
+
+def count_option(*names: str, least: int = 1, most: int | None = None, text: str) -> Decorator:
+    """Return an option for a whole number."""
+    return click.option(*names, type=click.IntRange(least, most), metavar="N", help=text)
+
+
+def rounds_option(default: str = "5; --quick: 3", most: int = 100) -> Decorator:
+    """Return `--rounds`. `default` is for its help."""
+    return count_option("--rounds", most=most, text=f"How often to repeat. [{default}]")
+
+
+def choices_option(name: str, field: str, choices: Sequence[str], text: str) -> Decorator:
+    """Return an option that may be given more than once."""
+    return click.option(name, field, multiple=True, type=click.Choice(choices), help=text)
+
+
+def parts_option(*parts: str) -> Decorator:
+    """Return `--only`."""
+    return choices_option("--only", "parts", parts, "Run only this part.")
+
+
+def numbers_option(name: str, most: int, text: str) -> Decorator:
+    """Return an option for numbers with commas between them. Its value is sorted, and has each once."""
+
+    def parse(_ctx: click.Context, _param: click.Parameter, value: str | None) -> tuple[int, ...]:
+        return () if value is None else tuple(sorted(set(map(number_of, value.split(",")))))
+
+    def number_of(word: str) -> int:
+        with contextlib.suppress(ValueError):
+            if 1 <= (number := read_whole(word, unit_in_name(name))) <= most:
+                return number
+        raise click.BadParameter(f"{word!r} is not a number from 1 to {most}")
+
+    return click.option(name, callback=parse, metavar="N,…", help=text)
+
+
+def amount_option(name: str, least: float, most: float, text: str) -> Decorator:
+    """Return an option for a number that may have a fraction."""
+
+    def check(_ctx: click.Context, _param: click.Parameter, value: float | None) -> float | None:
+        if value is not None and not least <= value <= most:  # this also refuses nan
+            raise click.BadParameter(f"{value:g} is not a number from {least:g} to {most:g}")
+        return value
+
+    return click.option(name, type=float, callback=check, metavar="X", help=text)
+
+
+def read_policies(
+    _ctx: click.Context, _param: click.Parameter, values: tuple[str, ...]
+) -> tuple[str, ...]:
+    """Take log policies as `up --wal` does."""
+    from wal.policy import policy_of_text
+
+    for text in values:
+        try:
+            policy_of_text(text)
+        except ValueError as error:
+            raise click.BadParameter(str(error)) from None
+    return values
+
+
+def new_file(_ctx: click.Context, _param: click.Parameter, path: Path | None) -> Path | None:
+    """Refuse a file that cannot be written, before minutes are spent."""
+    if path is not None and not (path.parent.is_dir() and os.access(path.parent, os.W_OK)):
+        raise click.BadParameter(f"{path}: its directory does not exist, or is not writable")
+    return path
+
+
+def file_option(name: str, text: str) -> Decorator:
+    """Return an option for a file that is written at the end."""
+    kind = click.Path(path_type=Path, dir_okay=False, writable=True)
+    return click.option(name, type=kind, callback=new_file, help=text)
+
+
+html_option: Final = file_option("--html", "Also write a report with charts to this file.")
+data_option: Final = click.option(
+    "--data",
+    type=click.Path(path_type=Path, file_okay=False),
+    help="Directory for temporary files, on the disk to be measured. [the state directory]",
+)
+report_options: Final = all_of(data_option, json_option)
+html_report_options: Final = all_of(html_option, report_options)

@@ -1,0 +1,74 @@
+"""What Linux counts for processes and disks, beyond psutil's portable figures.
+
+`cpu_model` and `cpu_seconds` work on every system. The others are for benches that `features` refuses elsewhere.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import platform
+import sys
+import time
+from pathlib import Path
+from typing import Any, Final
+
+_SECTOR_BYTES: Final = 512
+
+
+def cpu_model() -> str:
+    """Name the processor, or at least its architecture."""
+    with contextlib.suppress(OSError, KeyError):
+        return _fields("/proc/cpuinfo")["model name"]
+    return platform.machine()
+
+
+def cpu_seconds(pid: int) -> float:
+    """Return the CPU time of a process and all its threads. On Linux, psutil has it only in steps of 10 ms."""
+    if sys.platform == "linux" and os.path.exists("/proc/self/stat"):
+        return time.clock_gettime(~pid << 3 | 2)  # the number that `clock_getcpuclockid` returns
+    import psutil
+
+    return float(sum(psutil.Process(pid).cpu_times()[:2]))
+
+
+def waited_seconds(pid: int) -> float:
+    """Return how long the threads of a process waited for a core; 0 without CONFIG_SCHED_INFO."""
+    waited_ns = 0
+    for thread in Path(f"/proc/{pid}/task").iterdir():
+        with contextlib.suppress(OSError):  # it has ended meanwhile, or nothing is counted
+            waited_ns += int((thread / "schedstat").read_text().split()[1])
+    return waited_ns / 1e9
+
+
+def written_bytes(pid: int) -> int:
+    """Return the bytes that a process has passed to `write` and similar calls."""
+    import psutil
+
+    process: Any = psutil.Process(pid)
+    return int(process.io_counters().write_chars)
+
+
+def unshared_bytes(pid: int) -> int:
+    """Return the resident memory of a process without mapped files, which are page cache."""
+    import psutil
+
+    memory: Any = psutil.Process(pid).memory_info()
+    return int(memory.rss - memory.shared)
+
+
+def peak_rss_bytes() -> int:
+    """Return the largest resident size of this process. `ru_maxrss` would include its parent's at the fork."""
+    return 1024 * int(_fields("/proc/self/status")["VmHWM"].removesuffix("kB"))
+
+
+def device_written_bytes(path: Path) -> int | None:
+    """Return what the device of a file has written; None on tmpfs, overlayfs and btrfs."""
+    device = path.stat().st_dev
+    counters = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat")
+    return int(counters.read_text().split()[6]) * _SECTOR_BYTES if counters.exists() else None
+
+
+def _fields(path: str) -> dict[str, str]:
+    lines = (line.partition(":") for line in Path(path).read_text("utf-8", "replace").splitlines())
+    return {name.strip(): value.strip() for name, _, value in lines}
