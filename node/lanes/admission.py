@@ -143,6 +143,3 @@ def _drain(monitor: Socket) -> None:
     with contextlib.suppress(zmq.Again):
         for _ in range(EVENTS_PER_LOOK):
             monitor.recv_multipart(zmq.NOBLOCK)
-
-
-raised_limit = raise_descriptor_limit

@@ -41,6 +41,7 @@ C_FUNCTIONS = re.compile(
 PSUTIL_METHODS = ("io_counters", "ionice", "rlimit", "cpu_affinity", "cpu_num", "memory_maps")
 PATHS = re.compile(r"/(proc|sys|dev/shm|dev/full)(/|$)")
 PRODUCT = ("wal", "node", "cluster", "dashboard")
+TRANSPARENT = sys.stdlib_module_names - {"multiprocessing"}  # it avoids /dev/shm on macOS
 SOCKET_PATH_BYTES_MAX = 103
 
 
@@ -51,7 +52,7 @@ def called_by_product():
         package = (frame.f_globals.get("__package__") or frame.f_globals.get("__name__", "")).split(
             "."
         )[0]
-        if package != __name__ and package not in sys.stdlib_module_names:
+        if package != __name__ and package not in TRANSPARENT:
             return package in PRODUCT
         frame = frame.f_back
     return False
