@@ -52,6 +52,7 @@ BUILD_BACKENDS = ("packaging", "setuptools", "wheel")  # what crcmod's sdist is 
 EXIT_UNFIT = 4  # the environment is unfit, as everywhere in raftdeck
 OUTPUT_LINES_MAX = 15  # of a failed installer, shown to the user
 
+_PIP = ("-m", "pip", "--quiet", "--disable-pip-version-check", "--retries", "2")
 _FIRST_USE = Path(__file__).with_name("_first_use.py")
 _ADD_FINDER = "import sys, _raftdeck_extras; sys.meta_path.append(_raftdeck_extras.ExtraFinder())\n"
 _IDENTITY = "import os, sys; print('python%d.%d' % sys.version_info[:2], sys.implementation.name, os.uname().machine)"
@@ -194,17 +195,23 @@ def make_environment(environment: Path) -> None:
 
 def install_locked(environment: Path, names: Iterable[str], uv: Optional[str]) -> None:
     """Install the named entries of the lock and check their hashes. The build tools of crcmod come first."""
-    entries = lock_entries(LOCK.read_text(encoding="utf-8"))
     chosen = set(names)
+    tools = chosen.intersection(BUILD_BACKENDS)
+    for step in filter(None, (tools, chosen - tools)):
+        with _listing(environment, step) as arguments:
+            install(environment, arguments, uv)
+
+
+@contextlib.contextmanager
+def _listing(environment: Path, names: Set[str]) -> Iterator[List[str]]:
+    """Yield the installer's arguments for these entries of the lock."""
+    entries = lock_entries(LOCK.read_text(encoding="utf-8"))
     listing = environment / "requirements.txt"
-    arguments = ["--require-hashes", "--no-build-isolation", "-r", str(listing)]
-    if chosen <= packages_for(()):
-        arguments.append("--no-compile")  # a first run imports few of these modules
-    first = chosen.intersection(BUILD_BACKENDS)
-    for step in filter(None, (first, chosen - first)):
-        listing.write_text("".join(entries[name] for name in sorted(step)), encoding="utf-8")
-        install(environment, arguments, uv)
-        listing.unlink()
+    listing.write_text("".join(entries[name] for name in sorted(names)), encoding="utf-8")
+    # A first run imports few of its modules, so it does not wait until all are compiled.
+    lazy = ["--no-compile"] if names <= packages_for(["pip"]) else []
+    yield ["--require-hashes", "--no-build-isolation", *lazy, "-r", str(listing)]
+    listing.unlink()
 
 
 def install(environment: Path, arguments: Sequence[str], uv: Optional[str]) -> None:
@@ -222,9 +229,8 @@ def _installer(environment: Path, verb: str, uv: Optional[str]) -> List[str]:
     python = str(interpreter_of(environment))
     if uv is not None:
         return [uv, "pip", verb, "--quiet", "--python", python]
-    pip = [str(interpreter_of(VENV)), "-m", "pip", "--quiet", "--disable-pip-version-check"]
     target = [] if environment == VENV else ["--python", python]
-    return [*pip, "--retries", "2", *target, verb]
+    return [str(interpreter_of(VENV)), *_PIP, *target, verb]
 
 
 def _is_new_enough(path: str) -> bool:
@@ -402,12 +408,24 @@ def _install_with_uv_or_pip(names: Set[str]) -> Optional[str]:
             # uv does not read pip's configuration, which may name a mirror.
             say("uv failed, trying pip: %s" % error)
     if "pip" not in _installed() or not _in_site_packages("pip"):
-        for path in _in_site_packages("pip") + _in_site_packages("pip-*"):
-            _remove(path)
-        command = [str(interpreter_of(VENV)), "-I", "-m", "ensurepip", "--default-pip"]
-        _run(command, "could not install pip (on Debian and Ubuntu: apt install python3-venv)")
+        names = names - _install_pip()
     install_locked(VENV, names, None)
     return None
+
+
+def _install_pip() -> Set[str]:
+    """Give the environment a pip. Return the locked packages that came with it."""
+    for path in _in_site_packages("pip") + _in_site_packages("pip-*"):
+        _remove(path)
+    python, names = str(interpreter_of(VENV)), {"pip", *BUILD_BACKENDS}
+    # The system's pip, if it has one, is seconds faster than ensurepip, which compiles all it installs.
+    with contextlib.suppress(SetupError), _listing(VENV, names) as arguments:
+        command = [_PYTHON, *_PIP, "--python", python, "install", "--no-deps", *arguments]
+        _run(command, "could not install pip")
+        return names
+    command = [python, "-I", "-m", "ensurepip", "--default-pip"]
+    _run(command, "could not install pip (on Debian and Ubuntu: apt install python3-venv)")
+    return set()
 
 
 def _install_raftdeck(uv: Optional[str]) -> None:

@@ -7,7 +7,6 @@ from its module when it is first used, so a program loads only what it needs.
 """
 
 from importlib import import_module
-from importlib.util import find_spec
 from typing import TYPE_CHECKING, Final
 
 from raftdeck_entry.names import REMEDY, hidden
@@ -217,10 +216,10 @@ def _load(name: str) -> object:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     if problems := hidden():
         raise ImportError(f"{'; '.join(problems)}; {REMEDY}")
-    if name == "Warehouse" and find_spec("datafusion") is None:
-        from wal.common.extras import install_hint
+    if name == "Warehouse":
+        from wal.common.extras import require
 
-        raise ImportError(f"Warehouse needs datafusion; {install_hint('analytics')}")
+        require("analytics", "datafusion")
     return globals().setdefault(name, getattr(import_module(_HOMES[name]), name))
 
 

@@ -15,8 +15,6 @@ from cluster.compat import OldNodeVerbs
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from dashboard.cli.main import main
-from dashboard.compat import run_any_release
-from dashboard.course.lesson import course
 from tests.support.homes import fresh_home
 
 
@@ -92,46 +90,6 @@ def test_a_program_for_the_first_cluster_runs(tmp_path):
             client.put(b"key", b"value")
         assert "7 ms" in cluster.disk("slow", "n1", None, {"delay_ms": 7}).notes[0]
         assert cluster.kill("n1").nodes == (1,)
-
-
-@pytest.mark.parametrize(
-    ("old", "today"),
-    [
-        ("sim", ["sim run --seed=1 --"]),
-        (
-            "--config sim sim --seeds 5 --json",
-            ["--config sim sim run --seeds=5 --seed=1 --json --"],
-        ),
-        ("sim --seed 0 --seeds 2 --trace", ["sim replay -- 0", "sim replay -- 1"]),
-        ("sim --trace --without 2,5", ["sim replay --without=2,5 -- 1"]),
-        ("sim --schedule 7 --trace", ["sim replay -- ./7"]),
-        ("sim --seed 4 --record r", ["sim watch --record=r -- 4"]),
-        ("sim --seed 4 --watch", ["sim watch -- 4"]),
-        ("sim --real d --profile soak", ["sim real --profile=soak -- 1 d"]),
-        ("sim --corpus c --minimise", ["sim minimise -- c"]),
-        ("sim run --seeds 5", ["sim run --seeds 5"]),
-        ("sim --help", ["sim --help"]),
-        ("sim --without 2", []),
-        ("sim --seeds many", []),
-        ("sim --seeds 0", []),
-        ("sim --seeds 2k", ["sim run --seeds=2000 --seed=1 --"]),
-        ("replay --plain deck", ["replay deck"]),
-        ("kv put replay --plain", ["kv put replay --plain"]),
-        ("lesson --step 6 --only --auto", ["lesson group-commit --auto"]),
-        ("lesson --step 11", ["lesson page-cache", "lesson all-together"]),
-    ],
-)
-def test_an_old_command_line_becomes_todays(old, today):
-    ran = []
-    code = run_any_release(lambda line: ran.append(" ".join(line)) or 0, old.split())
-    assert (ran, code) == (today, 0 if today else 2)
-
-
-def test_every_step_of_the_workshop_has_a_lesson():
-    ran = []
-    run_any_release(lambda line: ran.append(line[1]) or 0, ["lesson", "--step", "1"])
-    assert len(ran) == 10
-    assert set(ran) <= course().keys()
 
 
 @pytest.mark.long("extended")

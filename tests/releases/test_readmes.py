@@ -36,13 +36,16 @@ def steps_in(release):
     return steps
 
 
-@pytest.mark.parametrize("release", RELEASES[:2])
+@pytest.mark.parametrize("release", RELEASES)
 def test_the_commands_of_a_readme_run(release, person):
     commands = [step for step in steps_in(release) if isinstance(step, Command) and step.is_run]
     assert len(commands) > 12
     (person.checkout / "DATA_DIR").symlink_to(default_data_dir("deck"))
     shutil.rmtree(person.checkout / "scripts")
     (person.checkout / "scripts").symlink_to(ROOT / "scripts")  # a copy would install anew
+    for step in steps_in(release):
+        if isinstance(step, Block) and step.file:
+            person.uses(step)
     for command in commands:
         if command.bare == "scripts/workshop":
             person.terminal.press(command.line + "\n")
@@ -53,9 +56,9 @@ def test_the_commands_of_a_readme_run(release, person):
             person.runs(replace(command, output=()))
 
 
-@pytest.mark.parametrize("release", RELEASES[:2])
+@pytest.mark.parametrize("release", RELEASES)
 def test_the_example_of_a_readme_runs(release, person):
-    (example,) = [step for step in steps_in(release) if isinstance(step, Block)]
+    (example,) = [step for step in steps_in(release) if isinstance(step, Block) and not step.file]
     is_outside = str(EXAMPLE_DATA) in example.text
     assert not (is_outside and EXAMPLE_DATA.exists()), f"the example needs {EXAMPLE_DATA}; move it"
     try:

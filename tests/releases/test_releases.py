@@ -2,7 +2,6 @@
 
 import json
 import subprocess
-import sys
 from contextlib import contextmanager
 
 import pytest
@@ -11,19 +10,15 @@ from cluster.client.types import Range
 from cluster.local import LocalCluster
 from cluster.recording.reader import list_recordings
 from cluster.spec import load_spec
-from cluster.supervisor.children.processes import module_environment
 from node.config import DISK_ENGINES
 from tests.releases.history import KEYS, RELEASES, store_with
+from tests.support.commands import run_raftdeck
 
-pytestmark = [pytest.mark.process, pytest.mark.long("packaging")]
+pytestmark = [pytest.mark.process, pytest.mark.long("packaging", "extended")]
 
 
 def raftdeck(*words):
-    command = [sys.executable, "-P", "-m", "dashboard.cli.main", *map(str, words)]
-    done = subprocess.run(
-        command, env=module_environment(), stdin=subprocess.DEVNULL,
-        capture_output=True, text=True, timeout=120, check=False,
-    )  # fmt: skip
+    done = run_raftdeck(*words, stdin=subprocess.DEVNULL, timeout=120)
     assert done.returncode == 0, done.stderr
     return done.stdout
 

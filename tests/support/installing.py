@@ -1,0 +1,45 @@
+"""Copies the checkout and runs programs in other environments, for the tests of installations."""
+
+import os
+import shutil
+import subprocess
+import sys
+import tomllib
+from functools import cache
+from pathlib import Path
+
+import pytest
+
+from scripts._setup import child_environment
+from tests.support.paths import ROOT
+
+PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
+PIP = [sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check"]
+SHORT_DEMO = ["--headless", "--nodes", "3", "--seconds", "5"]
+
+
+def run(*command: object, cwd: Path, code: int = 0, **variables: str) -> str:
+    """Run a program; return all that it printed."""
+    done = subprocess.run(
+        list(map(str, command)), cwd=cwd, env=child_environment(cwd) | variables, text=True,
+        stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False,
+    )  # fmt: skip
+    assert done.returncode == code, f"{command}\n{done.stdout}"
+    return done.stdout
+
+
+@cache
+def require_index() -> None:
+    probe = [*PIP, "--retries", "0", "index", "versions", "click"]
+    variables = os.environ | {"PIP_FIND_LINKS": "", "PIP_NO_CACHE_DIR": "1"}
+    if subprocess.run(probe, env=variables, capture_output=True, check=False).returncode != 0:
+        pytest.skip("pip reaches no package index")
+
+
+def copy_checkout(place: Path) -> Path:
+    """Copy what an installation needs, including uncommitted changes."""
+    for name in ("cluster", "node", "wal", "dashboard", "scripts"):
+        shutil.copytree(ROOT / name, place / name, ignore=shutil.ignore_patterns("__pycache__"))
+    for name in ("README.md", "LICENSE", "pyproject.toml", "requirements.lock"):
+        shutil.copy(ROOT / name, place)
+    return place

@@ -1,0 +1,69 @@
+"""The check of an extra's versions, outside a checkout's own environment."""
+
+import sys
+from itertools import chain
+
+import pytest
+from packaging.requirements import Requirement
+
+from tests.support.installing import PROJECT
+from wal.common.extras import CORE, Dependency, ExtraError, require
+
+
+@pytest.fixture
+def install(tmp_path, monkeypatch):
+    def write(package, version):
+        directory = tmp_path / f"{package.replace('-', '_')}-{version}.dist-info"
+        directory.mkdir()
+        (directory / "METADATA").write_text(f"Name: {package}\nVersion: {version}\n")
+        monkeypatch.syspath_prepend(tmp_path)
+
+    return write
+
+
+@pytest.mark.parametrize(
+    ("extra", "package", "version"),
+    [
+        ("etcd", "protobuf", "4.25.8"),
+        ("etcd", "grpcio", "1.66.1"),
+        ("kafka", "kafka-python", "2.2.15"),
+        ("kafka", "kafka-python", "3.1.0rc1"),
+        (CORE, "textual", "10.0"),
+    ],
+)
+def test_a_version_outside_the_bounds_is_refused_by_name(install, extra, package, version):
+    require(extra)
+    install(package, version)
+    with pytest.raises(
+        ExtraError, match=f"{package} {version} is installed, but .* install"
+    ) as got:
+        require(extra)
+    assert not got.value.is_missing
+
+
+def test_an_engine_needs_only_its_own_package(install):
+    install("pynacl", "1.0")
+    require("engines", "lmdb")
+    with pytest.raises(ExtraError, match="pynacl"):
+        require("engines", "nacl")
+
+
+def test_another_environment_gets_only_the_command(tmp_path, monkeypatch, capsys):
+    monkeypatch.setattr(sys, "prefix", str(tmp_path))
+    monkeypatch.setattr("importlib.metadata.distributions", lambda name: [])
+    with pytest.raises(ExtraError, match=r"avro is missing; .* pip install 'avro>=") as got:
+        require("schemas")
+    assert got.value.is_missing
+    assert capsys.readouterr().err == ""
+
+
+def test_every_declared_bound_is_read_as_pip_reads_it():
+    for line in chain(PROJECT["dependencies"], *PROJECT["optional-dependencies"].values()):
+        parsed = Requirement(line)
+        assert parsed.marker is None
+        for bound in parsed.specifier:
+            assert bound.operator in (">=", "<")
+            for version in ("0.0.1", "100", *(bound.version + x for x in ("", ".0", ".post0"))):
+                assert Dependency(parsed.name, line).allows(version) == (
+                    version in parsed.specifier
+                )
