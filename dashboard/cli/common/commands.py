@@ -228,6 +228,9 @@ class Verb(click.Command):
 
     def invoke(self, ctx: click.Context) -> Any:
         """Run the verb. If it prints data, no character of it is replaced by a similar one."""
+        from wal.common.system.machine import raise_descriptor_limit
+
+        raise_descriptor_limit()  # macOS starts with 256, and a client of five nodes takes 45
         is_json = ctx.params.get("as_json") or ctx.params.get("jsonl")
         if is_json or path_of(ctx).startswith(_PRINT_DATA):
             encoding.fall_back(sys.stdout, encoding.ESCAPES)

@@ -5,11 +5,12 @@ from __future__ import annotations
 import contextlib
 import json
 import sys
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import Any
 
 import click
 
+from cluster.system.exits import CommandError, Exit
 from dashboard.cli.common import encoding
 
 
@@ -34,3 +35,14 @@ def note(text: str) -> None:
 
     with contextlib.suppress(OSError):  # the exit code speaks where nothing else can
         click.echo(printable(text, keep="\n\t"), err=True)
+
+
+@contextlib.contextmanager
+def file_errors(where: object, code: Exit = Exit.UNFIT) -> Iterator[None]:
+    """Turn an `OSError` into a `CommandError` that begins with `where`."""
+    try:
+        yield
+    except OSError as error:
+        if str(where) == "-" and isinstance(error, BrokenPipeError):
+            raise  # the reader of stdout has left; click ends quietly
+        raise CommandError(code, f"{where}: {error.strerror}") from None

@@ -24,7 +24,7 @@ from cluster.system.exits import CommandError, Exit
 from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import verb, verb_group
 from dashboard.cli.common.options import all_of, cluster_option, json_option
-from dashboard.cli.common.output import note, print_json
+from dashboard.cli.common.output import file_errors, note, print_json
 from dashboard.cli.everyday.kv import (
     KV_SCHEMA,
     item_json,
@@ -313,10 +313,8 @@ def lock(name: str, command: Sequence[str], ttl: int, wait: float | None, **opti
 
 
 def _run_until(lost: threading.Event, command: Sequence[str], token: int) -> int:
-    try:
+    with file_errors(command[0], Exit.USAGE):
         process = subprocess.Popen(command, env=os.environ | {"RAFTDECK_LOCK_TOKEN": str(token)})
-    except OSError as error:
-        raise CommandError(Exit.USAGE, f"{command[0]}: {error.strerror}") from None
     before = signal.signal(signal.SIGHUP, lambda number, _: process.send_signal(number))
     try:
         while process.poll() is None and not lost.wait(0.02):

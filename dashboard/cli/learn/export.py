@@ -16,7 +16,7 @@ import click
 from cluster.system.exits import CommandError, Exit
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import ascii_option, group_option
-from dashboard.cli.common.output import note
+from dashboard.cli.common.output import file_errors, note
 from dashboard.cli.common.recorded import RUN_HELP, open_recording, run_argument
 
 if TYPE_CHECKING:
@@ -149,16 +149,12 @@ def _write_picture(path: Path, rows: tuple[Row, ...], theme: str) -> None:
     from dashboard.screen.svg import svg_of
 
     text = svg_of(rows, theme, "raftdeck")
-    try:
+    with file_errors(path):
         if str(path) == "-":
             click.echo(text)
         else:
             path.write_text(text, encoding="utf-8")
             note(f"{len(text.encode()) / 1000:.0f} kB: {path}")
-    except OSError as error:
-        if str(path) == "-" and isinstance(error, BrokenPipeError):
-            raise  # the reader has left; click ends quietly
-        raise CommandError(Exit.UNFIT, f"{path}: {error.strerror}") from None
 
 
 def _size_of(text: str) -> tuple[int, int]:
@@ -174,15 +170,10 @@ def _size_of(text: str) -> tuple[int, int]:
 
 def _write(path: Path, lines: Iterable[str]) -> None:
     count = 0
-    try:
-        with closing(_opened(path)) as file:
-            for line in lines:
-                file.write(line + "\n")
-                count += 1
-    except OSError as error:
-        if str(path) == "-" and isinstance(error, BrokenPipeError):
-            raise  # the reader has left; click ends quietly
-        raise CommandError(Exit.UNFIT, f"{path}: {error.strerror}") from None
+    with file_errors(path), closing(_opened(path)) as file:
+        for line in lines:
+            file.write(line + "\n")
+            count += 1
     note(f"{count:,} lines: {path}")
 
 

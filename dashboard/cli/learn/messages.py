@@ -18,6 +18,7 @@ from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import cluster_option, json_option
 from dashboard.cli.common.output import note
 from dashboard.cli.common.recorded import open_recording
+from node.kinds import BUILT_IN, NodeKind
 
 if TYPE_CHECKING:
     from cluster.view.messages import MessageRecord
@@ -63,8 +64,8 @@ def messages(**options: Any) -> None:
         raise UsageError(f"--{chosen[0]} and --{chosen[1]} exclude each other")
     if options["profile"] and options["seed"] is None:
         raise UsageError("--profile needs --seed")
-    names = _names(options)
-    nodes, kinds = _nodes(options["nodes"], names), _kinds(options, names)
+    names, node_kind = _senders(options)
+    nodes, kinds = _nodes(options["nodes"], names), _kinds(options, node_kind)
     printed = 0
     for batch in _batches(options):
         records = filtered(batch, nodes, kinds, options["group"])
@@ -84,29 +85,30 @@ def _nodes(given: Iterable[str], names: NodeNames) -> list[str]:
     return [NUMBERED(names.number(name)) for name in words]
 
 
-def _kinds(options: dict[str, Any], names: NodeNames) -> list[str]:
+def _kinds(options: dict[str, Any], node_kind: NodeKind) -> list[str]:
     from cluster.view.raft_messages import check_kinds
 
     kinds = [kind for each in options["kinds"] for kind in each.split(",")]
-    if kinds and names == NUMBERED:  # A guest chooses the types of its messages.
+    if kinds and not node_kind.names_messages:
         check_kinds(kinds, "--kind")
     return kinds
 
 
-def _names(options: dict[str, Any]) -> NodeNames:
-    """Return the names of the nodes whose messages are asked for."""
+def _senders(options: dict[str, Any]) -> tuple[NodeNames, NodeKind]:
+    """Return the names and the kind of the nodes whose messages are asked for."""
     from cluster.local import LocalCluster
 
     if options["replay"] is not None:
         with open_recording(options["replay"]) as recording:
-            return frame.names if (frame := recording.latest()) else NUMBERED
-    if options["seed"] is None:
+            if frame := recording.latest():
+                return frame.names, frame.kind
+    elif options["seed"] is None:
         with (
             contextlib.suppress(NoClusterError),
             LocalCluster.attach(options["cluster"]) as cluster,
         ):
-            return cluster.spec.names
-    return NUMBERED
+            return cluster.spec.names, cluster.spec.kind
+    return NUMBERED, BUILT_IN
 
 
 def _batches(options: dict[str, Any]) -> Iterable[list[MessageRecord]]:

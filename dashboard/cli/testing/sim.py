@@ -19,7 +19,7 @@ from cluster.sim.world.plan import DEFAULT_PROFILE, PROFILES, Plan, Profile, dra
 from cluster.system.exits import CommandError, Exit
 from dashboard.cli.common.commands import Verb, verb, verb_group
 from dashboard.cli.common.options import json_option, on_option
-from dashboard.cli.common.output import note, print_json
+from dashboard.cli.common.output import file_errors, note, print_json
 from dashboard.cli.common.screens import look_of, require_terminal, show_recording
 from dashboard.compat import run_sim, sim_options
 
@@ -398,10 +398,8 @@ def _record(plan: Plan, directory: Path, story: str) -> int:
     from cluster.sim.campaigns.campaign import SeedFailure
     from cluster.sim.record import record_run
 
-    try:
+    with file_errors(directory):
         outcome = record_run(plan, directory)
-    except OSError as error:
-        raise CommandError(Exit.UNFIT, f"{directory}: {error.strerror}") from None
     if isinstance(outcome, SeedFailure):
         _tell_failure(outcome, story)
         return Exit.FAILED

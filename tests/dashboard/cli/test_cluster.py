@@ -19,6 +19,8 @@ from cluster.system.paths import list_runs
 from cluster.view.frames import ProcessState
 from node.config import policy_from
 from tests.support.commands import RAFTDECK
+from tests.support.homes import processes_naming
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.process
 
@@ -91,7 +93,7 @@ def start_cli(*arguments):
 
 
 @pytest.mark.long("dashboard")
-def test_a_cluster_survives_the_loss_of_its_leader(call, held, home, living, tmp_path):
+def test_a_cluster_survives_the_loss_of_its_leader(call, held, home, tmp_path):
     up = held("up", "-n", "5", "--detach", "--data", tmp_path / "data", *SMALL_FLAGS)
     assert (up["name"], up["nodes"], up["schema"]) == ("deck", 5, "raftdeck.up/1")
     frame = held("status")
@@ -116,7 +118,7 @@ def test_a_cluster_survives_the_loss_of_its_leader(call, held, home, living, tmp
     assert call("kv", "get", "colour", "--node", f"n{dead}")[1] == b"green"
     assert held("ls")["clusters"][0]["name"] == "deck"
     assert held("down")["data_dir"] == str(tmp_path / "data")
-    assert living(str(home)) == []
+    assert processes_naming(str(home)) == []
     assert list_runs() == []
     assert not list((tmp_path / "data").rglob("*LOCK*")) or all(
         path.parent.name == "wal" for path in (tmp_path / "data").rglob("*LOCK*")
@@ -142,9 +144,7 @@ def test_a_reader_that_leaves_early_does_not_end_a_detached_cluster(call, home, 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 @pytest.mark.long("extended")
-def test_an_interrupted_up_ends_the_cluster_and_says_where_the_data_is(
-    home, tmp_path, living, number
-):
+def test_an_interrupted_up_ends_the_cluster_and_says_where_the_data_is(home, tmp_path, number):
     with start_cli("up", "-n", "3", "--data", tmp_path / "data") as up:
         assert up.stdout.readline().startswith("cluster deck: 3 nodes up")
         assert up.stderr.readline() == "Ctrl-C ends the cluster; its data stays.\n"
@@ -153,12 +153,12 @@ def test_an_interrupted_up_ends_the_cluster_and_says_where_the_data_is(
         _, errors = up.communicate(timeout=END_S)
         assert up.returncode == 130
     assert errors.splitlines()[-1] == f"data: {tmp_path / 'data'}"
-    assert living(str(home)) == []
+    assert processes_naming(str(home)) == []
     assert list_runs() == []
 
 
 @pytest.mark.long("extended")
-def test_an_up_that_is_interrupted_early_leaves_nothing_behind(home, tmp_path, living, eventually):
+def test_an_up_that_is_interrupted_early_leaves_nothing_behind(home, tmp_path):
     """Interrupt it at moments spread over its start, the first of them before Python is ready."""
     for number in range(6):
         with start_cli("up", "-n", "3", "--data", tmp_path / "data") as up:
@@ -167,14 +167,12 @@ def test_an_up_that_is_interrupted_early_leaves_nothing_behind(home, tmp_path, l
             up.send_signal(signal.SIGINT)
             up.communicate(timeout=END_S)
             assert up.returncode != 0
-        assert eventually(lambda: not living(str(home)))
+        assert wait_until(lambda: not processes_naming(str(home)))
     assert list_runs() == []
 
 
 @pytest.mark.long("extended")
-def test_a_foreground_up_notices_that_its_supervisor_was_killed(
-    call, home, tmp_path, living, eventually
-):
+def test_a_foreground_up_notices_that_its_supervisor_was_killed(call, home, tmp_path):
     with start_cli("up", "-n", "3", "--data", tmp_path / "data", "--json") as up:
         supervisor = json.loads(up.stdout.readline())["supervisor_pid"]
         assert call("node", "pause", "n2")[0] == 0
@@ -183,7 +181,7 @@ def test_a_foreground_up_notices_that_its_supervisor_was_killed(
         assert up.returncode == 4
     assert f"the supervisor (pid {supervisor}) was killed" in errors
     assert "Traceback" not in errors
-    assert eventually(lambda: not living(str(home)))
+    assert wait_until(lambda: not processes_naming(str(home)))
     assert list_runs() == []
 
 
@@ -197,7 +195,7 @@ def test_a_foreground_up_ends_after_down(call, home, tmp_path):
 
 
 @pytest.mark.long("extended")
-def test_down_cleans_up_after_a_dead_supervisor(call, own_three, home, living, eventually):
+def test_down_cleans_up_after_a_dead_supervisor(call, own_three, home):
     os.kill(own_three.supervisor_pid, signal.SIGKILL)
     os.waitpid(own_three.supervisor_pid, 0)
     code, out, _ = call("down")
@@ -205,7 +203,7 @@ def test_down_cleans_up_after_a_dead_supervisor(call, own_three, home, living, e
     assert b"its supervisor had died; removed its run directory" in out
     assert list_runs() == []
     assert call("down")[0] == Exit.NO_CLUSTER
-    assert eventually(lambda: not living(str(home))), "the kernel ends the nodes"
+    assert wait_until(lambda: not processes_naming(str(home))), "the kernel ends the nodes"
 
 
 # --- looking --------------------------------------------------------------------------
@@ -348,8 +346,8 @@ def test_a_deleted_key_is_absent(call, held, three):
 
 
 def test_ranges_are_ordered_and_bounded(call, held, three):
-    for number in range(12):
-        held("kv", "put", f"a{number:02d}", f"v{number}")
+    with three.client() as client:
+        client.put_many([(b"a%02d" % number, b"v%d" % number) for number in range(12)])
     held("kv", "put", "b", "last")
     assert call("kv", "range", "a03", "a05")[1] == b"a03\tv3\na04\tv4\n"
     assert len(call("kv", "range", "--prefix", "a")[1].splitlines()) == 12
@@ -378,13 +376,13 @@ def test_a_local_read_needs_no_leader(call, three):
 
 
 def test_load_measures_what_was_acknowledged(call, held, three, tmp_path):
-    report = held("load", "--ops", "500", "--value-bytes", "100", "--keys", "50", "--reads", "20")
+    report = held("load", "--ops", "500", "--value-bytes", "100", "--keys", "10", "--reads", "20")
     assert report["schema"] == "raftdeck.load/1"
     assert report["operations"] == report["acked"] == 500
     assert 0 < report["reads"] < 500
     assert (report["definite"], report["indefinite"]) == (0, 0)
     assert 0 < report["p50_ms"] <= report["p99_ms"] <= report["max_ms"]
-    assert held("kv", "range")["count"] == 50
+    assert held("kv", "range")["count"] == 10
     (tmp_path / "in").mkdir()
     (tmp_path / "in" / "one.txt").write_text("1")
     assert held("load", "--ops", "1", "--input", tmp_path / "in")["acked"] == 1

@@ -7,6 +7,7 @@ import pytest
 
 from cluster.system.paths import list_runs
 from node.identity import IDENTITY_FILE
+from tests.support.homes import processes_naming
 
 pytestmark = pytest.mark.process
 
@@ -44,7 +45,7 @@ def test_what_a_directory_was_made_with_cannot_be_changed(call, home, tmp_path):
 
 
 @pytest.mark.long("extended")
-def test_a_corrupt_log_is_refused_named_and_kept(call, tmp_path, living, home):
+def test_a_corrupt_log_is_refused_named_and_kept(call, tmp_path, home):
     data = stopped_with_data(call, tmp_path)
     segment = data / "n2" / "wal" / "00000001.wal"
     healthy = segment.read_bytes()
@@ -58,7 +59,7 @@ def test_a_corrupt_log_is_refused_named_and_kept(call, tmp_path, living, home):
     assert "00000001" in err
     assert segment.read_bytes() == bytes(damaged)
     assert content(data)[segment] == before[segment]
-    assert living(str(home)) == []
+    assert processes_naming(str(home)) == []
     assert list_runs() == []
 
     segment.write_bytes(healthy)
@@ -94,7 +95,7 @@ def test_foreign_and_newer_node_directories_are_refused_and_kept(call, home, tmp
 
 
 @pytest.mark.long("dashboard")
-def test_most_nodes_go_on_without_the_one_that_was_emptied(call, living, home, tmp_path):
+def test_most_nodes_go_on_without_the_one_that_was_emptied(call, home, tmp_path):
     data = stopped_with_data(call, tmp_path)
     shutil.rmtree(data / "n2")
     code, _, err = call("up", "--detach", "--data", data)
@@ -113,7 +114,7 @@ def test_most_nodes_go_on_without_the_one_that_was_emptied(call, living, home, t
     code, _, err = call("up", "--detach", "--most", "--data", data)
     assert code == 1
     assert "ended with exit 65" in err
-    assert living(str(home)) == []
+    assert processes_naming(str(home)) == []
 
 
 @pytest.mark.long("dashboard")

@@ -157,7 +157,9 @@ def test_a_wrong_call_shows_the_signature(arguments, keywords, what):
         methods("net").delay(*arguments, **keywords)
 
 
-@pytest.mark.parametrize("command", ["lesson", "test --simulated"])
+@pytest.mark.parametrize(
+    "command", ["lesson", pytest.param("test --simulated", marks=pytest.mark.long("extended"))]
+)
 def test_a_closed_pipe_is_not_blamed_on_the_machine(home, tmp_path, monkeypatch, capfd, command):
     head = 'production = "P"\nexercise = "E"\n' if command == "lesson" else ""
     (tmp_path / "mine.toml").write_text(f'title = "T"\n{head}[[step]]\nsay = "Hello"\n')
