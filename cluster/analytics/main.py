@@ -32,7 +32,7 @@ from cluster.dlog.errors import TrimmedError
 from cluster.local import LocalCluster
 from cluster.system.exits import OperationFailedError
 from node.console import say
-from node.lifeline import die_with_parent
+from wal.common.system.orphans import die_with_parent
 
 IDLE_S: Final = 0.25
 RETRY_S: Final = 2.0

@@ -22,7 +22,6 @@ import psutil
 import pytest
 
 from cluster.supervisor.children.processes import module_environment
-from cluster.system.pidfd import pidfd_open
 from node.config import LANES
 from node.exits import NodeExit
 from tests.support.hand import (
@@ -36,10 +35,9 @@ from tests.support.hand import (
     refused,
     segment_of,
     stop,
-    wait_for_end,
 )
 from tests.support.paths import PLANTED
-from tests.support.waiting import until
+from tests.support.waiting import has_ended, until
 from wal import OsFilesystem
 from wal.checksum import crc32c
 from wal.recovery import recover
@@ -112,8 +110,10 @@ def test_a_killed_node_comes_back_with_everything_acknowledged(start: Start) -> 
 # --- the parent's death ---------------------------------------------------------------
 
 
-def under_a_foster_parent(hand: Hand, lifeline: int) -> tuple[subprocess.Popen[str], int, int]:
-    """Start the node under another process; return that, the node's pid and a pidfd of it."""
+def under_a_foster_parent(
+    hand: Hand, lifeline: int
+) -> tuple[subprocess.Popen[str], psutil.Process]:
+    """Start the node under another process; return both."""
     command = [sys.executable, str(PLANTED / "foster_parent.py")]
     with hand.output.open("ab") as output:
         parent = subprocess.Popen(
@@ -126,7 +126,7 @@ def under_a_foster_parent(hand: Hand, lifeline: int) -> tuple[subprocess.Popen[s
         )
     assert parent.stdout is not None
     pid = int(parent.stdout.readline())
-    return parent, pid, pidfd_open(pid)
+    return parent, psutil.Process(pid)
 
 
 @pytest.mark.parametrize("frozen", [False, True], ids=["running", "frozen"])
@@ -136,7 +136,8 @@ def test_a_node_dies_with_its_parent_even_when_frozen(home: Path, frozen: bool) 
     """The lifeline stays open here: it is the kernel's parent-death signal that does it."""
     hand = Hand(config_for(home))
     read_end, write_end = os.pipe()
-    parent, pid, pidfd = under_a_foster_parent(hand, read_end)
+    parent, node = under_a_foster_parent(hand, read_end)
+    pid = node.pid
     try:
         assert hand.status()["pid"] == pid
         if frozen:
@@ -144,9 +145,9 @@ def test_a_node_dies_with_its_parent_even_when_frozen(home: Path, frozen: bool) 
             wait_until_stopped(pid)
         parent.kill()
         parent.wait()
-        wait_for_end(pid, pidfd)
+        until(lambda: has_ended(node))
     finally:
-        for descriptor in (read_end, write_end, pidfd):
+        for descriptor in (read_end, write_end):
             os.close(descriptor)
         assert parent.stdout is not None
         parent.stdout.close()

@@ -5,7 +5,6 @@ from __future__ import annotations
 import hashlib
 import os
 import re
-import select
 import signal
 import subprocess
 import sys
@@ -162,12 +161,6 @@ def ask(config: NodeConfig, verb: str, timeout_s: float = START_S) -> Reply:
         socket.send(encode_request(1, verb))
         assert socket.poll(int(timeout_s * 1000)), f"no answer to {verb}"
         return decode_reply(socket.recv())
-
-
-def wait_for_end(pid: int, pidfd: int, timeout_s: float = STOP_S) -> None:
-    """Wait until a process that is not our child is gone."""
-    ready, _, _ = select.select([pidfd], [], [], timeout_s)
-    assert ready, f"process {pid} is still there"
 
 
 Start = Callable[..., Hand]

@@ -95,7 +95,9 @@ def test_a_killed_exporter_returns_on_its_port_and_idle_clients_hold_up_nobody(c
     url = cluster.metrics_url()
     children = psutil.Process(cluster.supervisor_pid).children()
     (exporter,) = (
-        child for child in children if "cluster.gateways.metrics.exporter" in child.cmdline()
+        child
+        for child in children
+        if "cluster.gateways.metrics.exporter" in " ".join(child.cmdline())
     )
     exporter.kill()
     assert wait_until(lambda: not exporter.is_running())

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import select
 import shlex
 import signal
 import sys
@@ -16,13 +15,12 @@ import pytest
 from cluster.client.api import Client
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
-from cluster.system.pidfd import pidfd_open
 from tests.support import meters
 from tests.support.commands import RAFTDECK
 from tests.support.demo import processes_of, small_input
 from tests.support.hand import PATIENT, START_S
 from tests.support.terminal import ALTERNATE_ON, Terminal
-from tests.support.waiting import until
+from tests.support.waiting import has_ended, until, wait_until
 from tests.support.wal_facts import read_facts
 
 pytestmark = pytest.mark.process
@@ -257,7 +255,6 @@ def test_ctrl_z_gives_the_shell_its_terminal_and_fg_brings_the_dashboard_back(cl
 
 
 @pytest.mark.long("dashboard")
-@pytest.mark.linux
 def test_a_lesson_ends_if_its_window_is_closed_after_ctrl_z(home, terminal):
     screen = terminal(["bash", "--norc", "--noediting", "-i"], HISTFILE="")
     # Textual hangs once its queue of writes to a lost terminal is full. A short queue makes that certain.
@@ -268,11 +265,10 @@ def test_a_lesson_ends_if_its_window_is_closed_after_ctrl_z(home, terminal):
     screen.press("\x1a")
     screen.await_that(lambda: "Stopped" in screen.said, "the shell")
     (dashboard,) = psutil.Process(screen.process.pid).children()
-    with open(pidfd_open(dashboard.pid), "rb") as end:
-        screen.hang_up()
-        if not select.select([end], [], [], 30)[0]:
-            dashboard.kill()
-            pytest.fail("the dashboard outlives its window")
+    screen.hang_up()
+    if not wait_until(lambda: has_ended(dashboard), 30):
+        dashboard.kill()
+        pytest.fail("the dashboard outlives its window")
     assert_nothing_is_left(home)
 
 

@@ -259,9 +259,10 @@ def test_the_port_of_a_node_that_is_cut_off_gives_only_serializable_reads(cluste
 def test_a_killed_gateway_returns_on_the_same_ports_and_shares_them_with_nobody(cluster, home):
     before = cluster.etcd_endpoints()
     children = psutil.Process(cluster.supervisor_pid).children()
-    (gateway,) = (child for child in children if "cluster.gateways.etcd.gateway" in child.cmdline())
-    family = [gateway, *gateway.children()]  # its ports outlive it for a moment
-    gateway.kill()
+    family = [x for x in children if "cluster.gateways.etcd.gateway" in " ".join(x.cmdline())]
+    assert len(family) >= len(before)  # the ports, and their forker
+    for one in family:
+        one.kill()
     cluster.wait_for(lambda _: not any(one.is_running() for one in family), WAIT_S)
     cluster.wait_for(lambda _: all(map(is_open, before.values())), WAIT_S)
     spec = ClusterSpec(

@@ -21,6 +21,7 @@ import pytest
 from cluster import LocalCluster
 from tests.cluster.gateways.kafka.consumers import needs_kcat
 from tests.support.dlog import WAIT_S, launched, read, settled_leaders
+from tests.support.homes import processes_naming
 
 pytestmark = [pytest.mark.process, pytest.mark.long("kafka")]
 KILLS, EVERY_S, PAUSE_S = 8, 5, 0.02
@@ -46,14 +47,10 @@ def shaken(home, request):
                     leader = admin.describe(("in", "out")[number % 2])[number % 3].now.sequencer
                     own.node.kill(f"n{leader}", seconds=2)
                     if number == KILLS - 3 and "library" in request.fixturenames:
-                        children = psutil.Process(own.frame().supervisor_pid).children()
-                        (gateway,) = (
-                            x
-                            for x in children
-                            if x.status() != "zombie"
-                            and "cluster.gateways.kafka.gateway" in x.cmdline()
-                        )
-                        gateway.kill()
+                        ports = processes_naming(f"cluster.gateways.kafka.gateway {own.run_dir} ")
+                        assert ports
+                        for pid in ports:
+                            psutil.Process(pid).kill()
             finally:
                 over.set()
 
