@@ -178,7 +178,9 @@ def judge_skips(cases: Sequence[Case], allowed: Sequence[str] = EXPECTED_SKIPS) 
 
 def workers(per_core: float) -> list[str]:
     """Return the options of xdist. Many tests wait for processes, so a core serves more than one worker."""
-    cores = len(os.sched_getaffinity(0)) if sys.platform == "linux" else os.cpu_count() or 1
+    cores = os.cpu_count() or 1
+    if sys.platform == "linux":
+        cores = len(os.sched_getaffinity(0))  # noqa: TID251 - this runs outside the environment
     return ["-n", str(round(cores * per_core)), "--dist", "worksteal"]
 
 

@@ -11,9 +11,8 @@ from cluster.view.frames import Event
 from dashboard.cli.main import main
 from tests.support.frames import frame_of, node_frame
 from tests.support.hand import Hand, Start, config_for
-from tests.support.homes import fresh_home, processes_naming
+from tests.support.homes import fresh_home
 from tests.support.paths import PLANTED
-from tests.support.waiting import wait_until
 
 
 @pytest.fixture(autouse=True)
@@ -83,16 +82,6 @@ def make_node():
 @pytest.fixture
 def make_frame():
     return frame_of
-
-
-@pytest.fixture
-def eventually():
-    return wait_until
-
-
-@pytest.fixture
-def living():
-    return processes_naming
 
 
 @pytest.fixture

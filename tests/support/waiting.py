@@ -3,6 +3,8 @@
 import threading
 import time
 
+import psutil
+
 
 def wait_until(condition, timeout_s=60.0):
     """Poll a condition; the last value is returned, so that an assertion can show it."""
@@ -18,3 +20,11 @@ def until(condition, timeout_s=60.0):
     value = wait_until(condition, timeout_s)
     assert value, f"the condition did not hold within {timeout_s} s"
     return value
+
+
+def has_ended(process: psutil.Process) -> bool:
+    """Tell whether a process has ended, also if nobody has reaped it."""
+    try:
+        return not process.is_running() or process.status() == psutil.STATUS_ZOMBIE
+    except psutil.NoSuchProcess:
+        return True

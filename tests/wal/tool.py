@@ -2,26 +2,14 @@
 
 from __future__ import annotations
 
-import io
-from contextlib import redirect_stderr, redirect_stdout
 from pathlib import Path
-from typing import NamedTuple
 
-from dashboard.cli.main import main
-
-
-class Result(NamedTuple):
-    exit_code: int
-    stdout: str
-    stderr: str
+from tests.support.commands import Result, call_raftdeck
 
 
 def run(*arguments: object) -> Result:
     """Call `raftdeck wal` in this process."""
-    stdout, stderr = io.StringIO(), io.StringIO()
-    with redirect_stdout(stdout), redirect_stderr(stderr):
-        code = main(["wal", *map(str, arguments)])
-    return Result(code, stdout.getvalue(), stderr.getvalue())
+    return call_raftdeck("wal", *arguments)
 
 
 def flip(path: Path, offset: int) -> None:

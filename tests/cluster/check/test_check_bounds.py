@@ -15,6 +15,7 @@ from cluster.check.budget import Budget
 from cluster.check.judge import JUDGES
 from cluster.system.exits import Exit
 from dashboard.cli.main import main
+from tests.support.commands import call_raftdeck
 from tests.support.suites import first_by_default
 
 GOOD = "0 :invoke :write 1\n0 :ok :write 1\n0 :invoke :read\n0 :ok :read 1\n"
@@ -45,14 +46,12 @@ def endless(request):
 
 
 @pytest.fixture
-def check(tmp_path, capfd):
+def check(tmp_path):
     path = tmp_path / "history.log"
 
     def run(text, *arguments):
         path.write_text(text)
-        code = main(["check", str(path), *map(str, arguments)])
-        captured = capfd.readouterr()
-        return code, captured.out, captured.err
+        return call_raftdeck("check", path, *arguments)
 
     return run
 

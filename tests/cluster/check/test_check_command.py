@@ -4,6 +4,7 @@ import contextlib
 import json
 import random
 import subprocess
+from functools import partial
 from html.parser import HTMLParser
 from pathlib import Path
 
@@ -16,20 +17,15 @@ from cluster.system.exits import Exit
 from dashboard.cli.main import main
 from dashboard.cli.testing.check import EXPORTS, FORMATS, MODELS, check
 from tests.cluster.check.random_runs import as_log, has_order, run
-from tests.support.commands import RAFTDECK, run_raftdeck
+from tests.support.commands import RAFTDECK, call_raftdeck, run_raftdeck
 
 GOOD = "0 :invoke :write 1\n0 :ok :write 1\n0 :invoke :read\n0 :ok :read 1\n"
 BAD = GOOD.replace(":ok :read 1", ":ok :read 2")
 
 
 @pytest.fixture
-def call(capfd):
-    def run(*arguments):
-        code = main(["check", *map(str, arguments)])
-        captured = capfd.readouterr()
-        return code, captured.out, captured.err
-
-    return run
+def call():
+    return partial(call_raftdeck, "check")
 
 
 @pytest.fixture

@@ -21,6 +21,7 @@ from cluster.system.paths import (
     run_dir_of,
 )
 from node.config import policy_from
+from tests.support.homes import processes_naming
 from tests.support.waiting import wait_until
 
 SMALL = policy_from({"segment_bytes": 64 << 10, "fill_step_bytes": 64 << 10})
@@ -194,11 +195,11 @@ def test_rm_asks_and_an_unknown_name_lists_the_known_ones(call, stopped, monkeyp
 
 @pytest.mark.process
 @pytest.mark.long("extended")
-def test_a_cluster_that_no_command_finds_any_more_ends_by_itself(home, living):
+def test_a_cluster_that_no_command_finds_any_more_ends_by_itself(home):
     spec = ClusterSpec(name="deck", data_dir=home / "data", nodes=1, wal=SMALL)
     with LocalCluster.launch_detached(spec) as cluster:
         cluster.wait_ready()
         shutil.rmtree(cluster.run_dir)
         shutil.rmtree(spec.data_dir)
-        assert wait_until(lambda: not living(str(home))), living(str(home))
+        assert wait_until(lambda: not processes_naming(str(home))), processes_naming(str(home))
         os.waitpid(cluster.supervisor_pid, 0)

@@ -4,22 +4,21 @@ import json
 from pathlib import Path
 
 import pytest
-from click.testing import CliRunner, Result
 
 from cluster.sim.world.plan import draw_plan
 from cluster.sim.world.world import LivenessError, World
 from cluster.system.exits import Exit
-from dashboard.cli.common.running import State
-from dashboard.cli.main import main, raftdeck
+from dashboard.cli.main import main
+from tests.support.commands import call_raftdeck
 
 
-def run(*arguments: str) -> Result:
-    return CliRunner().invoke(raftdeck, ["sim", *arguments], obj=State())
+def run(*arguments: str):
+    return call_raftdeck("sim", *arguments)
 
 
 def test_a_summary_of_seeds_that_hold() -> None:
     answer = run("run", "--seeds", "2", "--seed", "5")
-    assert answer.exit_code == 0
+    assert answer.returncode == 0
     assert answer.stdout.startswith("seeds 5 to 6: 0 failed; ")
     assert "tuples" not in answer.stdout  # words of the simulator: they are in --json
 
@@ -36,7 +35,7 @@ def test_one_json_document() -> None:
 def test_a_trace_and_the_faults_it_was_made_with() -> None:
     number = draw_plan(4).faults[0].number
     answer = run("replay", "4", "--without", str(number))
-    assert answer.exit_code == 0
+    assert answer.returncode == 0
     assert f"without #{number} at " in answer.stderr
     assert answer.stdout.splitlines()[0].split() == [
         "time",
@@ -63,7 +62,7 @@ def failing(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_a_failure_is_told_with_the_command_that_repeats_it(failing: None) -> None:
     answer = run("run", "--seeds", "1", "--seed", "9", "--jobs", "1", "--no-shrink")
-    assert answer.exit_code == 1
+    assert answer.returncode == 1
     assert "seed 9 does not answer" in answer.stderr
     assert "raftdeck sim replay 9 --profile lite" in answer.stderr
 
@@ -74,7 +73,7 @@ def test_a_failure_in_json_and_in_a_trace(failing: None) -> None:
     )
     assert [failure["kind"] for failure in document["failures"]] == ["LivenessError"]
     traced = run("replay", "9")
-    assert traced.exit_code == 1
+    assert traced.returncode == 1
     assert "FAILED" in traced.stdout
 
 
@@ -84,7 +83,7 @@ def test_crash_points_have_their_own_seeds_and_traces() -> None:
     document = json.loads(answer.stdout)
     assert (document["first"], document["faults"], document["failures"]) == (43, 4, [])
     traced = run("replay", "43", "--crash-points")
-    assert traced.exit_code == 0
+    assert traced.returncode == 0
     assert traced.stderr.startswith("freeze before rename number ")
     assert "crash point: freeze before rename" in traced.stdout
     assert "dies a second time" in traced.stdout
@@ -92,7 +91,7 @@ def test_crash_points_have_their_own_seeds_and_traces() -> None:
 
 def test_a_crash_point_that_fails_is_repeated_by_the_printed_command(failing: None) -> None:
     answer = run("run", "--crash-points", "--seed", "9", "--seeds", "1", "--jobs", "1")
-    assert answer.exit_code == 1
+    assert answer.returncode == 1
     assert "raftdeck sim replay 9 --crash-points" in answer.stderr
 
 

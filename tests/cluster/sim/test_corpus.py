@@ -7,7 +7,6 @@ import json
 from pathlib import Path
 
 import pytest
-from click.testing import CliRunner, Result
 
 from cluster.sim.campaigns.campaign import Campaign, SeedFailure
 from cluster.sim.campaigns.corpus import (
@@ -27,16 +26,16 @@ from cluster.sim.checks.coverage import Coverage, Mark
 from cluster.sim.world.plan import Profile
 from cluster.sim.world.world import LivenessError, World
 from cluster.system.exits import Exit
-from dashboard.cli.common.running import State
-from dashboard.cli.main import main, raftdeck
+from dashboard.cli.main import main
+from tests.support.commands import call_raftdeck
 
 CORPUS = Path(__file__).with_name("corpus.json")
 SLICE = 15
 """Seeds of the corpus that the default gate replays: about 4 s of CPU."""
 
 
-def run(*arguments: str) -> Result:
-    return CliRunner().invoke(raftdeck, ["sim", *arguments], obj=State())
+def run(*arguments: str):
+    return call_raftdeck("sim", *arguments)
 
 
 def told(failures: list[SeedFailure]) -> str:
@@ -167,7 +166,7 @@ def test_the_command_replays_goes_on_and_minimises(
     stories = []
     for first in (1, 9):
         answer = run("run", *more, "--seed", str(first))
-        assert answer.exit_code == Exit.HELD
+        assert answer.returncode == Exit.HELD
         stories.append(json.loads(answer.stdout)["corpus_file"])
     assert (stories[0]["before"], stories[0]["replayed"]) == (0, 0)
     assert stories[1]["replayed"] == stories[1]["before"] == stories[0]["after"] > 0
@@ -177,7 +176,7 @@ def test_the_command_replays_goes_on_and_minimises(
     # All kept seeds may be needed. So add those that brought nothing.
     write_corpus(path, Corpus([Kept("lite", seed, Coverage()) for seed in range(1, 17)]))
     answer = run("minimise", str(path), "--jobs", "1")
-    assert answer.exit_code == Exit.HELD
+    assert answer.returncode == Exit.HELD
     assert "seeds replayed, 0 failed" in answer.stdout
     after = Coverage()
     for kept in read_corpus(path).seeds:
@@ -198,12 +197,12 @@ def test_a_seed_of_the_corpus_that_fails_is_told_and_stays(
     write_corpus(path, Corpus([Kept("swarm", 7, coverage("a"))]))
     arguments = ["--profile", "swarm", "--jobs", "1", "--seeds", "1", "--no-shrink", "--fail-fast"]
     answer = run("run", "--corpus", str(path), *arguments)
-    assert answer.exit_code == Exit.FAILED
+    assert answer.returncode == Exit.FAILED
     assert "raftdeck sim replay 7 --profile swarm" in answer.stderr
     assert "1 seeds replayed, 1 failed" in answer.stdout
     assert read_corpus(path).of("swarm") == [7]
     answer = run("minimise", str(path), "--jobs", "1")
-    assert answer.exit_code == Exit.FAILED
+    assert answer.returncode == Exit.FAILED
     assert read_corpus(path).of("swarm") == [7], "what fails is needed, whatever it reaches"
     assert read_corpus(path).seeds[0].brought == Coverage(), "and says what it reaches now"
 

@@ -4,7 +4,6 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from click.testing import CliRunner
 
 from cluster.recording.reader import Recording
 from cluster.sim.campaigns.campaign import SeedFailure, run_seed
@@ -15,8 +14,7 @@ from cluster.sim.world.schedule import FaultKind, ScheduledFault
 from cluster.view.frames import ProcessState
 from cluster.view.signs import ending
 from cluster.view.tables import status_table
-from dashboard.cli.common.running import State
-from dashboard.cli.main import raftdeck
+from tests.support.commands import call_raftdeck
 
 MS = 1_000_000
 
@@ -83,18 +81,18 @@ def test_being_recorded_changes_nothing_of_the_run(tmp_path: Path) -> None:
 
 
 def run(*arguments: str):
-    return CliRunner().invoke(raftdeck, ["sim", *arguments], obj=State())
+    return call_raftdeck("sim", *arguments)
 
 
 @pytest.mark.long("extended")
 def test_the_command_records_a_seed_or_a_schedule_into_an_empty_directory(tmp_path: Path) -> None:
     target = tmp_path / "run"
     answer = run("watch", "4", "--record", str(target))
-    assert answer.exit_code == 0, answer.output
+    assert answer.returncode == 0, answer.stderr
     assert f"raftdeck dash --replay {target}" in answer.stdout
     again = run("watch", "4", "--record", str(target))
-    assert again.exit_code != 0
-    assert "is not empty" in str(again.exception)
+    assert again.returncode != 0
+    assert "is not empty" in again.stderr
     schedule = tmp_path / "schedule.json"
     schedule.write_text(encode_plan(draw_plan(4)))
-    assert run("watch", str(schedule), "--record", str(tmp_path / "other")).exit_code == 0
+    assert run("watch", str(schedule), "--record", str(tmp_path / "other")).returncode == 0

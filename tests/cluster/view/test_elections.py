@@ -14,10 +14,10 @@ from cluster.supervisor.observe.vacancies import Vacancies
 from cluster.view.elections import REASONS, explain, why_elected
 from cluster.view.frames import ClusterFrame, FaultTruth
 from cluster.view.messages import MessageRecord
-from dashboard.cli.main import main
 from node.raft.cause import Reason
 from node.status.metrics import GroupSnapshot, NodeSnapshot
 from tests.cluster.view.votes import record, vote
+from tests.support.commands import call_raftdeck
 from tests.support.frames import frame_of, node_frame
 
 SILENCE = "no heartbeat from n1 for 212 ms"
@@ -39,12 +39,10 @@ class Shown:
 
 
 @pytest.fixture
-def call(monkeypatch, capsys):
+def call(monkeypatch):
     def run(frame, *arguments, records=()):
         monkeypatch.setattr(dashboard.cli.inject.leader, "attach", lambda _: Shown(frame, records))
-        code = main(["leader", "why", *arguments])
-        captured = capsys.readouterr()
-        return code, captured.out, captured.err
+        return call_raftdeck("leader", "why", *arguments)
 
     return run
 

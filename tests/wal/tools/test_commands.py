@@ -68,7 +68,7 @@ def test_tail_prints_the_newest_frames_of_dump(node: Path) -> None:
     for count in (0, 1, 5, len(whole), 500):
         result = run("tail", "-n", count, node)
         assert result.stdout.splitlines() == (whole[-count:] if count else [])
-        assert result.exit_code == 0
+        assert result.returncode == 0
     assert run("tail", "--jsonl", "-n", 2, node).stdout.count("\n") == 2
     assert "0/1/" in run("tail", "--hex", "-n", 1, node).stdout
     group = run("tail", "-n", 100, "--group", 4, node).stdout.splitlines()
@@ -80,7 +80,7 @@ def test_tail_shows_damage_and_an_empty_log_nothing(node: Path, tmp_path: Path) 
     assert "CRC" in run("tail", "-n", 50, node).stdout
     (tmp_path / "LOCK").touch()
     result = run("tail", "--idle", 0, tmp_path)
-    assert (result.exit_code, result.stdout) == (0, "")
+    assert (result.returncode, result.stdout) == (0, "")
 
 
 def test_a_follower_sees_every_frame_once_while_segments_come(tmp_path: Path) -> None:
@@ -178,7 +178,7 @@ def test_following_a_log_that_is_written_shows_whole_frames_only(tmp_path: Path)
 
 def test_tail_follows_until_nothing_is_added(node: Path) -> None:
     result = run("tail", "-f", "--idle", 0.3, "-n", 2, node)
-    assert result.exit_code == 0
+    assert result.returncode == 0
     assert len(result.stdout.splitlines()) == 2
 
 
@@ -190,16 +190,16 @@ def test_repair_says_what_it_kept_and_where_the_original_is(node: Path) -> None:
     flip(path, path.read_bytes().index(b"0/1/3;") + 100)
     damaged = path.read_bytes()
     rehearsed = run("repair", "--dry-run", node)
-    assert rehearsed.exit_code == 1
+    assert rehearsed.returncode == 1
     assert "lost       group 0: entries 3 to 12" in rehearsed.stdout
     assert path.read_bytes() == damaged
     result = run("repair", node)
-    assert result.exit_code == 0, result.stderr
+    assert result.returncode == 0, result.stderr
     assert "lost       group 0: entries 3 to 12" in result.stdout
     assert f"original   {node}/wal.damaged-1" in result.stdout
     assert (node / "wal.damaged-1" / "00000001.wal").read_bytes() == damaged
     assert sorted(path.name for path in node.iterdir()) == ["wal", "wal.damaged-1"]
-    assert run("verify", node).exit_code == 0
+    assert run("verify", node).returncode == 0
     again = json.loads(run("repair", "--json", node).stdout)
     assert (again["schema"], again["damage"], again["copy"]) == ("raftdeck.wal.repair/1", "", "")
 
@@ -209,7 +209,7 @@ def test_a_log_in_use_is_not_repaired_and_the_error_names_its_process(node: Path
     lock = FS.lock(f"{node}/wal/LOCK")
     result = run("repair", node)
     lock.release()
-    assert result.exit_code == 1
+    assert result.returncode == 1
     assert "in use by process" in result.stderr
 
 
@@ -218,7 +218,7 @@ def test_a_log_in_use_is_not_repaired_and_the_error_names_its_process(node: Path
 
 def test_convert_there_and_back(node: Path, tmp_path: Path) -> None:
     there = run("convert", node, tmp_path / "f.cwal")
-    assert there.exit_code == 0, there.stderr
+    assert there.returncode == 0, there.stderr
     assert "records of a log" in there.stdout
     back = json.loads(run("convert", "--json", tmp_path / "f.cwal", tmp_path / "log").stdout)
     assert (back["schema"], back["shape"]) == ("raftdeck.wal.convert/1", "records")
@@ -232,11 +232,11 @@ def test_convert_there_and_back(node: Path, tmp_path: Path) -> None:
 def test_convert_leaves_nothing_behind_when_it_fails(tmp_path: Path) -> None:
     (tmp_path / "f.cwal").write_bytes(bytes_of(b"one", b"two")[:-1])
     result = run("convert", tmp_path / "f.cwal", tmp_path / "log")
-    assert result.exit_code == 1
+    assert result.returncode == 1
     assert "--salvage takes what stands before it" in result.stderr
     assert [path.name for path in tmp_path.iterdir()] == ["f.cwal"]
     result = run("convert", "--salvage", tmp_path / "f.cwal", tmp_path / "log")
-    assert result.exit_code == 0
+    assert result.returncode == 0
     assert "left out   14 bytes from byte 15" in result.stdout
 
 
@@ -258,7 +258,7 @@ def test_wrong_use_of_convert_is_told(
     places = {"file": tmp_path / "f.cwal", "node": node, "out": tmp_path / "x"}
     places["empty"] = tmp_path / "empty"
     result = run("convert", *[option.format(**places) for option in options])
-    assert result.exit_code == 2
+    assert result.returncode == 2
     assert words in result.stderr
 
 
@@ -270,12 +270,12 @@ def test_cwal_verify_judges_a_file_and_copies_of_one(tmp_path: Path) -> None:
     one.write_bytes(bytes_of(b"one", b"two", b"three"))
     two.write_bytes(one.read_bytes())
     result = run("cwal", "verify", one)
-    assert result.exit_code == 0
+    assert result.returncode == 0
     assert result.stdout.startswith("intact")
     assert "entries    3, 11 bytes of data" in result.stdout
     flip(one, 9)
     result = run("cwal", "verify", one)
-    assert result.exit_code == 1
+    assert result.returncode == 1
     assert "goes on    a valid entry follows at byte 15" in result.stdout
     flip(two, 40)
     document = json.loads(run("cwal", "verify", "--json", one, two).stdout)
@@ -289,17 +289,17 @@ def test_cwal_dump_prints_entries(tmp_path: Path) -> None:
     path = tmp_path / "a.cwal"
     path.write_bytes(bytes_of(b"one", b"\x00two", b"three") + b"torn")
     result = run("cwal", "dump", path)
-    assert result.exit_code == 1
+    assert result.returncode == 1
     assert "cut off" in result.stderr
     assert [line.split() for line in result.stdout.splitlines()] == [
         ["0", "3", "one"], ["15", "4", ".two"], ["31", "5", "three"],
     ]  # fmt: skip
-    assert run("cwal", "dump", "--limit", 1, path).exit_code == 0
+    assert run("cwal", "dump", "--limit", 1, path).returncode == 0
     entry = json.loads(run("cwal", "dump", "--hex", "--jsonl", "--limit", 1, path).stdout)
     assert entry == {"byte": 0, "bytes": 3, "data": "6f6e65"}
     assert "6f 6e 65" in run("cwal", "dump", "--hex", path, path).stdout
     for verb in ("verify", "dump"):
-        assert run("cwal", verb).exit_code == 2
+        assert run("cwal", verb).returncode == 2
 
 
 # ---- progress ----------------------------------------------------------------------------

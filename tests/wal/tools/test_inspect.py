@@ -35,7 +35,7 @@ def segment(node: Path, number: int) -> Path:
 
 def test_verify_says_that_a_log_is_intact_and_where_it_ends(node: Path) -> None:
     result = run("verify", node)
-    assert result.exit_code == 0
+    assert result.returncode == 0
     assert result.stdout.splitlines()[0] == f"intact     {node}/wal"
     assert "in 2 segments" in result.stdout
     assert result.stderr == ""
@@ -48,13 +48,13 @@ def test_verify_computes_every_checksum_with_the_reference_if_asked(node: Path) 
     assert (fast.pop("checksum"), reference.pop("checksum")) == ("crc32c", "crcmod")
     assert fast == reference
     flip(segment(node, 1), 3000)
-    assert run("verify", "--reference", node).exit_code == 1
+    assert run("verify", "--reference", node).returncode == 1
 
 
 def test_verify_locates_damage_and_names_the_evidence(node: Path) -> None:
     flip(segment(node, 1), 10_000)
     result = run("verify", node)
-    assert result.exit_code == 1
+    assert result.returncode == 1
     lines = result.stdout.splitlines()
     assert lines[0] == f"damaged    {node}/wal"
     assert lines[1].startswith("where      00000001.wal, byte 8")
@@ -72,7 +72,7 @@ def test_verify_reports_a_torn_tail_and_calls_the_log_intact(node: Path) -> None
     end = json.loads(run("verify", "--json", node).stdout)["end"]["byte"]
     flip(segment(node, 2), end - 20)
     result = run("verify", node)
-    assert result.exit_code == 0
+    assert result.returncode == 0
     assert "torn tail  00000002.wal, byte " in result.stdout
     torn = json.loads(run("verify", "--json", node).stdout)["torn_tail"]
     assert torn["at"]["byte"] < end
@@ -86,10 +86,10 @@ def test_verify_finds_any_damage_after_a_clean_stop(tmp_path: Path) -> None:
     assert "stopped cleanly" in run("verify", tmp_path).stdout
     flip(tmp_path / "SEALED", 9)
     result = run("verify", tmp_path)
-    assert result.exit_code == 1
+    assert result.returncode == 1
     assert "SEALED" in result.stdout
     assert "where" not in result.stdout, "SEALED lies in no segment"
-    assert run("dump", tmp_path).exit_code == 1
+    assert run("dump", tmp_path).returncode == 1
 
 
 def test_verify_finds_a_segment_of_another_node(node: Path, tmp_path: Path) -> None:
@@ -99,9 +99,9 @@ def test_verify_finds_a_segment_of_another_node(node: Path, tmp_path: Path) -> N
     log.abort()
     segment(node, 2).write_bytes((foreign / "00000002.wal").read_bytes())
     result = run("verify", node)
-    assert result.exit_code == 1
+    assert result.returncode == 1
     assert "belongs to node n2" in result.stdout
-    assert run("stat", node).exit_code == 1
+    assert run("stat", node).returncode == 1
 
 
 def test_a_newer_format_has_an_exit_code_of_its_own(tmp_path: Path) -> None:
@@ -112,7 +112,7 @@ def test_a_newer_format_has_an_exit_code_of_its_own(tmp_path: Path) -> None:
     (tmp_path / "00000001.wal").write_bytes(frame + bytes(body))
     for command in ("verify", "stat"):
         result = run(command, tmp_path)
-        assert result.exit_code == 4
+        assert result.returncode == 4
         assert "newer than 1" in result.stderr
         assert result.stdout == ""
 
@@ -122,7 +122,7 @@ def test_a_newer_format_has_an_exit_code_of_its_own(tmp_path: Path) -> None:
 
 def test_dump_prints_one_line_per_frame(node: Path) -> None:
     result = run("dump", node)
-    assert result.exit_code == 0
+    assert result.returncode == 0
     lines = [line.split() for line in result.stdout.splitlines()]
     assert lines[0] == ["00000001.wal:0", "CHECKPOINT", "-", "0", "1", "152", "ok"]
     assert [line[1] for line in lines[:4]] == ["CHECKPOINT", "OPEN", "HARD_STATE", "BATCH"]
@@ -150,7 +150,7 @@ def test_dump_goes_on_behind_damage(node: Path) -> None:
     start = int(whole[8].split()[0].split(":")[1])
     flip(segment(node, 1), start + 3)  # a uid
     result = run("dump", node)
-    assert result.exit_code == 1
+    assert result.returncode == 1
     lines = result.stdout.splitlines()
     assert len(lines) == len(whole)
     broken = [line for line in lines if not line.endswith(" ok")]
@@ -178,7 +178,7 @@ def test_dump_shows_a_torn_tail_and_calls_it_no_damage(node: Path) -> None:
     end = json.loads(run("verify", "--json", node).stdout)["end"]["byte"]
     flip(segment(node, 2), end - 20)
     result = run("dump", node)
-    assert result.exit_code == 0
+    assert result.returncode == 0
     assert "CRC" in result.stdout.splitlines()[-1]
 
 
@@ -199,7 +199,7 @@ def test_dump_does_not_show_what_an_earlier_use_left_in_a_recycled_file(tmp_path
 
 def test_stat_says_whose_log_it_is_and_what_is_in_it(node: Path) -> None:
     result = run("stat", node)
-    assert result.exit_code == 0
+    assert result.returncode == 0
     assert result.stdout.startswith(f"owner      n3 of cluster {IDENTITY.cluster_id.hex()}\n")
     assert "group 4    term 0, vote 0, released 0, last 2, 1 batches, 208 bytes" in result.stdout
     document = json.loads(run("stat", "--json", node).stdout)
@@ -222,7 +222,7 @@ def test_stat_says_whose_log_it_is_and_what_is_in_it(node: Path) -> None:
 def test_an_empty_log_is_intact(tmp_path: Path) -> None:
     (tmp_path / "LOCK").write_text("1\n")
     assert "frames     0 in 0 segments" in run("verify", tmp_path).stdout
-    assert run("stat", tmp_path).exit_code == 0
+    assert run("stat", tmp_path).returncode == 0
     assert run("dump", tmp_path).stdout == ""
 
 
@@ -233,7 +233,7 @@ def test_an_empty_log_is_intact(tmp_path: Path) -> None:
 def test_a_place_without_a_log_is_a_usage_error(command: str, tmp_path: Path) -> None:
     for place in (tmp_path, tmp_path / "missing"):
         result = run(command, place)
-        assert result.exit_code == 2
+        assert result.returncode == 2
         assert result.stdout == ""
         assert str(place) in result.stderr
 
@@ -241,13 +241,13 @@ def test_a_place_without_a_log_is_a_usage_error(command: str, tmp_path: Path) ->
 def test_a_wrong_position_names_the_right_form(node: Path) -> None:
     for place in ("x", "1:2:3", "-1", f"1:{1 << 32}"):
         result = run("dump", f"--from={place}", node)
-        assert result.exit_code == 2
+        assert result.returncode == 2
         assert "SEGMENT:BYTE" in result.stderr
 
 
 def test_verify_leaves_the_log_alone(node: Path) -> None:
     before = {path.name: path.read_bytes() for path in (node / "wal").iterdir()}
-    assert run("verify", node).exit_code == 0
+    assert run("verify", node).returncode == 0
     assert {path.name: path.read_bytes() for path in (node / "wal").iterdir()} == before
 
 
@@ -273,8 +273,8 @@ def test_a_log_is_verified_while_its_node_writes_it(tmp_path: Path) -> None:
         assert written.wait(20)
         for _ in range(10):
             result = run("verify", tmp_path)
-            assert result.exit_code == 0, result.stdout
-            assert run("dump", tmp_path).exit_code == 0
+            assert result.returncode == 0, result.stdout
+            assert run("dump", tmp_path).returncode == 0
     finally:
         stop.set()
         writer.join(20)

@@ -78,7 +78,7 @@ def test_what_is_no_log_is_named_and_is_wrong_use(
     make(place)
     before = sorted(tmp_path.rglob("*"))
     result = run(*arguments, place)
-    assert result.exit_code == 2
+    assert result.returncode == 2
     assert f"{place}" in result.stderr
     assert words in result.stderr
     assert result.stdout == ""
@@ -90,7 +90,7 @@ def test_a_directory_in_a_segments_place_is_named(arguments: list[str], tmp_path
     """The kernel does not say which file it was; the tool says which log."""
     (tmp_path / "wal" / "00000001.wal").mkdir(parents=True)
     result = run(*arguments, tmp_path)
-    assert result.exit_code == 2
+    assert result.returncode == 2
     assert result.stderr.endswith(f"Error: {tmp_path}/wal: Is a directory\n")
 
 
@@ -103,7 +103,7 @@ def test_a_segment_that_holds_nothing_of_the_log_is_told(verb: str, tmp_path: Pa
     assert "unstarted" not in run(verb, tmp_path).stdout
     (tmp_path / "wal" / "00000002.wal").write_text("hello\n" * 100)
     result = run(verb, tmp_path)
-    assert result.exit_code == 0
+    assert result.returncode == 0
     line = "unstarted  00000002.wal holds nothing of this log; the next start removes it\n"
     assert line in result.stdout
     assert '"unstarted": ["00000002.wal"]' in run(verb, "--json", tmp_path).stdout
@@ -121,11 +121,11 @@ def test_a_pipe_or_a_device_is_no_cwal_file(arguments: list[str], tmp_path: Path
     for place in (tmp_path / "pipe", Path(os.devnull)):
         assert not stat.S_ISREG(place.stat().st_mode)
         result = run(*arguments, place, *target)
-        assert result.exit_code == 2
+        assert result.returncode == 2
         assert f"{place}: neither a file nor a directory" in result.stderr
     (tmp_path / "log.cwal").write_bytes(b"")
     result = run("convert", tmp_path / "log.cwal", "--copy", tmp_path / "pipe", tmp_path / "target")
-    assert result.exit_code == 2
+    assert result.returncode == 2
     assert f"{tmp_path}/pipe: neither a file nor a directory" in result.stderr
     assert not (tmp_path / "target").exists()
 
@@ -166,5 +166,5 @@ def test_what_may_not_be_read_is_named(arguments: list[str], hidden: str, tmp_pa
         result = run(*arguments, tmp_path)
     finally:
         (tmp_path / hidden).chmod(0o700)
-    assert result.exit_code == 2
+    assert result.returncode == 2
     assert f"{tmp_path}/{hidden}: Permission denied" in result.stderr
