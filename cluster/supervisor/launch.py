@@ -26,6 +26,7 @@ from cluster.system.paths import (
 )
 from node.config import DISK_ENGINES
 from wal.common.extras import NO_INSTALL
+from wal.common.system.machine import raise_descriptor_limit
 from wal.common.system.waiting import readable
 
 if TYPE_CHECKING:
@@ -57,6 +58,7 @@ def start_supervisor(spec: ClusterSpec, lifeline: int | None, program: NodeProgr
     run_dir = run_dir_of(spec.name)
     make_private(run_dir.parent)
     check_socket_paths(run_dir, spec.nodes)
+    raise_descriptor_limit()  # for the launcher's own clients
     report_read, report_write = os.pipe()
     passed = [report_write] + ([] if lifeline is None else [lifeline])
     command = [sys.executable, "-P", "-m", "cluster.supervisor.main", "--spec", "-"]

@@ -21,6 +21,7 @@ from cluster.spec import ClusterSpec
 from tests.cluster.gateways.kafka.consumers import consumer_of, values_of
 from tests.cluster.gateways.kafka.raw import ask, connect, coordinator_of
 from tests.support.dlog import WAIT_S, launched, numbered, write
+from tests.support.homes import processes_naming
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.process
@@ -61,8 +62,9 @@ def answers(cluster, api, node, timeout_s=WAIT_S):
 
 
 def process_of(cluster, api, node):
-    family = psutil.Process(cluster.supervisor_pid).children(recursive=True)
-    (port,) = (x for x in family if x.name() == f"{api}-n{node}")
+    (pid,) = processes_naming(f"{api}.gateway {cluster.run_dir} {cluster.supervisor_pid} {node}")
+    port = psutil.Process(pid)
+    assert port.ppid() == cluster.supervisor_pid
     return port
 
 
@@ -93,6 +95,12 @@ def test_the_ports_of_a_killed_node_break_and_refuse_and_return_with_it(cluster)
     assert [cluster.api_endpoints(api) for api in HELLO] == before
 
 
+@pytest.mark.linux
+def test_a_port_is_a_fork_with_a_name_of_its_own(cluster):
+    assert [process_of(cluster, api, 3).name() for api in HELLO] == ["etcd-n3", "kafka-n3"]
+    assert "forker" not in (cluster.spec.data_dir / "supervisor.log").read_text()
+
+
 def test_a_verb_returns_only_when_the_port_has_followed(cluster):
     port = process_of(cluster, "etcd", 1)
     with ThreadPoolExecutor(1) as pool:
@@ -119,6 +127,7 @@ def test_a_port_follows_signals_that_its_node_gets_from_outside(cluster, api):
 
 
 @each_api
+@pytest.mark.linux
 def test_a_throttle_and_a_shortage_of_descriptors_strike_the_port(cluster, api):
     port = process_of(cluster, api, 1)
     cluster.act("throttle", "n1", share=20)
@@ -147,6 +156,7 @@ def test_a_port_that_crashes_is_reported_and_starts_again(cluster, api):
 
 
 @long
+@pytest.mark.linux
 def test_ports_come_and_go_with_their_nodes_and_none_outlives_the_supervisor(home):
     with LocalCluster.launch(ClusterSpec("fate", home / "fate", 2, **BOTH)) as cluster:
         cluster.wait_ready(WAIT_S)
@@ -159,7 +169,7 @@ def test_ports_come_and_go_with_their_nodes_and_none_outlives_the_supervisor(hom
         cluster.node.pause("n3")
         supervisor = psutil.Process(cluster.supervisor_pid)
         family = supervisor.children(recursive=True)
-        assert len(family) == 1 + 2 + 2 + 4  # the forker, nodes, gateways and ports
+        assert len(family) == 3 + 2 + 4  # forkers, nodes and ports
         supervisor.kill()
         assert all(x.status() == psutil.STATUS_ZOMBIE for x in psutil.wait_procs(family, 5)[1])
 

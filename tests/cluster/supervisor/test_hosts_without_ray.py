@@ -32,7 +32,7 @@ def test_a_missing_extra_and_a_wrong_address_are_named(
 ) -> None:
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
-    monkeypatch.setattr("cluster.spec.find_spec", lambda name: None)
+    monkeypatch.setattr("importlib.metadata.distributions", lambda name: [])
     assert main([*words.split(), "--on", "ray"]) == Exit.UNFIT
     assert "install raftdeck's extra [ray]: " in capsys.readouterr().err
     assert main([*words.split(), "--on", "ray://head"]) == Exit.USAGE

@@ -11,7 +11,7 @@ from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from tests.support import meters
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.linux]
 
 NODES = 5
 SETTLE_S = 10.0

@@ -129,6 +129,7 @@ def _kill_and_start(name: str, victim: str) -> None:
         other.act("start", victim)
 
 
+@pytest.mark.long("extended")
 def test_a_client_follows_the_members_and_keeps_nothing_of_a_removed_node(
     spec: ClusterSpec,
 ) -> None:
@@ -163,6 +164,7 @@ def test_a_node_that_lost_its_data_is_replaced(spec: ClusterSpec) -> None:
         check(cluster, {b"k": b"v"})
 
 
+@pytest.mark.long("extended")
 def test_a_node_that_leaves_disturbs_no_other_request(spec: ClusterSpec) -> None:
     """Whoever asks for it at this moment gets an answer, also for the same removal once more."""
     failures: list[Exception] = []
@@ -193,6 +195,7 @@ def test_a_node_that_leaves_disturbs_no_other_request(spec: ClusterSpec) -> None
         assert cluster.wait_ready().voters() == (1, 2, 3)
 
 
+@pytest.mark.long("extended")
 def test_a_removal_that_cannot_be_written_down_is_finished_later(spec: ClusterSpec) -> None:
     """The disk may fill up after the command has begun. That must not end the cluster."""
     with LocalCluster.launch(replace(spec, nodes=4)) as cluster:
@@ -215,6 +218,7 @@ def test_a_removal_that_cannot_be_written_down_is_finished_later(spec: ClusterSp
         assert cluster.wait_ready().voters() == (1, 2, 3)
 
 
+@pytest.mark.long("extended")
 def test_a_node_that_leaves_can_be_resumed_if_the_change_needs_its_vote(spec: ClusterSpec) -> None:
     with LocalCluster.launch(replace(spec, nodes=2)) as cluster:
         cluster.wait_ready()
@@ -232,6 +236,7 @@ def _leaving(spec: ClusterSpec) -> str:
     return str(json.loads((spec.data_dir / SPEC_FILE).read_text())["leaving"])
 
 
+@pytest.mark.long("extended")
 def test_no_node_is_removed_that_the_quorum_needs(spec: ClusterSpec) -> None:
     """And none is added with a number below one: a later node would get the number of a removed one."""
     with LocalCluster.launch(spec) as cluster:

@@ -14,8 +14,10 @@ from cluster.spec import ClusterSpec
 from cluster.supervisor.children.environment import module_environment
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.view.frames import ProcessState
+from tests.support.homes import processes_naming
+from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.linux]
 
 PROBE = """
 import gc, os, random, signal, sys, threading
@@ -24,7 +26,7 @@ signals = [line for line in lines if line.startswith(("SigBlk", "SigIgn"))]
 descriptors = [n for n in range(200) if os.path.exists(f"/proc/self/fd/{n}")]
 print(sys.argv[1:], __name__, os.getcwd(), os.environ["GIVEN"], sys.stdin.read(), os.getppid())
 print(descriptors, signals, signal.set_wakeup_fd(-1), threading.active_count(), gc.isenabled())
-print(open("/proc/self/cmdline").read().rstrip("\\0").split("\\0"))
+print(open("/proc/self/cmdline").read().replace("\\0", " ").strip(), open("/proc/self/comm").read().strip())
 print(random.random(), "argparse" in sys.modules, flush=True)
 exec(sys.argv[1])
 """
@@ -41,14 +43,14 @@ def run(starter, code="pass"):
         streams = (nothing.fileno(), out.fileno(), out.fileno())
         child = starter.start(Launch("probe", [code], streams, (kept,), {"GIVEN": "yes"}))
         os.waitid(os.P_PID, child.pid, os.WEXITED | os.WNOWAIT)
-        starter.reap_strays()
+        starter.reap()
         *same, last = Path("out").read_text().splitlines()[:4]
         number, is_forked = last.split()
         return (child.poll(), same, Path("out").read_text().splitlines()[4:][-1:]), number, is_forked == "True"
 
 def children():
     import psutil
-    return psutil.Process().children()
+    return [x for x in psutil.Process().children() if x.name() != "sh"]  # not the watchdogs
 
 kept, _ = os.pipe()
 plain, forking = module.Starter(), module.Starter()
@@ -67,6 +69,7 @@ def in_a_parent(directory, code):
     return done.stderr
 
 
+@pytest.mark.long("extended")
 def test_a_fork_begins_and_ends_as_a_new_interpreter_does(tmp_path):
     code = """
 import gc
@@ -89,6 +92,7 @@ assert run(forking, "os.kill(os.getpid(), 2)")[0][0] == -2
     assert not in_a_parent(tmp_path, code)
 
 
+@pytest.mark.long("extended")
 def test_no_start_depends_on_the_forker(tmp_path):
     code = """
 for number in (signal.SIGKILL, signal.SIGSTOP):
@@ -122,14 +126,15 @@ assert not run(forking)[2]
     assert in_a_parent(tmp_path, code).count("ended the forker") == 3
 
 
+@pytest.mark.long("extended")
 def test_a_stranger_that_was_adopted_leaves_no_zombie(tmp_path):
     code = """
 forking.open_forker("argparse", Path("/"))
 run(forking)
 stranger = os.posix_spawn("/bin/sh", ["sh", "-c", ""], {})
 os.waitid(os.P_PID, stranger, os.WEXITED | os.WNOWAIT)
-forking.reap_strays()
-assert len(children()) == 1
+forking.reap()
+assert not os.path.exists(f"/proc/{stranger}") and len(children()) == 1
 orphan = int(subprocess.check_output("sleep 60 >&- 2>&- & echo $!", shell=True))
 adopted = [child.pid for child in children()]
 os.kill(orphan, signal.SIGKILL)
@@ -138,17 +143,19 @@ assert orphan not in adopted
     in_a_parent(tmp_path, code)
 
 
-def test_a_fork_that_is_frozen_at_its_start_dies_with_its_parent(tmp_path, living, eventually):
+@pytest.mark.parametrize("starter", ["forking", "plain"])
+@pytest.mark.long("extended")
+def test_a_child_that_is_frozen_at_its_start_dies_with_its_parent(tmp_path, starter):
     code = """
 forking.open_forker("argparse", Path("/"))
-child = forking.start(Launch("probe", [os.getcwd()], (kept,) * 3, (), {"GIVEN": ""}))
+child = starter.start(Launch("probe", [os.getcwd()], (kept,) * 3, (), {"GIVEN": ""}))
 os.kill(child.pid, signal.SIGSTOP)
 """
-    in_a_parent(tmp_path, code)
+    in_a_parent(tmp_path, f"starter = {starter}{code}")
     try:
-        assert eventually(lambda: not living(str(tmp_path)))
+        assert wait_until(lambda: not processes_naming(str(tmp_path)))
     finally:
-        for pid in living(str(tmp_path)):
+        for pid in processes_naming(str(tmp_path)):
             os.kill(pid, signal.SIGKILL)
 
 
@@ -159,13 +166,13 @@ def test_a_special_node_is_never_forked():
 
 
 def test_forked_nodes_are_children_that_hold_nothing_of_the_supervisor_and_die_with_it(
-    home, tmp_path, living, eventually
+    home, tmp_path
 ):
     spec = ClusterSpec("deck", tmp_path / "data")
     with LocalCluster.launch(spec) as cluster:
         cluster.wait_ready()
         supervisor = psutil.Process(cluster.supervisor_pid)
-        (forker,) = (x for x in supervisor.children() if x.cmdline()[0] == "raftdeck-forker")
+        (forker,) = (x for x in supervisor.children() if "raftdeck-forker" in x.cmdline()[0])
         assert (forker.num_threads(), forker.num_fds()) == (1, 4)
         assert not [x for x in forker.memory_maps() if "lmdb" in x.path or "rocksdict" in x.path]
         cluster.node.kill("n1")
@@ -173,10 +180,8 @@ def test_forked_nodes_are_children_that_hold_nothing_of_the_supervisor_and_die_w
         for part in cluster.frame().nodes:
             node = psutil.Process(part.process.pid)
             assert node.ppid() == supervisor.pid
-            assert str(cluster.run_dir / f"n{part.node}.json") in node.cmdline()
-            assert len(Path(f"/proc/{node.pid}/cmdline").read_bytes()) == len(
-                Path(f"/proc/{supervisor.pid}/cmdline").read_bytes()
-            ), "it is a fork"
+            assert str(cluster.run_dir / f"n{part.node}.json") in node.cmdline()[0], "it is a fork"
+            assert node.environ() == supervisor.environ()
             own = spec.node_dir(part.node)
             assert all(own.name in Path(file.path).parts for file in node.open_files())
             assert f"pid {node.pid}" in (own / "node.log").read_text()
@@ -186,4 +191,4 @@ def test_forked_nodes_are_children_that_hold_nothing_of_the_supervisor_and_die_w
         cluster.node.pause("n3")
         forker.suspend()
         supervisor.kill()
-        assert eventually(lambda: not living(str(home)))
+        assert wait_until(lambda: not processes_naming(str(home)))

@@ -26,7 +26,9 @@ from cluster.system.paths import control_path, frames_path, list_runs, run_dir_o
 from cluster.view.frames import ClusterFrame, ProcessState
 from node.identity import IDENTITY_FILE
 from node.lanes.admin import decode_reply, encode_request
+from tests.support.homes import processes_naming
 from tests.support.paths import PLANTED
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.process
 
@@ -148,6 +150,7 @@ def test_a_mark_is_an_event_with_its_words_its_effect_and_its_step(cluster):
         cluster.mark("x" * 2_000)
 
 
+@pytest.mark.long("extended")
 def test_the_end_of_one_subscription_does_not_silence_another(cluster):
     """XPUB tells of each topic's last subscriber; there may be others, of other topics."""
     with zmq.Context() as context, context.socket(zmq.SUB) as stranger:
@@ -236,6 +239,7 @@ def test_a_killed_node_is_dead_on_return_and_starts_again(cluster):
     assert after.starts == starts + 1
 
 
+@pytest.mark.long("extended")
 def test_a_killed_node_is_not_restarted(cluster):
     cluster.act("kill", "n3")
     stream = cluster.stream()
@@ -282,6 +286,7 @@ def test_a_frozen_node_can_be_stopped_cleanly(cluster):
     assert cluster.frame().node(2).process.exit_code == 0
 
 
+@pytest.mark.long("extended")
 def test_a_node_that_does_not_stop_is_killed_after_the_timeout(spec):
     with launch(replace(spec, stop_timeout_ms=300), deaf_node=2) as cluster:
         cluster.wait_ready()
@@ -289,6 +294,7 @@ def test_a_node_that_does_not_stop_is_killed_after_the_timeout(spec):
         assert [event.node for event in cluster.events() if event.kind == "forced"] == [2]
 
 
+@pytest.mark.long("extended")
 def test_a_restart_is_a_clean_stop_and_a_new_life(cluster):
     before = [part.process.starts for part in cluster.frame().nodes]
     cluster.act("kill", "n3")
@@ -297,6 +303,7 @@ def test_a_restart_is_a_clean_stop_and_a_new_life(cluster):
     assert after == [count + 1 for count in before]
 
 
+@pytest.mark.long("extended")
 def test_a_slow_stop_delays_no_other_request(spec):
     deaf = replace(spec, stop_timeout_ms=60_000)
     with launch(deaf, deaf_node=2) as cluster, LocalCluster.attach("deck") as other:
@@ -320,6 +327,7 @@ def cluster_is_busy(cluster):
     return cluster.frame().node(2).process.state is ProcessState.RUNNING
 
 
+@pytest.mark.long("extended")
 def test_what_does_not_apply_is_refused_and_says_why(cluster):
     cluster.act("kill", "n2")
     with pytest.raises(CommandError, match="n2 is killed; nothing to do") as caught:
@@ -337,6 +345,7 @@ def test_an_unknown_selector_and_an_unknown_action_are_usage_errors(cluster):
         assert caught.value.exit_code is Exit.USAGE
 
 
+@pytest.mark.long("extended")
 def test_random_draws_among_those_to_whom_the_verb_applies(cluster):
     cluster.act("kill", "n1,n2")
     result = cluster.act("kill", "random", seed=5)
@@ -370,6 +379,7 @@ def test_a_node_that_cannot_start_reports_its_own_error(spec, node_exit, verb_ex
         assert truth(cluster, 1).state is ProcessState.RUNNING
 
 
+@pytest.mark.long("extended")
 def test_an_entry_module_that_does_not_exist_is_reported(spec):
     with (
         launch(spec, "no_such_module") as cluster,
@@ -445,6 +455,7 @@ def test_a_name_is_used_once_and_the_error_names_its_holder(cluster, tmp_path):
 
 
 @pytest.mark.parametrize("lost", ["run directory", "sockets"])
+@pytest.mark.long("extended")
 def test_a_cluster_that_cannot_be_asked_is_ended_with_the_command_that_up_names(spec, call, lost):
     with launch(spec) as cluster:
         for path in cluster.run_dir.iterdir():
@@ -464,6 +475,7 @@ def test_a_cluster_that_cannot_be_asked_is_ended_with_the_command_that_up_names(
         assert call(*shlex.split(command))[0] == Exit.NO_CLUSTER
 
 
+@pytest.mark.long("extended")
 def test_a_directory_of_something_else_is_refused_and_left_alone(spec):
     spec.data_dir.mkdir()
     (spec.data_dir / "thesis.tex").write_text("ten years")
@@ -474,7 +486,7 @@ def test_a_directory_of_something_else_is_refused_and_left_alone(spec):
     assert list_runs() == []
 
 
-def test_down_leaves_no_process_socket_or_lock_and_all_the_data(spec, home, living):
+def test_down_leaves_no_process_socket_or_lock_and_all_the_data(spec, home):
     cluster = LocalCluster.launch_detached(spec, STUB)
     cluster.wait_ready()
     cluster.act("pause", "n3")
@@ -482,7 +494,7 @@ def test_down_leaves_no_process_socket_or_lock_and_all_the_data(spec, home, livi
     cluster.down()
     cluster.close()
     assert not [pid for pid in (*pids, cluster.supervisor_pid) if psutil.pid_exists(pid)]
-    assert living(str(home)) == []
+    assert processes_naming(str(home)) == []
     assert list((home / "raftdeck").iterdir()) == []
     assert not (spec.data_dir / "LOCK").exists()
     assert load_spec(spec.data_dir) == spec
@@ -491,15 +503,14 @@ def test_down_leaves_no_process_socket_or_lock_and_all_the_data(spec, home, livi
     assert caught.value.exit_code is Exit.NO_CLUSTER
 
 
-def test_a_killed_supervisor_takes_every_node_with_it_even_frozen_ones(
-    spec, home, living, eventually
-):
+@pytest.mark.long("extended")
+def test_a_killed_supervisor_takes_every_node_with_it_even_frozen_ones(spec, home):
     cluster = LocalCluster.launch_detached(spec, STUB)
     cluster.wait_ready()
     cluster.act("pause", "n2,n3")
-    assert len(living(str(home))) == 4
+    assert len(processes_naming(str(home))) == 4
     os.kill(cluster.supervisor_pid, signal.SIGKILL)
-    assert eventually(lambda: not living(str(home))), living(str(home))
+    assert wait_until(lambda: not processes_naming(str(home))), processes_naming(str(home))
     os.waitpid(cluster.supervisor_pid, 0)
     with pytest.raises(CommandError) as caught:
         cluster.frame()
@@ -511,11 +522,12 @@ def test_a_killed_supervisor_takes_every_node_with_it_even_frozen_ones(
         assert again.wait_ready().leader() == 1
 
 
-def test_leftovers_of_dead_supervisors_are_removed_by_name(spec, home, living, eventually):
+@pytest.mark.long("extended")
+def test_leftovers_of_dead_supervisors_are_removed_by_name(spec, home):
     cluster = LocalCluster.launch_detached(spec, STUB)
     cluster.close()
     os.kill(cluster.supervisor_pid, signal.SIGKILL)
-    assert eventually(lambda: not living(str(home)))
+    assert wait_until(lambda: not processes_naming(str(home)))
     os.waitpid(cluster.supervisor_pid, 0)
     assert remove_leftovers() == ["deck"]
     assert list_runs() == []
@@ -536,9 +548,8 @@ sys.stdin.read()
 
 
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGTERM])
-def test_a_cluster_ends_cleanly_with_its_launcher_however_that_dies(
-    spec, home, living, eventually, number
-):
+@pytest.mark.long("extended")
+def test_a_cluster_ends_cleanly_with_its_launcher_however_that_dies(spec, home, number):
     launcher = subprocess.Popen(
         [sys.executable, "-P", "-c", LAUNCHER, spec.to_json(), str(spec.data_dir), str(PLANTED)],
         stdin=subprocess.PIPE,
@@ -549,7 +560,7 @@ def test_a_cluster_ends_cleanly_with_its_launcher_however_that_dies(
         assert launcher.stdout is not None
         assert launcher.stdout.readline() == b"ready\n"
         launcher.send_signal(number)
-    assert eventually(lambda: not living(str(home)) and not list_runs())
+    assert wait_until(lambda: not processes_naming(str(home)) and not list_runs())
     for node in spec.node_ids:
         assert b"stopped (exit 0" in (spec.node_dir(node) / "node.log").read_bytes()
 
@@ -576,16 +587,18 @@ def test_garbage_on_the_control_socket_is_dropped(cluster):
     assert cluster.frame().healthy() == (1, 2, 3)
 
 
-def test_a_nodes_log_is_bounded(spec, eventually):
+@pytest.mark.long("extended")
+def test_a_nodes_log_is_bounded(spec):
     with launch(replace(spec, nodes=1), noise_bytes=5 << 20) as cluster:
         cluster.wait_ready()
         path = spec.node_dir(1) / "node.log"
-        assert eventually(lambda: path.stat().st_size < 1 << 20)
+        assert wait_until(lambda: path.stat().st_size < 1 << 20)
         assert path.with_name("node.log.1").stat().st_size >= 5 << 20
         cluster.act("restart", "n1")
         assert path.stat().st_size < 6 << 20
 
 
+@pytest.mark.long("extended")
 def test_data_survives_from_one_up_to_the_next(spec):
     with launch(spec) as cluster:
         cluster.wait_ready()

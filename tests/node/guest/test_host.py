@@ -234,6 +234,7 @@ def test_a_flood_is_reported_and_its_host_still_answers(tmp_path):
 
 @long
 @pytest.mark.parametrize("victim", ["host", "supervisor", "cluster"])
+@pytest.mark.linux
 def test_a_wrappers_children_freeze_and_end_with_their_node(tmp_path, victim):
     text = (
         "#!/bin/sh\ntrap '' TERM\nsleep 99 &\nsetsid sleep 99 &\n(setsid sleep 99 &)\n(true &)\n"

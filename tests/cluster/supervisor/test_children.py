@@ -1,0 +1,145 @@
+"""No child outlives its supervisor, and one that cannot start tells why. With Linux's own calls, and without."""
+
+import contextlib
+import os
+import shlex
+import signal
+import subprocess
+
+import psutil
+import pytest
+
+from cluster.local import LocalCluster
+from cluster.spec import ClusterSpec
+from cluster.supervisor.children.child import cause_in
+from cluster.system.exits import CommandError, NoClusterError, UnfitEnvironmentError
+from tests.support.paths import ROOT
+from tests.support.puppets import PUPPET, running
+from tests.support.waiting import until, wait_until
+from wal.common.system.machine import raise_descriptor_limit
+from wal.common.system.processes import Process, is_frozen
+
+pytestmark = pytest.mark.process
+extended = pytest.mark.long("extended")
+
+ETCD, KAFKA = {"etcd": True, "etcd_port": 0}, {"kafka": True, "kafka_port": 0}
+BROKEN = "raise ImportError('too old:\\n  upgrade it')"
+
+
+@pytest.fixture(params=[pytest.param("native", marks=extended), "posix"])
+def system(request, monkeypatch):
+    if request.param == "posix":
+        monkeypatch.setenv("PYTHONPATH", str(ROOT / "tests/support/posix_only"), os.pathsep)
+    return request.param
+
+
+def plant(monkeypatch, directory, module, code):
+    """Replace a module in the processes that start from now on."""
+    (directory / f"{module}.py").write_text(code)
+    monkeypatch.setenv("PYTHONPATH", str(directory), os.pathsep)
+
+
+def survivors_of_a_kill(cluster, frozen):
+    """Pause the node, wait until so many processes are frozen, and kill the supervisor."""
+    cluster.node.pause("n1")
+    supervisor = psutil.Process(cluster.supervisor_pid)
+    family = [Process(one.pid) for one in supervisor.children(recursive=True)]
+    until(lambda: sum(is_frozen(one.pid) for one in family) == frozen)
+    supervisor.kill()
+    wait_until(lambda: all(one.has_ended() for one in family), 20)
+    survivors = {one: one.command_line() for one in family if not one.has_ended()}
+    for one in survivors:
+        one.signal(signal.SIGKILL)
+    return list(survivors.values())
+
+
+def test_a_frozen_program_and_its_children_end_with_a_killed_supervisor(system, tmp_path):
+    daemon = "import subprocess; subprocess.Popen(['sleep', '99'], start_new_session=True)"
+    code = f"{daemon}; import os; os.execv({PUPPET[0]!r}, {PUPPET!r})"
+    wrapper = f"trap '' HUP TERM; sleep 99 & {shlex.join([*PUPPET[:2], '-c', code])}; true"
+    with running(tmp_path, command=["sh", "-c", wrapper]) as (cluster, client):
+        assert client.call(1, {"type": "echo"}, timeout_s=60)
+        assert not survivors_of_a_kill(cluster, frozen=5)
+
+
+@extended
+def test_a_frozen_node_and_its_ports_end_with_a_killed_supervisor(system, tmp_path):
+    spec = ClusterSpec("deck", tmp_path / "data", 1, metrics="0", **ETCD, **KAFKA)
+    with LocalCluster.launch(spec) as cluster:
+        cluster.wait_ready(60)
+        if system == "posix":
+            for verb in ("memory", "descriptors"):
+                with pytest.raises(CommandError, match=f"node {verb} needs Linux"):
+                    cluster.act(verb, "n1")
+        assert not survivors_of_a_kill(cluster, frozen=3)
+
+
+@pytest.mark.parametrize(
+    ("child", "library", "settings"),
+    [
+        ("the kafka port of n1", "kafka", KAFKA),
+        pytest.param("the etcd port of n1", "grpc", ETCD, marks=extended),
+        pytest.param("the exporter", "prometheus_client", {"metrics": "0"}, marks=extended),
+    ],
+)
+def test_a_child_that_cannot_start_gives_its_cause(tmp_path, monkeypatch, child, library, settings):
+    plant(monkeypatch, tmp_path, library, BROKEN)
+    cause = f"{child} ended with exit 1: ImportError: too old: upgrade it"
+    with LocalCluster.launch(ClusterSpec("deck", tmp_path / "data", 1, **settings)) as cluster:
+        with pytest.raises(UnfitEnvironmentError, match=cause):
+            cluster.wait_ready(60)
+        assert any(cause in event.text for event in cluster.events())
+    assert "Traceback" in (tmp_path / "data/supervisor.log").read_text()
+
+
+@extended
+def test_an_archiver_that_cannot_start_gives_its_cause_in_an_event(tmp_path, monkeypatch):
+    plant(monkeypatch, tmp_path, "pyarrow", BROKEN)
+    cause = "the archiver ended with exit 1: ImportError: too old"
+    with LocalCluster.launch(ClusterSpec("deck", tmp_path / "data", 1, archive=True)) as cluster:
+        until(lambda: any(cause in event.text for event in cluster.events()))
+
+
+@extended
+@pytest.mark.parametrize(
+    ("module", "code", "cause"),
+    [
+        ("zmq", BROKEN, "ImportError: too old: upgrade it"),
+        ("sitecustomize", "import zmq; zmq.Poller = lambda: 1 / 0", "ZeroDivisionError"),
+    ],
+    ids=["while it loads", "after it has opened its log"],
+)
+def test_a_supervisor_that_crashes_gives_its_cause(tmp_path, monkeypatch, module, code, cause):
+    plant(monkeypatch, tmp_path, module, code)
+    with pytest.raises(UnfitEnvironmentError, match=f"did not start: {cause}"):
+        LocalCluster.launch(ClusterSpec("deck", tmp_path / "data", 1))
+
+
+def test_the_cause_is_the_last_exception_or_else_the_last_line():
+    trace = b'Traceback (most recent call last):\n  File "a.py", line 1\n    a()\n    ^^^\n'
+    assert cause_in(trace + b"KeyError: 1\n\n" + trace + b"OSError: a\n b\n") == "OSError: a b"
+    assert cause_in(b"first\nlast\n") == "last"
+
+
+@extended
+def test_a_program_with_many_open_files_starts_and_ends_a_cluster(tmp_path):
+    if raise_descriptor_limit() < 2_000:
+        pytest.skip("the hard limit of descriptors is too low")
+    with contextlib.ExitStack() as files:
+        for _ in range(1_100):
+            files.callback(os.close, os.open(os.devnull, os.O_RDONLY))
+        with running(tmp_path) as (cluster, client):
+            assert client.call(1, {"type": "echo"}, timeout_s=60)
+        assert not psutil.pid_exists(cluster.supervisor_pid)
+
+
+@extended
+def test_down_spares_a_later_process_with_the_supervisors_pid(tmp_path):
+    with LocalCluster.launch(ClusterSpec("deck", tmp_path / "data", 1)) as cluster:
+        cluster.down()
+        with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as later:
+            until(Process(later.pid).command_line)
+            cluster.supervisor_pid = later.pid
+            with pytest.raises(NoClusterError, match="down already"):
+                cluster.down()
+        assert later.returncode == 0
