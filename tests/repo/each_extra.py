@@ -12,7 +12,7 @@ import pytest
 from kafka import KafkaConsumer, KafkaProducer
 from raftdeck import Warehouse
 
-from dashboard.cli.main import cli
+from dashboard.cli.main import raftdeck as cli
 
 COMMAND = [sys.executable, "-m", "raftdeck"]
 VALUE = b"compressible " * 100
