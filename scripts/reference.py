@@ -12,6 +12,7 @@ from pathlib import Path
 import click
 
 from cluster.chaos.scenario import load, names
+from cluster.chaos.workloads import BUILT_IN_WORKLOADS, GUEST_WORKLOADS
 from cluster.faults.actions import ACTIONS, ACTIONS_BY_COMMAND, Action
 from cluster.faults.options import OPTIONS
 from cluster.system.exits import Exit
@@ -156,6 +157,21 @@ def scenarios() -> Iterator[str]:
     yield table(["name", "what happens", "nodes", "seconds", "workload", "source"], rows)
 
 
+def workloads() -> Iterator[str]:
+    """Yield the paragraphs of workloads.md."""
+    yield "# Workloads"
+    yield "`raftdeck test --workload NAME` chooses one. Its [model](../how-to/checking.md) judges the history."
+    for title, requests, catalog in (
+        ("For raftdeck's own nodes", "requests", BUILT_IN_WORKLOADS),
+        ("For your own node", "requests, and fields of the reply", GUEST_WORKLOADS),
+    ):
+        yield f"## {title}"
+        rows = [
+            (f"`{name}`", one.requests, one.promise, one.model) for name, one in catalog.items()
+        ]
+        yield table(["workload", requests, "what must hold", "model"], rows)
+
+
 def settings() -> Iterator[str]:
     """Yield the paragraphs of settings.md."""
     yield "# Settings"
@@ -209,7 +225,7 @@ def pages() -> dict[str, str]:
     """Return the text of each page, by the name of its file."""
     return {
         f"{page.__name__.replace('_', '-')}.md": "\n\n".join([NOTICE, *page()]) + "\n"
-        for page in (commands, faults, scenarios, settings, keys, exit_codes)
+        for page in (commands, faults, scenarios, workloads, settings, keys, exit_codes)
     }
 
 

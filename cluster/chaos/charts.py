@@ -9,7 +9,8 @@ from dataclasses import dataclass
 from itertools import groupby
 from typing import Final
 
-from cluster.chaos.judges import Result, is_change
+from cluster.chaos.judges import Result
+from cluster.chaos.last_reads import is_change
 from cluster.check.history import Status
 from cluster.faults.actions import ACTIONS_BY_NAME
 from cluster.view.frames import FaultTruth, without_duration

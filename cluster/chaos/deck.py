@@ -16,11 +16,13 @@ import msgspec
 from cluster.chaos.client_apis import check_apis
 from cluster.chaos.evidence import REPORT, Evidence, new_directory
 from cluster.chaos.guests.settings import Program, command_of, program_for
+from cluster.chaos.inspector import PRELUDE_MS
 from cluster.chaos.judges import Result
 from cluster.chaos.pool import Borrowed, ClusterPool, can_share
+from cluster.chaos.profiles import profile_of
 from cluster.chaos.report import conclude
-from cluster.chaos.run import PRELUDE_MS, GuestRun, Run, run_scenario, spec_of
-from cluster.chaos.scenario import GuestKind, Scenario, WorkloadKind, check, load
+from cluster.chaos.run import Run, run_scenario, spec_of
+from cluster.chaos.scenario import Scenario, check, load
 from cluster.check.verdict import Finding, Verdict
 from cluster.local import LocalCluster
 from cluster.system.exits import UsageError
@@ -65,7 +67,7 @@ class Deck:
         self,
         nodes: int = 3,
         *,
-        workload: WorkloadKind | GuestKind | None = None,
+        workload: str | None = None,
         bin: Program | None = None,
         shared: bool = False,
         **settings: Any,
@@ -90,7 +92,7 @@ class Deck:
         check(scenario)
         program = program_for(scenario, bin)
         directory = new_directory(Path(self.out), self.name, self.seed)
-        evidence = Evidence(scenario, self.seed, command=[] if bin is None else command_of(bin))
+        evidence = Evidence(scenario, self.seed, command=command_of(bin))
         spec = replace(spec_of(scenario, self.seed, directory), **{"power_loss": True} | settings)
         pool = self.pool if shared and can_share(spec) and "data_dir" not in settings else None
         if pool is None and self.pool is not None:
@@ -103,11 +105,8 @@ class Deck:
             )
             cluster.seeds = random.Random(self.seed)
             prelude_ms = 0 if isinstance(cluster, Borrowed) else PRELUDE_MS
-            run = (
-                Run(cluster, evidence, directory, prelude_ms=prelude_ms)
-                if bin is None
-                else GuestRun(cluster, evidence, directory)
-            )
+            inspector = profile_of(scenario).inspector(cluster, evidence, prelude_ms=prelude_ms)
+            run = Run(inspector, directory)
             try:
                 with run, _noting_failure(evidence):
                     if workload is not None:

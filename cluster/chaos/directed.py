@@ -17,7 +17,7 @@ from itertools import cycle
 from typing import Any, Final
 
 from cluster.chaos.last_reads import LAST_READS
-from cluster.chaos.player import PATIENCE_S, Player, Problem
+from cluster.chaos.player import STEP_TIMEOUT_S, Player, Problem
 from cluster.chaos.scenario import DIRECTED, LEADER_NOT, Step, parse_send
 from cluster.check.verdict import Finding, Verdict
 from cluster.guest.client import GuestClient, NodeDownError
@@ -187,7 +187,7 @@ class DirectedPlayer(Player):
         needs_status = what in (*DIRECTED, "writes") or what.startswith(LEADER_NOT)
         if needs_status and not (yield from self._until(self._has_status)):
             return NO_STATUS
-        late = f"within {PATIENCE_S:.0f} s"
+        late = f"within {STEP_TIMEOUT_S:.0f} s"
         if what == "one leader":
             is_met = yield from self._until(self._steady_leader())
             problem = f"{late}, the nodes did not agree on one leader for {STEADY_S:g} s"
@@ -215,7 +215,7 @@ class DirectedPlayer(Player):
         return "" if is_met else f"{problem}: {self._roles()}"
 
     def _until(
-        self, condition: Callable[[], bool], seconds: float = PATIENCE_S
+        self, condition: Callable[[], bool], seconds: float = STEP_TIMEOUT_S
     ) -> Generator[None, None, bool]:
         def is_over() -> bool:
             self._take_answers()
@@ -227,7 +227,7 @@ class DirectedPlayer(Player):
 
     def _until_served(self, what: str, others: Iterator[int]) -> Generator[None, None, bool]:
         """Ask the leader for one write, or for a read of every key, until it succeeds. Without one, ask `others`."""
-        deadline, unread = self.now() + PATIENCE_S, set(self._keys.written)
+        deadline, unread = self.now() + STEP_TIMEOUT_S, set(self._keys.written)
         while self.now() < deadline and not self._keys.wrong:
             if (leader := self.system.frame().leader() or next(others, None)) is None:
                 self._last_outcome = f"no node led: {self._roles()}"
@@ -254,7 +254,7 @@ class DirectedPlayer(Player):
             self._sent += 1  # a client has one open request, so each gets its own name
             name = f"c{FIRST_KEY + self._sent}"
             request.client, request.sent_s = name, self.now()
-            answer = self._client.submit(request.node, body, name=name, timeout_s=PATIENCE_S)
+            answer = self._client.submit(request.node, body, name=name, timeout_s=STEP_TIMEOUT_S)
             self._open.append((request, answer))
         yield from self._until(lambda: all(one.outcome for one in requests), seconds)
 

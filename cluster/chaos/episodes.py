@@ -81,7 +81,7 @@ def around_operations(
     at_us = origin_us + round((evidence.seconds if at_s is None else at_s) * 1e6)
     if not groups or any(not one.facts.get("culprits") for one in timed):
         marks += [Mark(at_us + 1000, one.reason, "failed") for one in timed]
-        statuses = evidence.guests.statuses if evidence.guests else ()
+        statuses = evidence.reported.statuses
         wrong = [one for one in statuses if one.unix_ms == at_us // 1000]
         moments.append((at_us + 1000, [_campaign(statuses, one) for one in wrong]))
     episodes = []
@@ -112,7 +112,7 @@ def _ends(origin_us: int, culprit: Mapping[str, Any]) -> list[Mark]:
 
 def around_statuses(evidence: Evidence, data_dir: Path, near_s: float) -> tuple[list[Episode], int]:
     """Draw the elections that a user's nodes have reported, as `around_elections` does for raftdeck's own."""
-    statuses = evidence.guests.statuses if evidence.guests else ()
+    statuses = evidence.reported.statuses
     won = [status for status in statuses if status.role == "leader"]
     chosen = sorted(won, key=lambda one: abs(evidence.at(one.unix_ms) - near_s))[:ELECTIONS_MAX]
     chosen.sort(key=lambda status: status.unix_ms)
@@ -178,7 +178,7 @@ def _recorded(evidence: Evidence, data_dir: Path, cut: _Cut, marks: Sequence[Mar
 
 def _situation(evidence: Evidence, span: range) -> list[Mark]:
     """Return what led to a span (the standing faults, the last fault and the last election), and its elections."""
-    statuses = evidence.guests.statuses if evidence.guests else ()
+    statuses = evidence.reported.statuses
     won = sorted((one for one in statuses if one.role == "leader"), key=lambda one: one.unix_ms)
     elections = [_elected(evidence, one) for one in won]
     marks = [mark for mark in elections if mark.at_us < span.start][-1:]

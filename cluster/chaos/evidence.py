@@ -92,7 +92,7 @@ class Evidence:
     fault_links: dict[int, list[tuple[int, int]]] = field(default_factory=dict, kw_only=True)
     """With a user's nodes: the links of each fault that was seen to stand between two running nodes."""
     final_s: float | None = field(default=None, kw_only=True)
-    """With a user's nodes: when the final requests began."""
+    """When the final requests began."""
     overloads: list[tuple[float, float]] = field(default_factory=list, kw_only=True)
     """Beginning and end of each time in which raftdeck could not keep up with a user's nodes."""
     sent: int | None = field(default=None, kw_only=True)
@@ -102,6 +102,17 @@ class Evidence:
     def names(self) -> NodeNames:
         """The names of the nodes, for everything that people read."""
         return NodeNames(self.scenario.cluster.nodes if self.command else 0)
+
+    @property
+    def reported(self) -> GuestReport:
+        """The statuses and mistakes of a user's program; empty if there are none."""
+        return self.guests or GuestReport()
+
+    @property
+    def leaders(self) -> list[tuple[int, int]]:
+        """Term and number of every node that was seen to lead group 0, in order."""
+        told = {(one.term, one.node) for one in self.reported.statuses if one.role == "leader"}
+        return sorted(told.union(*(sample.leaders for sample in self.samples)))
 
     def at(self, unix_ms: int) -> float:
         """Return a time as seconds since the run began."""

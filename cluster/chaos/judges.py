@@ -10,12 +10,9 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Any, Final
 
+from cluster.chaos.built_in.judges import finding_of
 from cluster.chaos.evidence import HISTORY, REPORT, Evidence, read_evidence
 from cluster.chaos.guests.judges import (
-    check_answered,
-    check_leaders,
-    check_protocol,
-    check_votes,
     figures,
     measures,
     traffic_note,
@@ -23,28 +20,23 @@ from cluster.chaos.guests.judges import (
     without_traffic,
 )
 from cluster.chaos.guests.overload import excused, overload_at
-from cluster.chaos.guests.settings import options_of
-from cluster.chaos.last_reads import check_kept
+from cluster.chaos.last_reads import is_change
+from cluster.chaos.profiles import Profile, profile_of
+from cluster.chaos.workloads.verdicts import other_outcomes
 from cluster.check.anomalies import explanation
 from cluster.check.budget import Budget
 from cluster.check.formats.detect import read_history
-from cluster.check.history import History, HistoryError, Operation, Status
-from cluster.check.judge import Judgement, Rules, judge
+from cluster.check.history import History, HistoryError, Status
+from cluster.check.judge import Judgement
 from cluster.check.verdict import Finding, Verdict, worst
-from cluster.guest.workloads import judge_workload
-from cluster.guest.workloads.verdicts import other_outcomes
 from cluster.system.text import printable
 from cluster.view.frames import Event, FaultTruth, without_duration
 
 TEST_SCHEMA: Final = "raftdeck.test/1"
 GAP_S: Final = 0.2
 """The cluster counts as unavailable if no write succeeds for so long."""
-CHANGES_MIN: Final = 10
-"""With fewer acknowledged changes, a history proves nothing."""
 RATE_SHARE_MIN: Final = 0.95
 """If the clients reach less of the rate, the result says so."""
-READS: Final = ("read", "poll", "list_committed_offsets")
-"""The operations that change nothing."""
 _SHOWN_MAX: Final = 10
 _EXITS: Final = {
     "file-": (r"65|73|76|78", 0),
@@ -68,6 +60,11 @@ class Result:
     judgement: Judgement = field(default_factory=Judgement)
     gaps: list[tuple[float, float]] = field(default_factory=list)
     """Beginning and end of each time without availability, in seconds."""
+
+    @property
+    def profile(self) -> Profile:
+        """How this kind of node is judged and reported."""
+        return profile_of(self.evidence.scenario)
 
     @property
     def verdict(self) -> Verdict:
@@ -109,7 +106,7 @@ class Result:
     def notes(self) -> list[str]:
         """What the count of successful operations leaves out."""
         evidence, rate, notes = self.evidence, self.evidence.scenario.workload.rate, []
-        if evidence.guests is not None and (others := other_outcomes(self.history)):
+        if self.profile.counts_requests and (others := other_outcomes(self.history)):
             is_free = evidence.scenario.invariants.availability_min is None and not self.problems
             notes.append(
                 f"the others: {others}" + is_free * "; that is allowed, see --availability"
@@ -132,9 +129,9 @@ class Result:
         evidence = self.evidence
         struck = sum(bool(fault.strikes) for fault in evidence.faults.values())
         line = f"{self.verdict:<7} {evidence.scenario.name}, seed {evidence.seed}:"
-        has_faults = evidence.faults or evidence.guests is None
+        has_faults = evidence.faults or not self.profile.counts_requests
         line += f" {struck} of {len(evidence.faults)} faults struck" if has_faults else " no faults"
-        if evidence.guests is not None and self.history.operations:
+        if self.profile.counts_requests and self.history.operations:
             line += f", {self.history.count(Status.OK):,} of {len(self.history.operations):,} operations ok"
         elif self.availability is not None:
             line += (
@@ -191,13 +188,7 @@ def judge_directory(directory: Path, budget: Budget) -> Result:
         _judge_history(result, budget)
     findings = result.judgement.findings
     findings += [_faults_struck(evidence)] if evidence.faults or evidence.left_out else []
-    if evidence.guests is None:
-        findings.append(_one_leader(evidence))
-    else:
-        findings.insert(0, check_protocol(evidence, evidence.guests))  # it explains other failures
-        findings += check_answered(evidence, result.history)
-        findings += check_leaders(evidence, evidence.guests)
-        findings += check_votes(evidence, evidence.guests)
+    findings[:] = result.profile.judge_nodes(evidence, result.history, findings)
     findings += [_no_crash(evidence), *_damage_refused(evidence)]
     findings += [*evidence.found, *_limits(result)]
     findings[:] = [excused(evidence, one) for one in findings]
@@ -209,37 +200,18 @@ def culprits_of(finding: Finding) -> list[str]:
     return [line for line in explanation(finding) if not line.startswith("hint: ")]
 
 
-def is_change(operation: Operation) -> bool:
-    """Tell whether an operation writes."""
-    if operation.f == "txn" and isinstance(operation.argument, tuple):
-        return any(step[0] in ("append", "w") for step in operation.argument)
-    return operation.f not in READS
-
-
 def _judge_history(result: Result, budget: Budget) -> None:
     evidence = result.evidence
     try:
         with (result.directory / HISTORY).open("rb") as stream:
             result.history = read_history(stream, budget=budget)
-        if evidence.scenario.has_guests:
-            options = options_of(evidence.scenario, evidence.seed)
-            result.judgement = judge_workload(
-                result.history, options, budget, final_s=evidence.final_s
-            )
-        else:
-            result.judgement = judge(result.history, evidence.model, Rules(budget))
-            result.judgement.findings += check_kept(result.history, evidence.model)
+        result.judgement = result.profile.judge_history(evidence, result.history, budget)
     except (OSError, HistoryError) as error:
         result.judgement.findings.append(Finding("history", Verdict.UNKNOWN, f"{HISTORY}: {error}"))
         return
     changes = [op for op in result.history.operations if is_change(op)]
     acked = sorted((op.ret_ns or 0) / 1e9 for op in changes if op.status is Status.OK)
     result.gaps = _gaps(acked, result.evidence)
-    if len(acked) < CHANGES_MIN and not evidence.scenario.has_guests:  # these have their own rule
-        reason = (
-            f"only {len(acked)} writes were acknowledged; {CHANGES_MIN} are needed for a verdict"
-        )
-        result.judgement.findings.append(Finding("enough writes", Verdict.UNKNOWN, reason))
 
 
 def _gaps(acked: Sequence[float], evidence: Evidence) -> list[tuple[float, float]]:
@@ -254,14 +226,6 @@ def _least_gap_s(evidence: Evidence) -> float:
     """At a low rate, a short time without a write is normal."""
     rate = evidence.scenario.workload.rate
     return max(GAP_S, 10 / rate if rate else 0)
-
-
-def _verdict(name: str, wrong: Sequence[str], otherwise: str, at_s: float | None = None) -> Finding:
-    """`at_s` is the time of the first thing that is wrong."""
-    if wrong:
-        facts = {} if at_s is None else {"at_s": at_s}
-        return Finding(name, Verdict.FAIL, wrong[0], list(wrong[1:_SHOWN_MAX]), facts)
-    return Finding(name, Verdict.PASS, otherwise)
 
 
 def _faults_struck(evidence: Evidence) -> Finding:
@@ -281,29 +245,10 @@ def _faults_struck(evidence: Evidence) -> Finding:
     lines += [f"left out: {line}" for line in evidence.left_out[:_SHOWN_MAX]]
     optional = set(evidence.optional) - {fault.number for fault in spared}
     if needed or len(idle) + len(evidence.left_out) > len(optional) - len(idle):
-        if evidence.guests is not None and any(one.action.startswith("net-") for one in idle):
-            lines[0] += " (no node sent a message over the affected links in that time)"
+        if any(one.action.startswith("net-") for one in idle):
+            lines[0] += profile_of(evidence.scenario).idle_links_note
         return Finding("faults struck", Verdict.UNKNOWN, f"{reason}; {lines[0]}", lines[1:])
     return Finding("faults struck", Verdict.PASS, reason, lines)
-
-
-def _leaders(evidence: Evidence) -> list[tuple[int, int]]:
-    statuses = evidence.guests.statuses if evidence.guests else ()
-    told = {(one.term, one.node) for one in statuses if one.role == "leader"}
-    return sorted(told.union(*(sample.leaders for sample in evidence.samples)))
-
-
-def _one_leader(evidence: Evidence) -> Finding:
-    leaders = _leaders(evidence)
-    pairs = [(one, two) for one, two in pairwise(leaders) if one[0] == two[0]]
-    wrong = [
-        f"{evidence.names(one)} and {evidence.names(two)} both led in term {term}"
-        for (term, one), (_, two) in pairs
-    ]
-    first_s = {one: sample.at_s for sample in evidence.samples[::-1] for one in sample.leaders}
-    at_s = max(first_s[leader] for leader in pairs[0]) if pairs else None
-    otherwise = f"terms in which a leader was seen: {len(leaders)}"
-    return _verdict("one leader per term", wrong, otherwise, at_s)
 
 
 def _no_crash(evidence: Evidence) -> Finding:
@@ -315,12 +260,12 @@ def _no_crash(evidence: Evidence) -> Finding:
     ]
     wrong = [f"at {at_s:.1f} s: {text}" for at_s, text in crashes]
     otherwise = "no node ended without a fault that explains it"
-    return _verdict("no crash", wrong, otherwise, crashes[0][0] if crashes else None)
+    return finding_of("no crash", wrong, otherwise, crashes[0][0] if crashes else None)
 
 
 def _crash_text(evidence: Evidence, crash: Event) -> str:
     """For a user's program, return the message that has its last lines of stderr."""
-    mistakes = evidence.guests.mistakes if evidence.guests else ()
+    mistakes = evidence.reported.mistakes
     own = [one for one in mistakes if (one.kind, one.node) == ("crash", crash.node)]
     return str(min(own, key=lambda one: abs(one.unix_ms - crash.unix_ms), default=crash.text))
 
@@ -340,13 +285,13 @@ def _damage_refused(evidence: Evidence) -> Iterator[Finding]:
     faults = [fault for fault in evidence.faults.values() if fault.action.startswith("file-")]
     if faults:
         wrong = [f"{without_duration(f.text)}: {f.proof}" for f in faults if f.unnoticed]
-        yield _verdict("damage is refused", wrong, "no node started from damaged files")
+        yield finding_of("damage is refused", wrong, "no node started from damaged files")
 
 
 def _limits(result: Result) -> Iterator[Finding]:
     """Judge the `[invariants]` of the scenario. A simulated node has no memory or descriptors to measure."""
     samples, limits = result.evidence.samples, result.evidence.scenario.invariants
-    terms = [term for term, _ in _leaders(result.evidence)]
+    terms = [term for term, _ in result.evidence.leaders]
     measured: dict[str, Sequence[float]] = {
         "elections_max": [terms[-1] - terms[0]] if terms else [],
         "gap_s_max": [round(result.longest_gap_s, 2)],
@@ -359,7 +304,11 @@ def _limits(result: Result) -> Iterator[Finding]:
         yield Finding(
             "gap_s_max", Verdict.UNKNOWN, f"at this rate, only gaps above {least:g} s show"
         )
-    if limits.elections_max is not None and not terms and result.evidence.guests is not None:
+    if (
+        limits.elections_max is not None
+        and not terms
+        and not result.evidence.scenario.kind.runs_raft
+    ):
         yield Finding("elections_max", Verdict.UNKNOWN, "no node sent a status as the leader")
     for name, values in measured.items():
         if values and (limit := getattr(limits, name)) is not None:

@@ -1,13 +1,19 @@
-"""What both scenarios and the options of `raftdeck up` name. It loads nothing, so that `up` starts early."""
+"""What both scenarios and the options of `raftdeck up` name. It loads no workload, so that `up` starts early."""
 
-from typing import Final, Literal
+from typing import TYPE_CHECKING, Final, Literal
+
+from cluster.chaos.workloads import BUILT_IN_WORKLOADS, GUEST_WORKLOADS
 
 SECONDS_MAX: Final = 3_600
 """At the default rate that makes a million operations. The judges need 2 GB for them."""
-GuestKind = Literal[
-    "echo", "unique-ids", "broadcast", "g-set", "g-counter", "pn-counter", "lin-kv", "kafka",
-    "txn-list-append", "txn-rw-register",
-]  # fmt: skip
-"""The workloads for a user's own nodes (`cluster.guest.workloads`)."""
 LatencyDist = Literal["constant", "uniform", "exponential"]
 NemesisKind = Literal["partition", "kill", "pause"]
+
+if TYPE_CHECKING:
+    WorkloadKind = str
+    GuestKind = str
+    WorkloadName = str
+else:  # the files in `workloads` decide, and msgspec checks a scenario against their names
+    WorkloadKind = Literal[*BUILT_IN_WORKLOADS]
+    GuestKind = Literal[*GUEST_WORKLOADS]
+    WorkloadName = Literal[WorkloadKind, GuestKind]

@@ -1,4 +1,4 @@
-"""Compares the last read of a bank with the acknowledged transfers.
+"""Tells reads from changes, and compares the last read of a bank with the acknowledged transfers.
 
 The other models demand that themselves. But a bank that has lost every transfer still has the right total.
 """
@@ -9,10 +9,21 @@ from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
 from cluster.check.anomalies import Anomaly, failure
-from cluster.check.history import History, Status
+from cluster.check.history import History, Operation, Status
 from cluster.check.verdict import Finding
 
 LAST_READS: Final = "last reads"
+CHANGES_MIN: Final = 10
+"""With fewer acknowledged changes, a history proves nothing."""
+READS: Final = ("read", "poll", "list_committed_offsets")
+"""The operations that change nothing."""
+
+
+def is_change(operation: Operation) -> bool:
+    """Tell whether an operation writes."""
+    if operation.f == "txn" and isinstance(operation.argument, tuple):
+        return any(step[0] in ("append", "w") for step in operation.argument)
+    return operation.f not in READS
 
 
 def check_kept(history: History, model: str) -> Iterator[Finding]:

@@ -35,7 +35,7 @@ from wal.faults.draws import Stream
 if TYPE_CHECKING:
     from cluster.local import LocalCluster
 
-PATIENCE_S: Final = 20.0
+STEP_TIMEOUT_S: Final = 20.0
 """Timeout for the command of a step, and for what the step expects."""
 SILENCE_S: Final = 1.0
 """How long "no writes" watches."""
@@ -84,7 +84,7 @@ class Player:
             yield from self._wait_until_due(step.at, number)
             if not step.optional:
                 self._delay = max(self._delay, self.now() - step.at - _LATE_S)
-            elif self.now() > scenario.seconds + self._delay + PATIENCE_S:
+            elif self.now() > scenario.seconds + self._delay + STEP_TIMEOUT_S:
                 self.evidence.left_out.append(step.do)
                 continue
             problem = yield from self.play_step(step, number)
@@ -116,7 +116,7 @@ class Player:
         self, step: Step, number: int
     ) -> Generator[None, None, CommandError | None]:
         """Run the command until it succeeds. Return the last error if it never does."""
-        deadline = self.now() + (_OPTIONAL_S if step.optional else PATIENCE_S)
+        deadline = self.now() + (_OPTIONAL_S if step.optional else STEP_TIMEOUT_S)
         while True:
             try:
                 self._do(step, number)
@@ -157,28 +157,28 @@ class Player:
             )
             return "a write was acknowledged, but none was expected" if wrote else ""
         if what == "writes":
-            wrote = yield from self._wait_for_write(PATIENCE_S)
-            return "" if wrote else f"no write was acknowledged within {PATIENCE_S:.0f} s"
+            wrote = yield from self._wait_for_write(STEP_TIMEOUT_S)
+            return "" if wrote else f"no write was acknowledged within {STEP_TIMEOUT_S:.0f} s"
         if what == "strike":
             struck = yield from self._until(self._has_struck)
-            return "" if struck else f"the fault did not strike within {PATIENCE_S:.0f} s"
+            return "" if struck else f"the fault did not strike within {STEP_TIMEOUT_S:.0f} s"
         if what.startswith("logs "):
             differences = parse_logs(what)
             same = yield from self._until(lambda: not differences(self.system.frame()))
             found = [] if same else differences(self.system.frame())
-            return f"not within {PATIENCE_S:.0f} s: {'; '.join(found)}" if found else ""
+            return f"not within {STEP_TIMEOUT_S:.0f} s: {'; '.join(found)}" if found else ""
         conditions = parse_conditions(what)
         held = yield from self._until(lambda: conditions(self.system.frame()))
         if held:
             return ""
-        return f"not within {PATIENCE_S:.0f} s: {conditions.missing(self.system.frame())}"
+        return f"not within {STEP_TIMEOUT_S:.0f} s: {conditions.missing(self.system.frame())}"
 
     def _has_struck(self) -> bool:
         """Tell whether the last fault has struck, or is over. A later check finds one that never did."""
         return all(one.strikes for one in self.system.frame().faults if one.number == self._fault)
 
     def _until(
-        self, condition: Callable[[], bool], seconds: float = PATIENCE_S
+        self, condition: Callable[[], bool], seconds: float = STEP_TIMEOUT_S
     ) -> Generator[None, None, bool]:
         deadline = self.now() + seconds
         while not condition():
@@ -208,7 +208,7 @@ class Player:
         scenario = self.evidence.scenario
         left_s = max(1, scenario.seconds - step.at)
         if parse_command(step.do).verb.duration == "limit":
-            left_s += PATIENCE_S * (1 + sum(bool(one.expect) for one in scenario.step))
+            left_s += STEP_TIMEOUT_S * (1 + sum(bool(one.expect) for one in scenario.step))
         return {"for_ms": min(FOR_MS_MAX, round(1000 * left_s))}
 
     def _wait_for_write(self, seconds: float) -> Generator[None, None, bool]:

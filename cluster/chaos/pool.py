@@ -14,8 +14,9 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from cluster.chaos.built_in.inspector import await_all
 from cluster.chaos.evidence import Evidence
-from cluster.chaos.run import RECOVERY_S, await_all
+from cluster.chaos.inspector import RECOVERY_S
 from cluster.client.api import Client
 from cluster.client.store import Store, with_prefix
 from cluster.client.types import ClientError, Range
@@ -33,7 +34,7 @@ from node.kv.model import Alarm, Compact, Delete, ReadSummary, RefusedError, Rev
 
 def can_share(spec: ClusterSpec) -> bool:
     """Tell whether an emptied cluster can stand in for a new one of this kind."""
-    return not (spec.guests or spec.hold or spec.has_archiver or spec.on)
+    return spec.kind.serves_clients and not (spec.hold or spec.has_archiver or spec.on)
 
 
 class Borrowed(LocalCluster):

@@ -14,10 +14,6 @@ from xml.etree import ElementTree
 from cluster.chaos.charts import Charts, Drawing
 from cluster.chaos.episodes import (
     Episode,
-    around_elections,
-    around_failure,
-    around_operations,
-    around_statuses,
 )
 from cluster.chaos.evidence import EVIDENCE, REPORT, RESULTS, SIMULATED
 from cluster.chaos.guests.judges import figures as guest_figures
@@ -58,10 +54,8 @@ def page(result: Result) -> str:
     facts += [f"based on {scenario.source}"] if scenario.source else []
     failing = _window(result)
     failed_s, failure = _failure(result, failing)
-    if evidence.command:
-        elections, count = around_statuses(evidence, result.directory / "data", failed_s or 0)
-    else:
-        elections, count = around_elections(evidence, failed_s or 0)
+    data_dir = result.directory / "data"
+    elections, count = result.profile.draw_elections(evidence, data_dir, failed_s or 0)
     return render(
         "run.html",
         title=f"{result.verdict}: {scenario.name}",
@@ -112,7 +106,9 @@ def _figures(result: Result) -> dict[str, str]:
     }
     if result.availability is not None:
         gap = f"{result.longest_gap_s:.2f} s" if result.gaps else "none"
-        if evidence.command:  # a cas that finds another value is served, but writes nothing
+        if (
+            result.profile.counts_requests
+        ):  # a cas that finds another value is served, but writes nothing
             for one in result.judgement.findings:
                 if (share := one.facts.get("availability")) is not None:
                     figures["requests served"] = f"{share:.1%}"
@@ -143,7 +139,7 @@ def _window(result: Result) -> Window | None:
     if (
         example is None
         and result.evidence.model
-        and not result.evidence.command
+        and not result.profile.lists_culprits
         and first.verdict is Verdict.FAIL
     ):
         lines = set(map(int, re.findall(r"line (\d+)", " ".join([first.reason, *first.lines[:4]]))))
@@ -163,11 +159,8 @@ def _failure(result: Result, failing: Window | None) -> tuple[float | None, list
     if failing is not None and failing.at_s is not None:
         times.append((failing.at_s, failing.reason))
     at_s, reason = min(times, default=(None, ""))
-    if result.evidence.command:
-        data_dir = result.directory / "data"
-        return at_s, around_operations(result.evidence, data_dir, failed, at_s)
-    episode = around_failure(result.evidence, at_s, reason)
-    return at_s, [episode] if episode else []
+    data_dir = result.directory / "data"
+    return at_s, result.profile.draw_failure(result.evidence, data_dir, failed, at_s, reason)
 
 
 def _left_out(result: Result, drawn: int, elections: int) -> Iterator[str]:
@@ -175,8 +168,8 @@ def _left_out(result: Result, drawn: int, elections: int) -> Iterator[str]:
     evidence = result.evidence
     if drawn < elections:
         yield f"{drawn} of {elections:,} elections are drawn; {EVIDENCE} has the others."
-    if evidence.command and drawn:
-        yield "The messages of clients are left out."
+    if drawn:
+        yield from result.profile.diagram_notes
     if count := evidence.messages_left_out:
         yield f"{count:,} records from the middle of the run were not kept."
     if evidence.messages and not any(record.family for record in evidence.messages):

@@ -17,7 +17,7 @@ from __future__ import annotations
 import re
 from collections.abc import Collection
 from pathlib import Path
-from typing import Annotated, Any, Final, Literal, NamedTuple, get_args
+from typing import Annotated, Any, Final, Literal, NamedTuple
 
 import msgspec
 from msgspec import Meta, Struct
@@ -25,8 +25,10 @@ from msgspec.structs import replace
 
 from cluster.chaos.kinds import SECONDS_MAX as SECONDS_MAX  # noqa: PLC0414
 from cluster.chaos.kinds import GuestKind as GuestKind  # noqa: PLC0414
-from cluster.chaos.kinds import LatencyDist, NemesisKind
+from cluster.chaos.kinds import LatencyDist, NemesisKind, WorkloadName
+from cluster.chaos.kinds import WorkloadKind as WorkloadKind  # noqa: PLC0414
 from cluster.chaos.nemesis import draw_faults
+from cluster.chaos.workloads import GUEST_WORKLOADS, WORKLOADS
 from cluster.faults.actions import ACTIONS_BY_COMMAND, Action
 from cluster.faults.guests import check_fits
 from cluster.faults.options import OPTIONS, SELECTING, Options
@@ -40,6 +42,7 @@ from cluster.view.logs import parse_logs
 from cluster.view.selectors import SELECTORS, is_selector
 from node.config import APPEND_BATCHES_MAX, ENGINES, GROUPS_MAX, GUESTS_MAX, NODES_MAX
 from node.faults import FOR_MS_MAX, NEEDS_POWER_LOSS
+from node.kinds import BUILT_IN, GUEST, NodeKind
 from wal.common.quantities import is_unit
 from wal.faults.draws import Stream
 
@@ -52,20 +55,6 @@ EXPECTATIONS: Final = ("writes", "no writes", "strike")
 DIRECTED: Final = ("reads", "one leader", "no leader")
 LEADER_NOT: Final = "leader not "
 """These too, with a user's Raft (`cluster.chaos.directed`). A selector follows `LEADER_NOT`."""
-ETCD_WORKLOADS: Final = ("register", "set", "counter")
-WorkloadKind = Literal[
-    "register",
-    "cas",
-    "set",
-    "counter",
-    "bank",
-    "list-append",
-    "files",
-    "watch",
-    "lock",
-    "log",
-    "percolator",
-]
 _OF_GUESTS: Final = {
     "cluster": ("latency_ms", "latency_dist"),
     "workload": (
@@ -79,6 +68,8 @@ _NOT_OF_GUESTS: Final = {
     "workload": ("keys", "skew", "value_bytes", "input", "api"),
 }  # fmt: skip
 """By table, the keys that only one kind of node can follow."""
+_FOREIGN_KEYS: Final = {BUILT_IN: _OF_GUESTS, GUEST: _NOT_OF_GUESTS}
+_TITLES: Final = {BUILT_IN: "raftdeck's own nodes", GUEST: "your own node (--bin)"}
 
 
 class _Table(Struct, frozen=True, forbid_unknown_fields=True):
@@ -113,7 +104,7 @@ class Traffic(_Table, frozen=True):
     A user's nodes get no requests at rate 0, as in Maelstrom. The keys from `timeout_s` on are for them.
     """
 
-    kind: Literal[WorkloadKind, GuestKind] = "register"
+    kind: WorkloadName = "register"
     rate: Annotated[float, Meta(ge=0, le=1e6)] = 200
     concurrency: Annotated[int, Meta(ge=1, le=256)] = 8
     keys: Annotated[int, Meta(ge=1, le=100_000)] = 5
@@ -195,9 +186,14 @@ class Scenario(_Table, frozen=True):
     """Advice that is shown if the verdict is not `pass`."""
 
     @property
+    def kind(self) -> NodeKind:
+        """The kind of node that its workload is for. Every other difference follows from this choice."""
+        return GUEST if self.workload.kind in GUEST_WORKLOADS else BUILT_IN
+
+    @property
     def has_guests(self) -> bool:
         """Whether its workload is for a user's own nodes."""
-        return self.workload.kind in get_args(GuestKind)
+        return self.kind.runs_program
 
     @property
     def needs_power_loss(self) -> bool:
@@ -325,7 +321,7 @@ def load(where: str | Path) -> Scenario:
     try:
         document = {"name": path.stem} | read_toml(path, limit=FILE_BYTES_MAX)
         scenario = msgspec.convert(prepared(document, Scenario), Scenario)
-        if scenario.has_guests and "concurrency" not in document["workload"]:
+        if scenario.kind.runs_program and "concurrency" not in document["workload"]:
             traffic = replace(scenario.workload, concurrency=scenario.cluster.nodes)
             scenario = replace(scenario, workload=traffic)
         check(scenario)
@@ -348,7 +344,7 @@ def as_toml(scenario: Scenario) -> str:
         for name in ("cluster", "workload", "invariants", "mix")
     ]
     tables += [("[nemesis]", scenario.nemesis)] if scenario.nemesis.faults else []
-    foreign = {"step"}.union(*(_NOT_OF_GUESTS if scenario.has_guests else _OF_GUESTS).values())
+    foreign = {"step"}.union(*_FOREIGN_KEYS[scenario.kind].values())
     for head, table in (*tables, *(("[[step]]", step) for step in scenario.step)):
         lines += ["", head]
         for key, value in msgspec.to_builtins(table).items():
@@ -370,19 +366,7 @@ def check(scenario: Scenario) -> None:
         raise _wrong(
             f"cluster.engine: there is no {shape.engine!r}{choices(shape.engine, ENGINES)}"
         )
-    if workload.kind in ("set", "bank", "list-append", "watch", "lock") and shape.groups > 1:
-        raise _wrong(f"the workload {workload.kind} reads several keys at once; it needs one group")
-    if (
-        workload.kind in ("bank", "list-append", "watch", "percolator")
-        and not 2 <= workload.keys <= 100
-    ):
-        raise _wrong(f"the workload {workload.kind} needs 2 to 100 keys")
-    if workload.api == "etcd" and (workload.kind not in ETCD_WORKLOADS or shape.groups > 1):
-        raise _wrong(
-            f'workload.api = "etcd" needs one group, and one of: {", ".join(ETCD_WORKLOADS)}'
-        )
-    if workload.api == "kafka" and workload.kind != "log":
-        raise _wrong('workload.api = "kafka" needs the kind "log"')
+    _check_workload(workload, shape.groups)
     known: list[str] = []
     latest = 0.0
     for number, step in enumerate(scenario.step, 1):
@@ -403,29 +387,41 @@ def check(scenario: Scenario) -> None:
             check_step(Step(do=line), ())
         except CommandError as error:
             raise _wrong(f"mix {line!r}: {error}") from None
-    if scenario.has_guests:
+    if scenario.kind.runs_program:
         _check_for_guests(scenario)
+
+
+def _check_workload(traffic: Traffic, groups: int) -> None:
+    workload = WORKLOADS[traffic.kind]
+    if workload.needs_one_group and groups > 1:
+        raise _wrong(f"the workload {traffic.kind} reads several keys at once; it needs one group")
+    if workload.needs_few_keys and not 2 <= traffic.keys <= 100:
+        raise _wrong(f"the workload {traffic.kind} needs 2 to 100 keys")
+    if traffic.api not in workload.apis or (traffic.api == "etcd" and groups > 1):
+        able = ", ".join(name for name, other in WORKLOADS.items() if traffic.api in other.apis)
+        needs = f"one group, and one of: {able}" if traffic.api == "etcd" else f'the kind "{able}"'
+        raise _wrong(f'workload.api = "{traffic.api}" needs {needs}')
 
 
 def _check_kind_of_nodes(scenario: Scenario) -> None:
     """Refuse the settings and faults that the scenario's nodes would ignore."""
-    own, guests = "raftdeck's own nodes", "your own node (--bin)"
-    for table, keys in (_NOT_OF_GUESTS if scenario.has_guests else _OF_GUESTS).items():
+    has = _TITLES[scenario.kind]
+    (needs,) = set(_TITLES.values()) - {has}
+    for table, keys in _FOREIGN_KEYS[scenario.kind].items():
         given = getattr(scenario, table)
         for key in keys:
             if getattr(given, key) != getattr(type(given)(), key):
-                needs, has = (own, guests) if scenario.has_guests else (guests, own)
                 kind = scenario.workload.kind
                 raise _wrong(f"{table}.{key} is for {needs}, but the workload {kind} is for {has}")
-    if not scenario.has_guests and scenario.cluster.nodes > NODES_MAX:
-        raise _wrong(f"cluster.nodes must be <= {NODES_MAX}; only {guests} can have more")
+    if scenario.cluster.nodes > (most := scenario.kind.nodes_max):
+        raise _wrong(f"cluster.nodes must be <= {most}; only {needs} can have more")
 
 
 def _check_for_guests(scenario: Scenario) -> None:
     """Refuse the faults that cannot strike a user's program, and the checks that any program would pass."""
     for line in filter(None, (*(step.do for step in scenario.step), *scenario.mix)):
         verb, _, options = parse_command(line)
-        check_fits(verb, options, guests=True)
+        check_fits(verb, options, GUEST)
     workload, has_written = scenario.workload, False
     if not workload.rate and scenario.invariants.availability_min is not None:
         raise _wrong("--availability needs requests, but there are none at rate 0")

@@ -40,7 +40,7 @@ from cluster.system.exits import (
 from cluster.system.text import printable
 from cluster.view.tables import headline
 
-PATIENCE_S: Final = 30.0
+TIMEOUT_S: Final = 30.0
 FAULT_S: Final = 600
 """Time to explain a fault. It ends after this time even if the script is killed."""
 _POLL_S: Final = 0.05
@@ -130,7 +130,7 @@ class Stage(Player):
         """Wait for a condition of `status --wait`, and show the cluster."""
         self.step(expect=condition)
 
-    def write(self, *, timeout_s: float = PATIENCE_S) -> None:
+    def write(self, *, timeout_s: float = TIMEOUT_S) -> None:
         """Write a key, and show how long that took."""
         key, began = f"story/{secrets.token_hex(8)}".encode(), time.monotonic()
         self.client.put(key, key, timeout_s)
@@ -149,9 +149,9 @@ class Stage(Player):
 
     def read_back(self) -> None:
         """Check every acknowledged write."""
-        self.cluster.wait_for("healthy=all", PATIENCE_S)
+        self.cluster.wait_for("healthy=all", TIMEOUT_S)
         for key in self._acked:
-            if self.client.get(key, PATIENCE_S).item is None:
+            if self.client.get(key, TIMEOUT_S).item is None:
                 raise OperationFailedError(f"the acknowledged write {key.decode()} is lost")
         sys.stdout.write(f"\nThe end. All {len(self._acked)} acknowledged writes are there.\n")
 
@@ -183,6 +183,6 @@ def _cluster(name: str | None, *, power_loss: bool) -> Iterator[LocalCluster]:
             cluster = stack.enter_context(LocalCluster.launch(spec))
         else:
             cluster = stack.enter_context(LocalCluster.attach(name))
-        if len(cluster.wait_ready(PATIENCE_S).nodes) < 3:
+        if len(cluster.wait_ready(TIMEOUT_S).nodes) < 3:
             raise UsageError("this story needs a cluster of at least three nodes")
         yield cluster

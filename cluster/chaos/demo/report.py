@@ -2,28 +2,34 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.chaos.demo.collect import NodeTotals
+from cluster.chaos.demo.judges import Findings
 from cluster.chaos.demo.tour import TourEvent
-from cluster.chaos.demo.verify import EXAMPLES_MAX, Findings
 from cluster.chaos.demo.writer import Acknowledged, Plan
-from cluster.check.verdict import Verdict, worst
+from cluster.chaos.judges import TEST_SCHEMA
+from cluster.check.verdict import Finding, Verdict, worst
 
-TEST_SCHEMA: Final = "raftdeck.test/1"
 _MB: Final = 1_000_000
 
 
 @dataclass(frozen=True, slots=True)
-class Check:
-    """One property, and whether it held."""
+class NodeTotals:
+    """The log of one node over all its lives in this run."""
 
-    name: str
-    verdict: Verdict
-    detail: str
+    node: int
+    lives: int
+    fsyncs: int
+    entries: int
+    bytes_written: int
+
+    @property
+    def entries_per_fsync(self) -> float | None:
+        """Entries per fsync (group commit); None before the first fsync."""
+        return self.entries / self.fsyncs if self.fsyncs else None
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,23 +46,7 @@ class Report:
     totals: tuple[NodeTotals, ...]
     leaders: dict[int, int]
     data_dir: Path
-
-    @property
-    def checks(self) -> tuple[Check, ...]:
-        """Every property that the run checks."""
-        found, acked = self.findings, self.acknowledged
-        unproved = [fault.kind for fault in self.faults if not fault.proof]
-        silent = [fault.kind for fault in self.faults if fault.next_write_ms is None]
-        return (
-            Check("something was acknowledged", _held(acked.digests, Verdict.UNKNOWN), f"{len(acked.digests)} puts"),
-            Check("nothing acknowledged is lost", _held(not found.lost), _examples(found.lost)),
-            Check("nothing is applied twice", _held(not found.duplicated), _examples(found.duplicated)),
-            Check("nothing appears that nobody wrote", _held(not found.phantoms), _examples(found.phantoms)),
-            Check("all replicas hold the same", _held(found.replicas_equal), f"{len(found.views)} views"),
-            Check("no put was refused", _held(not acked.refused), _examples(set(acked.refused))),
-            Check("every fault took effect", _held(not unproved, Verdict.UNKNOWN), ", ".join(unproved)),
-            Check("writes went on after every fault", _held(not silent, Verdict.UNKNOWN), ", ".join(silent)),
-        )  # fmt: skip
+    checks: Sequence[Finding]
 
     @property
     def verdict(self) -> Verdict:
@@ -85,7 +75,7 @@ class Report:
             "kind": "demo",  # a scenario's document has the same schema, and other fields
             "scenario": "demo",
             "verdict": self.verdict,
-            "checks": [asdict(check) for check in self.checks],
+            "checks": [{"name": one.judge, "verdict": one.verdict, "detail": one.reason} for one in self.checks],
             "faults": [asdict(fault) for fault in self.faults],
             "ops": {
                 "acked": len(acked.digests),
@@ -143,7 +133,7 @@ class Report:
         )
         for check in self.checks:
             if check.verdict is not Verdict.PASS:
-                yield f"{check.verdict.upper():<13}{check.name}: {check.detail}"
+                yield f"{check.verdict.upper():<13}{check.judge}: {check.reason}"
         yield f"verdict      {self.verdict}"
 
     def _node_row(self, total: NodeTotals) -> dict[str, Any]:
@@ -156,12 +146,3 @@ class Report:
             "entries_per_fsync": None if per_fsync is None else round(per_fsync, 2),
             "wal_MB_per_s": round(total.bytes_written / _MB / self.seconds, 2),
         }
-
-
-def _held(condition: object, otherwise: Verdict = Verdict.FAIL) -> Verdict:
-    return Verdict.PASS if condition else otherwise
-
-
-def _examples(keys: set[bytes]) -> str:
-    shown = ", ".join(key.decode("utf-8", "replace") for key in sorted(keys)[:EXAMPLES_MAX])
-    return f"{len(keys)}: {shown}" if keys else ""

@@ -15,7 +15,7 @@ from typing import Final
 
 from cluster.chaos.demo.writer import DemoWriter
 from cluster.chaos.evidence import Evidence
-from cluster.chaos.player import PATIENCE_S, Player, Problem
+from cluster.chaos.player import STEP_TIMEOUT_S, Player, Problem
 from cluster.chaos.scenario import Command, Scenario, Step, load, parse_command
 from cluster.faults.actions import ActionResult
 from cluster.faults.options import Options
@@ -69,7 +69,7 @@ class Tour(Player):
         evidence = Evidence(scenario, secrets.randbits(32))
         super().__init__(cluster, evidence, lambda: time.monotonic() - started, tell=say)
         self.faults: list[TourEvent] = []
-        self.write_timeout_s = PATIENCE_S
+        self.write_timeout_s = STEP_TIMEOUT_S
         self._cluster = cluster
         self._writer = writer
         self._countdown = countdown

@@ -5,16 +5,40 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
+from cluster.chaos.built_in.judges import one_leader
 from cluster.chaos.evidence import Evidence
 from cluster.chaos.guests.overload import KEPT_UP, overload_at
+from cluster.chaos.traffic import options_of
+from cluster.chaos.workloads.verdicts import judge_workload
 from cluster.check.anomalies import Anomaly, failure
+from cluster.check.budget import Budget
 from cluster.check.history import History, Status
+from cluster.check.judge import Judgement
 from cluster.check.verdict import Finding, Verdict
 from cluster.view.frames import FaultTruth
 from cluster.view.guests import GuestReport, Mistake
 from cluster.view.signs import FAULTS
 
 _SHOWN_MAX: Final = 10
+
+
+def judge_history(evidence: Evidence, history: History, budget: Budget) -> Judgement:
+    """Judge the replies, the availability and the data type."""
+    options = options_of(evidence.scenario, evidence.seed)
+    return judge_workload(history, options, budget, final_s=evidence.final_s)
+
+
+def judge_nodes(evidence: Evidence, history: History, findings: list[Finding]) -> list[Finding]:
+    """Return `findings` with those on the nodes. The protocol is first, because it explains other failures."""
+    if (report := evidence.guests) is None:  # the supervisor did not answer, and the run says so
+        return [*findings, one_leader(evidence)]
+    return [
+        check_protocol(evidence, report),
+        *findings,
+        *check_answered(evidence, history),
+        *check_leaders(evidence, report),
+        *check_votes(evidence, report),
+    ]
 
 
 def is_warning(evidence: Evidence, mistake: Mistake) -> bool:
@@ -29,7 +53,7 @@ def is_warning(evidence: Evidence, mistake: Mistake) -> bool:
 
 def warnings(evidence: Evidence) -> list[str]:
     """Return a line for each kind of mistake that does not fail the run."""
-    mistakes = evidence.guests.mistakes if evidence.guests else ()
+    mistakes = evidence.reported.mistakes
     first = {one.kind: one for one in reversed(mistakes) if is_warning(evidence, one)}
     return [f"warning: {one.text}" for one in first.values()]
 
@@ -121,9 +145,9 @@ def check_answered(evidence: Evidence, history: History) -> Iterator[Finding]:
 
 def without_traffic(evidence: Evidence) -> list[FaultTruth]:
     """Return the faults that stood on links which the nodes never used, so no timing could make them strike."""
-    if evidence.guests is None or evidence.guests.used_links is None:
+    if evidence.reported.used_links is None:
         return []
-    used = set(evidence.guests.used_links)
+    used = set(evidence.reported.used_links)
     return [
         fault
         for fault in evidence.faults.values()
@@ -136,12 +160,12 @@ def without_traffic(evidence: Evidence) -> list[FaultTruth]:
 def traffic_note(evidence: Evidence) -> str:
     """Explain the faults of `without_traffic`; empty if there are none."""
     faults = without_traffic(evidence)
-    if not faults or evidence.guests is None:
+    if not faults:
         return ""
     is_cut = all(fault.action in ("net-partition", "net-ring") for fault in faults)
     noun, verb = ("partition", "cut") if is_cut else ("fault", "strike")
     which = f"the {noun}" if len(faults) == 1 else f"{len(faults)} {noun}s"
-    where = " over the affected links" if evidence.guests.used_links else ""
+    where = " over the affected links" if evidence.reported.used_links else ""
     return f"{which} had nothing to {verb}: the nodes sent each other no message{where} in the whole run"
 
 

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import select
 import sys
 import time
 from pathlib import Path
@@ -15,19 +14,20 @@ from typing import Final
 
 import msgspec
 
+from cluster.chaos.clients import Clients
 from cluster.chaos.evidence import Evidence
-from cluster.chaos.guests.clients import GuestClients
+from cluster.chaos.guests.transport import GuestTransport
 from cluster.chaos.scenario import Scenario
 from cluster.local import LocalCluster
 from cluster.system.exits import CommandError
-from cluster.system.pidfd import pidfd_open
+from wal.common.system.processes import Process
 
 LOOK_S: Final = 0.5
 
 
 def main(run_dir: Path, supervisor_pid: int) -> None:
     """Send requests until the supervisor ends. Raises `CommandError`."""
-    supervisor = pidfd_open(supervisor_pid)
+    supervisor = Process(supervisor_pid)
     with LocalCluster(run_dir) as cluster, open(os.devnull, "w", encoding="utf-8") as history:
         spec = cluster.spec
         shape = {"nodes": spec.nodes, "latency_ms": spec.latency_ms}
@@ -36,12 +36,15 @@ def main(run_dir: Path, supervisor_pid: int) -> None:
         with contextlib.suppress(CommandError):  # `up` reports it, and some nodes may still run
             cluster.wait_ready()
         evidence = Evidence(scenario, spec.seed)
-        with GuestClients(evidence, run_dir, history, time.monotonic_ns()) as clients:
+        with (
+            GuestTransport(run_dir, spec.nodes) as transport,
+            Clients(evidence, transport, history, time.monotonic_ns()) as clients,
+        ):
             problem = clients.start(cluster.last_frame())
             pace = f"{spec.workload_rate} operations/s"
             cluster.mark(f"the workload {spec.workload} begins", problem or pace)
-            while not select.select([supervisor], [], [], LOOK_S)[0]:
-                clients.see(cluster.last_frame())
+            while not supervisor.wait(LOOK_S):
+                clients.scheduler.see(cluster.last_frame())
 
 
 if __name__ == "__main__":

@@ -7,7 +7,6 @@ raftdeck falls behind first.
 
 from __future__ import annotations
 
-import contextlib
 import threading
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, replace
@@ -17,6 +16,7 @@ from typing import Final
 from cluster.chaos.evidence import Evidence
 from cluster.check.verdict import Finding, Verdict
 from node.guest.counts import CLIENTS, SERVERS, map_counts, total, used_links
+from wal.common.system.scheduling import busy_seconds
 
 KEPT_UP: Final = "raftdeck kept up"
 ADVICE: Final = "lower --rate or the number of nodes, or stop other programs"
@@ -71,13 +71,7 @@ def watch_hosts(
 
 
 def _busy_s(pids: Collection[int]) -> dict[int, float]:
-    """Return how long each process has run or waited for a core."""
-    found = {}
-    for pid in pids:
-        with contextlib.suppress(OSError):  # it has ended, or the kernel does not count
-            running_ns, waiting_ns, *_ = Path(f"/proc/{pid}/schedstat").read_bytes().split()
-            found[pid] = (int(running_ns) + int(waiting_ns)) / 1e9
-    return found
+    return {pid: seconds for pid in pids if (seconds := busy_seconds(pid)) is not None}
 
 
 def overload_at(evidence: Evidence, at_s: float | None) -> str:

@@ -14,10 +14,9 @@ from typing import Any, cast
 
 import pytest
 
-from cluster.chaos.demo.collect import NodeTotals
-from cluster.chaos.demo.report import Report
+from cluster.chaos.demo.judges import Findings, View, judge_demo, verify
+from cluster.chaos.demo.report import NodeTotals, Report
 from cluster.chaos.demo.tour import Tour, TourEvent, load_tour
-from cluster.chaos.demo.verify import Findings, View, verify
 from cluster.chaos.demo.waves import KEYS, step_at
 from cluster.chaos.demo.writer import (
     BYTES_TARGET,
@@ -160,10 +159,21 @@ def test_a_put_without_an_answer_may_be_there_or_not() -> None:
     assert findings_for([*GOOD, *items((b"maybe", b"other"))]).phantoms == {b"maybe"}
 
 
-def report(found: Findings, *faults: TourEvent) -> Report:
+def report(found: Findings, *faults: TourEvent, acked=ACKED) -> Report:
     plan = Plan(workload(3, 3), 1, 10.0)
     totals = (NodeTotals(1, 2, 10, 30, 5_000_000),)
-    return Report(plan, 2, 10.0, ACKED, faults, found, totals, {1: 1, 2: 2}, Path("/data"))
+    return Report(
+        plan,
+        2,
+        10.0,
+        acked,
+        faults,
+        found,
+        totals,
+        {1: 1, 2: 2},
+        Path("/data"),
+        judge_demo(found, acked, faults),
+    )
 
 
 KILL = TourEvent("kill", "n1", (1,), 1.5, "n1 killed (signal 9)", 43.0)
@@ -194,7 +204,7 @@ def test_a_lost_put_fails_and_an_unproved_fault_is_unknown_never_a_pass() -> Non
 
 def test_nothing_acknowledged_is_unknown() -> None:
     view = View("leader", 0, 0, (), (), (), "")
-    empty = replace(report(Findings((view,)), KILL), acknowledged=Acknowledged())
+    empty = report(Findings((view,)), KILL, acked=Acknowledged())
     assert empty.verdict == "unknown"
 
 

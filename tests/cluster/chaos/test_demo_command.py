@@ -5,22 +5,16 @@ from __future__ import annotations
 import json
 import signal
 import subprocess
-import sys
-import time
 from pathlib import Path
 
 import pytest
 
 from cluster.recording.reader import Recording
+from tests.support.commands import RAFTDECK, call_raftdeck
 from tests.support.demo import processes_of, small_input
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
-
-RAFTDECK = [
-    sys.executable,
-    "-c",
-    "import sys; from dashboard.cli.main import main; sys.exit(main())",
-]
 
 
 def test_the_demo_loses_nothing_and_says_so_in_one_document(tmp_path: Path, home: Path) -> None:
@@ -57,6 +51,7 @@ def test_the_demo_loses_nothing_and_says_so_in_one_document(tmp_path: Path, home
     assert told[-1].effect.startswith(f"PASS: {document['ops']['acked']:,} acked, 0 lost")
 
 
+@pytest.mark.long("extended")
 def test_ctrl_c_ends_the_demo_and_its_cluster_and_removes_its_data(
     tmp_path: Path, home: Path
 ) -> None:
@@ -78,9 +73,7 @@ def test_ctrl_c_ends_the_demo_and_its_cluster_and_removes_its_data(
         assert demo.wait(60) == 130, lines
     assert "removed the demo's data" in rest
     assert not data.exists()
-    deadline = time.monotonic() + 60
-    while processes_of(home):
-        assert time.monotonic() < deadline, "processes are left"
+    until(lambda: not processes_of(home))
 
 
 @pytest.mark.long("dashboard")
@@ -95,8 +88,7 @@ def test_a_slow_demo_passes_with_few_puts_and_an_election_of_seconds(home: Path)
 
 
 def test_a_wrong_input_is_a_clear_usage_error(tmp_path: Path) -> None:
-    command = [*RAFTDECK, "demo", "--input", str(tmp_path / "absent")]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=30, check=False)
+    done = call_raftdeck("demo", "--input", str(tmp_path / "absent"))
     assert done.returncode == 2
     assert "no such file" in done.stderr
     assert "Traceback" not in done.stderr
@@ -104,8 +96,7 @@ def test_a_wrong_input_is_a_clear_usage_error(tmp_path: Path) -> None:
 
 def test_the_demo_refuses_a_directory_that_holds_something(tmp_path: Path) -> None:
     (tmp_path / "mine.txt").write_text("precious")
-    command = [*RAFTDECK, "demo", "--data", str(tmp_path)]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=30, check=False)
+    done = call_raftdeck("demo", "--data", str(tmp_path))
     assert done.returncode == 2
     assert "not empty" in done.stderr
     assert (tmp_path / "mine.txt").read_text() == "precious"

@@ -23,8 +23,8 @@ from cluster.chaos.scenario import (
     load,
     parse_command,
 )
+from cluster.chaos.workloads import GUEST_WORKLOADS
 from cluster.check.verdict import Finding, Verdict
-from cluster.guest.workloads import WORKLOADS
 from cluster.system.exits import CommandError, Exit
 from cluster.view.guests import GuestReport, StatusChange
 from dashboard.cli.main import main
@@ -35,7 +35,7 @@ ECHO = Scenario("", workload=Traffic(kind="echo"))
 
 def test_a_scenario_can_name_every_workload_and_distribution_of_latency():
     assert get_args(LatencyDist) == LATENCY_DISTS
-    assert sorted(get_args(GuestKind)) == sorted(WORKLOADS)
+    assert sorted(get_args(GuestKind)) == sorted(GUEST_WORKLOADS)
 
 
 @pytest.fixture

@@ -4,55 +4,30 @@ from __future__ import annotations
 
 import itertools
 from dataclasses import replace
+from functools import partial
 from random import Random
 
 import pytest
 
+from cluster.chaos.built_in.transport import call_store
 from cluster.chaos.evidence import HISTORY, Evidence, Sample
 from cluster.chaos.report import conclude
 from cluster.chaos.scenario import Invariants, Scenario, Traffic
-from cluster.chaos.workloads import WORKLOADS
+from cluster.chaos.traffic import options_of
+from cluster.chaos.workloads import BUILT_IN_WORKLOADS, WORKLOADS
+from cluster.chaos.workloads.base import drive
 from cluster.check.recorder import HistoryRecorder
-from cluster.client.types import GetResult, KeyValue, RangeResult
 from cluster.view.frames import Event, FaultTruth
-from node.kv import commands
-from node.kv.outcomes import Outcome
+from tests.cluster.chaos.memory import Memory
 
 FAULT = FaultTruth(1, "disk-fail", (2,), "disk fail n2", 1_000, 2_000, None, 1, "<b>once</b>")
 CRASH = Event(1, 1_500, "system", "crashed", 2, "n2 crashed", "exit 74 · leader lost")
 
 
-class Memory:
-    """A store for one client. A forgetful one acknowledges every seventh key without storing it."""
-
-    def __init__(self, *, forgetful: bool) -> None:
-        self.items: dict[bytes, KeyValue] = {}
-        self.revision = 0
-        self.forgetful = forgetful
-
-    def get(self, key):
-        return GetResult(self.revision, self.items.get(key))
-
-    def range(self, query):
-        items = tuple(item for key, item in self.items.items() if query.start <= key < query.end)
-        return RangeResult((self.revision,), items, more=False)
-
-    def put(self, key, value):
-        self.revision += 1
-        if self.revision % 7 or not self.forgetful:
-            version = self.items[key].version + 1 if key in self.items else 1
-            self.items[key] = KeyValue(key, value, 0, self.revision, version)
-        return Outcome(commands.OutcomeCode.OK, self.revision)
-
-    def batch(self, operations):
-        entries = [commands.encode(one, 1, 1, 1) for one in operations]
-        decoded = [commands.decode(entry, 0, len(entry)) for entry in entries]
-        return [self.put(one[4], bytes(one[6])) for one in decoded if one][-1]
-
-
 @pytest.mark.parametrize("forgetful", [False, True])
 @pytest.mark.parametrize(
-    "kind", [kind for kind in WORKLOADS if kind not in ("watch", "lock", "log", "percolator")]
+    "kind",
+    [kind for kind in BUILT_IN_WORKLOADS if kind not in ("watch", "lock", "log", "percolator")],
 )
 def test_a_workload_shows_a_lost_write_and_the_report_draws_it(kind, forgetful, tmp_path):
     traffic = Traffic(kind, skew=1, value_bytes=(0, 50), input=__file__)
@@ -60,10 +35,14 @@ def test_a_workload_shows_a_lost_write_and_the_report_draws_it(kind, forgetful, 
     store, rng = Memory(forgetful=forgetful), Random(1)
     with (tmp_path / HISTORY).open("w") as stream:
         recorder = HistoryRecorder(stream, itertools.count(0, 10**6).__next__, evidence.model)
-        workload = WORKLOADS[kind](traffic, recorder, b"t/")
-        for _ in range(125):
-            assert workload.read(store, workload.pick(rng))
-            assert workload.change(store, rng)
+        workload = WORKLOADS[kind](options_of(evidence.scenario, 1), recorder)
+
+        def work():
+            for _ in range(125):
+                assert (yield from workload.read(workload.pick(rng)))
+                assert (yield from workload.change(rng))
+
+        drive(work(), partial(call_store, store))
     evidence.save(tmp_path)
     result = conclude(tmp_path)
     assert result.verdict == ("fail" if forgetful else "pass"), str(result)

@@ -6,11 +6,12 @@ import re
 
 from cluster.chaos.episodes import ELECTIONS_MAX
 from cluster.chaos.evidence import HISTORY, REPORT, Evidence
-from cluster.chaos.guests.settings import options_of
 from cluster.chaos.report import conclude
 from cluster.chaos.scenario import Scenario, Traffic
+from cluster.chaos.traffic import options_of
+from cluster.chaos.workloads import GUEST_WORKLOADS
+from cluster.chaos.workloads.base import drive, recorder_for
 from cluster.check.linearizable.picture import window
-from cluster.guest.workloads import WORKLOADS, drive, recorder_for
 from cluster.recording.schema import RunHeader
 from cluster.recording.writer import Recorder
 from cluster.view.guests import GuestReport, StatusChange, describe
@@ -43,7 +44,7 @@ def report(directory, statuses=(), messages=(), answer=None):
     recorder.close()
     options, clock = options_of(SCENARIO, 1), iter(range(0, 10**10, 10**6))
     with (directory / HISTORY).open("w") as stream:
-        workload = WORKLOADS["lin-kv"](options, recorder_for(options, stream, clock.__next__))
+        workload = GUEST_WORKLOADS["lin-kv"](options, recorder_for(options, stream, clock.__next__))
         call = answer or register()
         for number in range(100):
             drive(workload.operate(workload.clients[number % len(workload.clients)]), call)

@@ -145,6 +145,7 @@ def test_a_simulated_run_repeats_exactly(tmp_path):
     assert histories[0] == histories[1] != histories[2]
 
 
+@pytest.mark.long("extended")
 def test_a_leader_whose_disk_alone_is_full_hands_over(tmp_path):
     result = simulate_scenario(load("enospc-rolling"), 1, tmp_path)
     assert result.verdict == "pass", str(result)

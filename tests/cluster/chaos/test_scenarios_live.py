@@ -13,7 +13,8 @@ import pytest
 
 from cluster import ClusterSpec, LocalCluster
 from cluster.chaos.run import run_scenario
-from cluster.chaos.scenario import load, names
+from cluster.chaos.scenario import Scenario, ScenarioCluster, Step, Traffic, load, names
+from cluster.chaos.workloads import BUILT_IN_WORKLOADS
 from dashboard.cli.main import main
 from tests.planted.chaos_table import ROOT, run_with_bug
 from tests.support import meters
@@ -24,7 +25,9 @@ SIX = ("power-cut-partition", "pause-leader-read", "crash-mid-apply", "wire-bitf
 SCRIPTS = sorted((ROOT / "scripts" / "chaos").glob("*.py"))
 
 
-@pytest.mark.parametrize("name", SIX)
+@pytest.mark.parametrize(
+    "name", [SIX[0], *(pytest.param(name, marks=pytest.mark.long("extended")) for name in SIX[1:])]
+)
 def test_a_scenario_passes_and_leaves_its_report(name, tmp_path):
     assert main(["test", name, "--seconds=3", "--nodes=3", "--seed=1", f"--out={tmp_path}"]) == 0
     (run,) = tmp_path.iterdir()
@@ -37,6 +40,21 @@ def test_a_scenario_passes_and_leaves_its_report(name, tmp_path):
     assert (results["schema"], results["kind"]) == ("raftdeck.test/1", "scenario")
 
 
+@pytest.mark.long("extended")
+@pytest.mark.parametrize(
+    ("kind", "api"), [(kind, api) for kind, one in BUILT_IN_WORKLOADS.items() for api in one.apis]
+)
+def test_each_workload_passes_through_each_of_its_apis(kind, api, tmp_path):
+    if api == "kafka":
+        pytest.importorskip("kafka", reason="not installed: kafka-python")
+    steps = (Step(do="node kill leader --for 200ms"), *[Step(expect="writes")] * 10)
+    traffic = Traffic(kind, api=api, concurrency=3)
+    scenario = Scenario("", seconds=1, cluster=ScenarioCluster(3), workload=traffic, step=steps)
+    result = run_scenario(scenario, 1, tmp_path)
+    assert result.verdict == "pass", str(result)
+
+
+@pytest.mark.long("extended")
 def test_the_canary_fails_a_leader_that_answers_reads_without_a_quorum(tmp_path):
     result = run_with_bug(load("pause-leader-read").lasting(5), 1, tmp_path)
     assert (result.verdict, result.problems[0].judge) == ("fail", "linearizable")
@@ -45,6 +63,7 @@ def test_the_canary_fails_a_leader_that_answers_reads_without_a_quorum(tmp_path)
     assert main(["check", str(result.directory)]) == 1
 
 
+@pytest.mark.long("extended")
 def test_the_plugin_finds_the_bug_of_the_example_and_names_the_report(tmp_path):
     example = (ROOT / "docs" / "examples" / "test_tickets.py").read_text()
     (tmp_path / "test_tickets.py").write_text(example)

@@ -3,15 +3,12 @@
 import io
 import itertools
 
+from cluster.chaos.workloads import GUEST_WORKLOADS
+from cluster.chaos.workloads.base import drive, recorder_for
+from cluster.chaos.workloads.options import Options
+from cluster.chaos.workloads.verdicts import judge_workload
 from cluster.check.budget import Budget
 from cluster.check.formats.detect import read_history
-from cluster.guest.workloads import (
-    WORKLOADS,
-    Options,
-    drive,
-    judge_workload,
-    recorder_for,
-)
 
 NAMES = ("n0", "n1", "n2", "n3")
 
@@ -25,7 +22,9 @@ def answered_by(answer, name, operations=40, *, second=None, **chosen):
     answers = answer, second or answer
     options = Options(workload=name, nodes=NAMES[:2], **chosen)
     stream = io.StringIO()
-    workload = WORKLOADS[name](options, recorder_for(options, stream, itertools.count().__next__))
+    workload = GUEST_WORKLOADS[name](
+        options, recorder_for(options, stream, itertools.count().__next__)
+    )
     for number in range(operations):
         drive(workload.operate(workload.clients[number % 2]), answers[number % 2])
     for client in workload.clients:

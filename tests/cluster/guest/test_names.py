@@ -64,6 +64,7 @@ def test_a_failing_run_under_faults_shows_only_the_names_of_the_program(node, tm
         assert_own_names(capsys.readouterr().out)
 
 
+@pytest.mark.long("extended")
 def test_verbs_take_both_names_and_show_that_of_the_program(node, tmp_path, capsys):
     def run(line, code=0):
         assert main([*line.split(), "--cluster", str(tmp_path / "data")]) == code

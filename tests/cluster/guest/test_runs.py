@@ -231,8 +231,8 @@ def test_a_store_is_read_after_a_kill_that_lasts_to_the_end(
     tmp_path, monkeypatch, *, rate, write, store, verdict
 ):
     if verdict == "unknown":
-        monkeypatch.setattr("cluster.chaos.directed.PATIENCE_S", 2)
-        monkeypatch.setattr("cluster.chaos.guests.clients.PATIENCE_S", 1)
+        monkeypatch.setattr("cluster.chaos.directed.STEP_TIMEOUT_S", 2)
+        monkeypatch.setattr("cluster.chaos.scheduler.STEP_TIMEOUT_S", 1)
     steps = f'{{ {write} }}, {{ at = 2, do = "node kill n0 --for 60s" }}'
     result = play_store(tmp_path, rate, steps, store)
     assert result.verdict == verdict, str(result)
@@ -254,7 +254,7 @@ def test_a_late_supervisor_makes_the_verdict_unknown(tmp_path, monkeypatch):
         finally:
             os.kill(pid, signal.SIGCONT)
 
-    monkeypatch.setattr("cluster.chaos.run.heal_all", heal_late)
+    monkeypatch.setattr("cluster.chaos.guests.inspector.heal_all", heal_late)
     result = play_store(tmp_path, 50, "")
     assert result.verdict == "unknown"
     assert "raftdeck could not keep up" in str(result)

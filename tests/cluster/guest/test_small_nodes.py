@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.guest.workloads import WORKLOADS
+from cluster.chaos.workloads import GUEST_WORKLOADS
 from dashboard.cli.main import main
 from tests.support.paths import GUEST_NODES
 
@@ -44,14 +44,9 @@ def objections(tmp_path, capsys):
     return run
 
 
-@pytest.mark.parametrize(
-    "flaw",
-    [
-        pytest.param("correct", marks=pytest.mark.long("guests")),
-        pytest.param("wrong", marks=pytest.mark.long("scenarios")),
-    ],
-)
-@pytest.mark.parametrize("name", WORKLOADS)
+@pytest.mark.long("guests", "extended")
+@pytest.mark.parametrize("flaw", ["correct", "wrong"])
+@pytest.mark.parametrize("name", GUEST_WORKLOADS)
 def test_a_node_in_python(objections, name, flaw):
     found = objections(f"-w {name} --topology line", sys.executable, NODES / "small.py", name, flaw)
     assert found == ({JUDGES[name]: "fail"} if flaw == "wrong" else {})

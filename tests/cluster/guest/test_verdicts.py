@@ -4,20 +4,20 @@ import io
 import itertools
 import json
 from functools import partial
-from types import SimpleNamespace
 
 import msgspec
 import pytest
 from click.testing import CliRunner
 
 from cluster.chaos.evidence import HISTORY, Evidence
-from cluster.chaos.guests.clients import GuestClients
 from cluster.chaos.guests.overload import Overloads
 from cluster.chaos.judges import judge_directory
 from cluster.chaos.scenario import Scenario, check
+from cluster.chaos.workloads import GUEST_WORKLOADS
+from cluster.chaos.workloads.base import drive, recorder_for
+from cluster.chaos.workloads.options import Options
 from cluster.check.budget import Budget
 from cluster.check.verdict import Finding, Verdict
-from cluster.guest.workloads import WORKLOADS, Options, drive, recorder_for
 from cluster.system.exits import CommandError
 from cluster.view.frames import Event, FaultTruth
 from cluster.view.guests import GuestReport, Mistake, StatusChange
@@ -223,7 +223,7 @@ def test_an_exported_history_keeps_its_level(tmp_path, flags):
         workload="txn-rw-register", nodes=("n0",), consistency_models=("read-committed",)
     )
     stream = io.StringIO()
-    workload = WORKLOADS[options.workload](options, recorder_for(options, stream, int))
+    workload = GUEST_WORKLOADS[options.workload](options, recorder_for(options, stream, int))
     drive(workload.operate(workload.clients[0]), lambda _: None)
     (tmp_path / "in").write_text(stream.getvalue())
     words = [str(tmp_path / "in"), "--export", "jsonl", str(tmp_path / "out"), *flags]
@@ -246,25 +246,6 @@ def test_an_exported_history_keeps_its_level(tmp_path, flags):
 def test_a_scenario_that_would_pass_without_a_check_is_refused(chosen, words):
     with pytest.raises(CommandError, match=words):
         check(scenario(**chosen))
-
-
-def test_a_flood_ends_the_wait_for_the_final_reads(tmp_path):
-    stream = io.StringIO()
-    with GuestClients(Evidence(scenario("g-set"), 1), tmp_path, stream, 0) as clients:
-        clients.start(SimpleNamespace(nodes=()))
-        clients.stop()
-        assert clients.finish(lambda _: clients.give_up()) == []
-    assert "final" not in stream.getvalue()
-
-
-def test_a_flood_after_a_fault_leaves_the_final_reads(tmp_path):
-    stream, chosen = io.StringIO(), {"kind": "g-set", "rate": 5, "settle_s": 0, "timeout_s": 0.01}
-    evidence = Evidence(scenario(workload=chosen), 1, faults={1: fault()})
-    with GuestClients(evidence, tmp_path, stream, 0) as clients:
-        clients.start(SimpleNamespace(nodes=()))
-        clients.stop()
-        clients.finish(lambda _: clients.give_up())
-    assert "final" in stream.getvalue()
 
 
 @pytest.mark.parametrize(
@@ -330,7 +311,7 @@ def test_a_register_must_not_roll_back_on_all_nodes_in_a_kill(has_restarts, roll
         workload="txn-rw-register", nodes=("n0", "n1"), consistency_models=("read-committed",)
     )
     recorder = recorder_for(options, io.StringIO(), itertools.count().__next__)
-    workload, values = WORKLOADS[options.workload](options, recorder), {}
+    workload, values = GUEST_WORKLOADS[options.workload](options, recorder), {}
 
     def answer(version, body):
         for step in body["txn"]:

@@ -9,19 +9,13 @@ import runpy
 import pytest
 from click.testing import CliRunner
 
+from cluster.chaos.workloads import GUEST_WORKLOADS
+from cluster.chaos.workloads.base import SetUpError, drive, recorder_for
+from cluster.chaos.workloads.options import TOPOLOGIES, Options, neighbours
+from cluster.chaos.workloads.verdicts import judge_workload
 from cluster.check.budget import Budget
 from cluster.check.formats.detect import read_history
 from cluster.check.judge import JUDGES
-from cluster.guest.workloads import (
-    TOPOLOGIES,
-    WORKLOADS,
-    Options,
-    SetUpError,
-    drive,
-    judge_workload,
-    recorder_for,
-)
-from cluster.guest.workloads.options import MODELS, neighbours
 from dashboard.cli.testing.check import check
 from node.guest.services import SERVICES, Services
 from tests.cluster.guest.in_memory import NAMES, answered_by, judged
@@ -37,7 +31,7 @@ class World:
         self.rng, self.services = random.Random(options.seed), Services(options.seed)
         self.stream, self.ids = io.StringIO(), itertools.count(1)
         clock = itertools.count(0, 1_000_000).__next__
-        self.workload = WORKLOADS[options.workload](
+        self.workload = GUEST_WORKLOADS[options.workload](
             options, recorder_for(options, self.stream, clock)
         )
         self.flying, self.open = [], {}
@@ -110,7 +104,7 @@ class World:
         return self.stream.getvalue()
 
 
-@pytest.mark.parametrize("name", WORKLOADS)
+@pytest.mark.parametrize("name", GUEST_WORKLOADS)
 def test_a_correct_node_passes_although_requests_time_out(name):
     for seed in range(3):
         options = Options(workload=name, nodes=NAMES, concurrency=6, seed=seed)
@@ -120,7 +114,7 @@ def test_a_correct_node_passes_although_requests_time_out(name):
         assert findings["availability"].facts["availability"] < 1
 
 
-@pytest.mark.parametrize("name", WORKLOADS)
+@pytest.mark.parametrize("name", GUEST_WORKLOADS)
 def test_a_wrong_node_fails_and_the_stored_history_fails_again(name, tmp_path):
     options = Options(workload=name, nodes=NAMES, concurrency=6)
     text = World(options, is_wrong=True).run(200)
@@ -141,7 +135,7 @@ def error(code):
     return lambda _: {"type": "error", "code": code, "text": "no", "more": 1}
 
 
-@pytest.mark.parametrize("name", WORKLOADS)
+@pytest.mark.parametrize("name", GUEST_WORKLOADS)
 def test_a_node_that_serves_nothing_never_passes(name):
     assert judged(*answered_by(lambda _: None, name))[0] == "unknown"
     assert judged(*answered_by(error(11), name))[0] == "unknown"
@@ -242,8 +236,8 @@ def test_a_wrong_option_is_refused_by_name(chosen, told):
 
 
 def test_every_workload_has_a_model_and_a_small_node():
-    assert list(WORKLOADS) == list(MODELS) == list(NODES)
-    assert set(MODELS.values()) <= set(JUDGES)
+    assert set(GUEST_WORKLOADS) == set(NODES)
+    assert {workload.model for workload in GUEST_WORKLOADS.values()} <= set(JUDGES)
 
 
 def test_topologies():
@@ -262,7 +256,7 @@ def test_a_node_that_ignores_its_topology_is_reported():
         drive(workload.set_up(workload.clients[0]), lambda _: None)
 
 
-@pytest.mark.parametrize("name", sorted(WORKLOADS.keys() - {"echo", "kafka"}))
+@pytest.mark.parametrize("name", sorted(GUEST_WORKLOADS.keys() - {"echo", "kafka"}))
 def test_a_node_that_forgets_everything_in_the_last_fault_fails(name):
     options = Options(workload=name, nodes=NAMES[:1])
     world = World(options, is_wrong=name == "unique-ids")  # then it counts in memory

@@ -9,18 +9,11 @@ from __future__ import annotations
 from collections import Counter, deque
 from typing import Final
 
+from cluster.chaos.workloads.base import Client, Exchange
+from cluster.chaos.workloads.keys import Keys, ReadBack
+from cluster.chaos.workloads.messages import MessageWorkload, Outcome, Request, outcome_of
+from cluster.chaos.workloads.options import Options
 from cluster.check.recorder import HistoryRecorder
-from cluster.guest.workloads.base import (
-    Client,
-    Exchange,
-    Keys,
-    Outcome,
-    ReadBack,
-    Request,
-    Workload,
-    outcome_of,
-)
-from cluster.guest.workloads.options import Options
 from node.guest.services import Body, ErrorCode
 
 _KEYS: Final = 3
@@ -33,8 +26,15 @@ def _read(key: int) -> Request:
     return Request({"type": "read", "key": key}, key=key, result="value", is_read=True)
 
 
-class LinKv(Workload):
+class LinKv(MessageWorkload):
     """Half of the operations read, a third compare and set, and a sixth write."""
+
+    model = "cas"
+    requests = "`read {key}` → `{value}`, `write {key, value}`, `cas {key, from, to}`"
+    promise = (
+        "Each key is linearizable. Error 20: no such key; 22: another value. A refused `cas` must have no "
+        "effect; its reason is not checked."
+    )
 
     def __init__(self, options: Options, recorder: HistoryRecorder) -> None:
         super().__init__(options, recorder)
@@ -47,26 +47,24 @@ class LinKv(Workload):
 
     @property
     def timeout_s(self) -> float:
-        """See `Workload.timeout_s`: a second, or ten times the latency."""
+        """See `MessageWorkload.timeout_s`: a second, or ten times the latency."""
         return self.options.timeout_s or max(1.0, 10 * self.options.latency_ms / 1000)
 
     def operate(self, client: Client) -> Exchange:
         """See `Workload.operate`."""
-        with self._lock:
-            request = self._next(client)
+        request = self._next(client)
         outcome = yield from self._ask(client, request)
         key = request.body["key"]
-        with self._lock:
-            if outcome.error is None:
-                value = request.body.get("to", outcome.value)
-                seen = self._seen.setdefault(key, deque(maxlen=2))
-                if type(value) is int and value not in seen:
-                    seen.append(value)
-                    self._read_back.wrote(key)
-            elif not (outcome.is_definite or request.is_read):
-                self._unknown[key] += 1
-                if self._unknown[key] >= _UNKNOWN_MAX:
-                    self._keys.retire(key)
+        if outcome.error is None:
+            value = request.body.get("to", outcome.value)
+            seen = self._seen.setdefault(key, deque(maxlen=2))
+            if type(value) is int and value not in seen:
+                seen.append(value)
+                self._read_back.wrote(key)
+        elif not (outcome.is_definite or request.is_read):
+            self._unknown[key] += 1
+            if self._unknown[key] >= _UNKNOWN_MAX:
+                self._keys.retire(key)
 
     def final(self, client: Client) -> Exchange:
         """Read every key that has had a value, until a read fails."""

@@ -7,6 +7,9 @@ from collections.abc import Hashable
 from dataclasses import replace
 from typing import Any, Final
 
+from cluster.chaos.workloads.messages import MALFORMED, TIMEOUT, error_name
+from cluster.chaos.workloads.options import Options
+from cluster.chaos.workloads.remedies import remedy
 from cluster.check.anomalies import Anomaly, culprit_facts, failure
 from cluster.check.budget import Budget, OutOfBudgetError
 from cluster.check.data_types.eventual import quantiles_ms
@@ -14,9 +17,6 @@ from cluster.check.history import History, Operation, Status
 from cluster.check.judge import Judgement, Rules, judge, undecided
 from cluster.check.linearizable.methods import Counterexample
 from cluster.check.verdict import Finding, Verdict
-from cluster.guest.workloads.base import MALFORMED, TIMEOUT, error_name
-from cluster.guest.workloads.options import Options
-from cluster.guest.workloads.remedies import remedy
 from node.guest.services import ErrorCode
 
 _NAME: Final = "availability"

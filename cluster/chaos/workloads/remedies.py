@@ -6,9 +6,9 @@ import json
 from collections.abc import Hashable, Iterator
 from typing import Final
 
+from cluster.chaos.workloads.options import Options
 from cluster.check.history import History, Status
 from cluster.check.verdict import Finding, Verdict
-from cluster.guest.workloads.options import Options
 
 _DEFAULTS: Final = (0, -1, "", ())
 """What programs return for a missing key. No workload writes these values."""

@@ -7,24 +7,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from cluster.check.data_types import rw_register
+from cluster.chaos.workloads import WORKLOADS
 from cluster.check.data_types.cycles import Consistency
 
-MODELS: Final = {
-    "echo": "echo",
-    "unique-ids": "unique-ids",
-    "broadcast": "eventual-set",
-    "g-set": "eventual-set",
-    "g-counter": "eventual-counter",
-    "pn-counter": "eventual-counter",
-    "lin-kv": "cas",
-    "kafka": "kafka",
-    "txn-list-append": "list-append",
-    "txn-rw-register": "rw-register",
-}
-"""For each workload, the model of `raftdeck check` that judges it."""
 TOPOLOGIES: Final = ("grid", "line", "total", "tree", "tree2", "tree3", "tree4")
-_LEVELS: Final = {"txn-list-append": tuple(Consistency), "txn-rw-register": rw_register.LEVELS}
 _DEFAULT_MODELS: Final = (Consistency.STRICT.value,)
 
 
@@ -48,10 +34,17 @@ class Options:
     """Keys in use at one time."""
     max_txn_length: int = 4
     max_writes_per_key: int = 16
+    keys: int = 5
+    skew: float = 0
+    value_bytes: tuple[int, ...] = (100,)
+    input: str = ""
+    api: str = "raftdeck"
+    prefix: bytes = b"test/"
+    """All keys in raftdeck's own store begin with this."""
 
     def __post_init__(self) -> None:
         """Check every setting."""
-        _one_of("--workload", self.workload, list(MODELS))
+        _one_of("--workload", self.workload, list(WORKLOADS))
         _one_of("--topology", self.topology, TOPOLOGIES)
         if not self.nodes:
             raise ValueError("--node-count 0: a workload needs at least one node")
@@ -64,19 +57,20 @@ class Options:
             self._check_models()
 
     def _check_models(self) -> None:
-        known = [level.value for level in _LEVELS.get(self.workload, ())]
+        known = [level.value for level in WORKLOADS[self.workload].levels]
         for name in self.consistency_models or ("",):
             if name not in known:
+                others = (other for other, workload in WORKLOADS.items() if workload.levels)
                 choice = f"choose from {', '.join(known)}"
                 raise ValueError(
                     f"--consistency-models: raftdeck cannot judge {name!r} for {self.workload};"
-                    f" {choice if known else 'the flag applies to ' + ' and '.join(_LEVELS)}"
+                    f" {choice if known else 'the flag applies to ' + ' and '.join(others)}"
                 )
 
     @property
     def model(self) -> str:
         """The model of `raftdeck check` that judges the history."""
-        return MODELS[self.workload]
+        return WORKLOADS[self.workload].model
 
     @property
     def consistency(self) -> Consistency:

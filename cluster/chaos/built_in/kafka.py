@@ -6,16 +6,16 @@ import contextlib
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future
-from queue import SimpleQueue
-from random import Random
 from typing import Any, Final
 
 from kafka import ConsumerRebalanceListener, KafkaConsumer, KafkaProducer, TopicPartition
 from kafka.errors import KafkaError
 
-from cluster.chaos.workloads import GENERATION, Reader, Records, Seen, Store
-from cluster.client.api import Client
-from cluster.client.types import DefiniteError
+from cluster.chaos.built_in.transport import Rows, read_log
+from cluster.chaos.clients import Transport
+from cluster.chaos.workloads.base import Client, Workload
+from cluster.chaos.workloads.requests import Append, CreateLog, Poll, ReadLog
+from cluster.client.types import ClientError, DefiniteError, IndefiniteError
 from cluster.dlog.admin import Admin
 from cluster.local import LocalCluster
 
@@ -41,62 +41,79 @@ class _Positions(ConsumerRebalanceListener):  # type: ignore[misc]  # kafka-pyth
             self._consumer.seek(each, self.following.get(each.partition, 0))
 
 
-class KafkaRecords(Records):
+class AbruptProducer(KafkaProducer):  # type: ignore[misc]  # kafka-python has no types
+    """A producer that `close(0)` ends at once, also if it has records that it could not send."""
+
+    def flush(self, timeout: float | None = None) -> None:
+        """Ignore the timeout, after which `close` would give up before it has stopped the thread."""
+        with contextlib.suppress(KafkaError):
+            super().flush(timeout)
+
+
+class KafkaTransport(Transport):
     """Each record has a transaction of its own. A producer is replaced after any error.
 
     At the end, raftdeck's own consumer and a new one of Kafka read the whole log, and so check each other.
     """
 
-    def connect(self, store: Store, closing: contextlib.ExitStack) -> None:
-        """Create the topic. The group has its name, and each transactional id adds a number to it."""
-        assert isinstance(store, Client), "only raftdeck has logs"
-        assert store.endpoints.run_dir is not None
-        self._log = store.endpoints, (topic := self._prefix.decode().strip("/"))
-        self._admin = closing.enter_context(Admin(store.endpoints, 60))
-        self._admin.create(topic, 6)
-        with LocalCluster(store.endpoints.run_dir) as cluster:
-            self._servers = cluster.kafka_bootstrap()
+    def __init__(self, cluster: LocalCluster) -> None:
+        self._endpoints = cluster.endpoints()
+        self._servers = cluster.kafka_bootstrap()
+        self._topic = ""
         self._producers: dict[str, Any] = {}
         self._discarded: set[str] = set()
-        self._idle: SimpleQueue[str] = SimpleQueue()
-        for name in (f"{topic}-{number}" for number in range(self._traffic.concurrency)):
-            self._idle.put(name)
-            closing.callback(self._discard, name)
+        self._open = contextlib.ExitStack()
+        self._admin = self._open.enter_context(Admin(self._endpoints, 60))
+
+    def call(self, workload: Workload, client: Client, request: Any) -> Any:
+        """See `Transport`."""
+        match request:
+            case CreateLog(name, partitions):
+                return self._create(name, partitions)
+            case Append(key, value):
+                return self._commit(f"{self._topic}-{client.number}", key, value)
+            case Poll():
+                return self._poll()
+            case ReadLog():
+                return self._read_all()
+        raise TypeError(f"Kafka has no request {request!r}")
+
+    def close(self) -> None:
+        """Disconnect."""
+        with self._open:
+            for name in list(self._producers):
+                self._discard(name)
+
+    def _create(self, topic: str, partitions: int) -> None:
+        """Create the topic. The group has its name, and each transactional id adds a number to it."""
+        self._topic = topic
+        self._admin.create(topic, partitions)
         self._member = KafkaConsumer(
             bootstrap_servers=self._servers, group_id=topic, isolation_level="read_committed",
             enable_auto_commit=False, auto_offset_reset="earliest", session_timeout_ms=SESSION_MS,
             heartbeat_interval_ms=200,
         )  # fmt: skip
-        closing.callback(self._member.close, timeout_ms=TIMEOUT_MS)
+        self._open.callback(self._member.close, timeout_ms=TIMEOUT_MS)
         self._positions = _Positions(self._member)
         self._member.subscribe([topic], listener=self._positions)
-        self._reading = threading.Lock()
 
-    def change(self, store: Store, rng: Random) -> bool:
-        """Commit one record."""
-        name = self._idle.get()
-        key, number = rng.randrange(GENERATION), next(self._numbers)
-        process = self._recorder.invoke("commit", key, number)
-        record_error = self._recorder.fail
+    def _commit(self, name: str, key: bytes, value: bytes) -> tuple[int, int]:
+        failure: type[ClientError] = DefiniteError
         try:
             producer = self._producer_for(name)
             producer.begin_transaction()
-            sent = producer.send(self._log[1], self._value(number), b"%d" % key)
+            sent = producer.send(self._topic, value, key)
             place = sent.get(SESSION_MS / 1000)
-            record_error = self._recorder.info  # from here on, it may commit
+            failure = IndefiniteError  # from here on, it may commit
             _with_timeout(producer.commit_transaction)
         except (KafkaError, TimeoutError) as error:
-            record_error(process, repr(error))
             self._discard(name)
-            return False
-        finally:
-            self._idle.put(name)
-        self._recorder.ok(process, (place.partition, place.offset))
-        return True
+            raise failure(repr(error)) from None
+        return place.partition, place.offset
 
     def _producer_for(self, name: str) -> Any:
         if name not in self._producers:
-            self._producers[name] = KafkaProducer(
+            self._producers[name] = AbruptProducer(
                 bootstrap_servers=self._servers, transactional_id=name, transaction_timeout_ms=SESSION_MS,
                 request_timeout_ms=TIMEOUT_MS, max_block_ms=SESSION_MS,
             )  # fmt: skip
@@ -106,25 +123,26 @@ class KafkaRecords(Records):
     def _discard(self, name: str) -> None:
         if name in self._producers:
             self._discarded.add(name)
-            abandon(self._producers.pop(name))
+            self._producers.pop(name).close(0)
 
-    def _look(self, reader: Reader, which: int) -> Seen:
-        if not which:
-            # A transaction of a discarded producer would hide all later records.
-            for name in self._discarded:
-                self._admin.session.run(self._admin.transactions.expire, name)
-            whole = super()._look(reader, which)
-            self._fetch_all(whole[0])
-            return whole
+    def _read_all(self) -> Rows:
+        # A transaction of a discarded producer would hide all later records.
+        for name in self._discarded:
+            self._admin.session.run(self._admin.transactions.expire, name)
+        rows = read_log(self._endpoints, self._topic)
+        self._fetch_all(rows)
+        return rows
+
+    def _poll(self) -> Rows:
         try:
             polled = self._member.poll(_POLL_MS)
         except KafkaError as error:
             raise DefiniteError(repr(error)) from None
         records = [record for some in polled.values() for record in some]
         self._positions.following |= {x.partition: x.offset + 1 for x in records}
-        return tuple((x.partition, x.offset, 0, int(x.key), int(x.value)) for x in records), None
+        return tuple((x.partition, x.offset, 0, int(x.key), int(x.value)) for x in records)
 
-    def _fetch_all(self, rows: Any) -> None:
+    def _fetch_all(self, rows: Rows) -> None:
         """Raise `DefiniteError` unless a new Kafka consumer gets all these records too."""
         unread = {(partition, offset, number) for partition, offset, _, _, number in rows}
         try:
@@ -133,21 +151,13 @@ class KafkaRecords(Records):
                 auto_offset_reset="earliest", consumer_timeout_ms=SESSION_MS,
             )  # fmt: skip
             with contextlib.closing(consumer):
-                consumer.assign(list({TopicPartition(self._log[1], row[0]) for row in unread}))
+                consumer.assign(list({TopicPartition(self._topic, row[0]) for row in unread}))
                 while unread and (record := next(consumer, None)):
                     unread.discard((record.partition, record.offset, int(record.value)))
         except KafkaError as error:
             raise DefiniteError(repr(error)) from None
         if unread:
             raise DefiniteError(f"a Kafka consumer did not get {len(unread):,} records of the log")
-
-
-def abandon(producer: Any) -> None:
-    """Close a producer at once, also if it has records that it could not send."""
-    try:
-        producer.close(0)
-    except KafkaError:  # `close` gives up before it has stopped the thread, and nothing public does
-        producer._sender.force_close()
 
 
 def _with_timeout(work: Callable[[], object]) -> None:

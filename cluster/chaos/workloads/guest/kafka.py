@@ -2,25 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator
 from typing import Any, Final
 
-from cluster.check.recorder import HistoryRecorder
-from cluster.guest.workloads.base import (
+from cluster.chaos.workloads.base import Client, Exchange, Routine
+from cluster.chaos.workloads.keys import Keys, unread_keys
+from cluster.chaos.workloads.messages import (
     FINAL_TRIES,
-    Client,
-    Exchange,
-    Keys,
     MalformedError,
+    MessageWorkload,
     Request,
-    Workload,
     array,
     mapping,
-    unread_keys,
     whole_number,
 )
-from cluster.guest.workloads.options import Options
-from node.guest.services import Body
+from cluster.chaos.workloads.options import Options
+from cluster.check.recorder import HistoryRecorder
 
 _KEYS: Final = 10
 _POLLED_MAX: Final = 4
@@ -42,9 +38,18 @@ def _offsets(value: Any) -> dict[str, int]:
     return {key: whole_number(offset) for key, offset in mapping(value).items()}
 
 
-class Kafka(Workload):
+class Kafka(MessageWorkload):
     """One operation in eight assigns other keys to its client. Half of the others send, and half poll."""
 
+    model = "kafka"
+    requests = (
+        "`send {key, msg}` → `{offset}`, `poll {offsets}` → `{msgs}`, `commit_offsets {offsets}`, "
+        "`list_committed_offsets {keys}` → `{offsets}`"
+    )
+    promise = (
+        "No record is lost, skipped or reordered. One that no final poll shows makes the verdict `unknown`. "
+        "Committed offsets may lag; if none is ever listed, there is a warning."
+    )
     has_final_phase = True
 
     def __init__(self, options: Options, recorder: HistoryRecorder) -> None:
@@ -63,29 +68,24 @@ class Kafka(Workload):
             yield from self._ask(client, Request({"type": "commit_offsets", "offsets": last}, last))
 
     def _send(self, client: Client) -> Exchange:
-        with self._lock:
-            number = client.rng.choice(self._keys.active)
-            self._keys.write(number)
+        number = client.rng.choice(self._keys.active)
+        self._keys.write(number)
         key, message = str(number), 1 + next(self._numbers)  # programs take 0 for no message
         body = {"type": "send", "key": key, "msg": message}
         outcome = yield from self._ask(client, Request(body, message, key, "offset", whole_number))
         if outcome.error is None:
-            with self._lock:
-                self._unread[key] = max(outcome.value, self._unread.get(key, outcome.value))
+            self._unread[key] = max(outcome.value, self._unread.get(key, outcome.value))
 
     def _assign(self, client: Client) -> Exchange:
         """Choose keys. Like a consumer that has restarted, resume them at their committed offsets."""
-        with self._lock:
-            count = client.rng.randint(1, _POLLED_MAX)
-            keys = sorted({str(self._keys.recent(client.rng)) for _ in range(count)})
+        count = client.rng.randint(1, _POLLED_MAX)
+        keys = sorted({str(self._keys.recent(client.rng)) for _ in range(count)})
         body = {"type": "list_committed_offsets", "keys": keys}
         request = Request(body, keys, result="offsets", check=_offsets, is_read=True)
         listed = (yield from self._ask(client, request)).value or {}
         client.offsets = {key: max(0, listed.get(key, 0)) for key in keys}
 
-    def _poll(
-        self, client: Client, offsets: dict[str, int]
-    ) -> Generator[Body, Body | None, dict[str, int] | None]:
+    def _poll(self, client: Client, offsets: dict[str, int]) -> Routine[dict[str, int] | None]:
         """Poll, and advance `offsets`. Return the last offset of each key that advanced; None on an error."""
         asked = dict(offsets)
         body = {"type": "poll", "offsets": asked}
@@ -100,8 +100,7 @@ class Kafka(Workload):
 
     def final(self, client: Client) -> Exchange:
         """Read from the beginning every key that no other client has read to its end meanwhile."""
-        with self._lock:
-            keys = sorted(self._unread)
+        keys = sorted(self._unread)
         client.rng.shuffle(keys)
         errors = 0
         for first in range(0, len(keys), _POLLED_MAX):
@@ -115,13 +114,11 @@ class Kafka(Workload):
 
     def unconfirmed(self) -> str:
         """See `Workload.unconfirmed`. The judge is content with a poll from before the last fault."""
-        with self._lock:
-            return unread_keys(self._unread)
+        return unread_keys(self._unread)
 
     def _behind(self, offsets: dict[str, int]) -> dict[str, int]:
         """Note which keys have been read to their end, and return the others."""
-        with self._lock:
-            for key, offset in offsets.items():
-                if offset > self._unread.get(key, offset):
-                    del self._unread[key]
-            return {key: offset for key, offset in offsets.items() if key in self._unread}
+        for key, offset in offsets.items():
+            if offset > self._unread.get(key, offset):
+                del self._unread[key]
+        return {key: offset for key, offset in offsets.items() if key in self._unread}

@@ -1,4 +1,4 @@
-"""Reads everything back, through the leader and from each replica's own state, and compares.
+"""Compares each replica with what the demo's writer was told. Its puts are too many for a history.
 
 An acknowledged put is *lost* if its key is missing or has another value on the leader or on any replica. A
 key is *duplicated* if its version is not 1, because every key was put once. A key that nobody wrote is a
@@ -8,16 +8,17 @@ key is *duplicated* if its version is not 1, because every key was put once. A k
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from cluster.chaos.built_in.replicas import read_replica
+from cluster.chaos.demo.tour import TourEvent
 from cluster.chaos.demo.writer import Acknowledged
+from cluster.check.verdict import Finding, Verdict
 from cluster.client.api import Client
-from cluster.client.types import Range
 from node.raft.types import NodeId
 
-READ_TIMEOUT_S: Final = 60.0
 EXAMPLES_MAX: Final = 5
 
 
@@ -86,23 +87,23 @@ def _look(client: Client, source: str, node: int | None, acknowledged: Acknowled
     whole = hashlib.sha256()
     keys = value_bytes = 0
     where = None if node is None else NodeId(node)
-    for item in client.scan(Range(), READ_TIMEOUT_S, node=where):
+    for key, item in read_replica(client, where):
         keys += 1
-        value_bytes += len(item.value)
-        digest = hashlib.sha256(item.value).digest()
+        value_bytes += item.value_bytes
+        digest = item.sha256
         revisions = f"{item.create_revision} {item.mod_revision} {item.version}\n".encode()
-        whole.update(b"%d %b " % (len(item.key), item.key) + digest + revisions)
-        if not 1 <= item.version <= acknowledged.overwrites_sent.get(item.key, 1):
-            duplicated.append(item.key)
-        if item.key in acknowledged.overwrites_sent:
-            if item.version >= acknowledged.overwrites_acked[item.key]:
-                missing.pop(item.key, None)
-        elif item.key in missing:
-            del missing[item.key]
-            if digest != acknowledged.digests[item.key]:
-                damaged.append(item.key)
-        elif acknowledged.unknown.get(item.key) != digest:
-            phantoms.append(item.key)
+        whole.update(b"%d %b " % (len(key), key) + digest + revisions)
+        if not 1 <= item.version <= acknowledged.overwrites_sent.get(key, 1):
+            duplicated.append(key)
+        if key in acknowledged.overwrites_sent:
+            if item.version >= acknowledged.overwrites_acked[key]:
+                missing.pop(key, None)
+        elif key in missing:
+            del missing[key]
+            if digest != acknowledged.digests[key]:
+                damaged.append(key)
+        elif acknowledged.unknown.get(key) != digest:
+            phantoms.append(key)
     return View(
         source,
         keys,
@@ -112,3 +113,28 @@ def _look(client: Client, source: str, node: int | None, acknowledged: Acknowled
         tuple(phantoms),
         whole.hexdigest(),
     )
+
+
+def judge_demo(found: Findings, acked: Acknowledged, faults: Sequence[TourEvent]) -> list[Finding]:
+    """Return the findings on the data and on the steps of the tour."""
+    unproved = [fault.kind for fault in faults if not fault.proof]
+    silent = [fault.kind for fault in faults if fault.next_write_ms is None]
+    return [
+        Finding("something was acknowledged", _held(acked.digests, Verdict.UNKNOWN), f"{len(acked.digests)} puts"),
+        Finding("nothing acknowledged is lost", _held(not found.lost), _examples(found.lost)),
+        Finding("nothing is applied twice", _held(not found.duplicated), _examples(found.duplicated)),
+        Finding("nothing appears that nobody wrote", _held(not found.phantoms), _examples(found.phantoms)),
+        Finding("all replicas hold the same", _held(found.replicas_equal), f"{len(found.views)} views"),
+        Finding("no put was refused", _held(not acked.refused), _examples(set(acked.refused))),
+        Finding("every fault took effect", _held(not unproved, Verdict.UNKNOWN), ", ".join(unproved)),
+        Finding("writes went on after every fault", _held(not silent, Verdict.UNKNOWN), ", ".join(silent)),
+    ]  # fmt: skip
+
+
+def _held(condition: object, otherwise: Verdict = Verdict.FAIL) -> Verdict:
+    return Verdict.PASS if condition else otherwise
+
+
+def _examples(keys: set[bytes]) -> str:
+    shown = ", ".join(key.decode("utf-8", "replace") for key in sorted(keys)[:EXAMPLES_MAX])
+    return f"{len(keys)}: {shown}" if keys else ""

@@ -1,34 +1,32 @@
-"""The workloads txn-list-append and txn-rw-register: transactions of reads and of unique writes."""
+"""The workload txn-rw-register: transactions of reads and of unique writes."""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Hashable
+from collections.abc import Hashable, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Any, ClassVar, Final
 
+from cluster.chaos.workloads.base import Client, Exchange
+from cluster.chaos.workloads.keys import Keys, ReadBack
+from cluster.chaos.workloads.messages import MalformedError, MessageWorkload, Request, array
+from cluster.chaos.workloads.options import Options
+from cluster.check.data_types import rw_register
 from cluster.check.data_types.cycles import Consistency
 from cluster.check.formats.values import freeze
 from cluster.check.recorder import HistoryRecorder
-from cluster.guest.workloads.base import (
-    Client,
-    Exchange,
-    Keys,
-    MalformedError,
-    ReadBack,
-    Request,
-    Workload,
-    array,
-)
-from cluster.guest.workloads.options import Options
 
 _KEYS: Final = 10
 
 
-class RwRegister(Workload):
+class RwRegister(MessageWorkload):
     """Each step reads or writes a register. Some keys are much more popular, so transactions conflict."""
 
+    model = "rw-register"
+    requests = "`txn {txn}` → `{txn}`, with the reads filled in (null for a key without a value)"
+    promise = "The `--consistency-models`. A model that raftdeck cannot judge is refused."
+    levels: ClassVar[Sequence[Consistency]] = rw_register.LEVELS
     _write: ClassVar[str] = "w"
 
     def __init__(self, options: Options, recorder: HistoryRecorder) -> None:
@@ -44,15 +42,12 @@ class RwRegister(Workload):
         """See `Workload.operate`."""
         rng = client.rng
         steps: list[list[Any]] = []
-        with self._lock:
-            active = self._keys.active
-            for _ in range(rng.randint(1, self.options.max_txn_length)):
-                key = active[int(rng.expovariate(4 / len(active))) % len(active)]
-                is_read = rng.getrandbits(1)
-                steps.append(
-                    ["r", key, None] if is_read else [self._write, key, self._keys.write(key)]
-                )
-            older = {key: self._latest.get((client.node, key), frozenset()) for _, key, _ in steps}
+        active = self._keys.active
+        for _ in range(rng.randint(1, self.options.max_txn_length)):
+            key = active[int(rng.expovariate(4 / len(active))) % len(active)]
+            is_read = rng.getrandbits(1)
+            steps.append(["r", key, None] if is_read else [self._write, key, self._keys.write(key)])
+        older = {key: self._latest.get((client.node, key), frozenset()) for _, key, _ in steps}
         if (yield from self._ask(client, self._request(steps))).error is not None:
             return
         # A weaker level allows any read to be stale, so its judge cannot tell that a write is lost.
@@ -64,9 +59,8 @@ class RwRegister(Workload):
                 self._replace(client.node, key, older[key], value)
 
     def _replace(self, node: str, key: int, older: frozenset[int], value: int) -> None:
-        with self._lock:
-            self._replaced.update((key, old) for old in older)
-            self._latest[node, key] = self._latest.get((node, key), frozenset()) - older | {value}
+        self._replaced.update((key, old) for old in older)
+        self._latest[node, key] = self._latest.get((node, key), frozenset()) - older | {value}
 
     def final(self, client: Client) -> Exchange:
         """Read every key that was written, until a transaction fails."""
@@ -107,15 +101,3 @@ class RwRegister(Workload):
 
     def _check_read(self, value: Any) -> None:
         """Accept any value. The judge finds one that nobody wrote."""
-
-
-class ListAppend(RwRegister):
-    """Each step reads a list or appends to it."""
-
-    _write = "append"
-
-    def _check_read(self, value: Any) -> None:
-        array(value)
-
-    def _shown(self, value: Any) -> list[Hashable]:
-        return [element for element in array(value) if isinstance(element, int | float)]

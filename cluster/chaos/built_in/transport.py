@@ -1,0 +1,165 @@
+"""Carries the requests of `workloads.requests` to raftdeck's own nodes, or to etcd's gateway of any product."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterable, Sequence
+from typing import Any, Final
+
+from cluster.chaos.clients import Transport
+from cluster.chaos.etcd_client import Gateway
+from cluster.chaos.workloads.base import Client, Workload
+from cluster.chaos.workloads.requests import (
+    Acquire,
+    Append,
+    Batch,
+    Begin,
+    Commit,
+    CreateLog,
+    Get,
+    OpenPercolator,
+    Poll,
+    Put,
+    ReadLog,
+    ReadSnapshot,
+)
+from cluster.client import api
+from cluster.client.connections import Endpoints
+from cluster.client.store import Store
+from cluster.client.types import FOLLOWER, LOCAL, Range
+from cluster.dlog.admin import Admin
+from cluster.dlog.consumer import Consumer
+from cluster.dlog.percolator.client import Percolator, Snapshot
+from cluster.dlog.producer import Producer
+from cluster.dlog.reader import Entry
+from cluster.local import LocalCluster
+from node.kv import model
+from node.raft.types import NodeId
+
+PROBE_TIMEOUT_S: Final = 0.5
+Rows = tuple[tuple[int, int, int, int, int], ...]
+"""The reply to `Poll` and `ReadLog`."""
+
+
+def call_store(store: api.Client | Gateway, request: object) -> object:
+    """Send one of the requests that every key-value store has."""
+    match request:
+        case Get(key):
+            return store.get(key)
+        case Range():
+            return store.range(request)
+        case Put(key, value):
+            return store.put(key, value)
+        case Batch(operations):
+            return store.batch(operations)
+    raise TypeError(f"a key-value store has no request {request!r}")
+
+
+class GatewayTransport(Transport):
+    """For another product, whose members n1, n2, … have etcd's gateway at `ports`."""
+
+    def __init__(self, ports: Sequence[int]) -> None:
+        self._gateways = {f"n{node}": Gateway([port]) for node, port in enumerate(ports, 1)}
+        self._gateways[""] = Gateway(ports)
+
+    def call(self, workload: Workload, client: Client, request: Any) -> Any:
+        """See `Transport`."""
+        return call_store(self._gateways[client.node], request)
+
+    def close(self) -> None:
+        """Do nothing: each request has its own connection."""
+
+
+class StoreTransport(Transport):
+    """For the replicated map. With a `gateway`, only the readers of single nodes use raftdeck's own API."""
+
+    def __init__(
+        self, cluster: LocalCluster, slowness: int, gateway: Gateway | None = None
+    ) -> None:
+        self._endpoints = cluster.endpoints()
+        self._gateway = gateway
+        self._transactions: dict[int, tuple[Snapshot, contextlib.ExitStack]] = {}
+        """By client. Closing the stack commits."""
+        with contextlib.ExitStack() as opening:
+            self._leader = opening.enter_context(cluster.client())
+            self._probing = opening.enter_context(
+                api.Client(self._endpoints, slowness * PROBE_TIMEOUT_S)
+            )
+            self._open = opening.pop_all()
+
+    def call(self, workload: Workload, client: Client, request: Any) -> Any:
+        """See `Transport`."""
+        match request:
+            case CreateLog() | Append() | Poll() | ReadLog():
+                return self._call_log(request)
+            case OpenPercolator() | Begin() | ReadSnapshot() | Commit():
+                return self._call_percolator(client.number, request)
+            case _ if client.node:
+                return self._call_node(NodeId(int(client.node.removeprefix("n"))), request)
+            case Get() | Range() | Put() | Batch():
+                return call_store(self._gateway or self._leader, request)
+            case Acquire(name, lease, wait_s):
+                return Store(self._leader).acquire(name, lease, wait_s)
+        return Store(self._leader).do(request)
+
+    def close(self) -> None:
+        """Disconnect."""
+        self._open.close()
+
+    def _call_node(self, node: NodeId, request: Get | Range | model.Read) -> object:
+        match request:
+            case Get(key):
+                return self._probing.get(key, mode=FOLLOWER, node=node)
+            case Range():
+                return self._probing.range(request, mode=FOLLOWER, node=node)
+        return Store(self._probing, mode=LOCAL, node=node).do(request)
+
+    def _call_log(self, request: object) -> object:
+        match request:
+            case CreateLog(name, partitions):
+                with Admin(self._endpoints, 60) as admin:
+                    admin.create(name, partitions)
+                self._log = name
+                self._producer = Producer(self._endpoints, name, timeout=2)
+                self._open.callback(self._producer.abandon)
+                self._consumer = self._open.enter_context(Consumer(self._endpoints, name))
+            case Append(key, value):
+                return tuple(self._producer.send(value, key).result())
+            case Poll():
+                return _rows(self._consumer.poll(0))
+            case ReadLog():
+                return read_log(self._endpoints, self._log)
+        return None
+
+    def _call_percolator(self, client: int, request: object) -> bytes | None:
+        match request:
+            case OpenPercolator():
+                self._percolator = self._open.enter_context(
+                    Percolator(self._endpoints, ttl_ms=500, timeout=2)
+                )
+            case Begin():
+                stack = contextlib.ExitStack()
+                self._transactions[client] = (
+                    stack.enter_context(self._percolator.transaction()),
+                    stack,
+                )
+            case ReadSnapshot(key):
+                return self._transactions[client][0].get(key)
+            case Commit(values):
+                snapshot, stack = self._transactions.pop(client)
+                with stack:
+                    for key, value in values.items():
+                        snapshot.put(key, value)
+        return None
+
+
+def read_log(endpoints: Endpoints, name: str) -> Rows:
+    """Return all records of a log."""
+    with Consumer(endpoints, name, follow=False) as consumer:
+        return _rows(consumer)
+
+
+def _rows(entries: Iterable[Entry]) -> Rows:
+    return tuple(
+        (x.partition, x.offset, x.epoch, int(x.key or 0), int(x.value or 0)) for x in entries
+    )

@@ -1,0 +1,111 @@
+"""Follows a user's nodes during a run: their mistakes, their output, and whether raftdeck keeps up with them."""
+
+from __future__ import annotations
+
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+
+from cluster.chaos.clients import Transport
+from cluster.chaos.directed import DirectedPlayer
+from cluster.chaos.guests.output import Output
+from cluster.chaos.guests.overload import overload_at, watch_hosts
+from cluster.chaos.guests.transport import GuestTransport
+from cluster.chaos.inspector import RECOVERY_S, TICK_S, Inspector
+from cluster.chaos.player import Player, heal_all
+from cluster.check.verdict import Finding, Verdict
+from cluster.guest.client import GuestClient
+from cluster.local import LocalCluster
+from cluster.supervisor.control import MessageFeed
+from cluster.system.exits import CommandError
+from cluster.view.frames import ClusterFrame
+
+
+@dataclass
+class GuestInspector(Inspector):
+    """raftdeck cannot read the state of a user's program, so it judges its answers."""
+
+    def __post_init__(self) -> None:
+        """Have the messages recorded that precede the run."""
+        self._directed: DirectedPlayer | None = None
+        self._pids: list[int] = []
+        self._events_seen = 0
+        self._stopping = threading.Event()
+        self._output = Output(self.cluster.spec, self.tell, self.log)
+        self.cluster.messages(watch_s=self.prelude_ms / 1000)
+
+    def begin(self) -> None:
+        """See `Inspector`."""
+        self.resources.callback(self._take_report)
+        self._measuring = self.resources.enter_context(ThreadPoolExecutor(1)).submit(
+            watch_hosts,
+            self.evidence,
+            self.cluster.spec.data_dir,
+            lambda: self._pids,
+            self.now,
+            self._stopping,
+        )
+        self.resources.callback(self._stopping.set)
+
+    def connect(self) -> Transport:
+        """See `Inspector`."""
+        return GuestTransport(self.cluster.run_dir, self.cluster.spec.nodes)
+
+    def player(self) -> Player:
+        """See `Inspector`. If the steps send requests, `check` reads their keys."""
+        scenario = self.evidence.scenario
+        is_idle = scenario.workload.kind == "lin-kv" and not scenario.workload.rate
+        if is_idle or any(step.is_directed for step in scenario.step):
+            client = GuestClient(self.cluster.run_dir, self.cluster.spec.nodes)
+            self._directed = DirectedPlayer(super().player(), self.resources.enter_context(client))
+        return self._directed or super().player()
+
+    def recover(self) -> str:
+        """See `Inspector`. The workload stops first, because --availability counts every request."""
+        if self.clients is not None:
+            self.clients.scheduler.stop()
+        heal_all(self.cluster)
+        self.cluster.wait_ready(RECOVERY_S)
+        return "all nodes ran after the faults"
+
+    def check(self, recovery: Verdict) -> None:
+        """See `Inspector`."""
+        for _ in self._directed.read_back() if self._directed else ():
+            time.sleep(TICK_S)
+        self._stopping.set()
+        self._measuring.result()
+
+    def see(self, cluster: LocalCluster, frame: ClusterFrame) -> None:
+        """See `Inspector`."""
+        started = {part.process.pid for part in frame.nodes if part.fresh}.union(self._pids)
+        self._pids = [pid for part in frame.nodes if (pid := part.process.pid) and pid in started]
+        running = {part.node for part in frame.nodes if part.fresh}
+        for fault in frame.faults:
+            if any(running.issuperset(link) for link in fault.links):
+                known = self.evidence.fault_links.get(fault.number, ())
+                self.evidence.fault_links[fault.number] = sorted({*known, *fault.links})
+        events = self.evidence.events[self._events_seen :]
+        self._events_seen += len(events)
+        mistakes = [event.text for event in events if event.kind == "mistake"]
+        for text in mistakes:
+            self.say(text)
+        if mistakes:
+            # After a flood, the supervisor may be too slow for the report at the end.
+            self.evidence.guests = report = cluster.guest_report()
+            if self.clients is not None and any(one.kind == "flood" for one in report.mistakes):
+                self.clients.scheduler.give_up()
+
+    def listen(self, feed: MessageFeed) -> None:
+        """Have all messages recorded. The report reads those around a failure from the recording."""
+        if self._output.shows_messages:
+            self._output.show_messages(feed.take())
+        elif not overload_at(self.evidence, self.now()):  # recording would make it worse
+            feed.renew()
+        self._output.show_stderr()
+
+    def _take_report(self) -> None:
+        try:
+            self.evidence.guests = self.cluster.guest_report()
+        except CommandError as error:
+            self.evidence.found.append(Finding("protocol", Verdict.UNKNOWN, str(error)))

@@ -1,0 +1,87 @@
+"""The part of a `Run` that depends on what runs in the nodes."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Collection
+from dataclasses import dataclass, field
+from typing import Final
+
+from cluster.chaos.clients import Clients, Transport
+from cluster.chaos.evidence import Evidence
+from cluster.chaos.player import Player
+from cluster.check.verdict import Verdict
+from cluster.local import LocalCluster
+from cluster.supervisor.control import MessageFeed
+from cluster.system.exits import CommandError
+from cluster.view.frames import ClusterFrame
+
+RECOVERY_S: Final = 30.0
+"""How long a healed cluster may take until all nodes have caught up."""
+PRELUDE_MS: Final = 5_000
+"""Messages from this long before the run are kept, for the election of its first leader."""
+TICK_S: Final = 0.03
+
+
+@dataclass
+class Inspector(ABC):
+    """Connects the clients, gathers evidence, and makes the checks that need the cluster.
+
+    The run's own thread calls `see` and `listen`. `tell` also gets what `log` names (see `guests.output`).
+    """
+
+    cluster: LocalCluster
+    evidence: Evidence
+    tell: Callable[[str], None] = lambda _: None
+    log: Collection[str] = ()
+    prelude_ms: int = PRELUDE_MS
+    clients: Clients | None = field(default=None, init=False)
+    began_ns: int = field(default=0, init=False)
+    resources: contextlib.ExitStack = field(default_factory=contextlib.ExitStack, init=False)
+    """The run sets the two fields above, and closes this one before it writes the evidence."""
+
+    def now(self) -> float:
+        """Return the seconds since the run began."""
+        return (time.monotonic_ns() - self.began_ns) / 1e9
+
+    def say(self, text: str) -> None:
+        """Tell a line with its time."""
+        self.tell(f"{self.now():6.1f} s  {text}")
+
+    def begin(self) -> None:  # noqa: B027 - optional
+        """Start further observers. The cluster is ready."""
+
+    def see(self, cluster: LocalCluster, frame: ClusterFrame) -> None:  # noqa: B027 - optional
+        """Take more from a frame than its sample. `cluster` is the connection of the calling thread."""
+
+    def player(self) -> Player:
+        """Return the player for the steps of the scenario."""
+        return Player(
+            self.cluster,
+            self.evidence,
+            self.now,
+            lambda: self.clients.scheduler.newest_write if self.clients else -1,
+            self.tell,
+        )
+
+    @abstractmethod
+    def connect(self) -> Transport:
+        """Open the transport for the workload."""
+
+    @abstractmethod
+    def listen(self, feed: MessageFeed) -> None:
+        """Take the messages that the nodes have sent."""
+
+    @abstractmethod
+    def recover(self) -> str:
+        """End all faults, and wait for the nodes. Return what they have reached. Raises `CommandError`."""
+
+    def explain(self, error: CommandError) -> list[str]:
+        """Return details on a recovery that has failed."""
+        return []
+
+    @abstractmethod
+    def check(self, recovery: Verdict) -> None:
+        """After the final requests, add the last findings to the evidence."""

@@ -1,0 +1,159 @@
+"""Decides when each client of a workload acts. It has no thread or socket, and is given its clock.
+
+The clients share one schedule. A client that waits for an answer leaves its turns to the others. A driver runs
+each phase for all clients at once: `set_up`, then `work` until `stop`, and then the phases of `ending`.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterator
+from random import Random
+
+from cluster.chaos.evidence import Evidence
+from cluster.chaos.player import STEP_TIMEOUT_S
+from cluster.chaos.workloads.base import POLL_S, Client, Exchange, Pause, SetUpError, Workload
+from cluster.check.verdict import Finding, Verdict
+from cluster.view.frames import ClusterFrame, ProcessState
+
+Phase = Callable[[Client], Exchange]
+
+
+class Scheduler:
+    """Paces a workload, and counts its operations in `evidence`. Times are seconds since the run began."""
+
+    def __init__(self, evidence: Evidence, workload: Workload, now: Callable[[], float]) -> None:
+        self.newest_write = -1.0
+        """When the newest operation with an acknowledged change began."""
+        self.writes_min = 0
+        """Until so many changes are acknowledged, the clients do not wait for a distant turn."""
+        self._evidence = evidence
+        self._traffic = evidence.scenario.workload
+        self._workload = workload
+        self._now = now
+        self._gaps = Random(f"{evidence.seed}/gaps")
+        self._due: float | None = None
+        self._starts: dict[str, int] = {}
+        """By node, how often it has started."""
+        self._is_stopped = False
+        self._has_given_up = False
+        self.clients = (
+            workload.clients if self._traffic.rate or workload.pace.has_closed_loop else []
+        )
+        evidence.model = workload.data_type if self.clients else ""
+
+    @property
+    def problem(self) -> str:
+        """Why a node could not be set up; empty if all were."""
+        return next((client.problem for client in self.clients if client.problem), "")
+
+    def see(self, frame: ClusterFrame) -> None:
+        """Learn the members, and which of them have restarted and need a new set-up."""
+        workload = self._workload
+        starts = {frame.names(part.node): part.process.starts for part in frame.nodes}
+        workload.members = tuple(starts)
+        workload.has_restarts |= self._due is not None and starts != self._starts
+        workload.has_crashed = any(
+            part.process.state is ProcessState.CRASHED for part in frame.nodes
+        )
+        self._starts = starts
+
+    def set_up(self, client: Client) -> Exchange:
+        """Set up a client's node, once for each of its starts."""
+        starts = self._starts.get(client.node, 0)
+        if client.prepared != starts:
+            client.problem = ""
+            try:
+                yield from self._workload.set_up(client)
+            except SetUpError as error:
+                client.problem = str(error)
+            else:
+                client.prepared = starts
+
+    def work(self, client: Client) -> Exchange:
+        """Perform operations until `stop`."""
+        if client.number < self._traffic.concurrency:
+            yield from self._take_turns(client)
+        while not self._is_stopped:
+            yield from self.set_up(client)
+            yield from self._workload.stand_by(client)
+
+    def stop(self) -> None:
+        """Begin no further operation."""
+        if not self._is_stopped:
+            self._evidence.seconds = self._now()
+            self._is_stopped = True
+
+    def give_up(self) -> None:
+        """Leave out the final reads after a flood: the run cannot pass, and the nodes would not answer them.
+
+        After a fault, a flood is only a warning, so the verdict needs these reads.
+        """
+        self._has_given_up |= not self._evidence.faults
+
+    def ending(self, tell: Callable[[str], None]) -> Iterator[Phase]:
+        """Yield the phases that follow `work` and the end of all faults. Add their findings to the evidence."""
+        found = self._evidence.found
+        expected = {step.send or step.expect for step in self._evidence.scenario.step}
+        if not self.clients and expected <= {"", "strike"}:
+            found.append(
+                Finding("workload", Verdict.UNKNOWN, "at rate 0 there is nothing to judge")
+            )
+        if not self.clients or self._has_given_up:
+            return
+        yield self.set_up
+        problem = self.problem
+        if self._workload.has_final_phase:
+            tell(f"The nodes get {self._traffic.settle_s:g} s to converge before the final reads.")
+            yield lambda _: self._wait(self._traffic.settle_s)
+        if not self._has_given_up:
+            self._evidence.final_s = self._now()
+            yield self._read_finally
+            found += [Finding("set-up", Verdict.FAIL, problem)] if problem else []
+            found += self._workload.judge_final()
+
+    def _take_turns(self, client: Client) -> Exchange:
+        due = self._next_turn(self._now())
+        while not self._is_stopped:
+            yield from self.set_up(client)
+            began, writes = self._now(), client.writes
+            if began >= due or (self.writes_min and self._workload.writes < self.writes_min):
+                self._evidence.sent = (self._evidence.sent or 0) + 1
+                yield from self._workload.operate(client)
+            if client.writes > writes:
+                self.newest_write = max(self.newest_write, began)
+            if began >= due:
+                due = self._next_turn(self._evidence.seconds or self._now())  # none after the end
+            if (left_s := due - self._now()) > 0:
+                yield Pause(min(POLL_S, left_s))
+
+    def _next_turn(self, now: float) -> float:
+        """Return when the next operation is due."""
+        rate, pace = self._traffic.rate, self._workload.pace
+        if not rate:
+            return now
+        due = now if self._due is None else self._due
+        missed = max(0, int((now - pace.backlog_s - due) * rate))
+        self._evidence.unsent += missed
+        self._due = due + (missed + self._gaps.uniform(1 - pace.jitter, 1 + pace.jitter)) / rate
+        return self._due
+
+    def _read_finally(self, client: Client) -> Exchange:
+        """Repeat the final requests while they make progress. The nodes may need an election first."""
+        workload, missing, deadline, pause_s = self._workload, "", math.inf, POLL_S
+        client.problem = ""  # a node that could not be set up is read too
+        while self._now() < deadline and not self._has_given_up:
+            yield from workload.final(client)
+            before, missing = missing, workload.unconfirmed()
+            if not missing or not workload.repeats_final(client):
+                return
+            if missing != before:
+                deadline = self._now() + max(STEP_TIMEOUT_S, self._traffic.settle_s)
+                pause_s = POLL_S
+            pause_s = min(2 * pause_s, workload.pace.retry_s_max)
+            yield from self._wait(pause_s)
+
+    def _wait(self, seconds: float) -> Exchange:
+        end = self._now() + seconds
+        while (left_s := end - self._now()) > 0 and not self._has_given_up:
+            yield Pause(min(POLL_S, left_s))

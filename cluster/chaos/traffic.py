@@ -1,0 +1,35 @@
+"""Turns a scenario into the options of its workload."""
+
+from __future__ import annotations
+
+from cluster.chaos.scenario import Scenario
+from cluster.chaos.workloads.options import Options
+from cluster.system.exits import UsageError
+
+
+def options_of(scenario: Scenario, seed: int) -> Options:
+    """Return the options of a scenario's workload. Raises `UsageError`."""
+    traffic = scenario.workload
+    first = 0 if scenario.kind.counts_from_zero else 1
+    try:
+        return Options(
+            workload=traffic.kind,
+            nodes=tuple(f"n{first + n}" for n in range(scenario.cluster.nodes)),
+            concurrency=traffic.concurrency,
+            seed=seed,
+            topology=traffic.topology,
+            latency_ms=scenario.cluster.latency_ms,
+            consistency_models=traffic.consistency_models,
+            availability=scenario.invariants.availability_min,
+            key_count=traffic.key_count,
+            max_txn_length=traffic.max_txn_length,
+            max_writes_per_key=traffic.max_writes_per_key,
+            timeout_s=traffic.timeout_s,
+            keys=traffic.keys,
+            skew=traffic.skew,
+            value_bytes=traffic.value_bytes,
+            input=traffic.input,
+            api=traffic.api,
+        )
+    except ValueError as error:
+        raise UsageError(str(error)) from None

@@ -1,0 +1,1 @@
+"""The workloads for raftdeck's own nodes, one in each file."""

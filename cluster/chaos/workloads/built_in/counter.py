@@ -1,0 +1,28 @@
+"""The workload counter."""
+
+from __future__ import annotations
+
+from random import Random
+
+from cluster.chaos.workloads.base import Routine
+from cluster.chaos.workloads.requests import Get, Put
+from cluster.chaos.workloads.store import Seen, StoreWorkload, ask
+from cluster.client.types import GetResult
+
+
+class Counter(StoreWorkload):
+    """The version of a key counts its puts. So a put that is applied twice shows."""
+
+    model = "counter"
+    requests = "puts, and reads of a key's version"
+    promise = "No write is applied twice."
+    apis = ("raftdeck", "etcd")
+
+    def change(self, rng: Random) -> Routine[bool]:
+        """Add 1."""
+        which, value = self._skewed(rng), self._value(next(self._numbers))
+        return (yield from self._write("add", which, 1, ask(Put(self._key(which), value))))
+
+    def _look(self, which: int) -> Routine[Seen]:
+        found: GetResult = yield Get(self._key(which))
+        return 0 if found.item is None else found.item.version, found.revision
