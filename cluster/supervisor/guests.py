@@ -67,7 +67,7 @@ class Guests:
             raise UnfitEnvironmentError(f"{error.filename}: {error.strerror}") from None
 
     @property
-    def descriptors(self) -> dict[int, int]:
+    def descriptors(self) -> dict[int, zmq.PollEvent]:
         """What `step` waits for, with the flags of ZeroMQ's poller."""
         if self._streams is None:
             return {}
