@@ -224,7 +224,7 @@ class FileLock:
             return True
         finally:
             os.close(descriptor)
-        return False
+        return path.is_dir() and FileLock.is_held(path / LOCK_FILE)  # b343ef3 locked this file
 
     @staticmethod
     def read_holder(path: Path) -> Holder | None:

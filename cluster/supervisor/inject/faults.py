@@ -248,7 +248,7 @@ class Faults:
         from cluster.client.connections import Endpoints
 
         spec, run_dir = self.operations.spec, self.run_dir
-        nodes = {NodeId(n): lane_endpoint(run_dir, n, "client") for n in self.members.request}
+        nodes = {NodeId(n): lane_endpoint(run_dir, n, "client") for n in self.members.wanted}
         return Endpoints(
             bytes.fromhex(spec.cluster_id), nodes, spec.groups, run_dir, slow=spec.slow
         )

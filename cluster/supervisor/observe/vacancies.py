@@ -1,7 +1,7 @@
 """Measures how long each group had no leader. No I/O; times are in seconds.
 
-The time without a leader begins when the supervisor sees that the leader's process ended or froze. A
-pidfd tells that to the millisecond. It ends when the next leader was elected, and that leader reports
+The time without a leader begins when the supervisor sees that the leader's process ended or froze.
+SIGCHLD tells that to the millisecond. It ends when the next leader was elected, and that leader reports
 the time itself (`led_at_ns`). So the duration is exact, although the supervisor reads the status of a
 node only one to ten times a second.
 

@@ -218,3 +218,11 @@ def test_a_persons_file_in_a_run_directory_survives(home):
     (run_dir / "notes.txt").write_text("mine")
     assert remove_run_files(run_dir) == ["notes.txt"]
     assert [path.name for path in run_dir.iterdir()] == ["notes.txt"]
+
+
+def test_a_run_directory_is_held_if_a_supervisor_of_the_first_release_locks_its_file(tmp_path):
+    lock = FileLock(tmp_path / "supervisor.lock")
+    assert lock.acquire(HOLDER)
+    assert FileLock.is_held(tmp_path)
+    lock.release()
+    assert not FileLock.is_held(tmp_path)
