@@ -6,9 +6,10 @@ import contextlib
 import json
 import subprocess
 import sys
-from collections.abc import Mapping
+import time
+from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from cluster.supervisor.children.processes import module_environment
 from cluster.system.closing import Closing
@@ -16,6 +17,8 @@ from wal.common.system.waiting import readable
 
 ANSWER_TIMEOUT_S: Final = 60.0
 STOP_TIMEOUT_S: Final = 10.0
+POLL_S: Final = 0.02
+T = TypeVar("T")
 
 
 class ChildError(Exception):
@@ -30,6 +33,24 @@ class Resources(Closing):
     def close(self) -> None:
         """End its processes, and remove its files."""
         self._stack.close()
+
+
+def wait_until(look: Callable[[], T | None], trouble: str) -> T:
+    """Poll until `look` returns a true value, and return it. Raises `ChildError(trouble)` after a minute."""
+    deadline = time.monotonic() + ANSWER_TIMEOUT_S
+    while not (found := look()):
+        if time.monotonic() > deadline:
+            raise ChildError(trouble)
+        time.sleep(POLL_S)
+    return found
+
+
+def wait_or_kill(process: subprocess.Popen[bytes], timeout_s: float) -> None:
+    """Wait for the end of a process, and kill it if that takes too long."""
+    with contextlib.suppress(subprocess.TimeoutExpired):
+        process.wait(timeout_s)
+    process.kill()
+    process.wait()
 
 
 def run_python(*words: str) -> str:
@@ -112,9 +133,5 @@ class Child(Closing):
         assert process.stdout is not None
         with contextlib.suppress(BrokenPipeError):  # a line that it has not read
             process.stdin.close()
-        try:
-            process.wait(STOP_TIMEOUT_S)
-        except subprocess.TimeoutExpired:
-            process.kill()
-            process.wait()
+        wait_or_kill(process, STOP_TIMEOUT_S)
         process.stdout.close()

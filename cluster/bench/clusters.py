@@ -13,10 +13,13 @@ from typing import Any, Final
 import psutil
 
 from cluster.bench.children import ChildError
-from cluster.client.types import ClientError
+from cluster.client.api import Client
+from cluster.client.types import FOLLOWER, ClientError
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from cluster.supervisor.children.processes import NodeProgram
+from cluster.system.exits import OperationFailedError
+from node.raft.types import NodeId
 from wal.common.system.counters import cpu_seconds
 
 READY_TIMEOUT_S: Final = 120.0
@@ -42,6 +45,24 @@ def launched(
         raise ChildError(str(error)) from error
     finally:
         shutil.rmtree(spec.data_dir, ignore_errors=True)
+
+
+def restart_seconds(
+    cluster: LocalCluster, client: Client, key: bytes, value: bytes, lost: str = ""
+) -> float:
+    """Kill a follower, and remove its directory `lost`. Return the time from its start until it serves a stored key."""
+    (node,) = cluster.node.kill("follower").nodes
+    if lost:
+        shutil.rmtree(cluster.spec.node_dir(node) / lost, ignore_errors=True)
+    began = time.monotonic()
+    cluster.node.start(f"n{node}")
+    try:
+        item = client.get(key, mode=FOLLOWER, node=NodeId(node)).item
+    except ClientError as error:
+        raise ChildError(f"n{node} answers no read after its restart: {error}") from None
+    if item is None or item.value != value:
+        raise OperationFailedError(f"a wrong result: n{node} has lost a put in its restart")
+    return time.monotonic() - began
 
 
 def family_cpu_seconds(*pids: int) -> float:

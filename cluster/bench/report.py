@@ -86,10 +86,8 @@ def limit(name: str, value: float | None, goal: float, *, disturbed: bool = Fals
 
     `disturbed`: something happened that can only have raised the value.
     """
-    if value is None:
-        return Ratio(name, None, goal, at_most=True)
-    value = round(value, 4)
-    reached = value <= goal
+    value = rounded(value)
+    reached = None if value is None else value <= goal
     return Ratio(name, value, goal, None if disturbed and not reached else reached, at_most=True)
 
 

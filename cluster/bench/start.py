@@ -21,20 +21,20 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from cluster.bench.children import ANSWER_TIMEOUT_S, ChildError, run_python
+from cluster.bench.children import ANSWER_TIMEOUT_S, run_python, wait_until
+from cluster.bench.clusters import restart_seconds
 from cluster.bench.harness import Bench, Needs, Results, Say, by_turns, temporary, timed
 from cluster.bench.page import Section
 from cluster.bench.peers.etcd import etcd_command, find_etcd
-from cluster.bench.peers.members import Members, wait_until
+from cluster.bench.peers.members import Members
 from cluster.bench.report import BenchReport, Ratio, median, quotient
 from cluster.chaos.etcd_client import Gateway
-from cluster.client.types import FOLLOWER, ClientError
+from cluster.client.api import Client
+from cluster.client.types import ClientError
 from cluster.local import LocalCluster, end_cluster_of
 from cluster.spec import require_extra
 from cluster.system.endpoints import Published
-from cluster.system.exits import OperationFailedError
 from node.limits import MIB
-from node.raft.types import NodeId
 
 NODES: Final = 3
 PYTHON: Final = "python"
@@ -105,8 +105,11 @@ def _round(directory: Path, etcd: Path | None) -> dict[str, float]:
         seconds[PYTHON], _ = timed(run_python, "-c", "import zmq, msgpack, psutil")
         seconds["kv_put"], _ = timed(_raftdeck, "kv", "put", _KEY, _VALUE, *where)
         seconds["status"], _ = timed(_raftdeck, "status", *where)
-        with LocalCluster.attach(str(directory)) as cluster:
-            seconds["restart"] = _restart_s(cluster)
+        with (
+            LocalCluster.attach(str(directory)) as cluster,
+            Client(cluster.endpoints(), ANSWER_TIMEOUT_S) as client,
+        ):
+            seconds["restart"] = restart_seconds(cluster, client, _KEY.encode(), _VALUE.encode())
     with _scratch(directory):
         up_s, run_dir = timed(_up, directory, "--etcd", "--etcd-port", "0")
         seconds["up_etcd"] = up_s + timed(_await_put, Published.read(run_dir, "etcd").ports[1])[0]
@@ -153,20 +156,3 @@ def _await_put(port: int) -> None:
         return False
 
     wait_until(is_stored, f"port {port} takes no put")
-
-
-def _restart_s(cluster: LocalCluster) -> float:
-    with cluster.client() as client:
-        (node,) = cluster.node.kill("follower").nodes
-        began = time.monotonic()
-        cluster.node.start(f"n{node}")
-        try:
-            item = client.get(
-                _KEY.encode(), ANSWER_TIMEOUT_S, mode=FOLLOWER, node=NodeId(node)
-            ).item
-        except ClientError as error:
-            raise ChildError(f"n{node} answers no read after its restart: {error}") from None
-        seconds = time.monotonic() - began
-    if item is None or item.value != _VALUE.encode():
-        raise OperationFailedError(f"a wrong result: n{node} has lost a put in its restart")
-    return seconds

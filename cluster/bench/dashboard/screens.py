@@ -7,11 +7,9 @@ here; this package does not import it.
 from __future__ import annotations
 
 import contextlib
-import fcntl
 import os
 import re
 import signal
-import struct
 import subprocess
 import sys
 import termios
@@ -19,13 +17,12 @@ import time
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
-from cluster.bench.children import ChildError
+from cluster.bench.children import ChildError, wait_until
 from cluster.supervisor.children.processes import module_environment
 from wal.common.system.waiting import readable
 
 COLUMNS: Final = 120
 LINES: Final = 36
-SHOWN_TIMEOUT_S: Final = 60.0
 LEAVE_TIMEOUT_S: Final = 10.0
 READ_BYTES: Final = 1 << 16
 KEPT_BYTES: Final = 4_096
@@ -79,8 +76,7 @@ class Screen:
         self._last = b""
         self.master, slave = os.openpty()
         try:
-            size = struct.pack("HHHH", LINES, COLUMNS, 0, 0)
-            fcntl.ioctl(self.master, termios.TIOCSWINSZ, size)
+            termios.tcsetwinsize(self.master, (LINES, COLUMNS))
             environment = module_environment()
             for name in ("NO_COLOR", "SSH_TTY"):
                 environment.pop(name, None)
@@ -119,12 +115,13 @@ class Screen:
 
     def wait_shown(self) -> None:
         """Wait until the node table is painted."""
-        deadline = time.monotonic() + SHOWN_TIMEOUT_S
-        while self.marker.line is None:
+
+        def marked_line() -> int | None:
             pump([self], 0.1)
             self._check()
-            if time.monotonic() > deadline:
-                raise ChildError(f"the dashboard painted no node within {SHOWN_TIMEOUT_S:g} s")
+            return self.marker.line
+
+        wait_until(marked_line, "the dashboard paints no node")
 
     def echo_ms(self, key: bytes, timeout_s: float) -> float | None:
         """Press a key that moves the selection. Return when the movement was seen; None if it was not."""

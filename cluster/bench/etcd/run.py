@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import shutil
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
@@ -12,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from cluster.bench.children import Child
-from cluster.bench.clusters import launched
+from cluster.bench.clusters import launched, restart_seconds
 from cluster.bench.engines.worker import key_of
 from cluster.bench.harness import Bench, Needs, Results, Row, Say, by_turns, medians_of, timed
 from cluster.bench.page import Section
@@ -20,7 +19,6 @@ from cluster.bench.peers.speed import EtcdSide, check_perf, require_etcd
 from cluster.bench.report import BenchReport, Ratio, judge, limit, median, quotient
 from cluster.client.api import Client
 from cluster.client.store import Store, with_prefix
-from cluster.client.types import FOLLOWER
 from cluster.local import LocalCluster
 from cluster.spec import require_extra
 from cluster.system.endpoints import HOST
@@ -28,7 +26,6 @@ from cluster.system.exits import OperationFailedError
 from node.config import ENGINES
 from node.kv.history import GRACE_MS
 from node.kv.model import Compact, Put, ReadSummary, Select
-from node.raft.types import NodeId
 from wal.common.quantiles import quantile
 
 VALUE_BYTES: Final = 100
@@ -202,15 +199,8 @@ def _waits_of_a_compaction(store: Store) -> list[float]:
 
 
 def _restart_s(cluster: LocalCluster, client: Client, lost: str = "") -> float:
-    """Kill a follower, remove its directory `lost`, and start it."""
     cluster.wait_for(lambda frame: len(frame.caught_up()) == len(frame.nodes), TIMEOUT_S)
-    (node,) = cluster.act("kill", "follower").nodes
-    if lost:
-        shutil.rmtree(cluster.spec.node_dir(node) / lost, ignore_errors=True)
-    began = time.monotonic()
-    cluster.act("start", f"n{node}")
-    client.get(key_of(0), mode=FOLLOWER, node=NodeId(node))
-    return time.monotonic() - began
+    return restart_seconds(cluster, client, key_of(0), bytes(VALUE_BYTES), lost)
 
 
 def _scan_s(store: Store, keys: int) -> float:

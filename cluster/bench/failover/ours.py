@@ -12,7 +12,7 @@ from typing import Any, Final
 
 import zmq
 
-from cluster.bench.children import ChildError, Resources
+from cluster.bench.children import ChildError, Resources, wait_until
 from cluster.bench.clusters import launched
 from cluster.bench.failover.outage import Outage
 from cluster.client.types import ClientError
@@ -21,15 +21,11 @@ from cluster.local import READY_TIMEOUT_S
 from cluster.supervisor.observe.status_view import StatusView
 from node.config import lane_endpoint
 from node.lanes.admin import AdminPool, Reply
-from node.status.metrics import NodeSnapshot
 
 NODES: Final = 3
 STALL_MS: Final = 3_000
 """How long a disk hangs. The leader must give up its leadership long before that."""
-ELECTION_TIMEOUT_S: Final = 10.0
 ANSWER_S: Final = 0.5
-LOOK_S: Final = 0.02
-"""How often the nodes are asked for a new leader. They report the time of its election themselves."""
 
 
 class OurSide(Resources):
@@ -59,7 +55,9 @@ class OurSide(Resources):
 
     def measure(self, case: str) -> Outage:
         """Cause one event, repair its damage, and return what it cost."""
-        self._wait_well()
+        self._cluster.wait_for(
+            lambda frame: len(frame.healthy()) == NODES, READY_TIMEOUT_S, "the nodes do not recover"
+        )
         self._probe.forget()
         self._probe.first_after(time.monotonic())
         frame = self._cluster.frame()
@@ -104,39 +102,27 @@ class OurSide(Resources):
 
     def _follow(self, began_s: float, old: int, term: int) -> Outage:
         """Wait for a leader of a later term and its first acknowledged write. Return the parts."""
-        deadline = time.monotonic() + ELECTION_TIMEOUT_S
-        while True:
-            for node in range(1, NODES + 1):
-                found = None if node == old else self._status(node)
-                if found is None:
-                    continue
-                started_s, snapshot = found
-                state = snapshot.group(0)
-                if state is None or state.role != "leader" or state.term <= term:
-                    continue
-                noticed_s = started_s + state.lost_at_ns / 1e9
-                led_s = started_s + state.led_at_ns / 1e9
-                acked_s = self._probe.first_after(led_s)
-                gap = self._probe.longest_gap(began_s, acked_s)
-                return Outage(
-                    total_ms=(acked_s - began_s) * 1e3,
-                    gap_ms=(gap[1] - gap[0]) * 1e3,
-                    detection_ms=(noticed_s - began_s) * 1e3,
-                    election_ms=(led_s - noticed_s) * 1e3,
-                    commit_ms=(acked_s - led_s) * 1e3,
-                )
-            if time.monotonic() > deadline:
-                raise ChildError(f"no new leader within {ELECTION_TIMEOUT_S:.0f} s")
-            time.sleep(LOOK_S)
+        noticed_s, led_s = wait_until(lambda: self._election(old, term), "no new leader is elected")
+        acked_s = self._probe.first_after(led_s)
+        gap = self._probe.longest_gap(began_s, acked_s)
+        return Outage(
+            total_ms=(acked_s - began_s) * 1e3,
+            gap_ms=(gap[1] - gap[0]) * 1e3,
+            detection_ms=(noticed_s - began_s) * 1e3,
+            election_ms=(led_s - noticed_s) * 1e3,
+            commit_ms=(acked_s - led_s) * 1e3,
+        )
 
-    def _status(self, node: int) -> tuple[float, NodeSnapshot] | None:
-        """Return when a node started (monotonic seconds), and its status; None if it does not answer."""
-        reply = self._ask(node, "status", {})
-        view = StatusView()
-        snapshot = None if reply is None else view.take(reply.payload)
-        if snapshot is None:
-            return None
-        return (view.at_ns - snapshot.uptime_ns) / 1e9, snapshot
+    def _election(self, old: int, term: int) -> tuple[float, float] | None:
+        """Return when a later leader missed the old one, and when it was elected, as it reports them itself."""
+        for node in sorted(set(range(1, NODES + 1)) - {old}):
+            reply, view = self._ask(node, "status", {}), StatusView()
+            if reply is None or (snapshot := view.take(reply.payload)) is None:
+                continue
+            state, started_ns = snapshot.group(0), view.at_ns - snapshot.uptime_ns
+            if state is not None and state.role == "leader" and state.term > term:
+                return (started_ns + state.lost_at_ns) / 1e9, (started_ns + state.led_at_ns) / 1e9
+        return None
 
     def _ask(self, node: int, verb: str, args: Mapping[str, Any]) -> Reply | None:
         """Send a request to a node and wait for the answer."""
@@ -150,9 +136,3 @@ class OurSide(Resources):
                     return answer.reply
             time.sleep(0.0005)
         return None
-
-    def _wait_well(self) -> None:
-        """Wait until all nodes have applied everything."""
-        self._cluster.wait_for(
-            lambda frame: len(frame.healthy()) == NODES, READY_TIMEOUT_S, "the nodes do not recover"
-        )

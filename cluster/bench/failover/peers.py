@@ -8,12 +8,13 @@ import time
 from pathlib import Path
 from typing import Final
 
+from cluster.bench.children import wait_until
 from cluster.bench.failover.outage import Outage
 from cluster.bench.peers.etcd import etcd_command
-from cluster.bench.peers.members import PeerSide, wait_until
-from cluster.bench.peers.proxy import HOST
+from cluster.bench.peers.members import PeerSide
 from cluster.chaos.etcd_client import post
 from cluster.load.probe import Probe
+from cluster.system.endpoints import HOST
 
 REQUEST_TIMEOUT_S: Final = 0.25
 """As long as our client waits before it asks another node."""

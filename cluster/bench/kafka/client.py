@@ -11,7 +11,7 @@ from typing import Any, Final
 
 import confluent_kafka as confluent
 
-from cluster.bench.children import ChildError
+from cluster.bench.children import ChildError, wait_until
 from cluster.bench.dlog.stage import TIMEOUT_S
 
 _POLL_RECORDS: Final = 1_000
@@ -77,11 +77,8 @@ def waiting(servers: str, topic: str) -> Iterator[None]:
     """Keep the only member of a group waiting for records. librdkafka's threads fetch without a poll."""
     with _consumer(servers) as consumer:
         consumer.subscribe([topic])
-        deadline = time.monotonic() + TIMEOUT_S
-        while not consumer.assignment():
-            if time.monotonic() > deadline:
-                raise ChildError("confluent-kafka: the consumer got no partition")
-            consumer.poll(0.05)
+        trouble = "confluent-kafka: the consumer got no partition"
+        wait_until(lambda: consumer.poll(0.05) is None and consumer.assignment(), trouble)
         yield
 
 

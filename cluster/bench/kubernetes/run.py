@@ -19,12 +19,12 @@ from itertools import chain
 from pathlib import Path
 from typing import Any, Final
 
+from cluster.bench.children import wait_until
 from cluster.bench.clusters import launched
 from cluster.bench.harness import Bench, Needs, Results, Row, Say, by_turns, temporary
 from cluster.bench.kubernetes.server import ApiServer, missing_program
 from cluster.bench.kubernetes.traffic import DATA_BYTES, WRITE_TIMEOUT_S, Traffic, flaws
 from cluster.bench.page import Section
-from cluster.bench.peers.members import wait_until
 from cluster.bench.peers.speed import EtcdSide, require_etcd
 from cluster.bench.report import BenchReport, judge, limit, median, quotient, required
 from cluster.spec import require_extra

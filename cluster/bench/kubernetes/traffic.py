@@ -21,9 +21,8 @@ from http import HTTPStatus
 from itertools import pairwise
 from typing import Any, Final, NamedTuple
 
-from cluster.bench.children import ChildError
+from cluster.bench.children import ChildError, wait_until
 from cluster.bench.kubernetes.server import UNANSWERED, ApiServer
-from cluster.bench.peers.members import wait_until
 from cluster.system.closing import Closing
 
 OBJECTS: Final = "/api/v1/namespaces/default/configmaps"

@@ -23,13 +23,14 @@ from cluster.bench.peers.etcd import etcd_command
 from cluster.bench.peers.members import Command, Members
 from cluster.bench.peers.speed import require_peers, syncobj_command
 from cluster.bench.report import BenchReport, limit, required
+from cluster.chaos.built_in.transport import GatewayTransport
 from cluster.chaos.clients import Clients
-from cluster.chaos.etcd_client import Gateway
-from cluster.chaos.evidence import REAL, SAMPLE_S, Evidence, new_directory
+from cluster.chaos.evidence import HISTORY, REAL, SAMPLE_S, Evidence, new_directory
+from cluster.chaos.inspector import RECOVERY_S, TICK_S
 from cluster.chaos.judges import Result
 from cluster.chaos.player import Player
 from cluster.chaos.report import conclude
-from cluster.chaos.run import RECOVERY_S, TICK_S, run_scenario
+from cluster.chaos.run import run_scenario
 from cluster.chaos.scenario import Scenario, ScenarioCluster, Traffic, load
 from cluster.check.verdict import Finding, Verdict
 from cluster.system.exits import UnfitEnvironmentError
@@ -106,11 +107,20 @@ def run_on(
             raise UnfitEnvironmentError(f"{product} did not start; see {directory / 'logs'}")
         evidence = Evidence(scenario, seed, f"{product} {members.version}")
         members.began_ns = time.monotonic_ns()
-        with Clients(evidence, directory, Gateway(members.ports), members.began_ns) as clients:
-            clients.start(lambda: [Gateway([port]) for port in members.ports])
+        with (
+            (directory / HISTORY).open("w", encoding="utf-8") as history,
+            Clients(
+                evidence, GatewayTransport(members.ports), history, members.began_ns
+            ) as clients,
+        ):
+            clients.start(members.frame())
             evidence.sample(members.frame())
             player = Player(
-                members, evidence, clients.now, lambda: clients.newest_write, lambda _: None
+                members,
+                evidence,
+                clients.now,
+                lambda: clients.scheduler.newest_write,
+                lambda _: None,
             )
             for _ in player.play():
                 time.sleep(TICK_S)
@@ -118,7 +128,8 @@ def run_on(
                 if clients.now() > evidence.samples[-1].at_s + SAMPLE_S:
                     evidence.sample(members.frame())
             members.act("heal", "all")
-            evidence.found += [_recovery(members), clients.finish()]
+            evidence.found.append(_recovery(members))
+            clients.finish()
         evidence.take(members.faults())
     evidence.save(directory)
     return conclude(directory)

@@ -11,26 +11,23 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any
 
 import psutil
 
-from cluster.bench.children import ANSWER_TIMEOUT_S, ChildError, Resources
+from cluster.bench.children import ANSWER_TIMEOUT_S, ChildError, Resources, wait_until
 from cluster.bench.harness import temporary
-from cluster.bench.peers.proxy import HOST, Proxy
+from cluster.bench.peers.proxy import Proxy
 from cluster.chaos.etcd_client import TIMEOUT_S, post
 from cluster.chaos.stepped import SteppedSystem
 from cluster.faults.fault import ActiveFault
 from cluster.supervisor.children.processes import module_environment
+from cluster.system.endpoints import HOST
 from cluster.view.frames import ClusterFrame, NodeFrame, ProcessState, ProcessTruth
 from node.fault_rules import Rule
 from node.status.metrics import GroupSnapshot, NodeSnapshot
 from wal.common.quantities import MS
 from wal.common.system.sockets import CAN_RESERVE_PORTS
-
-T = TypeVar("T")
-
-LOOK_S: Final = 0.02
 
 Command = Callable[[Path, int, int, int, Sequence[int]], list[str]]
 """Returns the command of a member, for: its directory, its number from 0, its port for clients, its port for
@@ -54,16 +51,6 @@ def _reserve_ports(stack: contextlib.ExitStack, count: int) -> list[int]:
         reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         reserved.bind((HOST, 0))
         found.append(int(reserved.getsockname()[1]))
-    return found
-
-
-def wait_until(look: Callable[[], T | None], trouble: str) -> T:
-    """Poll until `look` returns a true value, and return it. Raises `ChildError(trouble)` after a minute."""
-    deadline = time.monotonic() + ANSWER_TIMEOUT_S
-    while not (found := look()):
-        if time.monotonic() > deadline:
-            raise ChildError(trouble)
-        time.sleep(LOOK_S)
     return found
 
 
@@ -140,7 +127,7 @@ class Members(SteppedSystem, Resources):
         group = GroupSnapshot(0, role, term, 0, leader, 0, 0, 0, 0, 0)
         return NodeFrame(node, process, NodeSnapshot(node, 0, 0, 0, (group,)), 0)
 
-    def _course(self, fault: ActiveFault) -> Iterator[None]:
+    def _procedure(self, fault: ActiveFault) -> Iterator[None]:
         if fault.verb.group == "net":
             self._cuts = self._rules(list(self._commands))
             yield from self._hold(fault)

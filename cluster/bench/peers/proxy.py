@@ -13,9 +13,9 @@ import threading
 from collections.abc import Callable
 from typing import Any, Final
 
+from cluster.system.endpoints import HOST
 from wal.common.system.waiting import readable
 
-HOST: Final = "127.0.0.1"
 _LOOK_S: Final = 0.02
 
 

@@ -9,11 +9,12 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final
 
+from cluster.bench.children import wait_until
 from cluster.bench.peers.etcd import etcd_command, find_etcd
-from cluster.bench.peers.members import PeerSide, wait_until
-from cluster.bench.peers.proxy import HOST
+from cluster.bench.peers.members import PeerSide
 from cluster.bench.replication.contestants import Case, Sample
 from cluster.spec import require_extra
+from cluster.system.endpoints import HOST
 from cluster.system.exits import MissingExtraError
 from wal.common.extras import install_hint
 

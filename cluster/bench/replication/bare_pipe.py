@@ -39,6 +39,7 @@ keys) and `values`, two parts.
 
 # It runs only on Linux, and cannot use the portable calls of the project.
 # mypy: disable-error-code="attr-defined"
+# ruff: noqa: TID251
 
 from __future__ import annotations
 

@@ -8,6 +8,7 @@ file. Only the loop is timed, including the encoding of records, if there is any
 
 # It runs only on Linux, and cannot use the portable calls of the project.
 # mypy: disable-error-code="attr-defined"
+# ruff: noqa: TID251
 
 from __future__ import annotations
 

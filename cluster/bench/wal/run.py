@@ -30,6 +30,8 @@ from cluster.bench.wal.peers import peers
 from cluster.bench.wal.strace import cross_check
 from cluster.bench.wal.variants import (
     ALL_TOGETHER,
+    BY_NAME,
+    CASE,
     NAIVE,
     VARIANTS,
     Sample,
@@ -38,8 +40,6 @@ from cluster.bench.wal.variants import (
     run,
 )
 
-CASE: Final = WriteCase(1_000, 1 << 10, 100)
-"""From the BookKeeper workshop: 1,000 records, batches of 100. The workshop does not name their size."""
 NODE: Final = "as a node does"
 BARE_NAIVE: Final = "bare loop, naive"
 BARE_GROUPED: Final = "bare loop, grouped"
@@ -49,7 +49,6 @@ the processors. Then a missed goal proves nothing (`holds` is null)."""
 OTHERS_MAX: Final = 0.5
 """The same applies if other programs use this many cores. The kernel's work for our syncs counts among
 them: 0.1 to 0.3 of a core."""
-_BY_NAME: Final = {variant.name: variant for variant in VARIANTS}
 
 
 @dataclass(frozen=True, slots=True)
@@ -141,7 +140,7 @@ class Company:
 def _workshop(bench: WalBench, say: Say) -> list[dict[str, Any]]:
     """Measure the naive log and all optimisations together, with the bare loops."""
     payloads, path = CASE.payloads(), bench.directory / "bare"
-    sides = _sides(bench, [_BY_NAME[NAIVE], _BY_NAME[ALL_TOGETHER]], CASE)
+    sides = _sides(bench, [BY_NAME[NAIVE], BY_NAME[ALL_TOGETHER]], CASE)
     sides[BARE_NAIVE] = lambda: _bare(wal_bare.naive(path, payloads))
     sides[BARE_GROUPED] = lambda: _bare(wal_bare.grouped(path, payloads, CASE.batch))
     say("the workshop's case")
@@ -173,7 +172,7 @@ def _policies(bench: WalBench, say: Say) -> list[Row]:
 
 def _shapes(bench: WalBench, say: Say) -> Iterator[Row]:
     """Measure the naive log, a node's log and all optimisations, for several sizes of records and batches."""
-    variants = [_BY_NAME[name] for name in (NAIVE, NODE, ALL_TOGETHER)]
+    variants = [BY_NAME[name] for name in (NAIVE, NODE, ALL_TOGETHER)]
     for shape in bench.shapes:
         say(f"{shape.record_bytes:,} B in batches of {shape.batch}")
         samples = by_turns(_sides(bench, variants, shape), bench.turns(3))
@@ -182,7 +181,8 @@ def _shapes(bench: WalBench, say: Say) -> Iterator[Row]:
 
 def _article(bench: WalBench, say: Say) -> list[Row]:
     say("the cases of CWal's article")
-    records, sides = 200 if bench.quick else 1_000, {}
+    records = 200 if bench.quick else 1_000
+    sides: dict[str, Callable[[], Sample]] = {}
     for case in ARTICLE:
         shape = WriteCase(records, 1_000, min(case.batch, records))
         sides |= _sides(bench, [replace(case.variant, name=case.name)], shape)
@@ -192,7 +192,7 @@ def _article(bench: WalBench, say: Say) -> list[Row]:
 
 def _as_peer(directory: Path, records: Sequence[bytes], batch: int) -> float:
     shape = WriteCase(len(records), len(records[0]), batch)
-    return run(directory / "log", _BY_NAME[ALL_TOGETHER], shape, records).seconds
+    return run(directory / "log", BY_NAME[ALL_TOGETHER], shape, records).seconds
 
 
 def _row(section: str, name: str, shape: WriteCase, samples: Sequence[Sample]) -> dict[str, Any]:

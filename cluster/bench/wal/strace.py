@@ -13,17 +13,8 @@ import sys
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.bench.wal.variants import (
-    ALL_TOGETHER,
-    NAIVE,
-    SEGMENT_BYTES,
-    VARIANTS,
-    WriteCase,
-    fresh_log,
-    write_all,
-)
+from cluster.bench.wal.variants import ALL_TOGETHER, BY_NAME, CASE, NAIVE, fresh_log, write_all
 
-SHAPE: Final = WriteCase(1_000, 1 << 10, 100)
 _TIMEOUT_S: Final = 120
 _CALL: Final = re.compile(r"\b(\w+)\(\d+<[^>]*/(?:\d{8}\.wal|spare-\d+\.free)>")
 """A call on an open segment, or on a spare one that is being prepared, as `strace -y` shows it."""
@@ -70,11 +61,9 @@ def counted(trace: str) -> dict[str, int]:
 
 def main(name: str, directory: str) -> None:
     """Run a variant once, with its warm-up, and print the log's counters."""
-    variant = next(each for each in VARIANTS if each.name == name)
-    policy = variant.policy_for(SHAPE)
-    assert policy.segment_bytes == SEGMENT_BYTES
-    with fresh_log(Path(directory), policy) as (log, fs, index):
-        write_all(log, variant, SHAPE, SHAPE.payloads(), index)
+    variant = BY_NAME[name]
+    with fresh_log(Path(directory), variant.policy_for(CASE)) as (log, fs, index):
+        write_all(log, variant, CASE, CASE.payloads(), index)
         log.flush().wait()
     sys.stdout.write(json.dumps({"writes": fs.calls.writes, "syncs": fs.calls.syncs}) + "\n")
 

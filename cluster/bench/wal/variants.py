@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Literal
 
-from wal import Log, LogIdentity, OpenOptions, OsFilesystem, Record, batch_record
+from wal import Log, LogIdentity, OpenOptions, OsFilesystem, batch_record
 from wal.common.quantiles import quantile
 from wal.frame import frame_size
 from wal.policy import SyncPolicy, policy_of_text
@@ -92,6 +92,9 @@ VARIANTS: Final[tuple[Variant, ...]] = (
 )  # fmt: skip
 """The naive log, the naive log with one optimisation, and combinations. The last one is compared with
 the goals of the workshop: a batch per append, one write and one fdatasync, in a reused file."""
+BY_NAME: Final = {variant.name: variant for variant in VARIANTS}
+CASE: Final = WriteCase(1_000, 1 << 10, 100)
+"""From the BookKeeper workshop: 1,000 records, batches of 100. The workshop does not name their size."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -163,32 +166,15 @@ def write_all(
     log: Log, variant: Variant, shape: WriteCase, payloads: Sequence[bytes], index: int
 ) -> list[float]:
     """Write the payloads as a variant does. Return the waiting time for each batch (s)."""
-    write = {"each": _each, "together": _together, "periods": _periods}[variant.giving]
     waits: list[float] = []
     for start in range(0, shape.records, shape.batch):
-        write(log, payloads[start : start + shape.batch], index + start, waits)
+        batch = payloads[start : start + shape.batch]
+        singles = {"each": len(batch) - 1, "together": 0, "periods": len(batch)}[variant.giving]
+        for number, payload in enumerate(batch[:singles], index + start):
+            log.append([batch_record(0, 1, number, [payload])])
+        rest = batch[singles:]
+        last = [batch_record(0, 1, index + start + singles, rest)] if rest else []
+        started = time.perf_counter()
+        (log.append(last) if last else log.flush()).wait(_TIMEOUT_S)
+        waits.append(time.perf_counter() - started)
     return waits
-
-
-def _each(log: Log, payloads: Sequence[bytes], index: int, waits: list[float]) -> None:
-    for place, payload in enumerate(payloads[:-1]):
-        log.append([batch_record(0, 1, index + place, [payload])])
-    last = batch_record(0, 1, index + len(payloads) - 1, [payloads[-1]])
-    started = time.perf_counter()
-    log.append([last]).wait(_TIMEOUT_S)
-    waits.append(time.perf_counter() - started)
-
-
-def _together(log: Log, payloads: Sequence[bytes], index: int, waits: list[float]) -> None:
-    records: list[Record] = [batch_record(0, 1, index, payloads)]
-    started = time.perf_counter()
-    log.append(records).wait(_TIMEOUT_S)
-    waits.append(time.perf_counter() - started)
-
-
-def _periods(log: Log, payloads: Sequence[bytes], index: int, waits: list[float]) -> None:
-    for place, payload in enumerate(payloads):
-        log.append([batch_record(0, 1, index + place, [payload])])
-    started = time.perf_counter()
-    log.flush().wait(_TIMEOUT_S)
-    waits.append(time.perf_counter() - started)

@@ -16,6 +16,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
 
+from cluster.bench.children import wait_or_kill
 from cluster.bench.claims.claims import (
     Measurement,
     Run,
@@ -106,11 +107,7 @@ class Runner:
 def _end(child: subprocess.Popen[bytes]) -> None:
     """Let a command stop its nodes and remove its files. Kill it if that takes too long."""
     child.terminate()
-    try:
-        child.wait(CLEAN_UP_S_MAX)
-    except subprocess.TimeoutExpired:
-        child.kill()
-        child.wait()
+    wait_or_kill(child, CLEAN_UP_S_MAX)
 
 
 def lost_claims(name: str, old: Measurement, new: Measurement) -> list[str]:

@@ -44,6 +44,7 @@ def test_text_shrinks_noise_does_not_and_nothing_is_left_behind(tmp_path):
     assert "LEFT PLAIN" in as_text(sections(report))
 
 
+@pytest.mark.long("extended")
 def test_without_a_package_its_rows_are_missing_and_the_goals_cannot_be_judged(
     tmp_path, monkeypatch
 ):

@@ -140,6 +140,7 @@ def test_every_case_of_the_matrix_fits_into_the_client_and_its_requests():
         assert bulk == 1 or bulk * size <= ClientConfig().request_bytes
 
 
+@pytest.mark.linux
 def test_a_full_disk_is_refused_before_anything_starts(tmp_path, monkeypatch):
     monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=0))
     with pytest.raises(CommandError, match="GB for a while; give --data") as caught:

@@ -134,6 +134,7 @@ def test_the_text_says_which_goals_hold():
     assert lines[6].endswith("2.00  check ≤ 0.00: wrong")
 
 
+@pytest.mark.linux
 def test_the_machine_is_described_by_facts_that_json_carries(tmp_path):
     facts = machine(tmp_path)
     assert tuple(facts) == MACHINE_FACTS
@@ -143,6 +144,7 @@ def test_the_machine_is_described_by_facts_that_json_carries(tmp_path):
     assert math.isfinite(facts["load_before"])
 
 
+@pytest.mark.linux
 def test_the_file_system_is_that_of_the_directory(tmp_path):
     from pathlib import Path
 

@@ -27,6 +27,7 @@ def test_no_weight_is_negative():
     assert min(fit([(x, 10 - 5 / x.batch) for x in SHAPES], range(5))) == 0
 
 
+@pytest.mark.long("extended")
 def test_the_errors_come_from_rows_that_were_not_fitted(tmp_path):
     rows = []
     for shape in SHAPES:

@@ -89,6 +89,7 @@ def test_rounds_end_when_their_time_is_over_but_one_is_taken() -> None:
     assert list(Turns(5, 1e9)) == [1, 2, 3, 4, 5]
 
 
+@pytest.mark.long("extended")
 def test_preparations_and_cost_are_measured_on_logs_that_exist(tmp_path: Path) -> None:
     told: list[str] = []
     rows = wal_raw.preparations(tmp_path, Turns(1, 0), 5, told.append)
@@ -108,6 +109,8 @@ def test_recovery_reads_what_was_written(tmp_path: Path) -> None:
     assert not list(tmp_path.iterdir())
 
 
+@pytest.mark.long("extended")
+@pytest.mark.linux
 def test_a_large_log_is_scanned_by_a_process_of_its_own(tmp_path: Path) -> None:
     row = wal_raw.scan(tmp_path, 4 << 20, lambda text: None)
     assert row["exit_code"] == 0
@@ -115,6 +118,7 @@ def test_a_large_log_is_scanned_by_a_process_of_its_own(tmp_path: Path) -> None:
 
 
 @pytest.mark.long("scale")
+@pytest.mark.linux
 def test_four_gib_are_scanned_in_64_mb(tmp_path: Path) -> None:
     import shutil
 
@@ -147,6 +151,7 @@ def test_the_bare_loops_write_records_that_could_be_read_back() -> None:
     assert int.from_bytes(encoded[-4:], "little") in (0xE3069283, zlib.crc32(b"123456789"))
 
 
+@pytest.mark.linux
 def test_the_bare_loops_make_the_calls_that_they_count(tmp_path: Path, monkeypatch) -> None:
     calls: list[str] = []
 
@@ -266,6 +271,7 @@ def test_other_peers_write_all_records(name: str, tmp_path: Path) -> None:
     assert peer(tmp_path, SMALL.payloads(), 10) > 0
 
 
+@pytest.mark.long("extended")
 def test_peers_that_are_not_installed_are_named(tmp_path: Path, monkeypatch) -> None:
     monkeypatch.setitem(PEERS, "Nobody", ("no_such_module", lambda *_: 0.0))
     told: list[str] = []
@@ -450,6 +456,7 @@ def test_what_makes_no_sense_is_a_usage_error(arguments, message, capsys) -> Non
     assert message in capsys.readouterr().err
 
 
+@pytest.mark.linux
 def test_a_disk_without_room_is_unfit(tmp_path: Path, monkeypatch, capsys) -> None:
     from collections import namedtuple
 
@@ -468,6 +475,7 @@ def test_quick_settings_write_less_than_full_ones() -> None:
 
 
 @pytest.mark.long("scale")
+@pytest.mark.linux
 def test_the_quick_bench_covers_every_section(tmp_path: Path) -> None:
     import subprocess
 

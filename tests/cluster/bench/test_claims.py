@@ -112,6 +112,7 @@ def test_a_missing_peer_leaves_only_its_own_rows_empty(tmp_path, capfd):
     assert lost_claims("engines", read_results(SHIPPED)["engines"], without_badger()) == list(empty)
 
 
+@pytest.mark.long("extended")
 def test_a_failed_or_poorer_run_gives_no_verdict_and_keeps_the_earlier_result(
     tmp_path, capfd, monkeypatch
 ):

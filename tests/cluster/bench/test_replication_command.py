@@ -6,7 +6,6 @@ import json
 import os
 import signal
 import subprocess
-import sys
 import threading
 import time
 from pathlib import Path
@@ -20,14 +19,9 @@ from cluster.bench.peers.etcd import find_etcd
 from cluster.bench.replication.contestants import BareSide, Case, OurSide
 from cluster.bench.replication.run import ReplicationBench
 from cluster.system.exits import Exit
+from tests.support.commands import RAFTDECK
 
-pytestmark = pytest.mark.process
-
-RAFTDECK = [
-    sys.executable,
-    "-c",
-    "import sys; from dashboard.cli.main import main; sys.exit(main())",
-]
+pytestmark = [pytest.mark.process, pytest.mark.linux]
 
 
 def processes_naming(text: Path) -> list[int]:
@@ -55,6 +49,7 @@ def none_left(text: Path, timeout_s: float = 90.0) -> list[int]:
     return left
 
 
+@pytest.mark.long("extended")
 def test_both_sides_count_what_they_write_and_reads_write_nothing(home: Path) -> None:
     case = Case(1_000, 8, 8)
     with OurSide(1, home / "ours") as ours, BareSide(1, home / "bare") as bare:

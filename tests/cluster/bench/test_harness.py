@@ -1,0 +1,74 @@
+"""What all benches get from the harness and from their commands."""
+
+import dataclasses
+import inspect
+
+import click
+import pytest
+
+from cluster.bench.harness import by_turns
+from cluster.system.exits import Exit
+from dashboard.cli.main import main
+from dashboard.cli.measure import bench as commands
+from dashboard.cli.measure.execution import only_given
+from wal.common.system.features import FEATURES, Feature
+
+
+@pytest.fixture
+def bench_of(home, monkeypatch):
+    """Return the bench that a command would run."""
+    made = []
+
+    def take(bench, say):
+        made.append(bench)
+        raise click.Abort
+
+    def run(words):
+        assert main(words.split()) == Exit.INTERRUPTED
+        return made.pop()
+
+    monkeypatch.setattr("cluster.bench.harness.run_bench", take)
+    return run
+
+
+def test_sides_alternate_and_each_round_has_a_line_of_progress():
+    numbers, said = iter(range(4)), []
+    samples = by_turns(dict.fromkeys("ab", numbers.__next__), 2, said.append, str)
+    assert samples == {"a": [0, 2], "b": [1, 3]}
+    assert said == ["round 1 of 2: a 0, b 1", "round 2 of 2: a 2, b 3"]
+
+
+@pytest.mark.parametrize(
+    ("words", "fields"),
+    [
+        ("bench kafka --quick --rounds 7", {"rounds": 7, "records": 100_000, "partitions": 1_000}),
+        ("bench replication --quick --peers", {"parts": ("goals", "peers"), "nodes": (3,)}),
+        ("bench smr-vs-wal --programs --quick --nodes 3", {"nodes": ()}),
+        ("dlog lab --seed 0", {"seed": 0}),
+    ],
+)
+def test_options_come_before_quick_and_quick_before_the_defaults(words, fields, bench_of):
+    bench = bench_of(words)
+    assert {name: getattr(bench, name) for name in fields} == fields
+    assert not bench.directory.exists()
+
+
+@pytest.mark.long("extended")
+@pytest.mark.parametrize("name", sorted(commands.BENCHES.keys() - {"scale", "peers"}))
+def test_every_option_is_a_field_of_its_bench(name, bench_of):
+    command = getattr(commands, commands.BENCHES[name].attribute)
+    options = {option.name: 1 for option in command.params if option.expose_value}
+    bench = bench_of(f"bench {name} {'--quick' if 'quick' in options else ''}")
+    handled = inspect.signature(command.callback).parameters
+    assert only_given(options).keys() - handled <= {x.name for x in dataclasses.fields(bench)}
+    assert bench.name == name
+
+
+@pytest.mark.parametrize("name", ["wal", "replication", "smr-vs-wal", "dashboard", "dlog"])
+def test_a_bench_that_needs_linux_is_refused_by_name(name, tmp_path, monkeypatch, capfd):
+    for feature in FEATURES:
+        monkeypatch.setitem(FEATURES, feature, Feature("counters", lambda: False))
+    monkeypatch.setattr("cluster.bench.harness.running", lambda *_: pytest.fail("it has started"))
+    assert main(["bench", name, "--data", str(tmp_path)]) == Exit.UNFIT
+    assert f"bench {name} needs Linux" in capfd.readouterr().err
+    assert not list(tmp_path.iterdir())
