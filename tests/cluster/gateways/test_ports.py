@@ -101,6 +101,7 @@ def test_a_port_is_a_fork_with_a_name_of_its_own(cluster):
     assert "forker" not in (cluster.spec.data_dir / "supervisor.log").read_text()
 
 
+@pytest.mark.long("extended")
 def test_a_verb_returns_only_when_the_port_has_followed(cluster):
     port = process_of(cluster, "etcd", 1)
     with ThreadPoolExecutor(1) as pool:
@@ -225,6 +226,7 @@ def test_a_broker_names_the_brokers_without_reading_the_catalog(cluster):
     assert ask(cluster, 2, MetadataRequest, 12, topics=[]).brokers
 
 
+@pytest.mark.long("extended")
 def test_an_offset_goes_to_the_topic_that_has_the_name_now(shared, cluster):
     admin, node = shared[1], coordinator_of(cluster, "again", [1, 2, 3])
     for offset in (1, 2):

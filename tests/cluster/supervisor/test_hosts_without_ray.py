@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import fcntl
+import signal
 import threading
 from concurrent.futures import Future
 from dataclasses import replace
@@ -24,6 +25,7 @@ from cluster.system.exits import CommandError, Exit
 from dashboard.cli.main import main
 from node.config import LANES, NODES_MAX
 from node.lanes.tcp import Addresses
+from tests.support.waiting import until
 
 
 @pytest.mark.parametrize("words", ["up", "sim run", "test torn-tail", "bench sim"])
@@ -166,3 +168,19 @@ def test_a_keeper_that_does_not_open_delays_no_fault(tmp_path) -> None:
         given_up.set()
         home.thread.join()
         home.reap()
+
+
+def test_the_end_of_a_remote_node_wakes_the_supervisor_with_sigchld(tmp_path) -> None:
+    hosts = Mock(open_keeper=Mock(side_effect=OSError("no space")))
+    signals = []
+    before = signal.signal(signal.SIGCHLD, lambda number, _: signals.append(number))
+    home = RemoteHome(hosts, ClusterSpec("far", tmp_path, on="ray").node_config(1, tmp_path), "a")
+    try:
+        home.spawn()
+        until(lambda: signals and home.reap())
+        assert not home.has_process
+        assert "no space" in home.log.last_lines(1)[0]
+    finally:
+        signal.signal(signal.SIGCHLD, before)
+        home.leave()
+        home.thread.join()

@@ -36,6 +36,7 @@ def is_let_in(port: int, server: bytes | None, secret: bytes) -> bool:
     return event == zmq.EVENT_HANDSHAKE_SUCCEEDED
 
 
+@pytest.mark.long("extended")
 def test_another_user_cannot_connect_and_no_port_is_open(raftdeck, home):
     home.chmod(0o755)
     with raftdeck.cluster(1) as cluster:

@@ -91,6 +91,7 @@ def test_a_frame_carries_process_truth_and_protocol_truth(cluster):
         assert part.fresh
 
 
+@pytest.mark.long("extended")
 def test_a_subscriber_gets_ten_frames_a_second_with_rates(cluster):
     """The stub counts 100 syncs and 1,000 entries a second of its life."""
     stream = cluster.stream()
@@ -112,6 +113,7 @@ def test_a_subscriber_gets_ten_frames_a_second_with_rates(cluster):
     assert (last.process.rss_bytes or 0) > 1 << 20
 
 
+@pytest.mark.long("extended")
 def test_events_are_numbered_and_name_their_cause(cluster):
     cluster.act("kill", "n2")
     cluster.act("start", "n2")
@@ -123,6 +125,7 @@ def test_events_are_numbered_and_name_their_cause(cluster):
     assert cluster.events(since=events[-2].sequence) == events[-1:]
 
 
+@pytest.mark.long("extended")
 def test_events_tell_what_they_did_and_which_step_of_a_scenario_wanted_it(cluster):
     with cluster.as_step("2: kill the leader"):
         cluster.act("kill", "leader")
@@ -257,6 +260,7 @@ def test_an_unexpected_end_is_called_a_crash(cluster):
     assert frame.events[-1].cause == "system"
 
 
+@pytest.mark.long("extended")
 def test_a_node_that_ends_by_itself_is_not_said_to_be_stopped_by_a_person(cluster):
     os.kill(truth(cluster, 2).pid, signal.SIGTERM)
     frame = cluster.wait_for(in_state(2, ProcessState.STOPPED), 60)
@@ -280,6 +284,7 @@ def test_a_freeze_from_outside_is_seen_and_not_blamed_on_the_user(cluster):
     assert not frame.node(3).fresh
 
 
+@pytest.mark.long("extended")
 def test_a_frozen_node_can_be_stopped_cleanly(cluster):
     cluster.act("pause", "n2")
     assert cluster.act("stop", "n2").states == {"n2": "stopped"}
@@ -444,6 +449,7 @@ def test_a_data_directory_has_one_cluster_and_the_error_names_it(cluster):
     assert cluster.frame().healthy() == (1, 2, 3)
 
 
+@pytest.mark.long("extended")
 def test_a_name_is_used_once_and_the_error_names_its_holder(cluster, tmp_path):
     spec = cluster.spec
     hint = r"'deck' is already running \(supervisor pid \d+\); end that with: raftdeck down, or"
@@ -487,7 +493,7 @@ def test_a_directory_of_something_else_is_refused_and_left_alone(spec):
 
 
 def test_down_leaves_no_process_socket_or_lock_and_all_the_data(spec, home):
-    cluster = LocalCluster.launch_detached(spec, STUB)
+    cluster = LocalCluster.launch_detached(spec)
     cluster.wait_ready()
     cluster.act("pause", "n3")
     pids = [part.process.pid or 0 for part in cluster.frame().nodes]
