@@ -232,9 +232,9 @@ def _run(spec: ClusterSpec, plan: Plan, seconds: float) -> Report:
 
 def _work(cluster: LocalCluster, plan: Plan, seconds: float, screen: Screen) -> Report:
     """Write, tour, heal, read back."""
-    from cluster.chaos.demo.run import Run
+    from cluster.chaos.demo.conduct import Demo
 
-    run = Run(cluster, plan, screen.say)
+    run = Demo(cluster, plan, screen.say)
     writer = run.writer
     try:
         for _ in run.play(seconds):

@@ -402,7 +402,7 @@ def repair_command(directory: str, *, dry_run: bool, as_json: bool) -> int:
     node refuses to start before.
 
     The lost entries may have been acknowledged to clients. If a majority of the cluster is healthy,
-    do not repair the log: leave this node stopped. After a repair the node starts only when you
+    do not repair the log: replace this node. After a repair the node starts only when you
     accept the loss; its error message says how.
     """
     directory = log_directory(directory)

@@ -199,6 +199,7 @@ def damage(segment: Path, what: bytes) -> int:
     return place
 
 
+@pytest.mark.long("extended")
 def test_a_damaged_segment_fails_and_is_named_with_its_byte(stopped: Callable[..., Path]) -> None:
     data = stopped()
     place = damage(data / "n1" / "wal" / "00000001.wal", b"value 2 ")

@@ -315,6 +315,7 @@ def test_a_terminal_gets_a_newline_behind_a_value_and_a_pipe_does_not(call, thre
     assert call("kv", "get", "k")[1] == b"v\n"
 
 
+@pytest.mark.long("extended")
 def test_a_range_of_many_pages_is_printed_whole(call, held, three):
     """A page ends at 1 MiB. The limit of the second one was negative."""
     with three.client() as client:
@@ -365,6 +366,7 @@ def test_every_mode_of_reads_returns_the_value(call, three):
     assert call("kv", "get", "k", "--mode", "fresh")[0] == 2
 
 
+@pytest.mark.long("extended")
 def test_a_local_read_needs_no_leader(call, three):
     assert call("kv", "put", "k", "v")[0] == 0
     three.wait_for(lambda frame: len(frame.caught_up()) == 3, 60)
@@ -375,6 +377,7 @@ def test_a_local_read_needs_no_leader(call, three):
     assert "n1 does not lead" in call("kv", "get", "k", "--node", "n1", "--mode", "lease")[2]
 
 
+@pytest.mark.long("extended")
 def test_load_measures_what_was_acknowledged(call, held, three, tmp_path):
     report = held("load", "--ops", "500", "--value-bytes", "100", "--keys", "10", "--reads", "20")
     assert report["schema"] == "raftdeck.load/1"

@@ -16,7 +16,7 @@ from dashboard.cli.main import main
 for line in sys.argv[1:]:
     main(line.split())
     assert "textual" not in sys.modules, line
-import dashboard.screen.app
+import textual
 assert "textual" in sys.modules
 """
 

@@ -369,6 +369,7 @@ def test_an_unforeseen_error_has_no_traceback_unless_asked_for(call, monkeypatch
 
 
 @pytest.mark.parametrize(("closed", "code"), [("1", Exit.HELD), ("2", Exit.USAGE)])
+@pytest.mark.long("extended")
 def test_an_output_closed_from_the_start_changes_no_exit_code(closed: str, code: Exit) -> None:
     arguments = "--version" if closed == "1" else "check /nonexistent"
     program = shlex.join(RAFTDECK)
