@@ -184,7 +184,7 @@ def with_flags(scenario: Scenario, given: Mapping[str, Any]) -> Scenario:
         for table, keys in _KEYS.items()
     }
     nodes = scenario.cluster.nodes
-    if scenario.has_guests and nodes == 1 and "partition" in (given["faults"] or ()):
+    if scenario.kind.runs_program and nodes == 1 and "partition" in (given["faults"] or ()):
         note("left out: the nemesis partition, because a single node has no link to cut")
         changes["nemesis"]["faults"] = tuple(one for one in given["faults"] if one != "partition")
     if text := given["concurrency"]:
@@ -192,11 +192,11 @@ def with_flags(scenario: Scenario, given: Mapping[str, Any]) -> Scenario:
         if clients > CLIENTS_MAX:
             raise UsageError(f"--concurrency {text}: at most {CLIENTS_MAX} clients are possible")
         changes["workload"]["concurrency"] = clients
-    elif scenario.has_guests and given["size"]:
+    elif scenario.kind.runs_program and given["size"]:
         changes["workload"]["concurrency"] = max(nodes, scenario.workload.concurrency)
     tables = {name: replace(getattr(scenario, name), **keys) for name, keys in changes.items()}
     mix = dict(scenario.mix)
-    if scenario.has_guests:
+    if scenario.kind.runs_program:
         refused = [line for line in mix if refusal(parse_command(line).verb.name)]
         mix = {line: weight for line, weight in mix.items() if line not in refused}
         if refused:

@@ -279,7 +279,7 @@ def _chosen(name: str, given: dict[str, Any], cluster: LocalCluster | None) -> l
         try:
             scenario = guests.with_flags(scenario, given)
         except CommandError as error:
-            if name != "all" or not scenario.has_guests:
+            if name != "all" or not scenario.kind.runs_program:
                 raise
             note(f"left out: {found.name}: {error}")
             continue
