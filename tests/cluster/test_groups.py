@@ -114,6 +114,7 @@ def fail_over_s(cluster: LocalCluster) -> float:
     return taken
 
 
+@pytest.mark.long("extended")
 def test_sixty_four_groups_spread_share_their_fsyncs_and_fail_over(tmp_path: Path) -> None:
     with running(tmp_path / "data", GROUPS) as cluster:
         frame = cluster.wait_for(is_spread, TIMEOUT_S, "the leaders are not spread")

@@ -45,6 +45,7 @@ def passed(answer: subprocess.CompletedProcess[str]) -> set[str]:
     return set(re.findall(r"::(\w+) PASSED", answer.stdout))
 
 
+@pytest.mark.long("extended")
 def test_long_tests_do_not_run_by_default(tmp_path: Path) -> None:
     answer = run_pytest(tmp_path)
     assert passed(answer) == {"test_short"}, answer.stdout + answer.stderr

@@ -197,6 +197,7 @@ def streamed(view, records):
 @settings(max_examples=40)
 @given(RECORDS)
 @pytest.mark.parametrize(("kind", "step"), [("tumble", 0), ("slide", 4), ("session", 0)])
+@pytest.mark.long("extended")
 def test_windows_equal_a_count_over_all_records(kind, step, records):
     view = View("v", kind, ("log",), 10, step, ("k",), (("sum", "n"), ("min", "n"), ("avg", "n")))
     results, taken = streamed(view, records)

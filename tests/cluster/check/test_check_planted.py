@@ -376,6 +376,7 @@ RUNS = {
 
 @pytest.mark.parametrize("size", [300, pytest.param(8000, marks=pytest.mark.long("scale"))])
 @pytest.mark.parametrize("model", RUNS)
+@pytest.mark.long("extended")
 def test_a_judge_fails_exactly_if_no_order_explains_the_answers(model, size):
     draw, step = RUNS[model]
     seen = Counter()

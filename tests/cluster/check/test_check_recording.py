@@ -74,6 +74,7 @@ def world(request):
 
 
 @pytest.mark.parametrize("way", first_by_default([Method.WITNESS, Method.SEARCH]))
+@pytest.mark.long("extended")
 def test_a_simulated_world_is_linearizable_by_its_revisions_and_by_search(world, way):
     history = history_of(op for client in world.clients for op in client.history)
     assert history.count(Status.OK) > 20

@@ -374,6 +374,7 @@ def test_the_hints_of_a_model_change_the_work_and_not_the_verdict():
     assert steps[RegisterModel] < steps[_Plain]
 
 
+@pytest.mark.long("extended")
 def test_a_search_in_slices_ends_as_one_in_one_go():
     spec = SampleSpec(60, processes=8, crash_percent=10, seed=4)
     events = list(sample_events(spec))

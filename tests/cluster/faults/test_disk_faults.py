@@ -16,7 +16,7 @@ from typing import Any
 
 import pytest
 
-from cluster.chaos.demo.verify import Findings, verify
+from cluster.chaos.demo.judges import Findings, verify
 from cluster.chaos.demo.writer import DemoWriter, Plan
 from cluster.client.api import Client
 from cluster.local import LocalCluster

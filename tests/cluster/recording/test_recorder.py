@@ -279,6 +279,7 @@ def test_a_damaged_frame_costs_at_most_those_that_were_compressed_after_it(begin
     assert kept == story.frames[:51] + story.frames[100:]
 
 
+@pytest.mark.long("extended")
 def test_of_a_damaged_file_the_rest_is_shown_and_the_damage_named(begin, tmp_path, place):
     story = begin()
     story.tell(300)

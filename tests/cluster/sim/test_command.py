@@ -32,6 +32,7 @@ def test_one_json_document() -> None:
     assert document["acked"] > 60
 
 
+@pytest.mark.long("extended")
 def test_a_trace_and_the_faults_it_was_made_with() -> None:
     number = draw_plan(4).faults[0].number
     answer = run("replay", "4", "--without", str(number))

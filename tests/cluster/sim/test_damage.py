@@ -224,6 +224,7 @@ def test_a_start_refuses_what_has_rotted_and_the_others_go_on(seed: int) -> None
 @pytest.mark.parametrize(
     ("amount", "words"), [(0, "IDENTITY.json is missing"), (1, "wal: the log is gone")]
 )
+@pytest.mark.long("extended")
 def test_a_wiped_node_stays_out(amount: int, words: str) -> None:
     world, coverage = ran(plan_with((FaultKind.WIPE, 1500, 100, amount)))
     [reason] = out(world)
@@ -236,6 +237,7 @@ def test_a_wiped_node_stays_out(amount: int, words: str) -> None:
 @pytest.mark.parametrize(
     ("amount", "words"), [(0, "belongs to node n"), (1, "00000001.wal belongs to node n")]
 )
+@pytest.mark.long("extended")
 def test_a_swapped_directory_is_refused_until_it_is_put_back(amount: int, words: str) -> None:
     world, coverage = ran(plan_with((FaultKind.SWAP, 1500, 500, amount)))
     assert coverage.marks[Mark.SWAP_REFUSED] == 2
@@ -246,6 +248,7 @@ def test_a_swapped_directory_is_refused_until_it_is_put_back(amount: int, words:
     assert all(words in line for line in refusals)
 
 
+@pytest.mark.long("extended")
 def test_a_swap_that_still_stands_ends_when_the_world_heals() -> None:
     world, coverage = ran(plan_with((FaultKind.SWAP, 5500, 5000, 0)))
     assert coverage.marks[Mark.SWAP_REFUSED]
@@ -299,6 +302,7 @@ def test_a_recording_shows_which_nodes_stay_out_and_why(tmp_path: Path) -> None:
     assert "IDENTITY.json is missing" in truth.last_log[0]
 
 
+@pytest.mark.long("extended")
 def test_a_schedule_of_damage_is_replayed_to_the_byte(tmp_path: Path) -> None:
     plan = plan_with(*((kind, 600 + 400 * n, 300, 1) for n, kind in enumerate(DAMAGE)))
     first, _ = ran(plan)

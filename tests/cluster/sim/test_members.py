@@ -141,6 +141,7 @@ def test_members_change_in_every_profile(profile: str) -> None:
     assert len(changing) > 8
 
 
+@pytest.mark.long("extended")
 def test_a_change_goes_on_when_leaders_die() -> None:
     deaths = [
         ScheduledFault(number, (1000 + 400 * number) * MS, FaultKind.CRASH, "leader", SECOND)

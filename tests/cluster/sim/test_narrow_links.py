@@ -78,6 +78,7 @@ def group(node):
 
 
 @pytest.mark.parametrize("rate", [20_000, 100_000, 500_000])
+@pytest.mark.long("extended")
 def test_a_snapshot_fills_a_narrow_link_and_lets_heartbeats_pass(rate):
     story = Story(COMPACTING, rate)
     last, term = story.need_snapshot(6 * rate), group(story.lead).core.term
@@ -143,6 +144,7 @@ def test_a_learner_gets_no_vote_while_the_log_is_still_on_its_way():
     assert group(new).core.log.last_index >= last
 
 
+@pytest.mark.long("extended")
 def test_batches_of_a_log_that_outlast_every_timeout_are_stored_and_repaired():
     plan = replace(LOG, operations=1, value_bytes=(100_000,))
     story = Story(plan, 20_000)

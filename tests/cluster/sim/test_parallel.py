@@ -75,6 +75,7 @@ def test_a_file_that_is_no_progress_is_refused_and_kept(tmp_path: Path, text: st
     assert path.read_text() == text
 
 
+@pytest.mark.long("extended")
 def test_progress_of_another_campaign_is_refused(tmp_path: Path) -> None:
     path = tmp_path / "progress.json"
     run_task(Task(1, 1, "lite"), 1, lambda *_: None, path)

@@ -79,6 +79,7 @@ def test_a_found_bug_names_its_property_and_the_command_that_repeats_it() -> Non
     assert "raftdeck sim replay 1 --profile lite" in str(outcome)
 
 
+@pytest.mark.long("extended")
 def test_nothing_stays_planted() -> None:
     with bugs.ack_before_fsync():
         pass

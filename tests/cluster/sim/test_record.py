@@ -19,6 +19,7 @@ from tests.support.commands import call_raftdeck
 MS = 1_000_000
 
 
+@pytest.mark.long("extended")
 def test_a_run_is_recorded_with_its_faults_and_leaders(tmp_path: Path) -> None:
     crash = ScheduledFault(0, 2_000 * MS, FaultKind.CRASH, "leader", 700 * MS)
     plan = replace(draw_plan(3), faults=(crash,))
@@ -56,6 +57,7 @@ def test_a_run_is_recorded_with_its_faults_and_leaders(tmp_path: Path) -> None:
     assert snapshot.wal.fsync_p99_ns > 0
 
 
+@pytest.mark.long("extended")
 def test_a_node_that_stays_out_is_shown_without_an_exit_code_that_it_does_not_have(
     tmp_path: Path,
 ) -> None:

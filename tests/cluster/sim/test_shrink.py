@@ -179,6 +179,7 @@ def test_the_hint_after_a_failing_schedule_names_its_file(words, tmp_path, monke
         assert f"the nodes differ\n  raftdeck sim replay {hint}\n" in result.output
 
 
+@pytest.mark.long("extended")
 def test_an_operation_left_out_leaves_the_others_as_they_were() -> None:
     plan = replace(draw_plan(3), faults=())
     whole = World(plan)

@@ -117,6 +117,7 @@ def test_a_small_rate_is_never_rounded_to_zero():
 
 
 @pytest.mark.parametrize("page", [cluster_rows, overview_rows])
+@pytest.mark.long("extended")
 def test_a_page_fills_every_size_exactly(page):
     for scene, nodes in zip(SCENES, (1, 3, 4, 5, 7, 9, 11, 15, 25, 5), strict=True):
         picture = picture_of(frames_of(scene, nodes, step_ms=2_000))

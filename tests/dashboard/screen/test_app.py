@@ -67,6 +67,7 @@ def test_every_key_is_pressed_and_the_screen_follows(make_rig):
     assert rig.runner.did == [("resume", "n3"), ("pause", "n3"), ("net-hold", "all")]
 
 
+@pytest.mark.long("extended")
 def test_the_chord_names_sigkill_on_the_screen_before_it_acts(rig):
     async def story(app, pilot):
         await send(app, "x")

@@ -70,6 +70,7 @@ def test_a_long_prompt_shows_its_end_with_the_cursor(rig):
     run(story, rig, size=(80, 24))
 
 
+@pytest.mark.long("extended")
 def test_without_colours_the_chosen_row_of_the_palette_stands_out(rig, monkeypatch):
     monkeypatch.setenv("NO_COLOR", "1")
 

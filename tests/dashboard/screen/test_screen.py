@@ -259,7 +259,8 @@ def test_a_lesson_ends_if_its_window_is_closed_after_ctrl_z(home, terminal):
     screen = terminal(["bash", "--norc", "--noediting", "-i"], HISTFILE="")
     # Textual hangs once its queue of writes to a lost terminal is full. A short queue makes that certain.
     short = "import textual.drivers._writer_thread as writer; writer.MAX_QUEUED_WRITES = 1"
-    command = [*RAFTDECK[:-1], f"{short}; {RAFTDECK[-1]}", "lesson", "partitions", "--present"]
+    program = f"{short}; from dashboard.cli.main import main; raise SystemExit(main())"
+    command = [RAFTDECK[0], "-c", program, "lesson", "partitions", "--present"]
     screen.press(f"{shlex.join(command)}\n")
     screen.await_text("n: next")
     screen.press("\x1a")

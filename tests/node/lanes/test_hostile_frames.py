@@ -19,7 +19,7 @@ import psutil
 import pytest
 import zmq
 
-from cluster.chaos.demo.verify import verify
+from cluster.chaos.demo.judges import verify
 from cluster.chaos.demo.writer import Acknowledged
 from cluster.client.api import Client
 from cluster.client.connections import Endpoints

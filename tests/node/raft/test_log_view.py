@@ -165,6 +165,7 @@ def runs_of(view: LogView) -> tuple[int, ...]:
 
 
 @given(logs(), st.data())
+@pytest.mark.long("extended")
 def test_runs_of_terms_follow_appends_cuts_and_compaction(view: LogView, data: st.DataObject):
     assert view.newest_runs(99) == runs_of(view)
     if len(view):

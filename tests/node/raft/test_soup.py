@@ -45,6 +45,7 @@ def choices(rng: random.Random, length: int) -> list[Choice]:
 
 @settings(max_examples=200)
 @given(st.integers(1, 5), st.booleans(), st.sampled_from(CONFIGS), CHOICES)
+@pytest.mark.long("extended")
 def test_no_act_breaks_a_cluster_and_peace_heals_it(voters, quiescence, config, drawn):
     """Raft figure 3, and liveness once faults end (Raft §5.4.3, §5.6); groups may be quiescent."""
     cluster = Cluster(voters, quiescence=quiescence, **config)
@@ -63,6 +64,7 @@ def test_long_runs_break_nothing(seed):
     recover(cluster)
 
 
+@pytest.mark.long("extended")
 def test_the_soup_is_hot():
     """A check of the check: elections, commits, cuts, crashes and restarts do happen in it."""
     leaders = commits = boots = quiescence = 0

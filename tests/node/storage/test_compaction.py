@@ -274,6 +274,7 @@ def test_nothing_is_copied_while_the_disk_is_full(follower: Follower) -> None:
     assert follower.store.pinned_segments(QUIET) == 0
 
 
+@pytest.mark.long("extended")
 def test_one_busy_group_and_63_idle_ones_over_20_segments() -> None:
     """Segments are released all the time; what the idle groups promised and hold survives."""
     node = Follower(64, EAGER)

@@ -171,6 +171,7 @@ def test_nodes_that_start_on_a_full_disk_serve_reads(house: House) -> None:
     assert isinstance(house.read(), ReadReply)
 
 
+@pytest.mark.long("extended")
 def test_a_node_that_catches_up_leaves_space_for_the_others(house: House) -> None:
     """Node 3 needs log that the others keep for node 1: they cannot make room."""
     house.cut = {3}

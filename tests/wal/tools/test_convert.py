@@ -55,6 +55,7 @@ def a_log(directory: Path, seed: int) -> Recovered:
 
 
 @pytest.mark.parametrize("seed", range(25))
+@pytest.mark.long("extended")
 def test_a_log_becomes_a_file_and_the_same_log_again(tmp_path: Path, seed: int) -> None:
     found = a_log(tmp_path / "log", seed)
     done = to_cwal(FS, f"{tmp_path}/log", f"{tmp_path}/f.cwal")
