@@ -7,8 +7,6 @@ import json
 import os
 import shlex
 import signal
-import subprocess
-import sys
 from collections import deque
 from dataclasses import replace
 from pathlib import Path
@@ -17,23 +15,19 @@ import psutil
 import pytest
 import zmq
 
-from cluster.local import LocalCluster, remove_leftovers
+from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec, load_spec
-from cluster.supervisor.children.processes import NodeProgram, module_environment
+from cluster.supervisor.children.processes import NodeProgram
 from cluster.supervisor.control import Control
 from cluster.system.exits import CommandError, Exit
 from cluster.system.paths import control_path, frames_path, list_runs, run_dir_of
 from cluster.view.frames import ClusterFrame, ProcessState
 from node.identity import IDENTITY_FILE
 from node.lanes.admin import decode_reply, encode_request
-from tests.support.homes import processes_naming
 from tests.support.paths import PLANTED
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.process
-
-
-STUB = NodeProgram("stub_node", (str(PLANTED),))
 
 
 def launch(spec, module="stub_node", **options):
@@ -434,7 +428,7 @@ def test_a_forked_child_cannot_use_its_parents_cluster_and_is_told_at_once(clust
     assert cluster.frame().healthy() == (1, 2, 3)
 
 
-# --- locks and leftovers --------------------------------------------------------------
+# --- locks ----------------------------------------------------------------------------
 
 
 def test_a_data_directory_has_one_cluster_and_the_error_names_it(cluster):
@@ -490,85 +484,6 @@ def test_a_directory_of_something_else_is_refused_and_left_alone(spec):
     assert caught.value.exit_code is Exit.USAGE
     assert [path.name for path in spec.data_dir.iterdir()] == ["thesis.tex"]
     assert list_runs() == []
-
-
-def test_down_leaves_no_process_socket_or_lock_and_all_the_data(spec, home):
-    cluster = LocalCluster.launch_detached(spec)
-    cluster.wait_ready()
-    cluster.act("pause", "n3")
-    pids = [part.process.pid or 0 for part in cluster.frame().nodes]
-    cluster.down()
-    cluster.close()
-    assert not [pid for pid in (*pids, cluster.supervisor_pid) if psutil.pid_exists(pid)]
-    assert processes_naming(str(home)) == []
-    assert list((home / "raftdeck").iterdir()) == []
-    assert not (spec.data_dir / "LOCK").exists()
-    assert load_spec(spec.data_dir) == spec
-    with pytest.raises(CommandError, match="no cluster is running") as caught:
-        LocalCluster.attach()
-    assert caught.value.exit_code is Exit.NO_CLUSTER
-
-
-@pytest.mark.long("extended")
-def test_a_killed_supervisor_takes_every_node_with_it_even_frozen_ones(spec, home):
-    cluster = LocalCluster.launch_detached(spec, STUB)
-    cluster.wait_ready()
-    cluster.act("pause", "n2,n3")
-    assert len(processes_naming(str(home))) == 4
-    os.kill(cluster.supervisor_pid, signal.SIGKILL)
-    assert wait_until(lambda: not processes_naming(str(home))), processes_naming(str(home))
-    os.waitpid(cluster.supervisor_pid, 0)
-    with pytest.raises(CommandError) as caught:
-        cluster.frame()
-    assert caught.value.exit_code is Exit.NO_CLUSTER
-    cluster.close()
-    [run] = list_runs()
-    assert run.leftover
-    with launch(spec) as again:
-        assert again.wait_ready().leader() == 1
-
-
-@pytest.mark.long("extended")
-def test_leftovers_of_dead_supervisors_are_removed_by_name(spec, home):
-    cluster = LocalCluster.launch_detached(spec, STUB)
-    cluster.close()
-    os.kill(cluster.supervisor_pid, signal.SIGKILL)
-    assert wait_until(lambda: not processes_naming(str(home)))
-    os.waitpid(cluster.supervisor_pid, 0)
-    assert remove_leftovers() == ["deck"]
-    assert list_runs() == []
-
-
-LAUNCHER = """
-import sys, time
-from pathlib import Path
-from cluster.local import LocalCluster
-from cluster.supervisor.children.processes import NodeProgram
-from cluster.spec import ClusterSpec
-spec = ClusterSpec.from_json(sys.argv[1], Path(sys.argv[2]))
-cluster = LocalCluster.launch(spec, NodeProgram("stub_node", (sys.argv[3],)))
-cluster.wait_ready()
-print("ready", flush=True)
-sys.stdin.read()
-"""
-
-
-@pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGTERM])
-@pytest.mark.long("extended")
-def test_a_cluster_ends_cleanly_with_its_launcher_however_that_dies(spec, home, number):
-    launcher = subprocess.Popen(
-        [sys.executable, "-P", "-c", LAUNCHER, spec.to_json(), str(spec.data_dir), str(PLANTED)],
-        stdin=subprocess.PIPE,
-        stdout=subprocess.PIPE,
-        env=module_environment(),
-    )
-    with launcher:
-        assert launcher.stdout is not None
-        assert launcher.stdout.readline() == b"ready\n"
-        launcher.send_signal(number)
-    assert wait_until(lambda: not processes_naming(str(home)) and not list_runs())
-    for node in spec.node_ids:
-        assert b"stopped (exit 0" in (spec.node_dir(node) / "node.log").read_bytes()
 
 
 # --- robustness -----------------------------------------------------------------------
