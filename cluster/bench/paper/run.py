@@ -55,7 +55,7 @@ class PaperBench(Bench):
 
     def needs(self) -> Needs:
         """See `Bench`."""
-        return Needs(2 * max(self.nodes, default=0) * NODE_BYTES, linux=bool(self.nodes))
+        return Needs(2 * max(self.nodes, default=0) * NODE_BYTES)
 
     def measure(self, say: Say) -> Results:
         """Measure the three systems, and run the two programs."""

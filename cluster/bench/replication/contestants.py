@@ -138,6 +138,8 @@ def _sample(seen: Mapping[str, Any], used: Counter[str], nodes: int) -> Sample:
     """Return a sample from what the client has `seen`, and from how the counters grew."""
     seconds = max(1e-9, seen["seconds"])
     percent = 1e-7 / seconds
+    written = used["written"] / nodes / max(1, seen["bytes"])
+    is_counted = used["written"] or not used["bytes_written"]
     troubles = ["an election"] if used["term"] else []
     troubles += [f"{seen['errors']} failed: {seen['error']}"] if seen.get("errors") else []
     return Sample(
@@ -148,7 +150,7 @@ def _sample(seen: Mapping[str, Any], used: Counter[str], nodes: int) -> Sample:
         entries_per_fsync=used["entries"] / used["fsyncs"] if used["fsyncs"] else None,
         fsyncs_per_s=used["fsyncs"] / nodes / seconds,
         wal_mb_per_s=used["bytes_written"] / nodes / seconds / 1e6,
-        written_per_user_byte=used["written"] / nodes / max(1, seen["bytes"]),
+        written_per_user_byte=written if is_counted else None,
         messages_per_op=used["messages"] / max(1, seen["acked"]) or None,
         cpu_leader=used["leader"] * percent,
         cpu_follower=used["followers"] * percent / (nodes - 1) if nodes > 1 else None,

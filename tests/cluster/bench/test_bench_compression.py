@@ -72,6 +72,7 @@ def test_the_help_says_what_is_measured():
     assert "raftdeck bench compression --quick" in help_text
 
 
+@pytest.mark.long("extended")
 def test_a_directory_of_server_logs_shrinks_to_a_third(tmp_path):
     place, chance = tmp_path / "logs", random.Random(1)
     place.mkdir()

@@ -214,6 +214,7 @@ def test_the_bare_pipe_imports_none_of_the_four_packages():
     assert names - set(sys.stdlib_module_names) <= {"zmq", "crc32c", "crcmod"}
 
 
+@pytest.mark.long("extended")
 def test_running_the_bare_pipe_loads_none_of_the_four_packages(tmp_path):
     program = (
         "import runpy, sys; runpy.run_path(sys.argv[1], run_name='pipe');"

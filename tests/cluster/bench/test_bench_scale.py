@@ -56,6 +56,7 @@ def test_the_errors_come_from_rows_that_were_not_fitted(tmp_path):
     assert "predicted, not measured" in as_text(sections(report))
 
 
+@pytest.mark.long("extended")
 def test_one_node_has_no_follower_and_a_slow_disk_is_not_simulated():
     path = ROOT / "docs/reference/replication.json"
     rows = scale(path, Hosts(disk_mb_per_s=1), [1], print).section("predicted")

@@ -64,7 +64,7 @@ def test_every_option_is_a_field_of_its_bench(name, bench_of):
     assert bench.name == name
 
 
-@pytest.mark.parametrize("name", ["wal", "replication", "smr-vs-wal", "dashboard", "dlog"])
+@pytest.mark.parametrize("name", ["wal", "replication", "engines", "dashboard", "dlog"])
 def test_a_bench_that_needs_linux_is_refused_by_name(name, tmp_path, monkeypatch, capfd):
     for feature in FEATURES:
         monkeypatch.setitem(FEATURES, feature, Feature("counters", lambda: False))

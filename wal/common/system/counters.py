@@ -1,6 +1,7 @@
 """What Linux counts for processes and disks, beyond psutil's portable figures.
 
-`cpu_model` and `cpu_seconds` work on every system. The others are for benches that `features` refuses elsewhere.
+`cpu_model`, `cpu_seconds` and `written_bytes` can be called on every system.
+The others are for benches that `features` refuses elsewhere.
 """
 
 from __future__ import annotations
@@ -42,11 +43,11 @@ def waited_seconds(pid: int) -> float:
 
 
 def written_bytes(pid: int) -> int:
-    """Return the bytes that a process has passed to `write` and similar calls."""
+    """Return the bytes that a process has passed to `write` and similar calls; 0 where they are not counted."""
     import psutil
 
     process: Any = psutil.Process(pid)
-    return int(process.io_counters().write_chars)
+    return int(process.io_counters().write_chars) if hasattr(process, "io_counters") else 0
 
 
 def unshared_bytes(pid: int) -> int:
