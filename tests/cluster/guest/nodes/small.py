@@ -183,7 +183,7 @@ class LinKv(Node):
 
 
 class Kafka(Node):
-    """Each log is one value in lin-kv. The mistake: a poll begins after its offset."""
+    """Each log is one value in lin-kv. The mistake: a poll skips the first of several records."""
 
     def on_send(self, body):
         while True:
@@ -195,7 +195,8 @@ class Kafka(Node):
         found = {}
         for key, offset in body["offsets"].items():
             log = yield from read("lin-kv", key, [])
-            found[key] = list(enumerate(log))[offset + self.is_wrong :][:5]
+            skips = self.is_wrong and offset + 1 < len(log)
+            found[key] = list(enumerate(log))[offset + skips :][:5]
         return {"msgs": found}
 
     def on_commit_offsets(self, body):
