@@ -122,6 +122,7 @@ def test_a_second_load_is_judged_by_itself_and_bulks_have_an_outcome_each(
             assert document["operations"]["ok"] == report["acked"]
 
 
+@pytest.mark.long("extended")
 def test_a_place_that_takes_no_history_is_named(
     home: Path, tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
