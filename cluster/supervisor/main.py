@@ -156,7 +156,7 @@ class Supervisor:
         self._guests = Guests(spec, run_dir, self._processes, self._events)
         describe = guests.describe if spec.kind.names_messages else raft_messages.describe
         self._messages = MessageCollector(
-            self._processes, self._observer.tell, self._faults.known, describe
+            self._processes, self._observer.tell, self._faults.begun, describe
         )
         self._observer.on_report = self._messages.take
         self._message_events = MessageEvents(

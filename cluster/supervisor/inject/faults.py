@@ -103,6 +103,11 @@ class Faults:
         found = (*ended, *self.standing())
         return sorted(found, key=lambda fault: fault.number)
 
+    def begun(self, since: int) -> list[FaultTruth]:
+        """As `known`, and also the faults that have reached only some of their nodes."""
+        starting = (self._truth(fault) for fault, _ in self._running.values() if not fault.stands)
+        return [*self.known(since), *starting]
+
     @property
     def next_ns(self) -> int:
         """When a procedure needs its next step (monotonic); 0 if one is at work."""
