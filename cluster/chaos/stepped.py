@@ -1,6 +1,6 @@
 """The faults of a system that has no supervisor: the simulator, or another product.
 
-As in the supervisor, a fault has a course: a generator that strikes, yields until the fault is over, and
+As in the supervisor, a fault has a procedure: a generator that strikes, yields until the fault is over, and
 repairs. The owner of the system calls `step` often.
 """
 
@@ -23,7 +23,7 @@ class SteppedSystem(ABC):
 
     def __init__(self) -> None:
         self._faults: list[ActiveFault] = []
-        self._courses: dict[int, Iterator[None]] = {}
+        self._procedures: dict[int, Iterator[None]] = {}
 
     @abstractmethod
     def now_ns(self) -> int:
@@ -34,8 +34,8 @@ class SteppedSystem(ABC):
         """Return the state of all nodes, with the `standing` faults."""
 
     @abstractmethod
-    def _course(self, fault: ActiveFault) -> Iterator[None]:
-        """Return the course of a fault. Raises `UsageError` if the system has no such fault."""
+    def _procedure(self, fault: ActiveFault) -> Iterator[None]:
+        """Return the procedure of a fault. Raises `UsageError` if the system has no such fault."""
 
     def act(
         self, verb: str, selector: str, *, seed: int | None = None, **options: int | str
@@ -59,7 +59,7 @@ class SteppedSystem(ABC):
                 now // MS,
                 now_ns=self.now_ns,
             )
-            self._courses[fault.number] = self._course(fault)
+            self._procedures[fault.number] = self._procedure(fault)
             self._faults.append(fault)
         else:
             for fault in self._standing():
@@ -72,12 +72,12 @@ class SteppedSystem(ABC):
         )
 
     def step(self) -> None:
-        """Run one step of every course."""
+        """Run one step of every procedure."""
         for fault in self._standing():
             try:
-                next(self._courses[fault.number])
+                next(self._procedures[fault.number])
             except StopIteration:
-                del self._courses[fault.number]
+                del self._procedures[fault.number]
                 fault.ended_unix_ms = self.now_ns() // MS
 
     def faults(self) -> list[FaultTruth]:
@@ -89,7 +89,7 @@ class SteppedSystem(ABC):
         return tuple(fault.truth((), self.now_ns()) for fault in self._standing())
 
     def _standing(self) -> list[ActiveFault]:
-        return [self._faults[number - 1] for number in self._courses]
+        return [self._faults[number - 1] for number in self._procedures]
 
     def _rules(self, members: Sequence[int]) -> list[Rule]:
         faults = [fault for fault in self._standing() if not fault.is_over]

@@ -18,7 +18,7 @@ import msgspec
 
 from cluster.chaos.evidence import HISTORY, SAMPLE_S, SIMULATED, Evidence
 from cluster.chaos.judges import Result
-from cluster.chaos.player import PATIENCE_S, Player
+from cluster.chaos.player import STEP_TIMEOUT_S, Player
 from cluster.chaos.report import conclude
 from cluster.chaos.scenario import Scenario, ScenarioCluster, Traffic, parse_command
 from cluster.chaos.stepped import SteppedSystem
@@ -181,7 +181,7 @@ class _ScenarioWorld(NotingWorld):
             lambda: self._newest_write / SECOND,
             self._tell,
         )
-        while self._newest_write < 0 and heap.now < PATIENCE_S * SECOND:
+        while self._newest_write < 0 and heap.now < STEP_TIMEOUT_S * SECOND:
             self._tick()
         for _ in player.play():
             self._tick()
@@ -218,7 +218,7 @@ class _SimulatedSystem(SteppedSystem):
             0, now // MS, CLUSTER_ID.hex(), "simulated", 0, groups, nodes, faults=self.standing()
         )
 
-    def _course(self, fault: ActiveFault) -> Iterator[None]:
+    def _procedure(self, fault: ActiveFault) -> Iterator[None]:
         verb = fault.verb
         courses = {
             "net": self._ruled, "clock": self._ruled, "storm": self._storm, "churn": self._churn,

@@ -18,12 +18,13 @@ from cluster.system.exits import CommandError
 from dashboard.presenter.view import Verdict
 
 if TYPE_CHECKING:
+    from cluster.chaos.demo.conduct import Demo
+
     from cluster.chaos.demo.report import Report
-    from cluster.chaos.demo.run import Run
     from cluster.chaos.demo.waves import Waves
 
 JOIN_TIMEOUT_S: Final = 60.0
-"""As long as the last answers of a demo may take (`cluster.chaos.demo.run`)."""
+"""As long as the last answers of a demo may take (`cluster.chaos.demo.conduct`)."""
 LOOK_S: Final = 0.05
 SHOWN_S: Final = 2.5
 """How long the result of a step is shown before the next one is announced."""
@@ -127,11 +128,12 @@ class LiveTour:
     # ---- the thread ------------------------------------------------------------------------
 
     def _work(self) -> None:
-        from cluster.chaos.demo.run import Run
+        from cluster.chaos.demo.conduct import Demo
+
         from cluster.local import LocalCluster
 
         cluster = LocalCluster(self._run_dir)
-        run = Run(cluster, self._plan, self._say)
+        run = Demo(cluster, self._plan, self._say)
         try:
             self._conduct(run)
         except CommandError as error:
@@ -143,7 +145,7 @@ class LiveTour:
             run.close()
             cluster.close()
 
-    def _conduct(self, run: Run) -> None:
+    def _conduct(self, run: Demo) -> None:
         self._writer, self._waves = run.writer, run.waves
         has_waves = not run.cluster.spec.slow
         if has_waves:
@@ -177,7 +179,7 @@ class LiveTour:
         with self._changed:
             self._words = words.strip()
 
-    def _finish(self, run: Run) -> None:
+    def _finish(self, run: Demo) -> None:
         """Stop writing, end all faults, read everything back, and judge."""
         self.report = report = run.finish()
         acked, lost = len(report.acknowledged.digests), len(report.findings.lost)

@@ -67,7 +67,7 @@ class Queries:
 
     def _connected(self) -> Warehouse:
         if self._warehouse is None:
-            require_extra("analytics", "datafusion")
+            require_extra("analytics", "datafusion", install=False)  # the screen is in use
             from cluster.analytics.warehouse import Warehouse
 
             with LocalCluster.attach(str(self._data_dir)) as cluster:

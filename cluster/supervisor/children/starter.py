@@ -171,9 +171,7 @@ class Starter:
 
     def reap(self) -> None:
         """Give each child that has ended its `returncode`. Call it after SIGCHLD."""
-        if (
-            self._has_adopted
-        ):  # perhaps also strangers, such as the program of a host that just died
+        if self._has_adopted:  # perhaps also strangers, such as the program of a dead node
             for pid, code in reap_children().items():
                 if pid in self._children:
                     self._children[pid].record_end(code)

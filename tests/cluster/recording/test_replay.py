@@ -14,7 +14,7 @@ from cluster.spec import ClusterSpec
 from cluster.system.paths import SPEC_FILE, FileLock, Holder, default_data_dir
 from cluster.view.frames import Event
 from cluster.view.narrator import clock_ms, clock_text, marks, narrate, words
-from dashboard.cli.common.support import State
+from dashboard.cli.common.running import State
 from dashboard.cli.main import raftdeck
 
 BEGIN = 1_795_000_000_000

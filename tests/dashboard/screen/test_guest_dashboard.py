@@ -5,7 +5,7 @@ import contextlib
 import pytest
 
 from cluster.recording.reader import Recording
-from dashboard.cli.everyday.dash import wall_clock_ms
+from dashboard.cli.common.screens import wall_clock_ms
 from dashboard.presenter.screen import compose, screen_text
 from dashboard.presenter.view import Size
 from dashboard.screen.controller import Controller

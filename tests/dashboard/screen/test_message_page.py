@@ -10,7 +10,7 @@ from cluster.local import LocalCluster
 from cluster.recording.reader import Recording
 from cluster.spec import ClusterSpec
 from cluster.system.exits import CommandError
-from dashboard.cli.everyday.dash import wall_clock_ms
+from dashboard.cli.common.screens import wall_clock_ms
 from dashboard.presenter.screen import compose, screen_text
 from dashboard.presenter.view import Size
 from dashboard.screen.controller import Controller

@@ -104,10 +104,12 @@ def show_command(words: Sequence[str], name: str = "") -> None:
 
     The line is cut to the length of the one with which the interpreter was started.
     """
-    os.environ["SPT_NOENV"] = "1"  # otherwise it overwrites the environment that `ps e` and psutil read
-    import setproctitle
+    # Without this, the library overwrites the environment that `ps e` and psutil read.
+    os.environ["SPT_NOENV"] = "1"
+    with contextlib.suppress(ImportError):  # an environment of release 0.1.0; `doctor` reports it
+        import setproctitle
 
-    name = name or setproctitle.getthreadtitle()
-    setproctitle.setproctitle(" ".join(words))
-    setproctitle.setthreadtitle(name)
+        name = name or setproctitle.getthreadtitle()
+        setproctitle.setproctitle(" ".join(words))
+        setproctitle.setthreadtitle(name)
     del os.environ["SPT_NOENV"]
