@@ -144,6 +144,7 @@ def write(town: Town, group: int) -> int:
     return len(leader.replies.take())
 
 
+@pytest.mark.long("extended")
 def test_all_groups_become_quiescent_each_led_by_its_preferred_node(town):
     assert [town.leader(group) for group in town.groups] == [g % 3 + 1 for g in town.groups]
     assert all(node.multi.next_deadline > town.now for node in town.nodes())
@@ -185,6 +186,7 @@ def test_one_group_works_while_the_others_stay_quiescent(town):
     assert town.all_quiescent()
 
 
+@pytest.mark.long("extended")
 def test_a_linearizable_read_wakes_its_group_and_is_answered(town):
     leader = town.cluster[town.leader(9)]
     leader.multi.groups[GroupId(9)].read(structs.replace(read_of([1, b"k"]), group=GroupId(9)))

@@ -30,7 +30,10 @@ class Result(NamedTuple):
 def call_raftdeck(*arguments, stdin=None) -> Result:
     """Run the command in this process. Bytes that are not UTF-8 come back as surrogates."""
     with CliRunner().isolation(input=stdin) as (out, err, _):
-        code = main([str(argument) for argument in arguments])
+        try:
+            code = main([str(argument) for argument in arguments])
+        except SystemExit as end:
+            code = end.code or 0
         sys.stdout.flush()
         sys.stderr.flush()
         return Result(code, *(x.getvalue().decode(errors="surrogateescape") for x in (out, err)))

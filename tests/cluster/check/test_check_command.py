@@ -167,6 +167,7 @@ def test_a_history_that_names_its_model_needs_no_option(call, file, tmp_path):
     assert (code, "--model register|cas" in err) == (Exit.USAGE, True)
 
 
+@pytest.mark.long("extended")
 def test_standard_input_is_a_file_too(call, file):
     answer = run_raftdeck("check", "-", "--model", "register", input=BAD.encode(), text=False)
     assert answer.returncode == Exit.FAILED

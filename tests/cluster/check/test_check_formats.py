@@ -315,6 +315,7 @@ TEXTS = st.text(alphabet='{}[]()#_:;<>"\\ \n,abc019.+-\t', max_size=60)
 @example("{: ),", 1)
 @example("[1\n: ]", 1)
 @given(TEXTS, st.integers(1, 9))
+@pytest.mark.long("extended")
 def test_edn_means_the_same_wherever_its_pieces_end(text, size):
     def outcome(pieces):
         try:

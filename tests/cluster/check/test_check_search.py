@@ -78,6 +78,7 @@ def test_the_search_agrees_with_the_definition_on_mutated_histories(kind):
 
 
 @pytest.mark.parametrize("kind", ["register", "unique"])
+@pytest.mark.long("extended")
 def test_histories_with_many_open_writes_agree_with_the_definition(kind):
     stream = random.Random(7)
     verdicts = set()

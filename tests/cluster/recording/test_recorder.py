@@ -196,6 +196,7 @@ def test_the_runs_of_a_cluster_are_told_apart_and_the_oldest_goes_first(begin, t
     assert [run.header.started_unix_ms for run in list_recordings(tmp_path)] == [4]
 
 
+@pytest.mark.long("extended")
 def test_deleted_runs_give_their_room_back_while_the_next_one_is_written(begin, tmp_path, place):
     old = begin()
     old.tell(300)
@@ -267,6 +268,7 @@ def change(place, query, *parameters):
         database.execute(query, parameters)
 
 
+@pytest.mark.long("extended")
 def test_a_damaged_frame_costs_at_most_those_that_were_compressed_after_it(begin, tmp_path, place):
     story = begin()
     story.tell(103)
@@ -487,6 +489,7 @@ def test_a_disk_that_stays_full_costs_nothing_of_what_was_recorded_before(
         assert list(recording.frames_since(0)) == story.frames
 
 
+@pytest.mark.long("extended")
 def test_a_disk_that_is_full_now_and_then_is_not_told_of_for_ever(begin, tmp_path, monkeypatch):
     monkeypatch.setattr(cluster.recording.writer, "RETRY_S", 0.0)
     real, turn = cluster.recording.writer._Writer._insert, iter(range(10_000))

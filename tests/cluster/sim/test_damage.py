@@ -204,6 +204,7 @@ def test_a_write_that_found_no_space_half_way_is_made_again() -> None:
     assert not out(world)
 
 
+@pytest.mark.long("extended")
 def test_a_write_that_fails_half_way_ends_the_process_and_its_next_life_goes_on() -> None:
     world, coverage = ran(plan_with((FaultKind.SHORT_WRITE, 1000, 1000, 1)))
     assert coverage.marks[Mark.EXITED]

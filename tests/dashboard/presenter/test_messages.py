@@ -350,6 +350,7 @@ def test_the_filter_of_a_slide_does_not_give_the_answer_away(rig):
     assert "discard" not in screen(rig)
 
 
+@pytest.mark.long("extended")
 def test_the_footer_says_how_to_leave_the_page_at_80_columns(rig):
     rig.press("M")
 

@@ -134,6 +134,7 @@ def test_a_tick_paints_and_leaves_the_footer_alone(make_rig, keys):
     run(story, rig)
 
 
+@pytest.mark.long("extended")
 def test_the_footer_follows_in_a_window_without_the_focus(rig):
     async def story(app, pilot):
         app.post_message(events.AppBlur())
@@ -145,6 +146,7 @@ def test_the_footer_follows_in_a_window_without_the_focus(rig):
     run(story, rig)
 
 
+@pytest.mark.long("extended")
 def test_painting_before_the_widgets_exist_does_no_harm(rig, monkeypatch):
     compose_tabs = PageTabs.compose
 
@@ -192,6 +194,7 @@ def test_ctrl_q_and_ctrl_c_leave_as_q_does(make_rig):
         assert run(story, make_rig()).return_value == 0
 
 
+@pytest.mark.long("extended")
 def test_a_screenshot_is_written_where_it_was_asked_for(rig, tmp_path):
     async def story(app, pilot):
         await pilot.press("S")
@@ -205,6 +208,7 @@ def test_a_screenshot_is_written_where_it_was_asked_for(rig, tmp_path):
     assert "screenshot:" in rig.controller.view.notice
 
 
+@pytest.mark.long("extended")
 def test_a_screenshot_that_cannot_be_written_is_told(rig, tmp_path):
     async def story(app, pilot):
         await pilot.press("S")

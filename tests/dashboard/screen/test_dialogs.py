@@ -62,6 +62,7 @@ def test_a_prompt_takes_wide_characters_markup_and_pasted_lines(rig):
     run(story, rig)
 
 
+@pytest.mark.long("extended")
 def test_a_long_prompt_shows_its_end_with_the_cursor(rig):
     async def story(app, pilot):
         await send(app, "Q\r")
@@ -155,6 +156,7 @@ def test_the_longest_question_is_whole_on_a_narrow_screen(rig):
     run(story, rig, size=(40, 12))
 
 
+@pytest.mark.long("extended")
 def test_the_footer_offers_no_step_after_the_tour(make_rig):
     tour = SimpleNamespace(caption="", verdict=None, is_over=False)
 

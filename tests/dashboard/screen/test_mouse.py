@@ -65,6 +65,7 @@ def test_the_footer_the_palette_and_a_question_take_clicks(rig):
     run(story, rig)
 
 
+@pytest.mark.long("extended")
 def test_the_wheel_and_the_keys_scroll_within_the_page(rig):
     deck = rig.controller
 
@@ -100,6 +101,7 @@ def test_a_double_click_closes_the_palette_once(rig, text, verbs):
     assert rig.runner.did == verbs
 
 
+@pytest.mark.long("extended")
 def test_a_late_click_on_the_footer_is_no_key_of_the_fault_menu(rig):
     async def story(app, pilot):
         await send(app, await click_on(app, "u undo") + "x")

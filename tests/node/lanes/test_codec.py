@@ -467,6 +467,7 @@ def test_no_client_frame_raises_anything_but_a_wire_error():
     assert FUZZ_FRAMES * 0.6 < refusals < FUZZ_FRAMES
 
 
+@pytest.mark.long("extended")
 def test_no_admin_frame_raises_anything_but_malformed():
     refusals = 0
     for frame in mutants(4, honest_admin_frames(), FUZZ_FRAMES):

@@ -127,6 +127,7 @@ def check_peace(explorer: Explorer) -> None:
         assert explorer.finds_peace(state), "\n".join(["", *explorer.way_to(state), "→ no leader"])
 
 
+@pytest.mark.long("extended")
 def test_one_term_is_explored_completely() -> None:
     explorer = Explorer(ONE_TERM)
     assert explorer.explore(20 * STATES) > STATES

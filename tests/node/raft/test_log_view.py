@@ -137,6 +137,7 @@ def test_a_hint_is_the_highest_end_with_no_later_term(view, index, term):
 
 
 @given(logs(), logs(), st.data())
+@pytest.mark.long("extended")
 def test_a_hint_never_passes_a_place_where_two_logs_agree(mine, theirs, data):
     """Raft §5.3: backing up by the hint on both sides never skips the match point."""
     refused = data.draw(st.integers(mine.last_index, mine.last_index + 3))
@@ -185,6 +186,7 @@ def test_runs_of_terms_follow_appends_cuts_and_compaction(view: LogView, data: s
 @given(
     logs(), st.lists(st.tuples(st.sampled_from(["append", "cut", "compact"]), st.integers(0, 9)))
 )
+@pytest.mark.long("extended")
 def test_the_end_of_the_log_follows_every_change(view, changes):
     for change, number in changes:
         if change == "append" or not len(view):

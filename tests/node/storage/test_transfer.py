@@ -162,6 +162,7 @@ def rot(node: Node, share: float) -> None:
 
 
 @pytest.mark.parametrize("share", [0, 0.5, 1], ids=["header", "chunk", "trailer"])
+@pytest.mark.long("extended")
 def test_an_idle_leader_writes_its_damaged_snapshot_again(story: Story, share: float) -> None:
     story.leave_behind()
     rot(story.leader, share)
