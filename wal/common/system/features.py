@@ -16,13 +16,13 @@ class Feature(NamedTuple):
 
 
 _LIMITS: Final = Feature("prlimit", lambda: hasattr(resource, "prlimit"))
+_COUNTERS: Final = Feature("/proc", lambda: os.path.exists("/proc/self/stat"))
 
 FEATURES: Final = {
     "node memory": _LIMITS,
     "node descriptors": _LIMITS,
-    "benches that read the kernel's counters": Feature(
-        "/proc", lambda: os.path.exists("/proc/self/stat")
-    ),
+    "benches that read the kernel's counters": _COUNTERS,
+    "lesson write-amplification": _COUNTERS,  # it runs one of these benches
 }
 
 
