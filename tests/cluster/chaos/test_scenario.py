@@ -137,6 +137,7 @@ def test_the_verdict_is_in_the_exit_code_and_in_every_file(tmp_path, capsys, ste
     assert main(["check", str(report.parent)]) == code
 
 
+@pytest.mark.long("extended")
 def test_a_simulated_run_repeats_exactly(tmp_path):
     histories = []
     for seed in (1, 1, 2):

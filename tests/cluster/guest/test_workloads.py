@@ -105,13 +105,15 @@ class World:
 
 
 @pytest.mark.parametrize("name", GUEST_WORKLOADS)
-def test_a_correct_node_passes_although_requests_time_out(name):
-    for seed in range(3):
-        options = Options(workload=name, nodes=NAMES, concurrency=6, seed=seed)
-        world = World(options)
-        verdict, findings = judged(world.run(200), options)
-        assert (verdict, world.workload.unconfirmed()) == ("pass", ""), (seed, findings)
-        assert findings["availability"].facts["availability"] < 1
+@pytest.mark.parametrize(
+    "seed", [0, *(pytest.param(n, marks=pytest.mark.long("extended")) for n in (1, 2))]
+)
+def test_a_correct_node_passes_although_requests_time_out(name, seed):
+    options = Options(workload=name, nodes=NAMES, concurrency=6, seed=seed)
+    world = World(options)
+    verdict, findings = judged(world.run(200), options)
+    assert (verdict, world.workload.unconfirmed()) == ("pass", ""), (seed, findings)
+    assert findings["availability"].facts["availability"] < 1
 
 
 @pytest.mark.parametrize("name", GUEST_WORKLOADS)
