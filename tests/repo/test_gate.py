@@ -93,7 +93,7 @@ def test_examples_are_new_only_outside_ci(tmp_path: Path) -> None:
 @pytest.mark.long("extended")
 def test_a_test_that_needs_linux_is_skipped_elsewhere(tmp_path: Path) -> None:
     tests = "import sys, pytest\nsys.platform = 'darwin'\n@pytest.mark.linux\ndef test_it(): pass"
-    assert "SKIPPED (needs Linux)" in run_pytest(tmp_path, "-v", tests=tests).stdout
+    assert ": needs Linux" in run_pytest(tmp_path, "-rs", tests=tests).stdout
     assert _gate.judge_skips([_gate.Case("test_it", 0, "needs Linux")]).failed == 0
 
 

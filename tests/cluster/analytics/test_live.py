@@ -38,6 +38,7 @@ from dashboard.sources.queries import Queries
 from node.kv.model import Delete
 from tests.support.commands import RAFTDECK
 from tests.support.dlog import WAIT_S, launched, write
+from tests.support.suites import EXTENDED
 
 pytestmark = pytest.mark.process
 
@@ -96,8 +97,10 @@ def drain(work):
         pass
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(n, marks=exhaustive) for n in range(1, 21))])
-@pytest.mark.long("extended")
+@pytest.mark.parametrize(
+    "seed",
+    [pytest.param(0, marks=EXTENDED), *(pytest.param(n, marks=exhaustive) for n in range(1, 21))],
+)
 def test_sql_equals_a_scan_of_all_records_whatever_the_archiver_has_done(
     admin, work, warehouse, seed
 ):

@@ -12,9 +12,10 @@ from cluster.check.budget import Budget
 from cluster.check.data_types.cycles import Consistency
 from cluster.check.history import History, Operation, Status
 from cluster.check.judge import Rules, judge
+from tests.support.suites import EXTENDED
 
 RU, RC, SI, SER, STRICT = Consistency
-SIZES = [250, pytest.param(8000, marks=pytest.mark.long("scale"))]
+SIZES = [pytest.param(250, marks=EXTENDED), pytest.param(8000, marks=pytest.mark.long("scale"))]
 
 
 def concurrent(transactions, ends=None):
@@ -128,7 +129,6 @@ def careless_run(rng, model):
     ("model", "level"),
     [*(("list-append", x) for x in (RU, RC, SI, SER)), ("rw-register", RC), ("rw-register", SER)],
 )
-@pytest.mark.long("extended")
 def test_a_level_fails_exactly_if_no_execution_explains_the_reads(model, level, size):
     seen = Counter()
     for seed in range(size):
@@ -140,7 +140,6 @@ def test_a_level_fails_exactly_if_no_execution_explains_the_reads(model, level, 
 
 
 @pytest.mark.parametrize("size", SIZES)
-@pytest.mark.long("extended")
 def test_snapshot_isolation_is_exact_if_no_read_shows_an_append(size):
     seen = Counter()
     for seed in range(size):

@@ -20,6 +20,7 @@ from cluster.check.history import NEVER, History, HistoryError, Operation, Statu
 from cluster.check.judge import Rules, judge
 from cluster.check.replicas import Replica, check_replicas
 from tests.cluster.check.random_runs import answered, has_order, run
+from tests.support.suites import EXTENDED
 
 FAILED = {"status": "fail"}
 
@@ -374,9 +375,10 @@ RUNS = {
 }
 
 
-@pytest.mark.parametrize("size", [300, pytest.param(8000, marks=pytest.mark.long("scale"))])
+@pytest.mark.parametrize(
+    "size", [pytest.param(300, marks=EXTENDED), pytest.param(8000, marks=pytest.mark.long("scale"))]
+)
 @pytest.mark.parametrize("model", RUNS)
-@pytest.mark.long("extended")
 def test_a_judge_fails_exactly_if_no_order_explains_the_answers(model, size):
     draw, step = RUNS[model]
     seen = Counter()

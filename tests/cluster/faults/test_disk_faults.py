@@ -26,6 +26,7 @@ from cluster.system.exits import CommandError, Exit
 from cluster.view.frames import ClusterFrame, Obstacle, ProcessState
 from tests.cluster.faults.lines import endless_lines
 from tests.support.paths import PLANTED
+from tests.support.suites import EXTENDED
 from wal import Log, LogIdentity, OsFilesystem, SyncPolicy
 from wal.segment import position_at
 
@@ -277,12 +278,11 @@ def test_a_node_with_a_flipped_bit_refuses_its_log_until_it_is_repaired(load: Lo
 @pytest.mark.parametrize(
     "point",
     [
-        "wal.sync.before",
+        pytest.param("wal.sync.before", marks=EXTENDED),
         pytest.param("wal.write.after", marks=pytest.mark.long("crashes")),
         pytest.param("wal.sync.after", marks=pytest.mark.long("crashes")),
     ],
 )
-@pytest.mark.long("extended")
 def test_a_leader_killed_at_a_point_of_its_write_path_loses_nothing(load: Load, point: str) -> None:
     old = load.leader()
     load.cluster.act("disk-at", f"n{old}", point=point, effect="kill")

@@ -4,10 +4,13 @@ import pytest
 
 from cluster.sim.campaigns.campaign import SeedFailure, run_seed
 from node.assembly import assemble
+from tests.support.suites import EXTENDED
 
 
-@pytest.mark.parametrize("seeds", [4, pytest.param(400, marks=pytest.mark.long("simulator"))])
-@pytest.mark.long("extended")
+@pytest.mark.parametrize(
+    "seeds",
+    [pytest.param(4, marks=EXTENDED), pytest.param(400, marks=pytest.mark.long("simulator"))],
+)
 def test_the_paths_of_large_batches_survive_every_fault(seeds, monkeypatch):
     monkeypatch.setattr("node.storage.store.UNCACHED_BYTES_MIN", 0)
     monkeypatch.setattr("wal.surroundings.LARGE_BYTES", 0)

@@ -8,6 +8,7 @@ from cluster.faults.actions import ACTIONS
 from dashboard.cli.connect.serve_tab import READ_ONLY_REFUSED
 from dashboard.screen.app import Look
 from tests.dashboard.pilot import run, send, shown, strips, until
+from tests.support.suites import EXTENDED
 
 DOWN, LEFT, BACKSPACE, CANCEL = "\x1b[B", "\x1b[D", "\x7f", "\x03"
 
@@ -99,8 +100,8 @@ def test_ctrl_z_suspends_also_from_a_prompt(rig):
 @pytest.mark.parametrize(
     "size",
     [
-        (40, 8),
-        (80, 24),
+        pytest.param((40, 8), marks=EXTENDED),
+        pytest.param((80, 24), marks=EXTENDED),
         *(
             pytest.param(size, marks=pytest.mark.long("dashboard"))
             for size in ((60, 14), (120, 36))
@@ -108,7 +109,6 @@ def test_ctrl_z_suspends_also_from_a_prompt(rig):
     ],
     ids=str,
 )
-@pytest.mark.long("extended")
 def test_dialogs_fit_and_the_fault_menu_has_partitions_at_every_size(rig, size):
     async def story(app, pilot):
         await send(app, "x")

@@ -20,13 +20,15 @@ from dashboard.presenter.view import FIRST_QUERY, Picture, Size, View
 from dashboard.sources.map_keys import KEYS_MAX, SHOWN_BYTES_MAX, MapKeys
 from dashboard.sources.queries import Queries
 from node.kv.model import Grant, Put
+from tests.support.suites import EXTENDED
 
 pytestmark = pytest.mark.process
 WAIT_S = 60
 
 
-@pytest.mark.parametrize("groups", [1, pytest.param(4, marks=pytest.mark.long("manual"))])
-@pytest.mark.long("extended")
+@pytest.mark.parametrize(
+    "groups", [pytest.param(1, marks=EXTENDED), pytest.param(4, marks=pytest.mark.long("manual"))]
+)
 def test_a_node_lists_its_first_keys_without_a_quorum(home, groups):
     spec = ClusterSpec("keys", home / "data", nodes=2, groups=groups)
     with LocalCluster.launch(spec) as cluster, closing(MapKeys(spec.data_dir)) as keys:

@@ -16,6 +16,7 @@ from dashboard.screen.keymap import KEYS
 from tests.dashboard.emulator import Emulator, cells_of, first_difference
 from tests.dashboard.pilot import send, shown, until
 from tests.dashboard.scenes import SCENES
+from tests.support.suites import EXTENDED
 
 STILL = Look(ticking=False)
 NAMES = list(
@@ -87,11 +88,10 @@ async def assert_exact(app, pilot, note):
 @pytest.mark.parametrize(
     "theme",
     [
-        "dark",
+        pytest.param("dark", marks=EXTENDED),
         *(pytest.param(theme, marks=pytest.mark.long("dashboard")) for theme in ("light", "mono")),
     ],
 )
-@pytest.mark.long("extended")
 def test_after_every_key_each_cell_and_its_colours_are_right(make_rig, theme):
     rig = make_rig("frozen", groups=2)
 
