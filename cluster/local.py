@@ -331,8 +331,22 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
             self.api_endpoints(api, timeout_s)
         if self.spec.metrics:
             self.metrics_url(timeout_s)
+        for name in self._starting_companions():
+            self._await_companion(name, timeout_s)
         what = "elected a leader" if self.spec.kind.runs_raft else "answered init"
         return self.wait_for(ready, timeout_s, f"the nodes have not {what}")
+
+    def _starting_companions(self) -> list[str]:
+        return list(self._control.request("hello").get("starting", ()))
+
+    def _await_companion(self, name: str, timeout_s: float) -> None:
+        def has_started(_: view.frames.ClusterFrame) -> bool:
+            if name not in self._starting_companions():
+                return True
+            self._raise_failure_of(name)
+            return False
+
+        self.wait_for(has_started, timeout_s, f"{name} has not started; see supervisor.log")
 
     def _not_ready(self, ended: list[view.frames.NodeFrame], nodes: int) -> CommandError:
         """Give the reason and, if only a minority is damaged, the way to go on without it."""

@@ -30,6 +30,7 @@ from cluster.client.types import ClientError
 from cluster.dlog.admin import Admin
 from cluster.dlog.errors import TrimmedError
 from cluster.local import LocalCluster
+from cluster.supervisor.control import report_start
 from cluster.system.exits import OperationFailedError
 from node.console import say
 from wal.common.system.orphans import die_with_parent
@@ -129,6 +130,7 @@ def run(cluster: LocalCluster, tell: Callable[[str], object] = say) -> None:
     directory.mkdir(exist_ok=True)
     sync_directory(directory.parent)
     with (directory / _LOCK).open("a") as lock, Admin(cluster.endpoints()) as admin:
+        report_start(cluster.run_dir)  # before the lock, which `archive run` may hold
         for attempt in range(10):  # `status` holds the lock for a moment
             with contextlib.suppress(BlockingIOError):
                 fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)

@@ -39,7 +39,7 @@ from cluster.system.exits import CommandError, UnfitEnvironmentError, UsageError
 from cluster.system.features import require
 from cluster.system.names import NUMBERED
 from wal import SyncPolicy
-from wal.common.system.features import FEATURES
+from wal.common.system.features import lacking, refusal
 
 STRIKE_S: Final = 3.0
 """How long the end waits for a fault that has not struck yet."""
@@ -65,9 +65,7 @@ def run_scenario(
     program = program_for(scenario, bin) or program
     if cluster is not None and (scenario.kind.runs_program or cluster.spec.kind.runs_program):
         raise UsageError("a test of your own node needs new nodes that have no state: no --cluster")
-    needed = {parse_command(x.do).verb.command for x in scenario.step if x.do and not x.optional}
-    for command in sorted(needed & FEATURES.keys()):
-        require(command)
+    check_features(scenario)
     evidence = Evidence(scenario, seed, command=command_of(bin))
     evidence.save_recipe(directory)
     run: Run | None = None
@@ -90,6 +88,16 @@ def run_scenario(
         evidence.found.insert(0, Finding(KEPT_UP, Verdict.UNKNOWN, reason))
         evidence.save(directory)
     return conclude(directory)
+
+
+def check_features(scenario: Scenario) -> list[str]:
+    """Raise `CommandError` if this system lacks the fault of a step. Return why optional faults are left out."""
+    needed = {parse_command(x.do).verb.command for x in scenario.step if x.do and not x.optional}
+    for command in sorted(needed.intersection(lacking())):
+        require(command, f"{scenario.name}: {command}")
+    lines = [*scenario.mix, *(step.do for step in scenario.step if step.do)]
+    used = {parse_command(line).verb.command for line in lines}
+    return [f"{scenario.name}: {refusal(command)}" for command in lacking() if command in used]
 
 
 def _play(run: Run, inspector: Inspector) -> None:

@@ -112,6 +112,12 @@ class Control(Closing):
                 )
 
 
+def report_start(run_dir: Path) -> None:
+    """Tell the supervisor that this process, one of its companions, has started. Raises `CommandError`."""
+    with Control(run_dir) as control, contextlib.suppress(UsageError):  # an older supervisor
+        control.request("started", {"pid": os.getpid()})
+
+
 def read_messages(
     control: Control, since: int, watch_s: float, *, fresh: bool = False
 ) -> tuple[list[view.messages.MessageRecord], int]:

@@ -13,7 +13,7 @@ supervisor stops its cluster cleanly on SIGTERM (`raftdeck down`), SIGINT or SIG
 launcher in the foreground dies. A detached supervisor keeps running after its launcher has ended.
 
 Control (ROUTER, the layouts of `node/lanes/admin`): `hello`, `spec`, `frame {fresh}`, `events {since}`,
-`faults {since}`, `messages {since, watch_ms, fresh}`,
+`faults {since}`, `messages {since, watch_ms, fresh}`, `started {pid}` (from a companion),
 `guests`, `add {count, logs}`, `act {action, selector, seed, step, options}`, `mark {text, effect, step}`. The answer to a refused
 request has the payload `{exit, text}`. The supervisor counts the requests that it serves, refuses, or
 cannot decode (`malformed`); `hello` returns these numbers. It publishes frames on an XPUB socket, see
@@ -66,6 +66,7 @@ from cluster.supervisor.startup import (
     parse_arguments,
     read_spec,
     report,
+    reset_signals,
 )
 from cluster.system.exits import (
     CommandError,
@@ -388,6 +389,10 @@ class Supervisor:
         match request.verb:
             case "hello":
                 payload = self._hello()
+            case "started":
+                for companion in self._companions:
+                    companion.note_start(integer(args, "pid", None))
+                payload = {}
             case "spec":
                 payload = {
                     "json": self._members.spec.to_json(),
@@ -457,6 +462,7 @@ class Supervisor:
             "run_dir": str(self._run_dir),
             "data_dir": str(self._spec.data_dir),
             "failures": {x.name: x.failure for x in self._companions} | self._ports.failures,
+            "starting": [x.name for x in self._companions if not x.has_started],
             "control": {
                 "frames_in": self._frames_in,
                 "malformed": self._malformed,
@@ -547,6 +553,7 @@ def supervise(spec: ClusterSpec, options: argparse.Namespace, starter: Starter) 
 def main(arguments: list[str] | None = None) -> int:
     """Run as a process. The exit code is that of a verb (`cluster.system.exits`)."""
     options = parse_arguments(arguments)
+    reset_signals()
     try:
         if NO_ASSERTIONS:
             raise UnfitEnvironmentError(NO_ASSERTIONS)

@@ -120,17 +120,24 @@ def redirect_output(path: Path) -> None:
     os.close(descriptor)
 
 
+def reset_signals() -> None:
+    """Undo the launcher's settings before the first child inherits them.
+
+    With a blocked SIGTERM, a node cannot stop cleanly. With an ignored SIGCHLD, the kernel drops exit codes.
+    """
+    signal.pthread_sigmask(signal.SIG_SETMASK, ())
+    signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+
+
 def catch_signals() -> int:
     """Have the number of each SIGCHLD and each of `STOP_SIGNALS` written to a pipe. Return the reading end."""
     read_end, write_end = nonblocking_pipe()
     signal.set_wakeup_fd(write_end)
-    numbers = {*STOP_SIGNALS, signal.SIGCHLD}
-    for number in numbers:
+    for number in (*STOP_SIGNALS, signal.SIGCHLD):
         signal.signal(number, lambda *_: None)
     signal.siginterrupt(
         signal.SIGCHLD, False
     )  # it is frequent, and not every library repeats a call
-    signal.pthread_sigmask(signal.SIG_UNBLOCK, numbers)  # the launcher may have blocked them
     return read_end
 
 

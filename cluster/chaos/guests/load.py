@@ -19,6 +19,7 @@ from cluster.chaos.evidence import Evidence
 from cluster.chaos.guests.transport import GuestTransport
 from cluster.chaos.scenario import Scenario
 from cluster.local import LocalCluster
+from cluster.supervisor.control import report_start
 from cluster.system.exits import CommandError
 from wal.common.system.processes import Process
 
@@ -33,6 +34,7 @@ def main(run_dir: Path, supervisor_pid: int) -> None:
         shape = {"nodes": spec.nodes, "latency_ms": spec.latency_ms}
         traffic = {"kind": spec.workload, "rate": spec.workload_rate, "concurrency": spec.nodes}
         scenario = msgspec.convert({"title": "", "cluster": shape, "workload": traffic}, Scenario)
+        report_start(run_dir)
         with contextlib.suppress(CommandError):  # `up` reports it, and some nodes may still run
             cluster.wait_ready()
         evidence = Evidence(scenario, spec.seed)

@@ -18,12 +18,14 @@ import json
 import sys
 import threading
 from http import HTTPStatus
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from http.server import BaseHTTPRequestHandler
 from pathlib import Path
+from socketserver import ThreadingTCPServer
 from typing import Final
 
 from cluster.gateways.metrics.families import all_points, etcd_points, own_points, text_of
 from cluster.local import LocalCluster
+from cluster.supervisor.control import report_start
 from cluster.system.endpoints import LOOPBACK, WHOLE_CLUSTER, Published
 from cluster.system.exits import CommandError
 from cluster.view.frames import ClusterFrame, ProcessState
@@ -74,7 +76,10 @@ def _targets(frame: ClusterFrame, address: str) -> bytes:
     return json.dumps(targets).encode()
 
 
-class _Exporter(ThreadingHTTPServer):
+class _Exporter(ThreadingTCPServer):
+    """Not an `HTTPServer`: that looks up its own name, which can take 35 s on macOS."""
+
+    allow_reuse_address = daemon_threads = True
     request_queue_size = 64  # Prometheus may connect for all 16 targets at once
 
     def __init__(self, cluster: LocalCluster, address: tuple[str, int]) -> None:
@@ -132,7 +137,8 @@ def serve(cluster: LocalCluster) -> None:
         Published(problem=problem).write(cluster.run_dir, "metrics")
         say(problem)
         return
-    Published({WHOLE_CLUSTER: exporter.server_port}).write(cluster.run_dir, "metrics")
+    Published({WHOLE_CLUSTER: exporter.server_address[1]}).write(cluster.run_dir, "metrics")
+    report_start(cluster.run_dir)
     exporter.serve_forever()
 
 

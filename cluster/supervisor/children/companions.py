@@ -1,6 +1,6 @@
 """The processes beside the nodes and ports: the archiver, the exporter of metrics, and the workload of guests.
 
-Their output goes into the supervisor's log.
+Their output goes into the supervisor's log. Each calls `control.report_start`, for which `up` waits.
 """
 
 from __future__ import annotations
@@ -48,6 +48,12 @@ class Companion:
         self._start_at = 0.0
         self.failure = ""
         """Why its last process has failed, if it has."""
+        self.has_started = False
+        """Whether any of its processes has reported its start."""
+
+    def note_start(self, pid: int | None) -> None:
+        """Take the report of a process, if it is ours."""
+        self.has_started |= self._process is not None and self._process.pid == pid
 
     def step(self) -> None:
         """Start the process if it does not run."""

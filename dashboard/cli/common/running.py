@@ -41,6 +41,8 @@ def run(group: click.Command, arguments: list[str] | None = None) -> int:
     state = State()
     for stream in (sys.stdout, sys.stderr):
         encoding.fall_back(stream, encoding.SIGNS)
+    if signal.getsignal(signal.SIGCHLD) is signal.SIG_IGN:  # every child would seem to exit with 0
+        signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     before = signal.signal(signal.SIGTERM, _interrupt)
     hook, sys.unraisablehook = sys.unraisablehook, _interrupt_again
     try:

@@ -305,7 +305,7 @@ def _run_all(
     """Run every scenario with every seed. Return the documents of the runs. Raises OSError."""
     from cluster.chaos.evidence import new_directory
     from cluster.chaos.report import conclude, junit
-    from cluster.chaos.run import run_scenario
+    from cluster.chaos.run import check_features, run_scenario
     from cluster.sim.scenario import simulate_scenario
 
     run: Callable[..., Result] = (
@@ -330,6 +330,9 @@ def _run_all(
             given["junit"].write_bytes(junit(runs, missing=total - len(runs)))
 
     write_junit()
+    for scenario in () if given["simulated"] else scenarios:
+        for text in check_features(scenario):
+            note(f"left out: {text}")
     for seed in range(first, first + given["repeat"]):
         for scenario in scenarios:
             if total == 1 or not given["simulated"]:

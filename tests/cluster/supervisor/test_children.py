@@ -13,6 +13,7 @@ from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from cluster.supervisor.children.child import cause_in
 from cluster.system.exits import CommandError, NoClusterError, UnfitEnvironmentError
+from tests.support.commands import call_raftdeck
 from tests.support.paths import ROOT
 from tests.support.puppets import PUPPET, running
 from tests.support.waiting import until, wait_until
@@ -80,6 +81,7 @@ def test_a_frozen_node_and_its_ports_end_with_a_killed_supervisor(system, tmp_pa
         ("the kafka port of n1", "kafka", KAFKA),
         pytest.param("the etcd port of n1", "grpc", ETCD, marks=extended),
         pytest.param("the exporter", "prometheus_client", {"metrics": "0"}, marks=extended),
+        pytest.param("the archiver", "pyarrow", {"archive": True}, marks=extended),
     ],
 )
 def test_a_child_that_cannot_start_gives_its_cause(tmp_path, monkeypatch, child, library, settings):
@@ -93,11 +95,58 @@ def test_a_child_that_cannot_start_gives_its_cause(tmp_path, monkeypatch, child,
 
 
 @extended
-def test_an_archiver_that_cannot_start_gives_its_cause_in_an_event(tmp_path, monkeypatch):
-    plant(monkeypatch, tmp_path, "pyarrow", BROKEN)
-    cause = "the archiver ended with exit 1: ImportError: too old"
-    with LocalCluster.launch(ClusterSpec("deck", tmp_path / "data", 1, archive=True)) as cluster:
-        until(lambda: any(cause in event.text for event in cluster.events()))
+def test_an_archiver_that_cannot_make_its_directory_gives_its_cause(tmp_path):
+    spec = ClusterSpec("deck", tmp_path / "data", 1, archive=True)
+    with LocalCluster.launch(spec) as cluster:
+        cluster.wait_ready(60)
+    (spec.data_dir / "archive").rename(tmp_path / "moved")
+    (spec.data_dir / "archive").symlink_to(tmp_path / "unmounted")
+    cause = "the archiver ended with exit 1: FileExistsError"
+    with LocalCluster.launch(spec) as cluster, pytest.raises(UnfitEnvironmentError, match=cause):
+        cluster.wait_ready(60)
+
+
+@extended
+def test_a_workload_that_cannot_start_gives_its_cause(tmp_path, monkeypatch):
+    code = "import sys; sys.modules['cluster.chaos.clients'] = None"
+    plant(monkeypatch, tmp_path, "sitecustomize", code)
+    with (
+        pytest.raises(UnfitEnvironmentError, match="the workload ended with exit 1: Module"),
+        running(tmp_path, workload="echo"),
+    ):
+        pass
+
+
+@extended
+def test_the_exporter_does_not_look_up_its_own_name(tmp_path, monkeypatch):
+    plant(monkeypatch, tmp_path, "sitecustomize", "import socket; del socket.gethostbyaddr")
+    with LocalCluster.launch(ClusterSpec("deck", tmp_path / "data", 1, metrics="0")) as cluster:
+        assert cluster.metrics_url(60)
+
+
+@extended
+def test_children_do_not_inherit_the_signals_that_the_launcher_blocks(system, tmp_path):
+    check = "import os, signal; assert not signal.pthread_sigmask(signal.SIG_BLOCK, ())"
+    command = [*PUPPET[:2], "-c", f"{check}; os.execv({PUPPET[0]!r}, {PUPPET!r})"]
+    blocked = {signal.SIGCHLD, signal.SIGTERM, signal.SIGUSR1}
+    before = signal.pthread_sigmask(signal.SIG_BLOCK, blocked)
+    try:
+        with running(tmp_path, command=command) as (cluster, _):
+            cluster.node.stop("n1")
+            assert cluster.frame().nodes[0].process.exit_code == 0
+    finally:
+        signal.pthread_sigmask(signal.SIG_SETMASK, before)
+
+
+@extended
+def test_a_command_gets_the_exit_code_of_its_child_if_the_caller_ignores_sigchld(tmp_path):
+    with LocalCluster.launch(ClusterSpec("deck", tmp_path / "data", 1)) as cluster:
+        cluster.wait_ready(60)
+        before = signal.signal(signal.SIGCHLD, signal.SIG_IGN)
+        try:
+            assert call_raftdeck("kv", "lock", "a", "--", "sh", "-c", "exit 7").returncode == 7
+        finally:
+            signal.signal(signal.SIGCHLD, before)
 
 
 @extended
