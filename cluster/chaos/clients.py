@@ -16,10 +16,10 @@ from typing import Any, TextIO
 from cluster.chaos.evidence import Evidence
 from cluster.chaos.last_reads import CHANGES_MIN
 from cluster.chaos.player import STEP_TIMEOUT_S
-from cluster.chaos.scheduler import Phase, Scheduler
+from cluster.chaos.scheduler import Phase, Scheduler, recorder_for
 from cluster.chaos.traffic import options_of
 from cluster.chaos.workloads import WORKLOADS
-from cluster.chaos.workloads.base import POLL_S, Client, Pause, Workload, drive, recorder_for
+from cluster.chaos.workloads.base import POLL_S, Client, Pause, Workload, drive
 from cluster.load.workload import WorkloadError
 from cluster.system.closing import Closing
 from cluster.system.exits import UsageError

@@ -9,14 +9,24 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterator
 from random import Random
+from typing import TextIO
 
 from cluster.chaos.evidence import Evidence
 from cluster.chaos.player import STEP_TIMEOUT_S
+from cluster.chaos.workloads import WORKLOADS
 from cluster.chaos.workloads.base import POLL_S, Client, Exchange, Pause, SetUpError, Workload
+from cluster.chaos.workloads.options import Options
+from cluster.check.recorder import HistoryRecorder
 from cluster.check.verdict import Finding, Verdict
 from cluster.view.frames import ClusterFrame, ProcessState
 
 Phase = Callable[[Client], Exchange]
+
+
+def recorder_for(options: Options, stream: TextIO, clock: Callable[[], int]) -> HistoryRecorder:
+    """Return a recorder whose first line tells `raftdeck check` how to judge the history."""
+    level = options.consistency.value if WORKLOADS[options.workload].levels else None
+    return HistoryRecorder(stream, clock, options.model, consistency=level)
 
 
 class Scheduler:

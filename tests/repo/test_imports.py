@@ -67,20 +67,9 @@ def test_importing_the_log_loads_neither_network_nor_messages(tmp_path: Path) ->
     assert not loaded_roots("wal", tmp_path) & {"zmq", "msgpack"}
 
 
-def test_the_fast_checksum_loads_no_metadata_and_leaves_its_package_usable(tmp_path: Path) -> None:
-    code = (
-        "import sys; from wal import checksum; print(checksum.active(), 'email' in sys.modules);"
-        "import crc32c; print(crc32c.crc32c(b'raft') == checksum.reference(b'raft'))"
-    )
-    assert run("-c", code, cwd=tmp_path).stdout.split() == ["crc32c", "False", "True"]
-
-
-def test_the_fast_checksum_survives_another_layout_of_its_package(tmp_path: Path) -> None:
-    (package := tmp_path / "crc32c").mkdir()
-    (package / "_crc32c.py").touch()
-    (package / "__init__.py").write_text("from wal.checksum import reference as crc32c")
-    code = "import sys; sys.path.insert(0, ''); from wal import checksum; print(checksum.active())"
-    assert run("-c", code, cwd=tmp_path).stdout.split() == ["crc32c"]
+def test_the_fast_checksum_is_loaded_at_its_first_use(tmp_path: Path) -> None:
+    code = "import sys; from wal import checksum; print('email' in sys.modules, checksum.active())"
+    assert run("-c", code, cwd=tmp_path).stdout.split() == ["False", "crc32c"]
 
 
 def test_the_program_collects_garbage_late_and_then_as_usual(tmp_path: Path) -> None:

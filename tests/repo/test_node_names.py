@@ -8,10 +8,10 @@ BUILT_NAME = re.compile(r"""(?<![\w\\/])n(\{|%[ds]|["'] \+)""")
 """An "n" before a number, unless it follows a slash in a path."""
 OWN_NODES_ONLY = {
     "cluster": "bench/ sim/ dlog/ gateways/ operate/backup/ chaos/demo/",
-    "cluster/supervisor": "hosts/ client_faults.py members.py ports.py",
+    "cluster/supervisor": "hosts/ inject/client_faults.py members.py children/ports.py",
     "cluster/view": "ballots.py elections.py raft_messages.py",
     "dashboard": "course/ presenter/dlog.py presenter/etcd.py presenter/followed_write.py",
-    "dashboard/cli": "demo.py dlog.py etcd.py kv.py snapshot.py",
+    "dashboard/cli": "everyday/demo.py everyday/kv connect/endpoints.py streams/dlog.py repair/snapshot.py",
 }
 NAMES_OF_FILES = ("cluster/operate/bundle.py", "dashboard/cli/repair/wal.py")
 

@@ -13,9 +13,8 @@ from collections.abc import Callable, Collection, Generator, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from random import Random
-from typing import Any, ClassVar, Final, NamedTuple, TextIO, TypeVar
+from typing import Any, ClassVar, Final, NamedTuple, TypeVar
 
-from cluster.chaos.workloads import WORKLOADS
 from cluster.chaos.workloads.options import Options
 from cluster.check.data_types.cycles import Consistency
 from cluster.check.recorder import HistoryRecorder
@@ -146,12 +145,6 @@ class Workload(ABC):
     @abstractmethod
     def judge_final(self) -> Iterator[Finding]:
         """Yield the verdict on the final requests, unless it is left to the model's judge."""
-
-
-def recorder_for(options: Options, stream: TextIO, clock: Callable[[], int]) -> HistoryRecorder:
-    """Return a recorder whose first line tells `raftdeck check` how to judge the history."""
-    level = options.consistency.value if WORKLOADS[options.workload].levels else None
-    return HistoryRecorder(stream, clock, options.model, consistency=level)
 
 
 def drive(

@@ -8,9 +8,10 @@ from cluster.chaos.episodes import ELECTIONS_MAX
 from cluster.chaos.evidence import HISTORY, REPORT, Evidence
 from cluster.chaos.report import conclude
 from cluster.chaos.scenario import Scenario, Traffic
+from cluster.chaos.scheduler import recorder_for
 from cluster.chaos.traffic import options_of
 from cluster.chaos.workloads import GUEST_WORKLOADS
-from cluster.chaos.workloads.base import drive, recorder_for
+from cluster.chaos.workloads.base import drive
 from cluster.check.linearizable.picture import window
 from cluster.recording.schema import RunHeader
 from cluster.recording.writer import Recorder

@@ -11,10 +11,10 @@ import pytest
 from cluster.chaos.built_in.transport import call_store
 from cluster.chaos.evidence import Evidence
 from cluster.chaos.scenario import Scenario, Traffic
-from cluster.chaos.scheduler import Scheduler
+from cluster.chaos.scheduler import Scheduler, recorder_for
 from cluster.chaos.traffic import options_of
 from cluster.chaos.workloads import WORKLOADS
-from cluster.chaos.workloads.base import Pause, recorder_for
+from cluster.chaos.workloads.base import Pause
 from cluster.chaos.workloads.requests import Get, Put
 from cluster.check.judge import JUDGES
 from cluster.client.types import IndefiniteError, Range

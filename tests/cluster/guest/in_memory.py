@@ -3,8 +3,9 @@
 import io
 import itertools
 
+from cluster.chaos.scheduler import recorder_for
 from cluster.chaos.workloads import GUEST_WORKLOADS
-from cluster.chaos.workloads.base import drive, recorder_for
+from cluster.chaos.workloads.base import drive
 from cluster.chaos.workloads.options import Options
 from cluster.chaos.workloads.verdicts import judge_workload
 from cluster.check.budget import Budget

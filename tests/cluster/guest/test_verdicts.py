@@ -13,8 +13,9 @@ from cluster.chaos.evidence import HISTORY, Evidence
 from cluster.chaos.guests.overload import Overloads
 from cluster.chaos.judges import judge_directory
 from cluster.chaos.scenario import Scenario, check
+from cluster.chaos.scheduler import recorder_for
 from cluster.chaos.workloads import GUEST_WORKLOADS
-from cluster.chaos.workloads.base import drive, recorder_for
+from cluster.chaos.workloads.base import drive
 from cluster.chaos.workloads.options import Options
 from cluster.check.budget import Budget
 from cluster.check.verdict import Finding, Verdict

@@ -9,8 +9,9 @@ import runpy
 import pytest
 from click.testing import CliRunner
 
+from cluster.chaos.scheduler import recorder_for
 from cluster.chaos.workloads import GUEST_WORKLOADS
-from cluster.chaos.workloads.base import SetUpError, drive, recorder_for
+from cluster.chaos.workloads.base import SetUpError, drive
 from cluster.chaos.workloads.options import TOPOLOGIES, Options, neighbours
 from cluster.chaos.workloads.verdicts import judge_workload
 from cluster.check.budget import Budget
