@@ -99,7 +99,10 @@ class Demo(BuiltInInspector):
         self._open.close()
 
     def see(self, cluster: LocalCluster, frame: ClusterFrame) -> None:
-        """Keep the counters of each node's log."""
+        """Keep the counters of each node's log, and the newest sample only if its leaders have changed."""
+        samples = self.evidence.samples
+        if len(samples) > 1 and samples[-1].leaders == samples[-2].leaders:
+            samples.pop()  # a person may pause the tour for days
         for part in frame.nodes:
             if (snapshot := part.snapshot) is not None:
                 self._lives.setdefault(part.node, {})[snapshot.pid, snapshot.incarnation] = (

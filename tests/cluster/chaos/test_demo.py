@@ -1,4 +1,4 @@
-"""The demo's parts that need no process: plan, tour, verification, report."""
+"""The parts of the demo: plan, tour, verification, report."""
 
 from __future__ import annotations
 
@@ -7,13 +7,15 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from dataclasses import replace
+from itertools import pairwise
 from pathlib import Path
 from typing import Any, cast
 
 import pytest
 
+from cluster.chaos.demo.conduct import Demo
 from cluster.chaos.demo.judges import Findings, View, judge_demo, verify
 from cluster.chaos.demo.report import NodeTotals, Report
 from cluster.chaos.demo.tour import Tour, TourEvent, load_tour
@@ -33,9 +35,12 @@ from cluster.client.api import Client
 from cluster.client.types import KeyValue, RangeResult
 from cluster.faults.actions import ActionResult
 from cluster.load.workload import Workload, synthetic
+from cluster.local import LocalCluster
+from cluster.spec import ClusterSpec
 from cluster.system.exits import OperationFailedError, UsageError
 from cluster.view.frames import ClusterFrame, NodeFrame, ProcessState, ProcessTruth
 from tests.cluster.fake_client import FakeClient
+from tests.support.waiting import until
 
 
 def workload(items: int, value_bytes: int) -> Workload:
@@ -328,3 +333,21 @@ def test_a_writer_goes_on_after_its_input_until_it_is_told_to_finish() -> None:
     assert writer.done
     keys = list(writer.acknowledged.digests)
     assert keys[9:11] == [b"key-00000009", b"#more:000000001"]
+
+
+@pytest.mark.process
+def test_a_paused_tour_keeps_only_the_samples_in_which_the_leaders_change(home, monkeypatch):
+    with (
+        LocalCluster.launch(ClusterSpec("paused", home / "data", 1)) as cluster,
+        closing(Demo(cluster, plan_rounds(synthetic(1, 1), 1.0), print)) as demo,
+    ):
+        looks, see = [], demo.see
+        monkeypatch.setattr(demo, "see", lambda *given: looks.append(see(*given)))
+        monkeypatch.setattr(demo.writer, "start", lambda: None)
+        demo.play(1.0)
+        until(lambda: len(looks) >= 3)
+        cluster.node.restart("n1")
+        until(lambda: len(demo.evidence.leaders) >= 2)
+    kept = [sample.leaders for sample in demo.evidence.samples]
+    assert all(one != two for one, two in pairwise(kept)), kept
+    assert len(demo.evidence.leaders) >= 2
