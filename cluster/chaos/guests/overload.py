@@ -16,7 +16,7 @@ from typing import Final
 from cluster.chaos.evidence import Evidence
 from cluster.check.verdict import Finding, Verdict
 from node.guest.counts import CLIENTS, SERVERS, map_counts, total, used_links
-from wal.common.system.scheduling import busy_seconds
+from wal.common.system.counters import busy_seconds
 
 KEPT_UP: Final = "raftdeck kept up"
 ADVICE: Final = "lower --rate or the number of nodes, or stop other programs"

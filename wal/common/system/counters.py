@@ -1,6 +1,6 @@
 """What Linux counts for processes and disks, beyond psutil's portable figures.
 
-`cpu_model`, `cpu_seconds` and `written_bytes` can be called on every system.
+`cpu_model`, `cpu_seconds`, `busy_seconds` and `written_bytes` can be called on every system.
 The others are for benches that `features` refuses elsewhere.
 """
 
@@ -31,6 +31,23 @@ def cpu_seconds(pid: int) -> float:
     import psutil
 
     return float(sum(psutil.Process(pid).cpu_times()[:2]))
+
+
+def busy_seconds(pid: int) -> float | None:
+    """Return how long a process has run or waited for a core; None if it has ended.
+
+    Only Linux counts the waiting. Elsewhere, a process on a crowded machine seems less busy than it is.
+    """
+    with contextlib.suppress(OSError):
+        running_ns, waiting_ns, *_ = Path(f"/proc/{pid}/schedstat").read_bytes().split()
+        return (int(running_ns) + int(waiting_ns)) / 1e9
+    import psutil
+
+    try:
+        times = psutil.Process(pid).cpu_times()
+    except psutil.Error:
+        return None
+    return times.user + times.system
 
 
 def waited_seconds(pid: int) -> float:
