@@ -220,18 +220,18 @@ class _SimulatedSystem(SteppedSystem):
 
     def _procedure(self, fault: ActiveFault) -> Iterator[None]:
         verb = fault.verb
-        courses = {
+        procedures = {
             "net": self._ruled, "clock": self._ruled, "storm": self._storm, "churn": self._churn,
             "restart": self._repeated, "crashloop": self._repeated, "throttle": self._repeated,
             "remove": self._remove, "replace": self._remove, "lead": self._lead,
         }  # fmt: skip
-        course = courses.get(verb.name) or courses.get(verb.group)
-        if verb.simulation.impossible or (course is None and not verb.simulation.kinds):
+        procedure = procedures.get(verb.name) or procedures.get(verb.group)
+        if verb.simulation.impossible or (procedure is None and not verb.simulation.kinds):
             raise UsageError(
                 f"the simulator cannot play {verb.command}: {verb.simulation.impossible}"
             )
         fault.notes += verb.simulated_differences(fault.given)
-        return _until_refused(fault, (course or self._of_its_kind)(fault))
+        return _until_refused(fault, (procedure or self._of_its_kind)(fault))
 
     def _nodes(self, fault: ActiveFault) -> list[SimNode]:
         return [node for node in self._world.present() if node.node in fault.nodes]
@@ -348,10 +348,10 @@ class _SimulatedSystem(SteppedSystem):
             yield
 
 
-def _until_refused(fault: ActiveFault, course: Iterator[None]) -> Iterator[None]:
-    """Run a course. If the cluster refuses one of its steps, the fault ends and its proof says why."""
+def _until_refused(fault: ActiveFault, procedure: Iterator[None]) -> Iterator[None]:
+    """Run a procedure. If the cluster refuses one of its steps, the fault ends and its proof says why."""
     try:
-        yield from course
+        yield from procedure
     except OperationFailedError as error:
         fault.notes.append(str(error))
 

@@ -19,7 +19,6 @@ from dashboard.presenter.view import Verdict
 
 if TYPE_CHECKING:
     from cluster.chaos.demo.conduct import Demo
-
     from cluster.chaos.demo.report import Report
     from cluster.chaos.demo.waves import Waves
 
@@ -129,7 +128,6 @@ class LiveTour:
 
     def _work(self) -> None:
         from cluster.chaos.demo.conduct import Demo
-
         from cluster.local import LocalCluster
 
         cluster = LocalCluster(self._run_dir)

@@ -11,7 +11,6 @@ are short. The other parts have the limits, and their turns are longer.
 from __future__ import annotations
 
 import contextlib
-import shutil
 import time
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
@@ -20,7 +19,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from cluster.bench.clusters import READY_TIMEOUT_S, bench_spec
-from cluster.bench.harness import Bench, Needs, Results, Row, Say
+from cluster.bench.harness import Bench, Needs, Results, Row, Say, temporary
 from cluster.bench.peers.speed import EtcdSide, SyncObjSide, require_peers
 from cluster.bench.replication.contestants import STATE_BYTES, BareSide, Case, OurSide, take_turns
 from cluster.bench.report import Ratio, judge, limit, median, quotient
@@ -200,8 +199,7 @@ def _start(bench: ReplicationBench, say: Say) -> Row:
     """Measure the time from the launch of a new cluster to its first acknowledged put."""
     directory, times = bench.directory / "start", []
     for _ in range(bench.rounds):
-        with contextlib.ExitStack() as stack:
-            stack.callback(shutil.rmtree, directory, ignore_errors=True)
+        with temporary(directory), contextlib.ExitStack() as stack:
             began = time.monotonic()
             cluster = stack.enter_context(LocalCluster.launch(bench_spec(START_NODES, directory)))
             stack.enter_context(cluster.client()).put(b"key", b"value", READY_TIMEOUT_S)

@@ -10,8 +10,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from cluster.chaos.demo.judges import verify
 
+from cluster.chaos.demo.judges import verify
 from cluster.chaos.demo.writer import DemoWriter, Plan
 from cluster.client.api import Client
 from cluster.load.workload import Workload
