@@ -46,6 +46,8 @@ def commands(command, path=("raftdeck",)):
 
 
 ALL = list(commands(raftdeck))
+RETIRED_OPTIONS = {("replay",): {"plain"}, ("lesson",): {"step", "only", "records"}}
+"""Only these may lack help: they are hidden, and exist for the scripts of earlier releases."""
 
 
 # --- help -----------------------------------------------------------------------------
@@ -75,7 +77,8 @@ def check_help(path, command):
     assert cut == [], "a first sentence is too long for its line"
     for option in command.params:
         if isinstance(option, click.Option):
-            assert option.help or option.hidden, f"{option.name} explains nothing"
+            is_retired = option.name in RETIRED_OPTIONS.get(path[1:], ())
+            assert option.help or is_retired, f"{option.name} explains nothing"
 
 
 def test_data_verbs_have_json_and_cluster_verbs_have_cluster():

@@ -3,20 +3,21 @@
 import pytest
 
 from cluster.system.exits import CommandError, Exit
-from dashboard.cli.learn import lesson
+from dashboard.cli.learn import lesson, recordings
 from dashboard.cli.testing.sim import sim
 from tests.support.commands import call_raftdeck
 
 
 @pytest.fixture
 def ran(monkeypatch):
-    """The verbs of `sim` and the lessons that would have run."""
+    """The verbs and the lessons that would have run."""
     calls = []
     for name, verb in sim.commands.items():
         monkeypatch.setattr(
             verb, "callback", lambda name=name, **given: calls.append((name, given))
         )
     monkeypatch.setattr(lesson, "_take", lambda taken, *_: calls.append(taken.name))
+    monkeypatch.setattr(recordings.replay, "callback", lambda **given: calls.append(given))
     return calls
 
 
@@ -40,6 +41,7 @@ def ran(monkeypatch):
         ("sim --seeds many", []),
         ("sim --seeds 0", []),
         ("sim --seed x", []),
+        ("replay --plain deck", ["replay deck"]),
         ("lesson --step 6 --only --auto", ["lesson group-commit --auto"]),
         ("lesson --step 11", ["lesson page-cache", "lesson all-together"]),
         ("lesson raft --step 11", []),
