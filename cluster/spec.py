@@ -209,10 +209,10 @@ def check_on(on: object) -> None:
         raise UsageError(text)
 
 
-def require_extra(extra: str, module: str, *, install: bool = True) -> None:
+def require_extra(extra: str, module: str | None = None) -> None:
     """Call `wal.common.extras.require`, and raise its error as `MissingExtraError`."""
     try:
-        extras.require(extra, module, install=install)
+        extras.require(extra, module)
     except extras.ExtraError as error:
         raise MissingExtraError(str(error)) from None
 

@@ -8,12 +8,17 @@ finder at every start of Python. It is in no wheel.
 import os
 import sys
 
+TYPE_CHECKING = False  # importing typing would slow down every start of Python
+if TYPE_CHECKING:
+    from importlib.machinery import ModuleSpec
+
 EXTRA_OF_MODULE = {
     "aetcd": "etcd",
     "aiohttp": "etcd",
     "avro": "schemas",
     "confluent_kafka": "peers",
     "datafusion": "analytics",
+    "google": "etcd",
     "grpc": "etcd",
     "lmdb": "engines",
     "nacl": "engines",
@@ -28,17 +33,38 @@ EXTRA_OF_MODULE = {
 }
 
 
+def add_finder() -> None:
+    """Put the finder last, so that it sees only missing modules; first if some may be incomplete."""
+    if not any(isinstance(finder, ExtraFinder) for finder in sys.meta_path):
+        is_partial = os.path.exists(os.path.join(sys.prefix, ".raftdeck-pending"))
+        sys.meta_path.insert(0 if is_partial else len(sys.meta_path), ExtraFinder())
+
+
+def _is_imported_by_library() -> bool:
+    """A library came with all that it needs. So its import is optional, as that of pyarrow by pandas."""
+    import inspect
+
+    frame = inspect.currentframe()
+    helpers = (__name__, "importlib", "_frozen_importlib", "_pytest")
+    while frame and frame.f_globals.get("__name__", "").startswith(helpers):
+        frame = frame.f_back
+    return frame is not None and "/site-packages/" in frame.f_code.co_filename
+
+
 class ExtraFinder:
-    """The last finder of `sys.meta_path`, so Python asks it only for modules that are missing."""
+    """A finder for `sys.meta_path`. It tries each module once."""
 
     def __init__(self) -> None:
         self._untried = dict(EXTRA_OF_MODULE)
 
-    def find_spec(self, name: str, path: object = None, target: object = None) -> object:
+    def find_spec(
+        self, name: str, path: object = None, target: object = None
+    ) -> "ModuleSpec | None":
         """Install the module's extra. A failure is printed, because a finder must not raise."""
-        extra = self._untried.pop(name, None)
-        if extra is None or os.environ.get("RAFTDECK_NO_INSTALL"):
+        extra = self._untried.get(name)
+        if extra is None or os.environ.get("RAFTDECK_NO_INSTALL") or _is_imported_by_library():
             return None
+        del self._untried[name]
         from importlib.machinery import PathFinder
 
         try:

@@ -7,7 +7,7 @@ the difference while it holds `.venv.lock`. It removes no package. Two files in 
                          packages that are only for other platforms. If the digest differs, installed
                          packages get their locked versions, and raftdeck's metadata is written again.
     .raftdeck-pending    the packages that are being installed. After an interruption they may be
-                         incomplete, so the next run installs them again.
+                         incomplete, so the next run that needs them installs them again.
 
 An environment is replaced only if it cannot work: its interpreter has changed, or the checkout has moved.
 It does not matter which `python3` runs this file.
@@ -54,7 +54,7 @@ OUTPUT_LINES_MAX = 15  # of a failed installer, shown to the user
 
 _PIP = ("-m", "pip", "--quiet", "--disable-pip-version-check", "--retries", "2")
 _FIRST_USE = Path(__file__).with_name("_first_use.py")
-_ADD_FINDER = "import sys, _raftdeck_extras; sys.meta_path.append(_raftdeck_extras.ExtraFinder())\n"
+_ADD_FINDER = "import _raftdeck_extras; _raftdeck_extras.add_finder()\n"
 _IDENTITY = "import os, sys; print('python%d.%d' % sys.version_info[:2], sys.implementation.name, os.uname().machine)"
 
 _UNREACHABLE = re.compile(
@@ -305,9 +305,17 @@ def _is_current() -> bool:
     return _read_stamp().get("digest") == _digest() and "raftdeck" in _installed()
 
 
+def _interrupted() -> Set[str]:
+    try:
+        return set(PENDING.read_text(encoding="utf-8").split())
+    except FileNotFoundError:
+        return set()
+
+
 def _is_ready(names: Set[str]) -> bool:
     missing = names.difference(_installed(), _read_stamp().get("other_platforms", ()))
-    return not missing and not PENDING.exists() and _is_current() and _is_usable()
+    incomplete = _interrupted().intersection(_installed())
+    return not missing and not incomplete and _is_current() and _is_usable()
 
 
 @contextlib.contextmanager
@@ -334,17 +342,20 @@ def _update(names: Set[str]) -> None:
     pins = _pins()
     if not _is_usable():
         _replace_environment()
-    interrupted = set(PENDING.read_text(encoding="utf-8").split()) if PENDING.exists() else set()
+    interrupted = _interrupted()
     _forget_incomplete(interrupted)
     installed, is_current = _installed(), _is_current()
     skipped = set(_read_stamp().get("other_platforms", ()) if is_current else ())
     if not is_current:
         # A new version may have new dependencies. Any pip will do, unless it was asked for.
         names = names | packages_for(sorted(set(installed).intersection(pins) - {"pip"}))
+        names |= interrupted.intersection(pins)
         installed = {name: pins[name] for name in pins if installed.get(name) == pins[name]}
-    missing = (names | interrupted.intersection(pins)).difference(installed, skipped)
-    with _pending(missing | (set() if is_current else {"raftdeck"})):
-        say("installing %d locked packages" % len(missing))
+    missing = names.difference(installed, skipped)
+    postponed = interrupted.intersection(pins) - names - skipped
+    with _pending(missing | (set() if is_current else {"raftdeck"}), postponed):
+        if missing:
+            say("installing %d locked package%s" % (len(missing), "s" * (len(missing) > 1)))
         uv = _install_with_uv_or_pip(missing)
         if not is_current:
             _install_raftdeck(uv)
@@ -384,17 +395,20 @@ def _forget_incomplete(interrupted: Set[str]) -> None:
 
 
 @contextlib.contextmanager
-def _pending(names: Set[str]) -> Iterator[None]:
+def _pending(names: Set[str], postponed: Set[str]) -> Iterator[None]:
     """Record an installation. One that fails before it changes anything, as when offline, leaves no record."""
     before = None if PENDING.exists() else _in_site_packages("[!_]*")
-    PENDING.write_text(" ".join(sorted(names)), encoding="utf-8")
+    PENDING.write_text(" ".join(sorted(names | postponed)), encoding="utf-8")
     try:
         yield
     except (SetupError, KeyboardInterrupt):
         if before == _in_site_packages("[!_]*"):
             PENDING.unlink()
         raise
-    PENDING.unlink()
+    if postponed:
+        PENDING.write_text(" ".join(sorted(postponed)), encoding="utf-8")
+    else:
+        PENDING.unlink()
 
 
 def _install_with_uv_or_pip(names: Set[str]) -> Optional[str]:

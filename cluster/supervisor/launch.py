@@ -51,7 +51,7 @@ def start_supervisor(spec: ClusterSpec, lifeline: int | None, program: NodeProgr
     elif spec.kind.runs_program:
         remedy = "name it with --bin, or start another cluster with --name"
         raise UsageError(f"cluster {spec.name!r} runs a program of your own; {remedy}")
-    _require_extras(spec)
+    require_extras(spec)
     assert program is None or not spec.on, "a special node runs only on this machine"
     if (found := load_spec(spec.data_dir)) is not None:
         spec = replace(spec, cluster_id=found.cluster_id)
@@ -85,7 +85,8 @@ def start_supervisor(spec: ClusterSpec, lifeline: int | None, program: NodeProgr
     return run_dir
 
 
-def _require_extras(spec: ClusterSpec) -> None:
+def require_extras(spec: ClusterSpec) -> None:
+    """Check or install what the processes of this cluster import. They install nothing themselves."""
     if spec.on:
         require_extra("ray", "ray")
     if spec.etcd:

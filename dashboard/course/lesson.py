@@ -32,8 +32,8 @@ LESSONS: Final = Path(__file__).parent / "lessons"
 """A file is named `NN-name.toml`. The number is its place in the course."""
 TRACKS: Final = Path(__file__).parent / "tracks.toml"
 FILE_BYTES_MAX: Final = 1 << 20
-EXTRAS: Final = {"engines": "lmdb", "analytics": "datafusion", "compression": "zstandard"}
-"""What a lesson can need, and a module that shows whether it is installed."""
+EXTRAS: Final = ("engines", "analytics", "compression")
+"""What a lesson can need."""
 
 
 class Step(Struct, frozen=True, forbid_unknown_fields=True):
@@ -171,7 +171,7 @@ def _printable(value: Any) -> Any:
 def _check(lesson: Lesson) -> None:
     if lesson.cluster is not None and lesson.cluster.engine not in ENGINES:
         raise ValueError(f"engine: choose from: {', '.join(ENGINES)}")
-    if not EXTRAS.keys() >= set(lesson.needs):
+    if not set(EXTRAS) >= set(lesson.needs):
         raise ValueError(f"needs: choose from: {', '.join(EXTRAS)}")
     if statements(lesson.title + lesson.production + lesson.exercise):
         raise ValueError("only the texts of a step can have a statement in [[ ]]")

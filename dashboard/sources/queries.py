@@ -10,8 +10,10 @@ from typing import TYPE_CHECKING, Any, Final
 from cluster.client.types import ClientError
 from cluster.local import LocalCluster
 from cluster.spec import require_extra
-from cluster.system.exits import CommandError
+from cluster.system.exits import CommandError, MissingExtraError
 from dashboard.presenter.sql import Answer
+from dashboard.presenter.view import FIRST_QUERY
+from wal.common.extras import would_install
 
 if TYPE_CHECKING:
     from cluster.analytics.warehouse import Warehouse
@@ -19,6 +21,8 @@ if TYPE_CHECKING:
 EVERY_S: Final = 1.0
 ROWS_MAX: Final = 1_000
 _TIMEOUT_S: Final = 2.0
+_OFFER: Final = "SQL needs the extra [analytics], about 500 MB. Enter a query of your own to install it into .venv."
+_INSTALLING: Final = "Installing the extra [analytics] into .venv. The query runs after that …"
 
 
 class Queries:
@@ -52,7 +56,7 @@ class Queries:
 
     def _run(self, query: str) -> None:
         try:
-            warehouse, began = self._connected(), time.monotonic()
+            warehouse, began = self._connected(query), time.monotonic()
             columns, rows = first_rows(warehouse, query, ROWS_MAX)
             self._newest = Answer(
                 query,
@@ -65,9 +69,19 @@ class Queries:
             self._newest = Answer(query, problem=str(error))
         self._due = time.monotonic() + EVERY_S
 
-    def _connected(self) -> Warehouse:
+    def _require_extra(self, query: str) -> None:
+        """A look at the page installs nothing. An installation that failed is repeated for a new query."""
+        if would_install("analytics"):
+            if query == FIRST_QUERY:
+                raise MissingExtraError(_OFFER)
+            if self._newest is not None and self._newest.query == query:
+                raise MissingExtraError(self._newest.problem)
+            self._newest = Answer(query, problem=_INSTALLING)
+        require_extra("analytics", "datafusion")
+
+    def _connected(self, query: str) -> Warehouse:
         if self._warehouse is None:
-            require_extra("analytics", "datafusion", install=False)  # the screen is in use
+            self._require_extra(query)
             from cluster.analytics.warehouse import Warehouse
 
             with LocalCluster.attach(str(self._data_dir)) as cluster:

@@ -113,12 +113,25 @@ def test_another_interpreter_or_path_keeps_the_extras_and_names_the_rest(install
     assert "Install these again: mine\n" in capsys.readouterr().err
 
 
-@pytest.mark.parametrize(("written", "repeated"), [(0, set()), (1, {"lmdb", "rocksdict"})])
-def test_an_interrupted_installation_is_repeated_if_it_wrote_files(installer, written, repeated):
+@pytest.mark.parametrize("written", [0, 1])
+def test_an_interrupted_extra_is_installed_again_only_when_it_is_needed(installer, written):
     installer.error, installer.error_after = KeyboardInterrupt(), written
     with pytest.raises(KeyboardInterrupt):
         installer.ensure("lmdb", "rocksdict")
-    assert installer.ensure() == repeated
+    assert installer.ensure() == set()
+    assert installer.ensure("metrics") == {"prometheus-client"}
+    assert _setup.PENDING.exists() == bool(written)
+    assert installer.ensure("lmdb", "rocksdict") == {"lmdb", "rocksdict"}
+    assert not _setup.PENDING.exists()
+
+
+def test_an_interrupted_upgrade_is_completed_by_any_run(installer):
+    edit(_setup.LOCK, "\navro==", "\navro==9")
+    edit(_setup.LOCK, "\nclick==", "\nclick==9")
+    installer.error, installer.error_after = KeyboardInterrupt(), 1
+    with pytest.raises(KeyboardInterrupt):
+        installer.ensure()
+    assert installer.ensure() == {"avro", "click", "raftdeck"}
 
 
 @pytest.mark.parametrize(("part", "remedy"), [("ray", "pip install"), ("ectd", "etcd, kafka")])
@@ -139,3 +152,24 @@ def test_a_selection_from_the_lock_has_the_dependencies_of_its_packages():
 def test_every_locked_extra_is_installed_at_first_or_by_an_import():
     extras = PROJECT["optional-dependencies"].keys() - {"ray", *_first_use.EXTRA_OF_MODULE.values()}
     assert _setup.packages_for(list(extras)) == _setup.packages_for([])
+
+
+@pytest.mark.parametrize("how", ["__import__", "importlib.import_module", "pytest.importorskip"])
+@pytest.mark.parametrize(("place", "extras"), [("mine", ["web"]), ("site-packages/nats", [])])
+def test_a_librarys_optional_import_installs_nothing(monkeypatch, how, place, extras):
+    asked = []
+    monkeypatch.delenv("RAFTDECK_NO_INSTALL", raising=False)
+    monkeypatch.setitem(_first_use.EXTRA_OF_MODULE, "absent", "web")
+    monkeypatch.setattr("wal.common.extras.require", lambda extra, _: asked.append(extra))
+    monkeypatch.setattr(sys, "meta_path", [*sys.meta_path, _first_use.ExtraFinder()])
+    with pytest.raises((ImportError, pytest.skip.Exception)):
+        exec(compile(f"import importlib, pytest; {how}('absent')", f"/{place}/a.py", "exec"), {})
+    assert asked == extras
+
+
+def test_an_import_is_checked_first_after_an_interruption(tmp_path, monkeypatch):
+    (tmp_path / _setup.PENDING.name).write_text("grpcio")
+    monkeypatch.setattr(sys, "prefix", str(tmp_path))
+    monkeypatch.setattr(sys, "meta_path", list(sys.meta_path))
+    _first_use.add_finder()
+    assert isinstance(sys.meta_path[0], _first_use.ExtraFinder)

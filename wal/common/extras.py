@@ -53,15 +53,14 @@ def require(extra: str, module: str | None = None, *, install: bool = True) -> N
     """Raise `ExtraError` unless the packages of `extra` are installed in supported versions.
 
     In a checkout's own `.venv`, missing ones are first installed from the lock, with a line on stderr.
-    That can take a minute, so call this before children start, and with `install=False` while a full
-    screen is shown. `module` is the top-level module that the caller is about to import.
+    That can take a minute, so call this before children start. A full screen hides the line: see
+    `would_install`. `module` is the top-level module that the caller is about to import.
     """
     from importlib.util import find_spec
 
     needed = _needed(extra, module)
     versions = _versions(needed)
-    is_partial = os.path.exists(os.path.join(sys.prefix, _PENDING))
-    if (None in versions.values() or is_partial) and _can_install(needed):
+    if None in versions.values() and _can_install(needed):
         if install and not os.environ.get(NO_INSTALL):
             _install(extra, needed)
             versions = _versions(needed)
@@ -80,6 +79,13 @@ def require(extra: str, module: str | None = None, *, install: bool = True) -> N
             raise ExtraError(f"{each.package} is missing; {install_hint(extra, command)}")
     if module is not None and find_spec(module) is None:
         raise ExtraError(f"{module} is missing; {install_hint(extra)}")
+
+
+def would_install(extra: str) -> bool:
+    """Tell whether `require(extra)` would run the installer."""
+    needed = _needed(extra, None)
+    is_allowed = not os.environ.get(NO_INSTALL) and _can_install(needed)
+    return is_allowed and None in _versions(needed).values()
 
 
 def declared() -> Mapping[str, Sequence[Dependency]]:
@@ -131,10 +137,18 @@ def _needed(extra: str, module: str | None) -> Sequence[Dependency]:
 
 
 def _versions(needed: Sequence[Dependency]) -> dict[Dependency, str | None]:
+    """None stands for a package that is missing, or whose installation has not ended."""
     from importlib.metadata import distributions
 
+    try:
+        with open(os.path.join(sys.prefix, _PENDING), encoding="utf-8") as file:
+            pending = file.read().split()
+    except OSError:
+        pending = []
     versions: dict[Dependency, str | None] = dict.fromkeys(needed)
     for each in needed:
+        if each.package in pending:
+            continue
         if first := next(iter(distributions(name=each.package)), None):
             # `Distribution.version` would parse the whole file, with the package's README.
             text = first.read_text("METADATA") or first.read_text("PKG-INFO") or ""

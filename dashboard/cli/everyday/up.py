@@ -148,6 +148,7 @@ def up(
 def chosen_spec(given: dict[str, Any]) -> ClusterSpec:
     """Make the spec of what was given, over what the data directory holds, over defaults."""
     from cluster.spec import ClusterSpec, load_spec
+    from cluster.supervisor.launch import require_extras
     from cluster.system.paths import DEFAULT_NAME, default_data_dir
     from wal.compression import CODECS, MissingCodecError, require
 
@@ -160,6 +161,7 @@ def chosen_spec(given: dict[str, Any]) -> ClusterSpec:
     policy = {name: given.pop(name) for name in _POLICY if name in given}
     changes = given | {"wal": replaced_policy(base, given.pop("wal", ""), policy)}
     spec = replace(base, **changes)
+    require_extras(spec)  # here, so that an installation is no part of the time of the start
     try:
         require(CODECS[spec.compression])
     except MissingCodecError as error:

@@ -289,10 +289,9 @@ def _lab(lesson: Lesson, data: Path | None) -> Iterator[Lab]:
 
 def _require(lesson: Lesson) -> None:
     from cluster.spec import require_extra
-    from dashboard.course.lesson import EXTRAS
 
     for extra in lesson.needs:
-        require_extra(extra, EXTRAS[extra])
+        require_extra(extra)
 
 
 def _judge(answers: Sequence[Answer]) -> int:

@@ -15,7 +15,7 @@ from cluster.system.exits import CommandError, Exit, WaitTimeoutError
 from dashboard.cli.main import main
 from dashboard.course import experiments, log_experiments
 from dashboard.course.lab import Lab
-from dashboard.course.lesson import EXTRAS, Lesson, Step, course, find, load, number_of, tracks
+from dashboard.course.lesson import Lesson, Step, course, find, load, number_of, tracks
 from dashboard.course.player import Answer, play
 from dashboard.course.raft_experiments import part_of
 from dashboard.course.statements import corrections
@@ -209,7 +209,8 @@ def test_a_result_that_the_lesson_does_not_expect_fails_and_is_not_explained(
 
 
 def test_a_missing_extra_is_named_before_the_lesson_begins(monkeypatch, capsys) -> None:
-    monkeypatch.setitem(EXTRAS, "engines", "no_such_module")
+    monkeypatch.setenv("RAFTDECK_NO_INSTALL", "1")
+    monkeypatch.setattr("importlib.metadata.distributions", lambda name: [])
     assert main(["lesson", "write-amplification"]) == Exit.UNFIT
     assert "install raftdeck's extra [engines]: " in capsys.readouterr().err
 
