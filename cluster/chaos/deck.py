@@ -19,7 +19,6 @@ from cluster.chaos.guests.settings import Program, command_of, program_for
 from cluster.chaos.inspector import PRELUDE_MS
 from cluster.chaos.judges import Result
 from cluster.chaos.pool import Borrowed, ClusterPool, can_share
-from cluster.chaos.profiles import profile_of
 from cluster.chaos.report import conclude
 from cluster.chaos.run import Run, run_scenario, spec_of
 from cluster.chaos.scenario import Scenario, check, load
@@ -105,8 +104,7 @@ class Deck:
             )
             cluster.seeds = random.Random(self.seed)
             prelude_ms = 0 if isinstance(cluster, Borrowed) else PRELUDE_MS
-            inspector = profile_of(scenario).inspector(cluster, evidence, prelude_ms=prelude_ms)
-            run = Run(inspector, directory)
+            run = Run(cluster, evidence, directory, prelude_ms=prelude_ms)
             try:
                 with run, _noting_failure(evidence):
                     if workload is not None:

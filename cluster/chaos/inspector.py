@@ -7,7 +7,7 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
-from typing import Final
+from typing import ClassVar, Final
 
 from cluster.chaos.clients import Clients, Transport
 from cluster.chaos.evidence import Evidence
@@ -31,6 +31,9 @@ class Inspector(ABC):
 
     The run's own thread calls `see` and `listen`. `tell` also gets what `log` names (see `guests.output`).
     """
+
+    needs_every_sample: ClassVar[bool] = True
+    """Whether the run cannot be judged if the supervisor once answers too late."""
 
     cluster: LocalCluster
     evidence: Evidence

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from cluster.chaos.kinds import NemesisKind
-from cluster.system.names import NodeNames
+from cluster.system.names import NUMBERED, NodeNames
 from node.faults import FOR_MS_MAX
 from wal.faults.draws import Stream
 
@@ -18,7 +18,13 @@ SHORTEST_MS: Final = 1_000
 
 
 def draw_faults(
-    kind: NemesisKind, nodes: int, seed: int, *, interval_s: float, seconds: float, names: NodeNames
+    kind: NemesisKind,
+    nodes: int,
+    seed: int,
+    *,
+    interval_s: float,
+    seconds: float,
+    names: NodeNames = NUMBERED,
 ) -> Iterator[tuple[float, str]]:
     """Yield the time and the command of each fault. The first one begins in the first third of the run."""
     draws = Stream(seed, "nemesis", kind)

@@ -23,7 +23,7 @@ from cluster.chaos.clients import Clients
 from cluster.chaos.evidence import HISTORY, SAMPLE_S, Evidence
 from cluster.chaos.guests.overload import ADVICE, KEPT_UP
 from cluster.chaos.guests.settings import Program, command_of, program_for
-from cluster.chaos.inspector import RECOVERY_S, TICK_S, Inspector
+from cluster.chaos.inspector import PRELUDE_MS, RECOVERY_S, TICK_S, Inspector
 from cluster.chaos.judges import Result
 from cluster.chaos.player import heal_all
 from cluster.chaos.profiles import profile_of
@@ -79,7 +79,7 @@ def run_scenario(
                     f"{scenario.name} begins with empty logs, so it needs its own cluster"
                 )
             inspector = profile_of(scenario).inspector(cluster, evidence, tell, log)
-            run = stack.enter_context(Run(inspector, directory))
+            run = stack.enter_context(Run(cluster, evidence, directory, inspector=inspector))
             _play(run, inspector)
     except CommandError as error:
         if run is None or not _is_late(error):
@@ -154,11 +154,22 @@ def spec_of(scenario: Scenario, seed: int, directory: Path) -> ClusterSpec:
 class Run(Closing):
     """Watches a cluster from a thread of its own. `close` writes the evidence, however the run ended."""
 
-    def __init__(self, inspector: Inspector, directory: Path | None) -> None:
+    def __init__(
+        self,
+        cluster: LocalCluster,
+        evidence: Evidence,
+        directory: Path | None,
+        *,
+        prelude_ms: int = PRELUDE_MS,
+        inspector: Inspector | None = None,
+    ) -> None:
         """Wait until the cluster is ready, and begin. Without a directory it writes no file. Raises `CommandError`."""
+        if inspector is None:
+            profile = profile_of(evidence.scenario)
+            inspector = profile.inspector(cluster, evidence, prelude_ms=prelude_ms)
         self._inspector = inspector
-        self._cluster = cluster = inspector.cluster
-        self._evidence = evidence = inspector.evidence
+        self._cluster = cluster
+        self._evidence = evidence
         self._history = directory / HISTORY if directory else Path(os.devnull)
         frame = cluster.wait_ready(RECOVERY_S)
         self._is_finished = False
@@ -176,6 +187,10 @@ class Run(Closing):
         inspector.begin()
         self._watching = self._open.enter_context(ThreadPoolExecutor(1)).submit(self._watch)
         self._open.callback(self._stopping.set)
+
+    def now(self) -> float:
+        """Return the seconds since the run began."""
+        return self._inspector.now()
 
     def start_workload(self) -> Clients:
         """Run the workload of the scenario until `finish`. Raises `CommandError`."""
@@ -214,8 +229,12 @@ class Run(Closing):
             is_over = False
             while not is_over:
                 is_over = self._stopping.wait(SAMPLE_S)
-                self._look(own)
-                self._inspector.listen(feed)
+                try:
+                    self._look(own)
+                    self._inspector.listen(feed)
+                except CommandError as error:
+                    if self._inspector.needs_every_sample or not _is_late(error):
+                        raise
 
     def _look(self, cluster: LocalCluster) -> None:
         evidence, frame = self._evidence, cluster.frame()

@@ -5,16 +5,18 @@ from __future__ import annotations
 from cluster.chaos.scenario import Scenario
 from cluster.chaos.workloads.options import Options
 from cluster.system.exits import UsageError
+from cluster.system.names import NodeNames
 
 
 def options_of(scenario: Scenario, seed: int) -> Options:
     """Return the options of a scenario's workload. Raises `UsageError`."""
     traffic = scenario.workload
-    first = 0 if scenario.kind.counts_from_zero else 1
+    count = scenario.cluster.nodes
+    names = NodeNames(count if scenario.kind.counts_from_zero else 0)
     try:
         return Options(
             workload=traffic.kind,
-            nodes=tuple(f"n{first + n}" for n in range(scenario.cluster.nodes)),
+            nodes=tuple(map(names, sorted(range(1, count + 1), key=names.digit))),
             concurrency=traffic.concurrency,
             seed=seed,
             topology=traffic.topology,

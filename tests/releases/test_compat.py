@@ -114,3 +114,22 @@ def test_an_old_module_runs(module, word, pytestconfig):
     command = [sys.executable, "-m", module, "--help"]
     done = subprocess.run(command, cwd=pytestconfig.rootpath, capture_output=True, check=True)
     assert word.encode() in done.stdout
+
+
+@pytest.mark.process
+@pytest.mark.long("extended")
+def test_a_program_makes_a_run_of_a_cluster_its_evidence_and_a_directory(tmp_path):
+    from cluster.chaos.evidence import Evidence
+    from cluster.chaos.run import Run, spec_of
+    from cluster.chaos.scenario import SCENARIOS, load
+
+    evidence = Evidence(load(SCENARIOS / "lossy-links.toml"), 1)
+    spec = spec_of(evidence.scenario, 1, tmp_path)
+    with (
+        LocalCluster.launch(spec) as cluster,
+        Run(cluster, evidence, tmp_path, prelude_ms=0) as run,
+    ):
+        run.start_workload().await_writes()
+        assert run.now() > 0
+        run.finish()
+    assert {finding.verdict.value for finding in evidence.found} == {"pass"}

@@ -33,6 +33,7 @@ from cluster.dlog.percolator.client import Percolator, Snapshot
 from cluster.dlog.producer import Producer
 from cluster.dlog.reader import Entry
 from cluster.local import LocalCluster
+from cluster.system.names import NUMBERED
 from node.kv import model
 from node.raft.types import NodeId
 
@@ -59,7 +60,7 @@ class GatewayTransport(Transport):
     """For another product, whose members n1, n2, … have etcd's gateway at `ports`."""
 
     def __init__(self, ports: Sequence[int]) -> None:
-        self._gateways = {f"n{node}": Gateway([port]) for node, port in enumerate(ports, 1)}
+        self._gateways = {NUMBERED(node): Gateway([port]) for node, port in enumerate(ports, 1)}
         self._gateways[""] = Gateway(ports)
 
     def call(self, workload: Workload, client: Client, request: Any) -> Any:

@@ -41,6 +41,7 @@ class Demo(BuiltInInspector):
     """
 
     recovery_s = CATCH_UP_TIMEOUT_S
+    needs_every_sample = False  # a person may suspend the demo
 
     def __init__(self, cluster: LocalCluster, plan: Plan, say: Callable[[str], None]) -> None:
         """Connect. Nothing is written yet. `say` gets a line of text about each step."""
@@ -56,7 +57,8 @@ class Demo(BuiltInInspector):
 
     def play(self, seconds: float, countdown: Countdown | None = None) -> Iterator[None]:
         """Start writing, and play the tour in about this time. Yields while it waits."""
-        self._run = self._open.enter_context(run.Run(self, None))
+        self._run = run.Run(self.cluster, self.evidence, None, inspector=self)
+        self._open.enter_context(self._run)
         scenario = self.evidence.scenario.lasting(seconds)
         self._tour = Tour(self.cluster, self.writer, self.tell, scenario, countdown)
         if self.cluster.spec.slow:

@@ -37,7 +37,7 @@ from cluster.faults.actions import ActionResult
 from cluster.load.workload import Workload, synthetic
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
-from cluster.system.exits import OperationFailedError, UsageError
+from cluster.system.exits import OperationFailedError, UnfitEnvironmentError, UsageError
 from cluster.view.frames import ClusterFrame, NodeFrame, ProcessState, ProcessTruth
 from tests.cluster.fake_client import FakeClient
 from tests.support.waiting import until
@@ -351,3 +351,22 @@ def test_a_paused_tour_keeps_only_the_samples_in_which_the_leaders_change(home, 
     kept = [sample.leaders for sample in demo.evidence.samples]
     assert all(one != two for one, two in pairwise(kept)), kept
     assert len(demo.evidence.leaders) >= 2
+
+
+@pytest.mark.process
+@pytest.mark.long("extended")
+def test_the_demo_keeps_watching_after_a_late_answer_of_the_supervisor(tmp_path):
+    looks = []
+
+    class Interrupted(Demo):
+        def listen(self, feed):
+            looks.append(feed)
+            raise UnfitEnvironmentError("the supervisor did not answer")
+
+    with (
+        LocalCluster.launch(ClusterSpec("late", tmp_path, 1)) as cluster,
+        closing(Interrupted(cluster, plan_rounds(synthetic(1, 1), 1.0), print)) as demo,
+    ):
+        demo.play(1.0)
+        until(lambda: len(looks) > 1, 20)
+        demo.writer.finish(60)

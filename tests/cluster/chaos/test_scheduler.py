@@ -136,4 +136,5 @@ def test_every_workload_has_a_judge():
 
 def test_the_names_of_the_workloads_are_known_without_importing_one():
     program = "import sys, cluster.chaos.scenario; print(*sys.modules)"
-    assert "workloads." not in subprocess.check_output([sys.executable, "-c", program], text=True)
+    modules = subprocess.check_output([sys.executable, "-c", program], text=True).split()
+    assert [name for name in modules if "workloads." in name] == ["cluster.chaos.workloads.catalog"]
