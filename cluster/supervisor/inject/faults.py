@@ -36,6 +36,8 @@ if TYPE_CHECKING:
 STANDING_MAX: Final = COUNTED_MAX // 2
 ENDED_MAX: Final = 500
 """Ended faults that can still be asked for; about 400 bytes each."""
+HEAL_TIMEOUT_S: Final = 110.0
+"""Longer than one change of members, and shorter than a caller waits for the answer."""
 
 
 @dataclass(slots=True)
@@ -186,7 +188,13 @@ class Faults:
         ]
         for fault in ending:
             fault.healed = True
-        while any(fault.ended_unix_ms is None for fault in ending):
+        deadline = time.monotonic() + HEAL_TIMEOUT_S
+        while late := [fault for fault in ending if fault.ended_unix_ms is None]:
+            if time.monotonic() > deadline:
+                raise OperationFailedError(
+                    f"{late[0].verb.command} has not ended after {HEAL_TIMEOUT_S:.0f} s, because it"
+                    " waits for the nodes; see: raftdeck status"
+                )
             yield
         return [str(self._truth(fault)) for fault in ending] or [f"nothing to {verb.word}"]
 
