@@ -233,6 +233,7 @@ def test_a_producer_goes_on_in_a_topic_that_has_forgotten_it(servers, admin, top
     assert read(admin, topic) == [2]
 
 
+@pytest.mark.linux
 @pytest.mark.long("extended")
 def test_a_request_of_a_closed_connection_does_not_end_a_later_transaction(servers, admin, topic):
     producer = confluent.Producer({"bootstrap.servers": servers, "transactional.id": topic})
@@ -251,11 +252,12 @@ def test_a_request_of_a_closed_connection_does_not_end_a_later_transaction(serve
         addresses = [server.split(":") for server in servers.split(",")]  # one is the coordinator
         connections = [stack.enter_context(socket.create_connection(x, WAIT_S)) for x in addresses]
         for connection in connections:
+            # The requests and the end of the stream arrive as one segment. If they came apart, a broker
+            # could rightly obey EndTxn, or close with bytes unread, which resets the connection.
+            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, True)
             for request, version in ((fetch, 4), (end, 0)):
                 request.API_VERSION = version
                 request.with_header()
-                # Only the leader holds the fetch back. So EndTxn must arrive with the end of the stream.
-                connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, request is end)
                 connection.sendall(request.encode(header=True, framed=True))
             connection.shutdown(socket.SHUT_WR)
         for connection in connections:
