@@ -53,6 +53,10 @@ class Inspector(ABC):
         """Tell a line with its time."""
         self.tell(f"{self.now():6.1f} s  {text}")
 
+    def first_frame(self) -> ClusterFrame:
+        """Wait until the run can begin. Raises `CommandError`."""
+        return self.cluster.wait_ready(RECOVERY_S)
+
     def begin(self) -> None:  # noqa: B027 - optional
         """Start further observers. The cluster is ready."""
 

@@ -23,7 +23,7 @@ from cluster.chaos.clients import Clients
 from cluster.chaos.evidence import HISTORY, SAMPLE_S, Evidence
 from cluster.chaos.guests.overload import ADVICE, KEPT_UP
 from cluster.chaos.guests.settings import Program, command_of, program_for
-from cluster.chaos.inspector import PRELUDE_MS, RECOVERY_S, TICK_S, Inspector
+from cluster.chaos.inspector import PRELUDE_MS, TICK_S, Inspector
 from cluster.chaos.judges import Result
 from cluster.chaos.player import heal_all
 from cluster.chaos.profiles import profile_of
@@ -171,7 +171,7 @@ class Run(Closing):
         self._cluster = cluster
         self._evidence = evidence
         self._history = directory / HISTORY if directory else Path(os.devnull)
-        frame = cluster.wait_ready(RECOVERY_S)
+        frame = inspector.first_frame()
         self._is_finished = False
         self._event = max((event.sequence for event in frame.events), default=0)
         self._looked_ms = frame.unix_ms

@@ -114,6 +114,7 @@ MOVED: Final[dict[str, str]] = {
     "cluster.chaos.player:PATIENCE_S": "cluster.chaos.player:STEP_TIMEOUT_S",
     "cluster.chaos.run:PRELUDE_MS": "cluster.chaos.inspector",
     "cluster.chaos.run:PROBE_TIMEOUT_S": "cluster.chaos.built_in.transport",
+    "cluster.chaos.run:RECOVERY_S": "cluster.chaos.inspector",
     "cluster.chaos.run:SLOW_FACTOR": "cluster.chaos.built_in.inspector",
     "cluster.chaos.run:await_all": "cluster.chaos.built_in.inspector",
     "cluster.chaos.scenario:Shape": "cluster.chaos.scenario:ScenarioCluster",

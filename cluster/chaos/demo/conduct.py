@@ -100,6 +100,10 @@ class Demo(BuiltInInspector):
         """Disconnect. The cluster stays."""
         self._open.close()
 
+    def first_frame(self) -> ClusterFrame:
+        """Do not wait for all nodes: a person may have stopped some since the cluster was ready."""
+        return self.cluster.frame()
+
     def see(self, cluster: LocalCluster, frame: ClusterFrame) -> None:
         """Keep the counters of each node's log, and the newest sample only if its leaders have changed."""
         samples = self.evidence.samples

@@ -30,6 +30,7 @@ from cluster.chaos.demo.writer import (
     plan_rounds,
     plan_slowly,
 )
+from cluster.chaos.player import heal_all
 from cluster.chaos.scenario import Scenario, Step
 from cluster.client.api import Client
 from cluster.client.types import KeyValue, RangeResult
@@ -341,6 +342,7 @@ def test_a_paused_tour_keeps_only_the_samples_in_which_the_leaders_change(home, 
         LocalCluster.launch(ClusterSpec("paused", home / "data", 1)) as cluster,
         closing(Demo(cluster, plan_rounds(synthetic(1, 1), 1.0), print)) as demo,
     ):
+        cluster.wait_ready()
         looks, see = [], demo.see
         monkeypatch.setattr(demo, "see", lambda *given: looks.append(see(*given)))
         monkeypatch.setattr(demo.writer, "start", lambda: None)
@@ -370,3 +372,21 @@ def test_the_demo_keeps_watching_after_a_late_answer_of_the_supervisor(tmp_path)
         demo.play(1.0)
         until(lambda: len(looks) > 1, 20)
         demo.writer.finish(60)
+
+
+@pytest.mark.process
+@pytest.mark.long("extended")
+@pytest.mark.parametrize(
+    ("verb", "nodes"), [("kill", "leader"), ("pause", "leader"), ("kill", "all")]
+)
+def test_a_person_may_cause_a_fault_before_the_tour_begins(home, verb, nodes):
+    with (
+        LocalCluster.launch(ClusterSpec("early", home / "data", 3)) as cluster,
+        closing(Demo(cluster, plan_rounds(synthetic(1, 1), 1.0), print)) as demo,
+    ):
+        cluster.wait_ready()
+        cluster.act(verb, nodes)
+        demo.play(1.0)
+        heal_all(cluster)
+        until(lambda: demo.writer.acked)
+        assert not demo.finish().findings.lost
