@@ -8,6 +8,7 @@ import signal
 import subprocess
 import threading
 import time
+from importlib.util import find_spec
 from pathlib import Path
 
 import pytest
@@ -86,7 +87,9 @@ def test_a_tiny_bench_runs_every_part_and_leaves_nothing(home: Path) -> None:
 @pytest.mark.long("scale")
 @pytest.mark.skipif(find_etcd() is None, reason="not installed: etcd")
 def test_the_other_products_are_measured_and_named(home: Path) -> None:
-    pytest.importorskip("pysyncobj", reason="not installed: pysyncobj")
+    # Not imported: PySyncObj replaces `socket.inet_ntop` with a function that only works on Windows.
+    if find_spec("pysyncobj") is None:
+        pytest.skip("not installed: pysyncobj")
     (row,) = run_bench(ReplicationBench(home, ("peers",), rounds=1, seconds=1), print).rows
     assert all(
         row[name]["ops_per_s"] > 0 and row["versions"][name] for name in ("etcd", "pysyncobj")

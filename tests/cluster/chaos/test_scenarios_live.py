@@ -7,6 +7,7 @@ import re
 import statistics
 import subprocess
 import sys
+from importlib.util import find_spec
 from pathlib import Path
 
 import pytest
@@ -143,7 +144,9 @@ def test_fifteen_minutes_of_random_faults_lose_nothing_and_leak_nothing(tmp_path
 
 @pytest.mark.long("scale")
 def test_three_products_run_the_same_scenario(tmp_path, capsys):
-    pytest.importorskip("pysyncobj", reason="not installed: the extra `peers`")
+    # Not imported: PySyncObj replaces `socket.inet_ntop` with a function that only works on Windows.
+    if find_spec("pysyncobj") is None:
+        pytest.skip("not installed: pysyncobj")
     assert (
         main(["bench", "peers", "--chaos", "power-cut-partition", "--json", f"--out={tmp_path}"])
         == 0
