@@ -11,7 +11,7 @@ batch, so the next one may arrive without its predecessor. Such a batch gets the
 
 While the batches of a partition succeed, the next one is sent *ahead*, before the last one has its quorum. After
 a failure they go one at a time, until one succeeds. Batches without a producer id have no sequence that keeps
-their order. So the broker repeats such a batch only if all that went ahead of it were refused too.
+their order, so they always go one at a time.
 """
 
 from __future__ import annotations
@@ -104,11 +104,6 @@ class _Lane:
         self.failure: _Failure | None = None
         """Of the batch that has ended last."""
 
-    async def is_overtaken(self, own: _Attempt | None) -> bool:
-        """Tell whether a later batch than the oldest one may be stored. `own` is the oldest one's attempt."""
-        replies = [await each.appended for each in tuple(self.ahead) if each is not own]
-        return not all(isinstance(x, Failed) and x.problem.is_definite for x in replies)
-
 
 class _RecordsError(CodeError):
     """Some records of a batch are invalid. `places` are their positions in it."""
@@ -190,7 +185,7 @@ class Records:
             try:
                 if batch.is_transactional:
                     work = await self._in_transaction(work)
-                if may_go_ahead and lane.is_smooth:
+                if may_go_ahead and work.origin.producer and lane.is_smooth:
                     lane.ahead.append(ahead := self._attempt(work, timeout))
                     sent.set(None)
                 await last_ended
@@ -242,7 +237,7 @@ class Records:
             is_final = reply.problem in _REFUSALS or loop.now >= deadline
             if is_gap and attempt is ahead:  # its predecessor may have been stored since
                 is_final = False
-            if is_final or (not has_id and (in_doubt or await lane.is_overtaken(ahead))):
+            if is_final or (in_doubt and not has_id):
                 kind = _REFUSALS.get(reply.problem, _NOT_LEADER)
                 if is_gap and missing:
                     kind = errors.for_code(missing.code)

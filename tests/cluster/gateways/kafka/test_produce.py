@@ -258,7 +258,9 @@ def test_batches_that_went_ahead_share_the_fate_of_their_predecessor(desk, probl
     ("acks", "refusals", "codes", "stored"),
     [
         (1, [Problem.NOT_READY], [OK, OK, OK], b"012"),
-        (1, [None, Problem.BUSY], [OK, NOT_LEADER, OK], b"02"),
+        (1, [None, Problem.BUSY], [OK, OK, OK], b"012"),
+        (-1, [None, Problem.NOT_READY], [OK, OK, OK], b"012"),
+        (1, [None, Problem.NOT_SEQUENCER], [OK, NOT_LEADER, OK], b"02"),
         (1, [None, Problem.NOT_READY, Problem.NOT_READY], [OK, OK, OK], b"012"),
         (1, [None, None, Problem.BUSY], [OK, OK, OK], b"012"),
         (0, [None, Problem.BUSY], [OK, OK, OK], b"012"),
