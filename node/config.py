@@ -160,6 +160,12 @@ class NodeSettings:
         False,
         "With --etcd or --kafka: refuse the requests that the real system refuses by default.",
     )
+    realistic: bool = _setting(
+        False, "With --etcd or --kafka: fail as the real system does with its defaults. Includes --strict.",
+    )  # fmt: skip
+    failover_ms: int = _setting(
+        0, "With --realistic: how long a dead leader goes unnoticed. 0: etcd's 1 s and Kafka's 9 s.", "MS",
+    )  # fmt: skip
     archive: bool = False
     telemetry: bool = False
     """Whether the cluster has an archiver, and whether that also writes telemetry (`cluster.analytics`)."""
@@ -178,12 +184,17 @@ class NodeSettings:
     latency_dist: str = "constant"
     """With `guests`: the mean time of a message between nodes or services, and one of `LATENCY_DISTS`."""
 
+    @property
+    def is_strict(self) -> bool:
+        """Whether the ports refuse what the real systems refuse."""
+        return self.strict or self.realistic
+
     def check(self) -> None:
         """Check every field. Raises `ConfigError` for the first wrong one."""
         _check_timers(self.heartbeat_ms, self.election_ms_min, self.election_ms_max)
         _check_log_policy(self.wal, self.election_ms_min)
         self._check_guests()
-        for name in ("slow", "hold", "pre_vote", "guests"):
+        for name in ("slow", "hold", "pre_vote", "guests", "realistic"):
             if type(value := getattr(self, name)) is not bool:
                 raise ConfigError(f"{name}: {value!r} is not true or false")
         _require_int("append_batches", self.append_batches, 1, APPEND_BATCHES_MAX)

@@ -21,7 +21,7 @@ def _server_for(port: Port) -> EtcdServer:
     # gRPC hands calls over one by one. With one request in flight, they form larger batches.
     client = InLoopClient(port.endpoints, timeout_s, ClientConfig(requests_in_flight=1))
     member = Member(port.node, client, port.frame, timeout_s=timeout_s)
-    return EtcdServer(member, port.run_dir, port.faults, strict=port.spec.strict)
+    return EtcdServer(member, port.run_dir, port.faults, strict=port.spec.is_strict)
 
 
 if __name__ == "__main__":

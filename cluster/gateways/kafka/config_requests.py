@@ -102,7 +102,7 @@ class ConfigRequests:
 
             def change(log: LogSpec) -> LogSpec:
                 given = edit(configs.own(log), resource.configs)
-                return configs.configured(log, given, strict=self._topics.spec.strict)
+                return configs.configured(log, given, strict=self._topics.spec.is_strict)
 
             self._topics.update(resource.resource_name, change, is_trial=request.validate_only)
 

@@ -143,7 +143,7 @@ class Records:
             if error_code:
                 return _Batch(name, part.index, {"error_code": error_code}, successor)
             log, payload = self._topics.log(name, part.index), pack(records)
-            if self._topics.spec.strict:
+            if self._topics.spec.is_strict:
                 _check_request(request, header)
                 _check_topic(log, request.acks, len(part.records), records)
             if len(payload) > PAYLOAD_BYTES_MAX:

@@ -48,7 +48,7 @@ class Broker:
         self.admin, self.brokers = admin, Brokers(node)
         self.topics = Topics(admin, self.brokers, spec)
         self.metadata = Metadata(admin, self.topics)
-        self.groups = Groups(admin, self.brokers, strict=spec.strict)
+        self.groups = Groups(admin, self.brokers, strict=spec.is_strict)
         self.commits = Commits(admin, self.topics, self.groups)
         self.transactions = Transactions(admin, self.topics, self.commits)
         self.producers = Producers(admin, self.topics)

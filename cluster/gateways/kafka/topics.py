@@ -127,12 +127,12 @@ class Topics:
         except LogError:
             text = "a topic's name has 1 to 249 letters, digits, '.', '_' or '-'"
             raise CodeError(errors.InvalidTopicError, text) from None
-        if self.spec.strict and name in (".", ".."):
+        if self.spec.is_strict and name in (".", ".."):
             raise CodeError(errors.InvalidTopicError, "a topic cannot be named '.' or '..'")
 
     def _check_new_name(self, name: str) -> None:
         self.check_name(name)
-        for other in self.by_name if self.spec.strict else ():
+        for other in self.by_name if self.spec.is_strict else ():
             if other != name and other.replace(".", "_") == name.replace(".", "_"):
                 text = f"Topic '{name}' collides with existing topic: {other}"
                 raise CodeError(errors.InvalidTopicError, text)
@@ -219,7 +219,7 @@ class Topics:
         if copies != -1 and not 1 <= copies <= most:
             text = f"1 to {most} replicas are possible"
             raise CodeError(errors.InvalidReplicationFactorError, text)
-        if self.spec.strict and (empty := [x.name for x in topic.configs if x.value is None]):
+        if self.spec.is_strict and (empty := [x.name for x in topic.configs if x.value is None]):
             text = f"Null value not supported for topic configs: {empty[0]}"
             raise CodeError(errors.InvalidConfigurationError, text)
         how = self._admin.replication(n=self.default_replicas() if copies == -1 else copies)
@@ -227,7 +227,7 @@ class Topics:
             LogSpec(topic.name, replication=how, assigned=assigned), count, new_id()
         )
         values = {x.name: x.value for x in topic.configs if x.value is not None}
-        return configs.configured(log, values, strict=self.spec.strict)
+        return configs.configured(log, values, strict=self.spec.is_strict)
 
     def _assigned(self, assignments: Sequence[Any], copies: int) -> tuple[Nodes, ...]:
         members, found = self._admin.members(), tuple(tuple(x.broker_ids) for x in assignments)
@@ -289,7 +289,7 @@ class Topics:
             try:
                 self.refresh()
                 log = self.log(name, number)
-                if self.spec.strict and "delete" not in configs.value(log, "cleanup.policy"):
+                if self.spec.is_strict and "delete" not in configs.value(log, "cleanup.policy"):
                     raise CodeError(errors.PolicyViolationError)
                 end = self._admin.offsets(name, [number])[number].stop
                 if not -1 <= offset <= end:
