@@ -10,6 +10,7 @@ from typing import Annotated, Final, Literal
 
 import msgspec
 
+from node.guest.rules import Claim
 from node.guest.wire import Envelope, MistakeError, quoted
 from node.status.metrics import GroupSnapshot
 
@@ -20,7 +21,7 @@ class _Status(msgspec.Struct):
     type: Literal["status"]
     role: Literal["leader", "candidate", "follower"]
     term: _Count
-    commit: _Count = 0
+    commit: _Count | msgspec.UnsetType = msgspec.UNSET
     last: _Count | None = None
     applied: _Count | None = None
     leader: str | None = None
@@ -64,11 +65,21 @@ class Role:
         self._led_at_ns = uptime_ns if status.role == "leader" else -1
         return True
 
+    def claim(self, life: int, at_ms: int) -> Claim:
+        """Return the last status for `Rules.take`."""
+        status = self.status
+        assert status is not None
+        commit = None if status.commit is msgspec.UNSET else status.commit
+        return Claim(
+            self._node, life, at_ms, status.role, status.term, self.vote, commit, status.last
+        )
+
     def group(self) -> GroupSnapshot | None:
         """Return the guest's row for the node table; None before its first status."""
         if (status := self.status) is None:
             return None
-        last = status.commit if status.last is None else status.last
+        commit = 0 if status.commit is msgspec.UNSET else status.commit
+        last = commit if status.last is None else status.last
         return GroupSnapshot(
             group=0,
             role=status.role,
@@ -78,8 +89,8 @@ class Role:
                 self._node if status.role == "leader" else self._numbers.get(status.leader or "", 0)
             ),
             last=last,
-            commit=status.commit,
-            applied=status.commit if status.applied is None else status.applied,
+            commit=commit,
+            applied=commit if status.applied is None else status.applied,
             durable=last,
             elections=self._elections,
             led_at_ns=self._led_at_ns,

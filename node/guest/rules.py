@@ -1,0 +1,198 @@
+"""Checks the status messages of all guests against the rules of Raft, one message at a time. No I/O.
+
+The supervisor and the simulator both use it. It demands only what every correct Raft does:
+
+- The statuses of one node arrive in order, but those of different nodes in any order. Any may be left out.
+- A node may report what it has not yet synced, so nothing of one life is demanded of the next.
+- A node may learn late that it has won an old term, so a leader is compared only with older terms.
+- A field that a status lacks is unknown, and not 0.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from typing import Final
+
+import msgspec
+
+ONE_LEADER: Final = "one leader per term"
+VOTES_KEPT: Final = "votes are kept"
+TERM_RISES: Final = "the term never falls"
+COMMIT_RISES: Final = "the commit index never falls"
+ENTRIES_KEPT: Final = "committed entries are kept"
+LEADER_COMPLETE: Final = "a leader has all commits"
+CATCH_UP: Final = "followers catch up"
+TERMS_MAX: Final = 16_000
+"""Terms that are remembered, with about 1 KB each."""
+_COMPARED_MAX: Final = 64
+"""A leader is compared with so many older terms."""
+_HINTS: Final = {
+    TERM_RISES: "Take the term of a message only if it is newer. Send statuses in the order of the changes.",
+    COMMIT_RISES: "A late message, or a new leader, can bring an older commit index. Keep the higher one.",
+    ENTRIES_KEPT: "Remove entries only if one conflicts with the leader's, because a message can be a late copy."
+    " Refuse the entries of an older term's leader.",
+    LEADER_COMPLETE: "Vote only for a log that is at least as new as yours. Commit only what a majority has"
+    " stored and confirmed in your own term.",
+    CATCH_UP: "A follower learns the commit index from the leader's messages, also from heartbeats."
+    " Send a status whenever it changes.",
+}
+
+
+class Claim(msgspec.Struct, frozen=True):
+    """One status. None: the node has not said. `life` is another number after each start of the node."""
+
+    node: int
+    life: int
+    at_ms: int
+    role: str
+    term: int
+    vote: int | None = None
+    """0 for nobody."""
+    commit: int | None = None
+    last: int | None = None
+
+
+class Breach(msgspec.Struct, frozen=True):
+    """A broken rule. `at_ms` is that of the status which showed it."""
+
+    rule: str
+    text: str
+    at_ms: int
+
+    def applies_to(self, workload: str) -> bool:
+        """Tell whether it fails a run. Only lin-kv needs consensus; elsewhere the numbers may mean anything."""
+        return workload == "lin-kv" or self.rule in (ONE_LEADER, VOTES_KEPT)
+
+    def __str__(self) -> str:
+        return f"{self.text}\nhint: {_HINTS[self.rule]}" if self.rule in _HINTS else self.text
+
+
+@dataclass(slots=True)
+class _Term:
+    won: Claim | None = None
+    committed: Claim | None = None
+    """The status with the highest commit index."""
+    votes: set[tuple[int, int]] = field(default_factory=set)
+    forgetful: set[int] = field(default_factory=set)
+
+
+class Rules:
+    """Follows one cluster."""
+
+    def __init__(self, nodes: int, name: Callable[[int], str]) -> None:
+        self.breaches: dict[str, Breach] = {}
+        """The first breach of each rule, in the order in which they were found."""
+        self.latest: dict[int, Claim] = {}
+        self.led_commit = 0
+        """What the newest leader has committed while it led; 0 if it has reported no such progress."""
+        self._nodes, self._name = nodes, name
+        self._terms: dict[int, _Term] = {}
+        self._led_term = -1
+        self._commits: dict[int, int] = {}
+        """The highest commit index of each node in its present life."""
+        self._is_log_lost = False
+        """Raft promises nothing about entries once a node has returned without its log."""
+
+    def take(self, claim: Claim) -> None:
+        """Check one status, and add to `breaches`."""
+        if (term := self._terms.get(claim.term)) is None:
+            if len(self._terms) >= TERMS_MAX:
+                del self._terms[next(iter(self._terms))]
+            term = self._terms[claim.term] = _Term()
+        before, self.latest[claim.node] = self.latest.get(claim.node), claim
+        if claim.role == "leader":
+            self._check_leader(claim, term)
+        self._check_vote(claim, term)
+        if before is not None and before.life == claim.life:
+            self._check_life(before, claim)
+        elif self._commits.pop(claim.node, 0) and not claim.last:
+            self._is_log_lost = True
+        if claim.commit:
+            self._commits[claim.node] = max(claim.commit, self._commits.get(claim.node, 0))
+            if term.committed is None or claim.commit > (term.committed.commit or 0):
+                term.committed = claim
+                for later in self._between(claim.term + 1, self._led_term + 1):
+                    self._check_complete(later.won, claim, claim)
+
+    def _check_leader(self, claim: Claim, term: _Term) -> None:
+        if term.won is None:
+            term.won = claim
+            if claim.term > self._led_term:
+                self._led_term, self.led_commit = claim.term, 0
+            for older in self._between(claim.term - _COMPARED_MAX, claim.term):
+                self._check_complete(claim, older.committed, claim)
+        elif term.won.node != claim.node:
+            both = " and ".join(self._names((term.won.node, claim.node)))
+            self._add(ONE_LEADER, f"{both} both led in term {claim.term}", claim)
+        elif claim.term == self._led_term and claim.commit and claim.commit != term.won.commit:
+            self.led_commit = claim.commit
+
+    def _check_vote(self, claim: Claim, term: _Term) -> None:
+        """One forgotten vote proves nothing: a node may report it, and die before it stores and sends it."""
+        if claim.vote is None:
+            return
+        term.votes.add((claim.node, claim.vote))
+        won = term.won
+        if won is None or claim.vote == won.node or claim.at_ms < won.at_ms:
+            return
+        if (claim.node, won.node) in term.votes:
+            term.forgetful.add(claim.node)
+            if self._nodes - len(term.forgetful) <= self._nodes // 2:
+                text = (
+                    f"{','.join(self._names(term.forgetful))} forgot a vote for {self._name(won.node)}, the"
+                    f" leader of term {claim.term}, so a second leader could be elected in that term"
+                )
+                self._add(VOTES_KEPT, text, claim)
+
+    def _check_life(self, before: Claim, claim: Claim) -> None:
+        commit, last, who = self._commits.get(claim.node, 0), claim.last, self._name
+        # In a pre-vote, a candidate may report the term that it asks for.
+        if claim.term < before.term - (before.role == "candidate"):
+            text = f"the term of {who(claim.node)} fell from {before.term} to {claim.term}"
+            self._add(TERM_RISES, text, claim)
+        if self._is_log_lost:
+            return
+        if last is not None and last < min(commit, before.last or 0):
+            text = f"{who(claim.node)} had committed entry {commit}, and then cut its log back to entry {last}"
+            self._add(ENTRIES_KEPT, text, claim)
+        if claim.commit is not None and claim.commit < commit:
+            text = f"the commit index of {who(claim.node)} fell from {commit} to {claim.commit}"
+            self._add(COMMIT_RISES, text, claim)
+
+    def _check_complete(self, won: Claim | None, committed: Claim | None, claim: Claim) -> None:
+        """Raft §5.4. A leader in Paxos fetches entries after it has won, so `vote` must show that this is Raft.
+
+        A single node may report a commit before its sync, because it needs no message for it.
+        """
+        if won is None or committed is None or won.last is None or won.vote is None:
+            return
+        has_entries = max(won.last, won.commit or 0) >= (committed.commit or 0)
+        if not (has_entries or self._is_log_lost or self._nodes == 1):
+            text = (
+                f"{self._name(won.node)} won term {won.term} with a log that ends at entry {won.last}, but"
+                f" {self._name(committed.node)} had committed entry {committed.commit} in term {committed.term}"
+            )
+            self._add(LEADER_COMPLETE, text, claim)
+
+    def _between(self, first: int, end: int) -> list[_Term]:
+        numbers = range(max(0, first), min(end, first + _COMPARED_MAX))
+        return [self._terms[number] for number in numbers if number in self._terms]
+
+    def _names(self, nodes: Iterable[int]) -> list[str]:
+        return sorted(map(self._name, nodes), key=lambda name: (len(name), name))
+
+    def _add(self, rule: str, text: str, claim: Claim) -> None:
+        self.breaches.setdefault(rule, Breach(rule, text, claim.at_ms))
+
+
+def lagging(latest: Iterable[Claim], commit: int, name: Callable[[int], str]) -> Breach | None:
+    """Return a breach if a node has not reached `commit`. The caller has given it time in a calm network.
+
+    Pass the lower of `Rules.led_commit` before and after that time, because a new leader may know less.
+    """
+    for one in latest:
+        if one.commit is not None and one.commit < commit:
+            text = f"the leader has committed entry {commit}, but the commit index of {name(one.node)} stays at {one.commit}"
+            return Breach(CATCH_UP, text, one.at_ms)
+    return None
