@@ -13,6 +13,7 @@ import time
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import Final
 
 from cluster.chaos.built_in.inspector import await_all
 from cluster.chaos.evidence import Evidence
@@ -29,7 +30,10 @@ from cluster.system.closing import Closing
 from cluster.system.exits import CommandError
 from cluster.view.frames import Event, FaultTruth
 from cluster.view.messages import MessageRecord
-from node.kv.model import Alarm, Compact, Delete, ReadSummary, RefusedError, Revoke, Select
+from node.kv.model import Alarm, Compact, Delete, Put, ReadSummary, RefusedError, Revoke, Select
+
+_MARKER_KEY: Final = b"\0raftdeck/emptied"
+"""A compaction keeps the events of its own revision. So that revision deletes only this key, and none of a test."""
 
 
 def can_share(spec: ClusterSpec) -> bool:
@@ -190,4 +194,5 @@ def _empty_map(store: Store, client: Client) -> None:
         deletion.result()
     summary = store.do(ReadSummary())
     if summary.revision > summary.oldest:
-        store.do(Compact(summary.revision))
+        store.do(Put(_MARKER_KEY))
+        store.do(Compact(store.do(Delete(_MARKER_KEY)).revision))

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, Final, Literal
 
-from cluster.faults.apis import api_of, check_error
+from cluster.faults.apis import api_of, check_error, check_subjects
 from cluster.faults.options import OPTIONS, Options
 from cluster.faults.result import ACTION_SCHEMA as ACTION_SCHEMA  # noqa: PLC0414 - users import it from here
 from cluster.faults.result import ActionResult as ActionResult  # noqa: PLC0414 - users import it from here
@@ -110,6 +110,7 @@ class Action:
         if "requests" in given:
             requests = str(OPTIONS["requests"].read(given["requests"]))
             api_of(requests)
+            check_subjects(requests, given)
             if "error" in given:
                 check_error(requests, given["error"])
         return {name: OPTIONS[name].read(value) for name, value in given.items()}
@@ -522,8 +523,9 @@ _CLIENTS: Final = (
     _client("delay all --by 80ms", "Delay the bytes between clients and nodes, both ways.", "connections delayed", for_ms=FOR_MS, delay_ms=50, api=None),
     _client("bandwidth all --rate 100000", "Limit the bytes per second of each connection, both ways.", "connections limited", for_ms=FOR_MS, rate=125_000, api=None),
     # Requests.
-    _client("fail all Put --error ErrNoLeader", "Answer requests with an error, and do not apply them.", "requests failed", requests=None, error=None, times=None, odds=None, for_ms=FOR_MS),
-    _client("lose-reply all Put,Txn --times 2", "Apply requests, and never answer them.", "replies lost", requests=None, times=None, odds=None, for_ms=FOR_MS),
+    _client("fail all Put --error ErrNoLeader", "Answer requests with an error, and do not apply them.", "requests failed", requests=None, error=None, times=None, odds=None, for_ms=FOR_MS, key=None, topic=None),
+    _client("fail-after all Put --key orders/", "Apply requests, and then answer them with an error.", "applied requests failed", requests=None, error=None, times=None, odds=None, for_ms=FOR_MS, key=None, topic=None),
+    _client("lose-reply all Put,Txn --times 2", "Apply requests, and never answer them.", "replies lost", requests=None, times=None, odds=None, for_ms=FOR_MS, key=None, topic=None),
     # Faults of one API. The supervisor applies them, or a port finds the verb in `PortFaults.verbs`.
     _client("end-watch all --key jobs/", "Cancel the open watches of etcd's clients.", "watches ended", "etcd", key=None),
     replace(_client("compact all", "Compact the revisions that etcd's watches need next. With --for, they first get no events for that time.", "watches compacted", "etcd", for_ms=None), duration="delay"),

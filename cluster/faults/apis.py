@@ -29,6 +29,19 @@ REQUESTS: Final[Mapping[str, tuple[str, ...]]] = {
     ),
 }  # fmt: skip
 
+WITH_SUBJECT: Final[Mapping[str, tuple[str, ...]]] = {
+    "key": (
+        "Range", "Put", "DeleteRange", "Txn", "Watch", "Lock", "Unlock", "Campaign", "Proclaim", "Leader", "Observe",
+        "Resign",
+    ),
+    "topic": (
+        "Produce", "Fetch", "ListOffsets", "Metadata", "OffsetCommit", "OffsetFetch", "AddPartitionsToTxn",
+        "TxnOffsetCommit", "CreateTopics", "DeleteTopics", "DeleteRecords", "OffsetDelete", "DescribeProducers",
+        "OffsetForLeaderEpoch", "CreatePartitions", "DescribeConfigs", "AlterConfigs", "IncrementalAlterConfigs",
+    ),
+}  # fmt: skip
+"""The requests that `--key` and `--topic` can select."""
+
 _GRPC_CODES: Final = (
     "CANCELLED", "UNKNOWN", "INVALID_ARGUMENT", "DEADLINE_EXCEEDED", "NOT_FOUND", "PERMISSION_DENIED",
     "RESOURCE_EXHAUSTED", "FAILED_PRECONDITION", "ABORTED", "OUT_OF_RANGE", "UNIMPLEMENTED", "INTERNAL",
@@ -97,6 +110,15 @@ def apis_for(given: Mapping[str, object], of_verb: str) -> list[str]:
     """Return the APIs that a fault of clients can hit, by its options and its verb's `api`."""
     api = api_of(str(given["requests"])) if "requests" in given else given.get("api", of_verb)
     return [str(api)] if api else list(REQUESTS)
+
+
+def check_subjects(requests: str, given: Mapping[str, object]) -> None:
+    """Raise `UsageError` if `--key` or `--topic` could never select one of the requests."""
+    for option, kinds in WITH_SUBJECT.items():
+        if option in given and (wrong := [x for x in requests.split(",") if x not in kinds]):
+            raise UsageError(
+                f"--{option}: {wrong[0]} names no {option}; leave the option out, or choose from: {', '.join(kinds)}"
+            )
 
 
 def check_error(requests: str, error: object) -> None:

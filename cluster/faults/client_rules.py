@@ -35,6 +35,8 @@ class ClientRule:
     """Bytes per second, for each connection and direction."""
     key: str = ""
     """It affects only what concerns the keys with this prefix."""
+    topic: str = ""
+    """It affects only the requests that name this topic."""
     revision: int = 0
     """Where the history was compacted; 0: not yet."""
     seed: int = 0

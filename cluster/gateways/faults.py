@@ -6,7 +6,7 @@ what it can do to its streams into `verbs`. The supervisor begins and ends every
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from pathlib import Path
 
 from cluster.faults.client_rules import ClientRule, Tally
@@ -50,20 +50,24 @@ class PortFaults:
         """Count a strike. Return False if it must not happen, because the fault is used up or over."""
         return Tally(self._run_dir, rule.fault, rule.times).add()
 
-    def request(self, kind: str, *, has_reply: bool = True) -> ClientRule | None:
-        """Return the fault that hits this request. The oldest wins.
+    def request(
+        self,
+        kind: str,
+        *,
+        has_reply: bool = True,
+        concerns: Callable[[ClientRule], bool] = lambda _: True,
+    ) -> ClientRule | None:
+        """Return the fault that hits this request. The oldest wins. `concerns` compares its key or topic.
 
-        A "fail" is counted. For a "lose-reply", the caller calls `strike` when it has a successful reply.
+        A "fail" is counted. For the others, the caller calls `strike` when it has a successful reply.
         """
-        rules = self._candidates(kind, has_reply=has_reply)
-        return next((x for x in rules if x.effect == "lose-reply" or self.strike(x)), None)
-
-    def _candidates(self, kind: str, *, has_reply: bool) -> Iterator[ClientRule]:
         for rule in self.rules:
-            fits = kind in rule.requests and (has_reply or rule.effect == "fail")
+            fails = rule.effect == "fail"
+            fits = kind in rule.requests and (has_reply or fails) and concerns(rule)
             is_drawn = fits and self._draws[rule.fault].below(100) < rule.odds
-            if is_drawn and not self._is_spent(rule):
-                yield rule
+            if is_drawn and not self._is_spent(rule) and (not fails or self.strike(rule)):
+                return rule
+        return None
 
     def _is_spent(self, rule: ClientRule) -> bool:
         try:

@@ -12,13 +12,16 @@ from dataclasses import dataclass
 from typing import Final
 
 from cluster import view
-from cluster.system.exits import CommandError, Exit
+from cluster.system.exits import CommandError, Exit, UsageError
+from cluster.system.suggestions import did_you_mean
 from cluster.view.states import ProcessState
 
 SELECTOR_LENGTH_MAX: Final = 256
 
 _NODE = re.compile(r"n?([0-9]{1,9})")
 _LEADER = re.compile(r"leader:([0-9]{1,9})")
+_PARTITION = re.compile(r"(?i:leader):([\w.-]+)(?:/([0-9]{1,9}))?")
+_COORDINATOR = re.compile(r"(?i:coordinator):(.+)")
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,6 +71,8 @@ SELECTORS: Final[Mapping[str, str]] = {
     "n3, 3": "the node with this number",
     "leader": "the leader of group 0",
     "leader:7": "the leader of group 7",
+    "leader:orders/2": "the leader of this partition of a topic or log; without /2: of its only one",
+    "coordinator:billing": "the coordinator of this Kafka consumer group or transactional id",
     "followers": "the running nodes that do not lead group 0",
     "follower": "one of them, drawn with --seed",
     "majority": "the smallest majority: the nodes with the lowest numbers",
@@ -90,7 +95,7 @@ def describe_selectors() -> str:
 def is_selector(term: str) -> bool:
     """Tell whether a word could select nodes in some cluster."""
     term = term.lower()
-    return bool(_NODE.fullmatch(term) or _LEADER.fullmatch(term)) or term in SELECTORS
+    return any(x.fullmatch(term) for x in (_NODE, _PARTITION, _COORDINATOR)) or term in SELECTORS
 
 
 def select(
@@ -110,16 +115,20 @@ def select(
     nodes: set[int] = set()
     notes: list[str] = []
     for term in text.split(","):
-        found, note = _term(term.strip().lower(), frame, candidates, seed)
+        found, note = _term(term.strip(), frame, candidates, seed)
         nodes.update(found)
         notes += [note] if note else []
     return Selection(tuple(sorted(nodes)), tuple(notes))
 
 
 def _term(
-    term: str, frame: view.frames.ClusterFrame, candidates: tuple[int, ...] | None, seed: int | None
+    typed: str,
+    frame: view.frames.ClusterFrame,
+    candidates: tuple[int, ...] | None,
+    seed: int | None,
 ) -> tuple[list[int], str]:
     """Find the nodes for one selector."""
+    term = typed.lower()
     if match := _NODE.fullmatch(term):
         node = frame.names.number(match[1])
         if node in _all(frame):
@@ -128,6 +137,8 @@ def _term(
         group = int(match[1])
         if group < frame.groups:
             return [_leader(frame, group)], ""
+    elif match := _PARTITION.fullmatch(typed):
+        return [_partition_leader(frame, match[1], match[2])], ""
     elif term == "random":
         return _random(frame, candidates, seed, term)
     elif term == "follower":
@@ -169,6 +180,25 @@ def _leader(frame: view.frames.ClusterFrame, group: int) -> int:
             " raftdeck status --wait leader=1",
         )
     return leader
+
+
+def _partition_leader(frame: view.frames.ClusterFrame, log: str, number: str | None) -> int:
+    from cluster.view import dlog
+
+    everything = dlog.partitions(frame)
+    rows = {row.number: row for row in everything if row.log == log}
+    if number is None and any(rows):
+        raise UsageError(f"{log} has several partitions; name one, as in leader:{log}/0")
+    row, name = rows.get(int(number or 0)), f"{log}/{number or 0}"
+    if row is not None and row.sequencer:
+        return row.sequencer
+    total = max((report.total for report in dlog.reports(frame).values()), default=0)
+    if row is None and len(everything) >= total:
+        known = [f"{x.log}/{x.number}" for x in everything]
+        problem = f"there is no partition {name}{did_you_mean(name, known)}"
+    else:
+        problem = f"no node reports that it leads {name} at present"
+    raise CommandError(Exit.FAILED, f"{problem}; see: raftdeck dlog describe {log}")
 
 
 def _valid(frame: view.frames.ClusterFrame) -> str:

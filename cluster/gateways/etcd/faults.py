@@ -1,17 +1,22 @@
 """The faults of etcd's requests and watches, for gRPC and the JSON gateway alike.
 
 On a stream, each renewal and each new watch is a request. TCP loses no single message, so a stream that has
-lost a reply stays silent. `lose-reply` strikes only when the reply exists, so its proof counts no request that
-failed or was never applied.
+lost a reply stays silent. `lose-reply` and `fail-after` strike only when the reply exists, so their proof counts no
+request that failed or was never applied.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
+import copy
+from collections import deque
+from collections.abc import AsyncIterator, Iterator
 from dataclasses import replace
+from functools import partial
 from typing import Any, Final
 
+from aetcd.rpc import rpc_pb2 as pb
+from google.protobuf.message import Message
 from grpc import StatusCode
 
 from cluster.client.store import with_prefix
@@ -21,12 +26,24 @@ from cluster.gateways.etcd.calls import Answer, Call, Calls
 from cluster.gateways.etcd.loopback import OWN_WATCH_ID
 from cluster.gateways.etcd.member import Member
 from cluster.gateways.etcd.messages import CallError
-from cluster.gateways.etcd.protos import HEALTH
+from cluster.gateways.etcd.protos import ELECTION, HEALTH, LOCK
 from cluster.gateways.etcd.watches import Watches
 from cluster.gateways.faults import PortFaults
 from node.kv.model import upper_bound
 
 CANCEL_REASON: Final = "raftdeck: ended by client end-watch"
+_REFUSED_WATCH: Final = pb.WatchRequest(create_request={"key": b"b", "range_end": b"a"})
+_IN_THE_REPLY: Final = {
+    ("Watch", "ErrCompacted"): pb.WatchRequest(create_request={"start_revision": 1 << 62}),
+    ("Watch", "ErrInvalidAuthToken"): _REFUSED_WATCH,
+    ("Watch", "ErrPermissionDenied"): _REFUSED_WATCH,
+    ("LeaseKeepAlive", "ErrLeaseNotFound"): pb.LeaseKeepAliveRequest(ID=0),
+    ("LeaseTimeToLive", "ErrLeaseNotFound"): pb.LeaseTimeToLiveRequest(ID=0),
+}
+"""The errors that etcd reports inside a reply, so that a stream stays open. The service gets a substitute for the
+request, which has no effect and keeps the replies in order."""
+_WITHOUT_CODES: Final = (LOCK.full_name, ELECTION.full_name)
+"""These services give every error of etcd as UNKNOWN."""
 
 
 def apply_faults(faults: PortFaults, calls: Calls, watches: Watches, member: Member) -> None:
@@ -36,7 +53,7 @@ def apply_faults(faults: PortFaults, calls: Calls, watches: Watches, member: Mem
         is_health = call.method.service == HEALTH.full_name  # it has a method Watch, too
         if is_health or not (faults.rules or call.method.takes_stream):
             return await answer(call)
-        return await _FaultyCall(faults, call).run(answer)
+        return await _FaultyCall(faults, call, watches).run(answer)
 
     calls.around = around
     of_watches = _WatchFaults(faults, watches, member)
@@ -45,50 +62,105 @@ def apply_faults(faults: PortFaults, calls: Calls, watches: Watches, member: Mem
 
 
 class _FaultyCall:
-    def __init__(self, faults: PortFaults, call: Call) -> None:
-        self._faults, self._call = faults, call
+    def __init__(self, faults: PortFaults, call: Call, watches: Watches) -> None:
+        self._faults, self._call, self._watches = faults, call, watches
+        self._kind = call.method.name
         self._is_silent = False
-        self._losing: ClientRule | None = None
-        """The fault that has chosen the next reply."""
+        self._owed: deque[tuple[Any, ClientRule | None]] = deque()
+        """The requests that await their replies, each with the fault that has chosen it."""
 
     async def run(self, answer: Answer) -> Any:
         call = replace(self._call, send=self._send)
-        if call.method.takes_stream:
-            call = replace(call, request=self._requests())
-        else:
-            self._ask()
+        request = self._requests() if call.method.takes_stream else self._ask(call.request)
         try:
-            response = await answer(call)
-            if not self._loses_reply():
+            response = await answer(replace(call, request=request))
+            if response is not None:
+                self._hit(response)
+            if not self._is_silent:
                 return response
         except CallError:
             if not self._is_silent:
                 raise
         return await asyncio.Future()  # cancelled when the client gives up
 
-    def _ask(self) -> None:
-        if self._is_silent or self._losing is not None:
-            return
-        rule = self._faults.request(self._call.method.name)
-        if rule is not None and rule.effect == "fail":
-            status, text = ETCD_ERRORS[rule.error]
-            raise CallError(StatusCode[status], text, prefix="")
-        self._losing = rule
-
-    def _loses_reply(self) -> bool:
-        if self._losing is not None:
-            self._is_silent, self._losing = self._faults.strike(self._losing), None
-        return self._is_silent
-
     async def _requests(self) -> AsyncIterator[Any]:
         async for request in self._call.request:
-            if self._call.method.name != "Watch" or request.HasField("create_request"):
-                self._ask()
-            yield request
+            is_request = self._kind != "Watch" or request.HasField("create_request")
+            yield self._ask(request) if is_request else request
+
+    def _ask(self, request: Any) -> Any:
+        """Return the request that the service shall get. Raises `CallError`."""
+        if self._is_silent:
+            return request
+        rule = self._faults.request(self._kind, concerns=partial(_concerns, request))
+        self._owed.append((request, rule))
+        if rule is None or rule.effect != "fail":
+            return request
+        if (substitute := _IN_THE_REPLY.get((self._kind, rule.error))) is None:
+            raise self._error(rule)
+        if rule.error != "ErrCompacted":
+            return substitute
+        # Such a watch is created first. Until it is cancelled, it must get no event.
+        quiet = copy.deepcopy(request)
+        quiet.MergeFrom(substitute)
+        self._owed[-1] = quiet.create_request, rule
+        return quiet
 
     async def _send(self, response: Any) -> None:
-        if not self._loses_reply() and self._call.send is not None:
+        if self._kind != "Watch" or response.created:
+            self._hit(response)
+        if not self._is_silent and self._call.send is not None:
             await self._call.send(response)
+
+    def _hit(self, reply: Any) -> None:
+        """Apply the fault that has chosen the request of this reply. Raises `CallError`."""
+        request, rule = self._owed.popleft() if self._owed else (None, None)
+        if rule is None or self._is_silent:
+            return
+        if rule.effect == "fail":
+            self._put_error(rule, request, reply)
+        elif self._faults.strike(rule):
+            if rule.effect == "fail-after":
+                raise self._error(rule)
+            self._is_silent = True
+
+    def _put_error(self, rule: ClientRule, request: Any, reply: Any) -> None:
+        """Turn the reply to a substitute of `_IN_THE_REPLY` into the reply with the rule's error."""
+        if self._kind != "Watch":
+            reply.ID = request.ID
+        elif rule.error == "ErrCompacted":
+            for watch in self._watches.open():
+                if watch.request is request:
+                    watch.stream.cancel(watch, 0, reply.header.revision)
+        else:
+            status, text = ETCD_ERRORS[rule.error]
+            code = status.title().replace("_", "")
+            reply.cancel_reason = f"rpc error: code = {code} desc = {text}"
+
+    def _error(self, rule: ClientRule) -> CallError:
+        status, text = ETCD_ERRORS[rule.error]
+        if self._call.method.service in _WITHOUT_CODES and status != rule.error:
+            status = "UNKNOWN"
+        return CallError(StatusCode[status], text, prefix="")
+
+
+def _concerns(request: Any, rule: ClientRule) -> bool:
+    if not rule.key:
+        return True
+    first, end = with_prefix(rule.key.encode())
+    return any(key < upper_bound(first, end) and first < bound for key, bound in _ranges(request))
+
+
+def _ranges(message: Any) -> Iterator[tuple[bytes, bytes]]:
+    """Yield the first key and the bound of each range in a request, however deep it lies."""
+    if hasattr(message, "key"):
+        yield message.key, upper_bound(message.key, getattr(message, "range_end", b""))
+    elif hasattr(message, "name"):  # of a lock or an election
+        yield with_prefix(message.name + b"/")
+    for field, value in message.ListFields():
+        if field.message_type is not None:
+            for part in [value] if isinstance(value, Message) else value:
+                yield from _ranges(part)
 
 
 class _WatchFaults:

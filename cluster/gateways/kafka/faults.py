@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import contextlib
+from collections.abc import Callable, Iterator
 from typing import Any, Final
 
+from cluster.client.types import ClientError
 from cluster.faults.apis import KAFKA_ERRORS
 from cluster.gateways.kafka.config_requests import named
-from cluster.gateways.kafka.topics import doomed
+from cluster.gateways.kafka.topics import Topics, doomed
 from cluster.gateways.kafka.wire import Fields, by_partition
 
 _NO_OFFSETS: Final = {"high_watermark": -1, "last_stable_offset": -1, "log_start_offset": -1}
@@ -37,6 +39,19 @@ _BESIDE_THE_CODE: Final[dict[str, Fields]] = {
 def kind_of(request_type: Any) -> str:
     """Return the name of a request in Kafka's protocol guide."""
     return str(request_type.__name__).removesuffix("Request")
+
+
+def topics_in(request: Any, topics: Topics) -> Iterator[str]:
+    """Yield the topics of a request that `--topic` can select, whether it has their names or their ids."""
+    yield from getattr(request, "topic_names", None) or ()
+    yield from (x.resource_name for x in getattr(request, "resources", ()))
+    for group in getattr(request, "groups", None) or ():
+        yield from topics_in(group, topics)
+    for field in ("topics", "topic_data", "v3_and_below_topics"):
+        for x in getattr(request, field, None) or ():
+            with contextlib.suppress(ClientError):  # an unknown id
+                name = getattr(x, "name", None) or getattr(x, "topic", None)
+                yield name or topics.name_of(getattr(x, "topic_id", None))
 
 
 def failed(kind: str, request: Any, code: int, answer: Callable[[Any], Fields]) -> Fields:

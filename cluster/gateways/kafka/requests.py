@@ -16,7 +16,7 @@ from cluster.dlog.admin import Admin
 from cluster.gateways.kafka.brokers import Brokers
 from cluster.gateways.kafka.commits import Commits
 from cluster.gateways.kafka.config_requests import ConfigRequests
-from cluster.gateways.kafka.faults import failed, kind_of
+from cluster.gateways.kafka.faults import failed, kind_of, topics_in
 from cluster.gateways.kafka.fetch import Fetcher
 from cluster.gateways.kafka.groups import Groups
 from cluster.gateways.kafka.leaders import Leaders
@@ -66,6 +66,7 @@ class Connection:
         self.quiet_at = 0.0
         """When no request was last seen waiting on this connection (monotonic s). The next one came later."""
         self._is_librdkafka = False
+        self._topics = broker.topics
         topics, metadata = broker.topics, broker.metadata
         leaders = Leaders(broker.admin.session, broker.brokers.node)
         fetcher = Fetcher(broker.admin, topics, leaders)
@@ -144,6 +145,12 @@ class Connection:
             return "", True
         request = api.request.decode(frame, version=version, header=True)
         return kind_of(api.request), bool(request.expect_response())
+
+    def topics(self, frame: bytes) -> set[str]:
+        """Return the topics that a supported request names. It may block."""
+        key, version = struct.unpack_from(">hh", frame)
+        request = self._apis[key].request.decode(frame, version=version, header=True)
+        return set(topics_in(request, self._topics))
 
     def answer(self, frame: bytes, error_code: int = 0) -> tuple[Fields, bytes]:
         """Return the response, and its frame (empty if the client wants none). Raises for a malformed request.

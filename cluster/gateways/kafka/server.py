@@ -144,32 +144,39 @@ class KafkaServer:
     ) -> bool:
         """Answer one request, unless a fault hits it. Return False if its response is lost.
 
-        Only a response without an error is lost, so the proof of the fault counts no refused request.
+        Only a response without an error is lost or replaced, so the proof of the fault counts no refused request.
         """
+        in_thread = partial(asyncio.get_running_loop().run_in_executor, self._threads)
         faults, rule = self._port.faults, None
         if faults.rules:
             kind, has_reply = connection.kind(frame)
-            rule = faults.request(kind, has_reply=has_reply)
+            topics = {""}
+            if any(x.topic and kind in x.requests for x in faults.rules):
+                topics |= await in_thread(connection.topics, frame)
+            rule = faults.request(kind, has_reply=has_reply, concerns=lambda x: x.topic in topics)
         code = KAFKA_ERRORS[rule.error] if rule and rule.effect == "fail" else 0
-        losing = rule if rule and rule.effect == "lose-reply" else None
+        after = None if code else rule
 
-        def is_lost(fields: Fields) -> bool:
-            return losing is not None and not has_error(fields) and faults.strike(losing)
+        def is_hit(fields: Fields) -> bool:
+            return after is not None and not has_error(fields) and faults.strike(after)
 
-        in_thread = partial(asyncio.get_running_loop().run_in_executor, self._threads)
         if frame.startswith(_PRODUCE):
             request, outcome = await in_thread(produced.begin, frame, code)
-            if losing and is_lost(await asyncio.wrap_future(outcome)):
-                return False
-            produced.add(request, outcome)
+            if not (was_hit := after is not None and is_hit(await asyncio.wrap_future(outcome))):
+                produced.add(request, outcome)
+                return True
+            await produced.wait()
         else:
             fields, response = await in_thread(connection.answer, frame, code)
-            if is_lost(fields):
+            was_hit = is_hit(fields)
+        if after is not None and was_hit:
+            if after.effect == "lose-reply":
                 return False
-            now = time.monotonic()
-            if _is_quiet(*stream):
-                connection.quiet_at = now
-            stream[1].write(response)
+            _, response = await in_thread(connection.answer, frame, KAFKA_ERRORS[after.error])
+        now = time.monotonic()
+        if _is_quiet(*stream):
+            connection.quiet_at = now
+        stream[1].write(response)
         return True
 
     async def _converse(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

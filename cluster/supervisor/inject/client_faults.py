@@ -27,6 +27,8 @@ if TYPE_CHECKING:
 
 MARKER_KEY: Final = b"\0raftdeck/compact"
 """`client compact` writes and deletes it, because a watch must miss a revision to be compacted."""
+_AFTER_APPEND: Final = "NOT_ENOUGH_REPLICAS_AFTER_APPEND"
+"""This error says that the batch is in the log, so `client fail` applies the request too."""
 _NOTES_MAX: Final = 4
 """A proof names so many of the partitions that have moved."""
 
@@ -61,7 +63,7 @@ def _rule(faults: Faults, fault: Running) -> ClientRule:
         )
     return ClientRule(
         fault=fault.number,
-        effect=verb.word,
+        effect="fail-after" if given.get("error") == _AFTER_APPEND else verb.word,
         nodes=fault.nodes,
         api=api,
         requests=tuple(filter(None, requests.split(","))),
@@ -71,6 +73,7 @@ def _rule(faults: Faults, fault: Running) -> ClientRule:
         delay_ms=fault.option("delay_ms"),
         rate=fault.option("rate"),
         key=str(given.get("key", "")),
+        topic=str(given.get("topic", "")),
         seed=fault.seed % (1 << 63),
     )
 

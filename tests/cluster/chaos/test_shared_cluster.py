@@ -17,7 +17,7 @@ from cluster.client.store import Store
 from cluster.client.types import Range
 from cluster.dlog.admin import Admin
 from cluster.system.exits import UsageError
-from node.kv.model import Alarm, Grant, Put, ReadSummary, RefusedError, Select
+from node.kv.model import Alarm, Grant, Put, ReadEvents, ReadSummary, RefusedError, Select
 
 pytestmark = pytest.mark.process
 
@@ -48,6 +48,7 @@ def test_the_next_test_gets_the_same_cluster_empty_and_healthy(deck):
         assert not [event for event in second.events() if event.cause == "user"]
         summary = Store(client).do(ReadSummary(leases=True))
         assert [*summary.leases, *summary.alarms] == []
+        assert not Store(client).do(ReadEvents(b"\1", b"\0", summary.revision)).events
         with pytest.raises(RefusedError, match="compacted"):
             Store(client).do(Select(b"leased", revision=revision))
         with Admin(second.endpoints()) as admin:

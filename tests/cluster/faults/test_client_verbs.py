@@ -9,7 +9,7 @@ from kafka import errors
 from kafka.protocol.consumer import OffsetFetchRequest
 
 from cluster.chaos.scenario import parse_command
-from cluster.faults.apis import ETCD_ERRORS, KAFKA_ERRORS, REQUESTS
+from cluster.faults.apis import ETCD_ERRORS, KAFKA_ERRORS, REQUESTS, WITH_SUBJECT
 from cluster.gateways.kafka.faults import failed, kind_of
 from cluster.gateways.kafka.requests import Connection
 from cluster.gateways.kafka.wire import built
@@ -22,6 +22,7 @@ ASKED = {
     "OffsetFetch": {"topics": [{"name": "t", "partition_indexes": [3]}]},
     "AddPartitionsToTxn": {"v3_and_below_topics": [{"name": "t", "partitions": [3]}]},
     "CreateTopics": {"topics": [{"name": "t"}]},
+    "Metadata": {"topics": [{"name": "t"}]},
     "DeleteTopics": {"topic_names": ["t"], "topics": [{"name": "t"}]},
     "FindCoordinator": {"coordinator_keys": ["g"]},
     "CreatePartitions": {"topics": [{"name": "t"}]},
@@ -36,7 +37,13 @@ ASKED = {
     "DeleteGroups": {"groups_names": ["g"]},
     **{
         kind: {"topics": [TOPIC]}
-        for kind in ("ListOffsets", "DeleteRecords", "OffsetCommit", "TxnOffsetCommit")
+        for kind in (
+            "ListOffsets",
+            "DeleteRecords",
+            "OffsetCommit",
+            "TxnOffsetCommit",
+            "OffsetDelete",
+        )
     },
 }
 
@@ -52,6 +59,8 @@ ASKED = {
         ("fail all Put --error NOT_COORDINATOR", "no error of etcd"),
         ("fail all EndTxn --error producer_fenced", "kafka .did you mean 'PRODUCER_FENCED'"),
         ("lose-reply all Put --error ErrTimeout", "has no option --error"),
+        ("fail all Put,LeaseGrant --key a", "LeaseGrant names no key"),
+        ("fail-after all Put --topic a", "Put names no topic.*Produce"),
         ("end-watch all --key", "not a text of 1 to"),
     ],
 )
@@ -86,6 +95,7 @@ def test_an_error_of_offsets_belongs_to_the_group_or_to_each_partition(error, to
 def test_every_version_of_every_kafka_request_can_fail():
     broker = MagicMock()
     broker.metadata.answer.return_value = {"brokers": [], "topics": [{"name": "t"}]}
+    broker.topics.name_of.return_value = "t"
     connection = Connection(broker)
     apis = connection._apis.values()
     assert {kind_of(api.request) for api in apis} == set(REQUESTS["kafka"])
@@ -96,6 +106,8 @@ def test_every_version_of_every_kafka_request_can_fail():
             request.with_header(7)
             frame = bytes(request.encode(header=True))
             assert connection.kind(frame) == (kind_of(api.request), True)
+            if kind_of(api.request) in WITH_SUBJECT["topic"]:
+                assert connection.topics(frame) == {"t"}, request
             kind = request.header.get_response_class()[None]
             response = connection.answer(frame, 56)[1][4:]
             if kind_of(api.request) == "ApiVersions":  # the decoder takes any error for version 0

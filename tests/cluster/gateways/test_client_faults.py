@@ -97,6 +97,52 @@ def test_a_request_whose_reply_is_lost_is_applied(cluster, channels, key):
 
 
 @pytest.mark.long("extended")
+def test_a_write_of_the_chosen_key_is_applied_and_then_fails(cluster, channels, key):
+    fault = cluster.client.fail_after("all", "Put,Txn", key=key[:-1], times=2, seconds=WAIT_S)
+    store = stubs.KVStub(channels[1])
+    put(channels[1], b"background")
+    with pytest.raises(grpc.RpcError, match="lease not found"):
+        store.Put(pb.PutRequest(key=key, lease=77), WAIT_S)
+    with pytest.raises(grpc.RpcError, match="request timed out"):
+        put(channels[1], key)
+    inner = {"success": [{"request_put": {"key": key}}]}
+    with pytest.raises(grpc.RpcError, match="request timed out"):
+        store.Txn(pb.TxnRequest(success=[{"request_txn": inner}]), WAIT_S)
+    assert (version(channels[1], key), proof(cluster, fault)) == (2, 2)
+
+
+@pytest.mark.long("extended")
+def test_etcd_reports_some_errors_of_watches_inside_the_stream(cluster, channels, key):
+    put(channels[1], key)
+    for prefix, error in ((key, "ErrCompacted"), (b"secret", "ErrInvalidAuthToken")):
+        cluster.client.fail("all", "Watch", key=prefix, error=error, times=1, seconds=WAIT_S)
+    now = stubs.KVStub(channels[1]).Range(pb.RangeRequest(key=key)).header.revision
+    requests = [
+        pb.WatchRequest(create_request={"key": x, "start_revision": now})
+        for x in (b"other", b"secret", key, key)
+    ]
+    responses = stubs.WatchStub(channels[1]).Watch(iter(requests), timeout=WAIT_S)
+    got = [next(responses) for _ in range(6)]
+    responses.cancel()
+    reason = "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token"
+    created = [(x.watch_id, x.cancel_reason) for x in got if x.created]
+    assert created == [(0, ""), (-1, reason), (1, ""), (2, "")]
+    later = {x.watch_id: (x.compact_revision, len(x.events)) for x in got if not x.created}
+    assert later == {1: (now, 0), 2: (0, 1)}
+
+
+@pytest.mark.long("extended")
+def test_etcd_reports_a_missing_lease_by_its_time_to_live(cluster, channels):
+    leases = stubs.LeaseStub(channels[1])
+    lease = leases.LeaseGrant(pb.LeaseGrantRequest(TTL=600)).ID
+    kinds = "LeaseKeepAlive,LeaseTimeToLive"
+    cluster.client.fail("all", kinds, error="ErrLeaseNotFound", times=2, seconds=WAIT_S)
+    replies = [leases.LeaseTimeToLive(pb.LeaseTimeToLiveRequest(ID=lease), WAIT_S)]
+    replies += leases.LeaseKeepAlive(iter([pb.LeaseKeepAliveRequest(ID=lease)] * 2), WAIT_S)
+    assert [(x.ID, x.TTL) for x in replies] == [(lease, -1), (lease, 0), (lease, 600)]
+
+
+@pytest.mark.long("extended")
 def test_a_renewal_on_an_open_stream_can_fail(cluster, channels):
     leases = stubs.LeaseStub(channels[1])
     lease, go_on = leases.LeaseGrant(pb.LeaseGrantRequest(TTL=600)).ID, []
@@ -199,6 +245,26 @@ def test_a_lost_reply_repeats_a_record_without_idempotence(cluster, key, is_idem
     cluster.client.lose_reply("all", "Produce", times=1, seconds=WAIT_S)
     settings = {"enable.idempotence": is_idempotent, "socket.timeout.ms": 2_000}
     assert produce(cluster, key.decode(), **settings) == (None, records)
+
+
+@long
+@pytest.mark.parametrize(
+    ("verb", "error", "is_idempotent", "records"),
+    [
+        ("fail", "NOT_ENOUGH_REPLICAS", False, 1),
+        ("fail", "NOT_ENOUGH_REPLICAS_AFTER_APPEND", False, 2),
+        ("fail_after", "REQUEST_TIMED_OUT", False, 2),
+        ("fail_after", "REQUEST_TIMED_OUT", True, 1),
+    ],
+)
+def test_an_error_after_the_append_repeats_a_record_of_the_chosen_topic(
+    cluster, key, verb, error, is_idempotent, records
+):
+    inject, topic = getattr(cluster.client, verb), key.decode()
+    fault = inject("all", "Produce", topic=topic, error=error, times=1, seconds=WAIT_S)
+    assert (produce(cluster, f"{topic}-other"), proof(cluster, fault)) == ((None, 1), 0)
+    assert produce(cluster, topic, **{"enable.idempotence": is_idempotent}) == (None, records)
+    assert proof(cluster, fault) == 1
 
 
 @long
