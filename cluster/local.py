@@ -326,7 +326,7 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
 
         timeout_s += KEEPERS_S if self.spec.on else 0
         if self.spec.slow:  # time for two split votes
-            timeout_s += 3 * self.spec.election_ms_max * self.spec.pace / 1000
+            timeout_s += 3 * self.spec.timers.election_ms_max / 1000
         for api in self.spec.apis:
             self.api_endpoints(api, timeout_s)
         if self.spec.metrics:

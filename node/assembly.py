@@ -9,7 +9,7 @@ from functools import partial
 import msgspec
 
 from node.compression import BatchCompression
-from node.config import APPEND_BATCHES_MAX
+from node.config import APPEND_BATCHES_MAX, ELECTION_MS
 from node.dlog.service import Dlog, DlogPorts
 from node.engines.directory import EngineDirectory
 from node.kv.commands import as_first_of_term, encode_noop
@@ -68,6 +68,10 @@ class Member:
     append_batches: int = field(default=APPEND_BATCHES_MAX, kw_only=True)
     hurries: bool = field(default=False, kw_only=True)
     """Whether the first timeout of a new cluster is short. There is no leader yet that it could disturb."""
+    realistic: bool = field(default=False, kw_only=True)
+    """Whether the timers may be long. With `hurries`, every new group begins as with the default ones."""
+    elects_as_etcd: bool = field(default=False, kw_only=True)
+    """`timers_only` for group 0."""
 
     def core_config(self, group: GroupId) -> CoreConfig:
         """Return the configuration of one group's core.
@@ -95,7 +99,7 @@ class Member:
             life=self.life,
             announces_commit=self.announces_commit and group == 0,
             pre_vote=self.pre_vote,
-            timers_only=self.timers_only,
+            timers_only=self.timers_only or (self.elects_as_etcd and group == 0),
             message_batches_max=self.append_batches,
         )
 
@@ -130,6 +134,9 @@ def assemble(member: Member, stored: Mapping[GroupId, StoredGroup], ports: Ports
         core = Core(config, found.hard_state, log, builder, now, contacts=contacts)
         if found.hard_state.term:
             core.promise(now)
+        elif member.hurries and member.realistic and member.election_ms_min > ELECTION_MS[0]:
+            timeout = core.next_deadline - now
+            core.postpone(timeout * ELECTION_MS[1] // member.election_ms_max - timeout)
         elif member.hurries and group < member.groups:
             core.postpone(-config.election_ns_min * 9 // 10)  # the random part stays
         runtime = _runtime(core, ports)

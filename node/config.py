@@ -20,7 +20,7 @@ import re
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field, fields
 from pathlib import Path
-from typing import Any, Final, Literal, get_args
+from typing import Any, Final, Literal, NamedTuple, get_args
 
 from node.exits import NodeExit, StartError
 from node.kinds import BUILT_IN, GUEST, NodeKind
@@ -42,6 +42,12 @@ TIMER_MS_MAX: Final = 60_000
 SLOW_LATENCY_MS: Final = 500
 SLOW_PACE: Final = 20
 """Turns the default timers into 1 s and 3 to 6 s. An election with PreVote takes four latencies."""
+ELECTION_MS: Final = (150, 300)
+ETCD_ELECTION_MS: Final = 1_000
+"""etcd's `--election-timeout`. A member waits between one and two of them."""
+BROKER_SESSION_MS: Final = 9_000
+"""Kafka's `broker.session.timeout.ms`."""
+FAILOVER_MS_MIN: Final = 100
 APPEND_BATCHES_MAX: Final = 16
 """See `CoreConfig.message_batches_max`."""
 RETAIN_BYTES_MAX: Final = 1 << 40
@@ -77,6 +83,14 @@ class ConfigError(StartError):
         super().__init__(exit_code, text)
 
 
+class Timers(NamedTuple):
+    """Raft's timers as they run."""
+
+    heartbeat_ms: int
+    election_ms_min: int
+    election_ms_max: int
+
+
 def lane_path(run_dir: Path, node: int, lane: Lane) -> Path:
     """Return the socket path of one lane of one node: `RUN_DIR/nI.LANE`."""
     return run_dir / f"n{node}.{lane}"
@@ -106,8 +120,8 @@ class NodeSettings:
         16, "Further groups, for the partitions of logs. They begin when needed.", "N"
     )
     heartbeat_ms: int = _setting(50, "Heartbeat interval.", "MS")
-    election_ms_min: int = _setting(150, "Shortest election timeout.", "MS")
-    election_ms_max: int = _setting(300, "Longest election timeout.", "MS")
+    election_ms_min: int = _setting(ELECTION_MS[0], "Shortest election timeout.", "MS")
+    election_ms_max: int = _setting(ELECTION_MS[1], "Longest election timeout.", "MS")
     slow: bool = _setting(
         False, "Run at a pace that people can follow: messages take 0.5 s, timers are 20 times as long, and only timers start elections.",
     )  # fmt: skip
@@ -164,7 +178,7 @@ class NodeSettings:
         False, "With --etcd or --kafka: fail as the real system does with its defaults. Includes --strict.",
     )  # fmt: skip
     failover_ms: int = _setting(
-        0, "With --realistic: how long a dead leader goes unnoticed. 0: etcd's 1 s and Kafka's 9 s.", "MS",
+        0, "With --realistic: shorten etcd's election timeout (1 s) and Kafka's broker session (9 s) to this. 0: do not.", "MS",
     )  # fmt: skip
     archive: bool = False
     telemetry: bool = False
@@ -189,10 +203,47 @@ class NodeSettings:
         """Whether the ports refuse what the real systems refuse."""
         return self.strict or self.realistic
 
+    @property
+    def elects_as_etcd(self) -> bool:
+        """Whether only a timeout reveals that the leader of the keys has died."""
+        return self.realistic and self.etcd
+
+    @property
+    def timers(self) -> Timers:
+        """The timers in force. Election timeouts other than the default ones also count with `realistic`."""
+        beat, low, high = self.heartbeat_ms, self.election_ms_min, self.election_ms_max
+        if self.elects_as_etcd and (low, high) == ELECTION_MS and not self.slow:
+            low = min(self.failover_ms or ETCD_ELECTION_MS, ETCD_ELECTION_MS)
+            return Timers(min(beat, low // 3), low, 2 * low)
+        return Timers(beat * self.pace, low * self.pace, high * self.pace)
+
+    @property
+    def broker_session_ms(self) -> int:
+        """For so long a silent broker of Kafka keeps its roles. 0: brokers have no sessions."""
+        return (self.failover_ms or BROKER_SESSION_MS) if self.realistic and self.kafka else 0
+
+    def idle_settings(self) -> list[str]:
+        """Return a warning for each setting that has no effect."""
+        found = [
+            f"--{name} has no effect without --etcd or --kafka"
+            for name in ("strict", "realistic")
+            if getattr(self, name) and not (self.etcd or self.kafka)
+        ]
+        low = self.timers.election_ms_min
+        if self.failover_ms and not self.realistic:
+            found.append("--failover-ms has no effect without --realistic")
+        elif self.failover_ms not in (0, low) and self.etcd and not self.kafka:
+            found.append(f"--failover-ms has no effect: the election timeout stays {low} ms")
+        if self.elects_as_etcd and self.preferred_leader:
+            found.append("with --realistic, etcd's leader does not hand over to --preferred-leader")
+        return found
+
     def check(self) -> None:
         """Check every field. Raises `ConfigError` for the first wrong one."""
         _check_timers(self.heartbeat_ms, self.election_ms_min, self.election_ms_max)
-        _check_log_policy(self.wal, self.election_ms_min)
+        if self.failover_ms != 0 or type(self.failover_ms) is not int:
+            _require_int("failover_ms", self.failover_ms, FAILOVER_MS_MIN, BROKER_SESSION_MS)
+        _check_log_policy(self.wal, min(self.election_ms_min, self.timers.election_ms_min))
         self._check_guests()
         for name in ("slow", "hold", "pre_vote", "guests", "realistic"):
             if type(value := getattr(self, name)) is not bool:

@@ -558,9 +558,9 @@ def _member(config: NodeConfig, life: int) -> Member:
         voters=tuple(NodeId(voter) for voter in config.voters),
         seed=config.seed,
         groups=config.groups,
-        heartbeat_ms=config.heartbeat_ms * config.pace,
-        election_ms_min=config.election_ms_min * config.pace,
-        election_ms_max=config.election_ms_max * config.pace,
+        heartbeat_ms=config.timers.heartbeat_ms,
+        election_ms_min=config.timers.election_ms_min,
+        election_ms_max=config.timers.election_ms_max,
         preferred_leader=NodeId(config.preferred_leader),
         compaction=CompactionPolicy(
             SNAPSHOT_SEGMENTS * config.wal.segment_bytes,
@@ -578,4 +578,6 @@ def _member(config: NodeConfig, life: int) -> Member:
         timers_only=config.slow,
         append_batches=config.append_batches,
         hurries=not (config.slow or config.hold),
+        realistic=config.realistic and (config.etcd or config.kafka),
+        elects_as_etcd=config.elects_as_etcd,
     )

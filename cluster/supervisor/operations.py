@@ -300,7 +300,7 @@ class Operations:
         The first leaders may be cut off or missing, so there is time for an election, and its winner is asked too.
         A leader gives a transfer up after an election timeout. It is asked again while the node is healthy.
         """
-        election_s = self.spec.election_ms_max * self.spec.pace / 1000
+        election_s = self.spec.timers.election_ms_max / 1000
         deadline = time.monotonic() + LEAD_TIMEOUT_S + 2 * election_s
         asked: set[tuple[int, int | None]] = set()
         outcome = "led already"

@@ -84,7 +84,7 @@ def pass_on(faults: Faults, fault: Running) -> Operation:
 def time_out(faults: Faults, fault: Running) -> Operation:
     """Let the timers of nodes expire. A node first keeps a promise that a lease may rely on."""
     spec = faults.operations.spec
-    deadline = time.monotonic() + spec.election_ms_min * spec.pace / 1000 + MATCH_S
+    deadline = time.monotonic() + spec.timers.election_ms_min / 1000 + MATCH_S
     for node in fault.nodes:
         while (done := (yield from _ask(faults, node, "timeout"))) == "promised":
             if time.monotonic() > deadline:

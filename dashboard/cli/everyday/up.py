@@ -126,8 +126,8 @@ def up(
     spec = chosen_spec({name: value for name, value in settings.items() if value is not None})
     if spec.wal.commit == "buffered":
         note("buffered logs: what is acknowledged outlives a killed process, not a power cut")
-    if spec.strict and not spec.apis:
-        note("warning: --strict has no effect without --etcd or --kafka")
+    for warning in spec.idle_settings():
+        note(f"warning: {warning}")
     if sys.stderr.isatty():
         click.echo(f"starting {len(spec.node_ids)} nodes …\r", err=True, nl=False)
     began = time.monotonic()
