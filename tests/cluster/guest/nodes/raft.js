@@ -276,12 +276,21 @@ class Server {
 let server = null;
 let timer = null;
 
+function seeded(state) {
+  return () => (state = (state * 48271) % 2147483647) / 2147483647;
+}
+
 function handle(message) {
-  if (message?.body.type === "init") server = new Server(message);
-  else if (message) server.receive(message);
+  const isSimulated = message?.now !== undefined;
+  if (isSimulated) now = () => message.now;
+  if (message?.body.type === "init") {
+    if (isSimulated) random = seeded(message.body.seed);
+    server = new Server(message);
+  } else if (message && message.src !== "raftdeck") server.receive(message);
   server.finishEvent();
   clearTimeout(timer);
-  if (server.wakeAt < Infinity) timer = setTimeout(handle, server.wakeAt - now());
+  if (isSimulated) server.emit("raftdeck", { type: "done", wake: server.wakeAt, reset: true }); // Infinity is null
+  else if (server.wakeAt < Infinity) timer = setTimeout(handle, server.wakeAt - now());
   process.stdout.write(output.map((each) => JSON.stringify(each) + "\n").join(""));
   output = [];
 }
