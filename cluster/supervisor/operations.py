@@ -45,6 +45,8 @@ Operation = Generator[None, None, Any]
 
 FRESH_TIMEOUT_S: Final = 0.25
 """A healthy node answers in about 1 ms. If a node is late, the frame has its last status and its age."""
+REPLICATE_S: Final = 3.0
+"""A clean stop waits so long for the write quorum of records that were acknowledged with `acks=1`."""
 KILL_TIMEOUT_S: Final = 10.0
 FREEZE_TIMEOUT_S: Final = 5.0
 START_TIMEOUT_S: Final = 30.0
@@ -190,7 +192,18 @@ class Operations:
             "lead": self.lead,
             **self.further,
         }
-        return together([runs[verb](node) for node in nodes if node in self.processes])
+        chosen = [node for node in nodes if node in self.processes]
+        if verb in ("stop", "restart") and self.spec.kafka and self.spec.realistic:
+            yield from together([self._prepare_stop(node) for node in chosen])
+        return (yield from together([runs[verb](x) for x in chosen if x in self.processes]))
+
+    def _prepare_stop(self, node: int) -> Operation:
+        """Let a node replicate its records of `acks=1`, before any of its followers stops."""
+        process, deadline = self.processes[node], time.monotonic() + REPLICATE_S
+        with contextlib.suppress(CommandError):  # it stops all the same
+            while process.state is ProcessState.RUNNING and time.monotonic() < deadline:
+                if (yield from self.asked(node, "prepare-stop", {})):
+                    return
 
     def _outcome(
         self, action: str, selection: Selection, chosen: list[int], skipped: list[int]
@@ -390,7 +403,7 @@ class Operations:
     def stop_all(self) -> Operation:
         """Stop every running node: cleanly if possible, else with SIGKILL. This never fails."""
         alive = [node for node, process in self.processes.items() if process.alive]
-        yield from together([self.stop(node) for node in alive])
+        yield from self.on_each("stop", alive)
         return {"stopped": alive}
 
 

@@ -47,6 +47,10 @@ class Append(Request, frozen=True):
     """If an earlier try may be in the log: an offset below which it cannot be."""
     is_next: bool = False
     """The sender knows that no earlier batch is on its way. Then an unknown producer may have any sequence."""
+    codec: Annotated[int, msgspec.Meta(ge=0, le=4)] = 0
+    """See `Head.codec`."""
+    is_early: bool = False
+    """The sender does not wait for the write quorum, so the reply may be `Numbered`."""
 
 
 class Locate(Request, frozen=True):
@@ -89,6 +93,8 @@ class EndEpoch(Request, frozen=True):
     term: int
     accept_loss: bool = False
     """Do not wait for nodes that have left the cluster."""
+    drain: bool = False
+    """First answer the batches in flight (`node.dlog.handover`)."""
 
 
 class Inspect(Request, frozen=True):
@@ -157,6 +163,15 @@ class Done(Reply, frozen=True):
     """The request has succeeded."""
 
     offset: int = 0
+
+
+class Numbered(Reply, frozen=True):
+    """A batch has its offset, but no write quorum yet. It is lost if its epoch ends at or below that offset."""
+
+    epoch: int
+    offset: int
+    end: int
+    released: int
 
 
 class Failed(Reply, frozen=True):
@@ -267,7 +282,7 @@ ClientRequest = (
     | Read
     | Compact
 )
-_Replies = Done | Failed | Place | Ends | ProducerList | Heads | Batches | Report
+_Replies = Done | Numbered | Failed | Place | Ends | ProducerList | Heads | Batches | Report
 _WITH_PAYLOAD: Final = (Append, Store, Batches)
 _DECODER: Final = msgspec.msgpack.Decoder(tuple[int, ClientRequest | Store | Seal | _Replies])
 

@@ -87,6 +87,8 @@ class Head(Value, frozen=True):
     size: int
     crc: int
     """CRC-32C of the payload, which has `size` bytes."""
+    codec: int = 0
+    """Kafka's number for the compression in which its consumers get the batch. The payload is not compressed."""
 
     @property
     def end(self) -> int:

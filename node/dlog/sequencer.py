@@ -25,7 +25,18 @@ from node.dlog import copies
 from node.dlog.epochs import Checkpoint, Epoch
 from node.dlog.host import Host, Known, names
 from node.dlog.loop import Later, only, patience
-from node.dlog.messages import Append, Done, EndEpoch, Ends, Failed, Reply, Search, Store, Total
+from node.dlog.messages import (
+    Append,
+    Done,
+    EndEpoch,
+    Ends,
+    Failed,
+    Numbered,
+    Reply,
+    Search,
+    Store,
+    Total,
+)
 from node.dlog.producers import Open, Producers, ProducerState
 from node.dlog.records import PAYLOAD_BYTES_MAX, Head, Totals, unpack_records
 from node.dlog.recovery import Recovery
@@ -297,7 +308,14 @@ class Sequencer:
         self._tail_batches += 1
         self.next_offset = flight.head.end
         self._loop.spawn(self._replicate(flight, request.payload), self)
+        if request.is_early:
+            return Numbered(self.term, flight.head.offset, flight.head.end, self.released)
         return await flight.answer
+
+    @property
+    def newest_outcome(self) -> Later[Reply]:
+        """It is set when the batch that was just numbered is released, or when the term ends."""
+        return self._window[-1].answer
 
     async def confirm_term(self) -> None:
         """Raise `RefusalError` unless Raft still commits for this sequencer."""
@@ -324,6 +342,8 @@ class Sequencer:
             raise RefusalError(Problem.BUSY, self._problem)
         placement = self._state.epochs[-1].placement
         copyset = placement.pick(self._id, self.next_offset, up)
+        if copyset is None and request.is_early and not self._can_renew():
+            copyset = placement.pick(self._id, self.next_offset, set(placement.nodes))
         if copyset is None:
             self._avoid_dead_nodes()
             raise RefusalError(Problem.NO_QUORUM, f"{names(set(placement.nodes) - up)} down")
@@ -341,6 +361,7 @@ class Sequencer:
             request.origin,
             size,
             request.crc,
+            request.codec,
         )
 
     async def _replicate(self, flight: _Flight, payload: Buffer) -> None:

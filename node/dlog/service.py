@@ -135,6 +135,10 @@ class Dlog:
         self._up = set()
         self.loop.lost(peer)
 
+    def prepare_stop(self) -> bool:
+        """See `Service`."""
+        return self._handovers.prepare_stop()
+
     def note_leaving(self, nodes: Nodes) -> None:
         """See `Service`. They may have the copies of nodes that have left before."""
         if not set(nodes) <= set(self.leaving):
@@ -401,6 +405,8 @@ class Dlog:
                 raise RefusalError(Problem.NOT_READY, sequencer.problem)
             return m.ProducerList(*sequencer.producers())
         if isinstance(request, m.EndEpoch):
+            if request.drain:
+                await self.drain(request.partition)
             sequencer.end_epoch(request)
             return m.Done()
         if isinstance(request, m.Trim):
@@ -536,12 +542,13 @@ class Dlog:
 
     def _row(self, known: Known) -> PartitionSnapshot:
         partition, state, how = known.partition.id, known.state, known.log.replication
+        core = self._raft.groups[self._group_of(partition)].core
         row = PartitionSnapshot(
             partition,
             known.log.name,
             known.number,
             "electing",
-            self._raft.groups[self._group_of(partition)].core.term,
+            core.term,
             start=state.start,
             released=state.checkpoint.offset,
             epochs=tuple((epoch.number, epoch.start) for epoch in state.epochs[-EPOCHS_MAX:]),
@@ -549,6 +556,7 @@ class Dlog:
             quorums=(how.n, how.w, how.r),
             copysets=how.copysets,
             scatter=how.scatter,
+            replicas=known.log.replicas(known.number, self.members, core.config.preferred),
         )
         if (sequencer := self.sequencers.get(partition)) is None:
             return row
