@@ -30,7 +30,17 @@ from cluster.system.closing import Closing
 from cluster.system.exits import CommandError
 from cluster.view.frames import Event, FaultTruth
 from cluster.view.messages import MessageRecord
-from node.kv.model import Alarm, Compact, Delete, Put, ReadSummary, RefusedError, Revoke, Select
+from node.kv.model import (
+    Alarm,
+    Compact,
+    Delete,
+    Put,
+    ReadAccess,
+    ReadSummary,
+    RefusedError,
+    Revoke,
+    Select,
+)
 
 _MARKER_KEY: Final = b"\0raftdeck/emptied"
 """A compaction keeps the events of its own revision. So that revision deletes only this key, and none of a test."""
@@ -167,6 +177,8 @@ def _empty(cluster: LocalCluster) -> str:
     """Remove all that clients have stored. Return what went wrong; empty if nothing did."""
     with Admin(cluster.endpoints(), RECOVERY_S) as admin, cluster.client() as client:
         store = Store(admin.map)
+        if store.do(ReadAccess()).access is not None:
+            return "a test created users or roles of etcd"
         if store.do(Select(*with_prefix(TENURES), count_only=True)).count:
             cluster.node.restart("all")  # Kafka's coordinators also keep their groups in memory
             cluster.wait_ready(RECOVERY_S)

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from aetcd.rpc import rpc_pb2
 
-from cluster.gateways.etcd.calls import Call, Calls
+from cluster.gateways.etcd.calls import Call, Calls, Guard
 from cluster.gateways.etcd.member import Member
 from cluster.gateways.etcd.messages import CallError
 from cluster.gateways.etcd.services import Services
@@ -21,8 +21,9 @@ OWN_WATCH_ID: Final = -2
 class Loopback:
     """Its calls cross no connection, so the faults between client and server spare them."""
 
-    def __init__(self, services: Services, member: Member) -> None:
+    def __init__(self, services: Services, member: Member, guard: Guard | None = None) -> None:
         self._calls = Calls(member, strict=False)
+        self._calls.guard = guard
         for service in rpc_pb2.DESCRIPTOR.services_by_name.values():
             self._calls.add(service, services)
         self._methods = {method.name: method for method in self._calls.methods.values()}

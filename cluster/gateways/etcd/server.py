@@ -11,6 +11,7 @@ from urllib.parse import quote
 import grpc
 
 from cluster.gateways.door import Door
+from cluster.gateways.etcd.auth.guard import add_auth
 from cluster.gateways.etcd.concurrency import Contests
 from cluster.gateways.etcd.faults import apply_faults
 from cluster.gateways.etcd.health import GrpcHealth
@@ -41,8 +42,10 @@ class EtcdServer:
         self._services = Services(member, run_dir, strict=strict)
         calls, own = self._services.calls, Loopback(self._services, member)
         calls.add(HEALTH, GrpcHealth())
-        calls.add(LOCK, Contests(own))
-        calls.add(ELECTION, Contests(own))
+        add_auth(calls, member, run_dir, faults)
+        contests = Contests(Loopback(self._services, member, calls.guard))
+        calls.add(LOCK, contests)
+        calls.add(ELECTION, contests)
         apply_faults(faults, calls, self._services.watches, member)
         site = Site(calls, own, member.node, run_dir)
         self._grpc_path = str(run_dir / f"n{member.node}.grpc")  # gRPC replaces a stale socket

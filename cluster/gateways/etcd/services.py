@@ -51,7 +51,7 @@ _LOOK_S: Final = 0.1
 
 
 class Services:
-    """The handlers of KV, Watch, Lease, Cluster and Maintenance. Auth is never enabled."""
+    """The handlers of KV, Watch, Lease, Cluster and Maintenance."""
 
     def __init__(self, member: Member, run_dir: Path, *, strict: bool) -> None:
         self._strict = strict
@@ -324,15 +324,6 @@ class Services:
     async def Defragment(self, request: Any) -> Any:
         """Do nothing. There is no quota, and an engine uses its free space again by itself."""
         return pb.DefragmentResponse()
-
-    async def AuthStatus(self, request: Any) -> Any:
-        """Say that there are no users."""
-        result = await self._member.read(ReadSummary())
-        return pb.AuthStatusResponse(header=self._header(result), authRevision=1)
-
-    async def Authenticate(self, request: Any) -> Any:
-        """Refuse, in the words after which etcd's clients continue without a user."""
-        raise CallError(StatusCode.FAILED_PRECONDITION, "authentication is not enabled")
 
     def _header(self, result: Result) -> Fields:
         return self._member.header(result.revision)
