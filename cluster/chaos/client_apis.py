@@ -4,11 +4,17 @@ from __future__ import annotations
 
 from cluster.chaos.scenario import Scenario, parse_command
 from cluster.faults.apis import apis_for
+from cluster.system.endpoints import APIS
 from cluster.system.exits import UsageError
 
 
 def check_apis(scenario: Scenario) -> None:
     """Raise `UsageError` unless `workload.api` fits. A running cluster may serve other APIs, and checks itself."""
+    shape = scenario.cluster
+    if shape.realistic and scenario.workload.api not in APIS:
+        raise UsageError(f'{scenario.name}: realistic needs workload.api = "etcd" or "kafka"')
+    if shape.failover_ms and not shape.realistic:
+        raise UsageError(f"{scenario.name}: cluster.failover_ms needs cluster.realistic = true")
     lines = [(f"step {n}", step.do) for n, step in enumerate(scenario.step, 1) if step.do]
     for place, line in (*lines, *(("mix", line) for line in scenario.mix)):
         verb, _, options = parse_command(line)

@@ -6,6 +6,7 @@ import contextlib
 import random
 import re
 import sys
+import warnings
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -93,6 +94,8 @@ class Deck:
         directory = new_directory(Path(self.out), self.name, self.seed)
         evidence = Evidence(scenario, self.seed, command=command_of(bin))
         spec = replace(spec_of(scenario, self.seed, directory), **{"power_loss": True} | settings)
+        for warning in spec.idle_settings() if spec.realistic or spec.failover_ms else ():
+            warnings.warn(f"raftdeck: {warning}", stacklevel=3)
         pool = self.pool if shared and can_share(spec) and "data_dir" not in settings else None
         if pool is None and self.pool is not None:
             self.pool.close()  # its idle cluster may have the same name or ports

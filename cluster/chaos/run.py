@@ -140,6 +140,8 @@ def spec_of(scenario: Scenario, seed: int, directory: Path) -> ClusterSpec:
         election_ms_max=2 * shape.election_ms,
         wal=SyncPolicy(segment_bytes=segment_bytes, fill_step_bytes=min(segment_bytes, 256 << 10)),
         slow=shape.slow,
+        realistic=shape.realistic,
+        failover_ms=shape.failover_ms,
         hold=shape.hold,
         pre_vote=shape.pre_vote,
         append_batches=shape.append_batches,

@@ -40,7 +40,14 @@ from cluster.system.text import TextError, read_toml
 from cluster.view.conditions import parse_conditions
 from cluster.view.logs import parse_logs
 from cluster.view.selectors import SELECTORS, is_selector
-from node.config import APPEND_BATCHES_MAX, ENGINES, GROUPS_MAX, GUESTS_MAX, NODES_MAX
+from node.config import (
+    APPEND_BATCHES_MAX,
+    BROKER_SESSION_MS,
+    ENGINES,
+    GROUPS_MAX,
+    GUESTS_MAX,
+    NODES_MAX,
+)
 from node.faults import FOR_MS_MAX, NEEDS_POWER_LOSS
 from node.kinds import BUILT_IN, GUEST, NodeKind
 from wal.common.quantities import is_unit
@@ -64,7 +71,7 @@ _OF_GUESTS: Final = {
     "invariants": ("availability_min",),
 }  # fmt: skip
 _NOT_OF_GUESTS: Final = {
-    "cluster": ("groups", "election_ms", "engine", "history_kib", "slow", "hold", "pre_vote", "append_batches"),
+    "cluster": ("groups", "election_ms", "engine", "history_kib", "slow", "hold", "pre_vote", "append_batches", "realistic", "failover_ms"),
     "workload": ("keys", "skew", "value_bytes", "input", "api"),
 }  # fmt: skip
 """By table, the keys that only one kind of node can follow."""
@@ -96,6 +103,9 @@ class ScenarioCluster(_Table, frozen=True):
     latency_ms: Annotated[int, Meta(ge=0, le=60_000)] = 0
     """The mean delay of a message between a user's nodes."""
     latency_dist: LatencyDist = "constant"
+    realistic: bool = False
+    failover_ms: Annotated[int, Meta(ge=0, le=BROKER_SESSION_MS)] = 0
+    """Both are as for `raftdeck up`, and need `workload.api`."""
 
 
 class Traffic(_Table, frozen=True):

@@ -85,7 +85,7 @@ def differences(scenario: Scenario) -> list[str]:
     shape, usual = scenario.cluster, ScenarioCluster()
     found = [
         f"cluster.{name} is ignored"
-        for name in ("slow", "hold", "pre_vote", "append_batches")
+        for name in ("slow", "hold", "pre_vote", "append_batches", "realistic")
         if getattr(shape, name) != getattr(usual, name)
     ]
     for line in dict.fromkeys([*(step.do for step in scenario.step if step.do), *scenario.mix]):

@@ -82,6 +82,8 @@ class BuiltInInspector(Inspector):
         began = self.now()
         heal_all(self.cluster)  # another check asks why a node was down
         await_all(self.cluster, self.recovery_s)
+        if self.clients is not None and self.cluster.spec.broker_session_ms:
+            self.cluster.wait_ready(self.recovery_s)  # the last requests need the brokers
         return f"all nodes had caught up {self.now() - began:.1f} s after the faults"
 
     def explain(self, error: CommandError) -> list[str]:
