@@ -322,9 +322,11 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
                 return all(part.fresh for part in frame.nodes if part not in ended)
             groups = range(frame.groups)
             alive = len(frame.nodes) - len(ended)
-            return all(len(frame.following(group)) == alive for group in groups)
+            is_led = all(len(frame.following(group)) == alive for group in groups)
+            return is_led and not frame.late_brokers()
 
         timeout_s += KEEPERS_S if self.spec.on else 0
+        timeout_s += self.spec.broker_session_ms / 1000
         if self.spec.slow:  # time for two split votes
             timeout_s += 3 * self.spec.timers.election_ms_max / 1000
         for api in self.spec.apis:

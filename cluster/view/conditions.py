@@ -77,7 +77,8 @@ class Conditions:
 
     def _log_problems(self, frame: ClusterFrame) -> list[str]:
         is_asked = any(term.needs_logs(frame) for term in self.terms)
-        return stopped(frame) + missing_records(frame) if is_asked else []
+        late = [f"the broker n{node} waits for its session" for node in frame.late_brokers()]
+        return stopped(frame) + missing_records(frame) + late if is_asked else []
 
     def missing(self, frame: ClusterFrame) -> str:
         """Describe the conditions that are not met."""

@@ -21,6 +21,7 @@ from typing import Any, Final, Literal
 import msgspec
 
 from cluster.system.names import NodeNames
+from cluster.view.brokers import BrokerSessions
 from cluster.view.states import ProcessState as ProcessState  # noqa: PLC0414 - users import it from here
 from node.kinds import BUILT_IN, GUEST, NodeKind
 from node.raft.progress import ProgressState
@@ -227,6 +228,8 @@ class ClusterFrame:
     """The faults that stand."""
     guests: bool = field(default=False, kw_only=True)
     """Whether the nodes run a user's program. Such a node has a group only after its first status message."""
+    brokers: BrokerSessions | None = field(default=None, kw_only=True)
+    """Only a realistic cluster with Kafka's API has them."""
 
     @property
     def kind(self) -> NodeKind:
@@ -291,6 +294,20 @@ class ClusterFrame:
         connected = self.connected(group)
         deciding = self.deciding(group, connected)
         return tuple(node for node in connected if node in deciding)
+
+    def able_brokers(self) -> tuple[int, ...]:
+        """Return the brokers of Kafka that may have roles. Without sessions, a silent one loses them at once."""
+        if self.brokers is not None:
+            return self.brokers.registered
+        running = (x.node for x in self.nodes if x.process.state is ProcessState.RUNNING)
+        return self.present() or tuple(running)
+
+    def late_brokers(self) -> tuple[int, ...]:
+        """Return the nodes that have a process, but no session of a broker that it renews."""
+        if self.brokers is None:
+            return ()
+        serving = set(self.brokers.registered) - set(self.brokers.silent)
+        return tuple(x.node for x in self.nodes if x.process.state.alive and x.node not in serving)
 
     def connected(self, group: int = 0, without: int | None = None) -> tuple[int, ...]:
         """Return the reachable nodes that have links to the leader and back, whether they vote or not.

@@ -98,6 +98,17 @@ class LogSpec(_Topic, frozen=True):
         order.sort(key=lambda node: node not in up)
         return Placement(how, tuple(sorted(order[:size])))
 
+    def replicas(self, number: int, members: Nodes, first: int) -> Nodes:
+        """Return a partition's replicas in Kafka's sense: they stay when they die. The preferred leader is first.
+
+        Without an assignment, they are the node `first` and those after it.
+        """
+        assigned = self.assigned[number] if number < len(self.assigned) else ()
+        ring = sorted(self.candidates(members, 0), key=lambda node: (node < first, node))
+        return tuple(x for x in dict.fromkeys((*assigned, *ring)) if x in ring)[
+            : self.replication.n
+        ]
+
     def promises(self, members: Nodes) -> Promises:
         """Try all sets of failed nodes. A sequencer also needs a majority of the `members`, for Raft."""
         everyone, minority = set(members), (len(members) - 1) // 2

@@ -39,6 +39,8 @@ class PartitionSnapshot:
     scatter: int = 1
     unstable: int = 0
     """Released offsets from the oldest open transaction on."""
+    replicas: tuple[int, ...] = ()
+    """See `LogSpec.replicas`."""
 
     @property
     def placement(self) -> Placement:

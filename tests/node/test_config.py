@@ -135,3 +135,27 @@ def test_endpoints_and_directories_follow_the_architecture():
     assert value.endpoint("data", node=3) == "ipc:///run/deck/n3.data"
     assert value.wal_dir == Path("/data/deck/n2/wal")
     assert value.cluster_id_bytes.hex() == CLUSTER_ID
+
+
+@pytest.mark.parametrize(
+    ("given", "timers", "session_ms", "warning"),
+    [
+        ({"etcd": True}, (50, 1_000, 2_000), 0, ""),
+        ({"kafka": True}, (50, 150, 300), 9_000, ""),
+        ({"etcd": True, "kafka": True, "failover_ms": 120}, (40, 120, 240), 120, ""),
+        ({"etcd": True, "kafka": True, "failover_ms": 3_000}, (50, 1_000, 2_000), 3_000, ""),
+        ({"etcd": True, "election_ms_max": 400, "failover_ms": 500}, (50, 150, 400), 0, "150 ms"),
+        ({}, (50, 150, 300), 0, "without --etcd"),
+        ({"kafka": True, "realistic": False, "failover_ms": 500}, (50, 150, 300), 0, "--realistic"),
+    ],
+)
+def test_realistic_sets_the_time_of_a_failover(given, timers, session_ms, warning):
+    found = config(**{"realistic": True} | given)
+    assert (found.timers, found.broker_session_ms) == (timers, session_ms)
+    assert [warning in x for x in found.idle_settings()] == [True] * bool(warning)
+
+
+@pytest.mark.parametrize("wrong", [-1, 9, 9_001, "500", False, 0.0])
+def test_a_wrong_failover_time_is_refused(wrong):
+    with pytest.raises(ConfigError, match=r"failover_ms: .* from 100 to 9000"):
+        config(failover_ms=wrong)

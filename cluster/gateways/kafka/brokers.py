@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-import hashlib
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any
 
 from kafka import errors
 
 from cluster.gateways.kafka.wire import CodeError, Fields
 from cluster.system.endpoints import HOST
-from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.brokers import BrokerSessions, coordinator
+from cluster.view.frames import ClusterFrame
 
 
 class Brokers:
@@ -23,26 +23,28 @@ class Brokers:
     def __init__(self, node: int) -> None:
         self.node = node
         self.ports: dict[int, int] = {}
-        """The ports that are open, by node."""
+        """The ports that clients may be sent to, by node."""
         self.members: dict[int, int] = {}
         """The ports of all nodes, also of dead ones."""
         self.able = [node]
-        """The nodes that are neither dead, frozen nor cut off. It is never empty."""
+        """See `ClusterFrame.able_brokers`. It is never empty."""
+        self.sessions: BrokerSessions | None = None
+        self.on_change: Callable[[BrokerSessions, BrokerSessions], object] = lambda _old, _new: None
 
     def see(self, frame: ClusterFrame, numbers: Mapping[int, int]) -> None:
-        """Take the state of the cluster. A node that is frozen or cut off coordinates nothing."""
+        """Take the state of the cluster."""
         parts = [part for part in frame.nodes if part.node in numbers]
         self.members = {part.node: numbers[part.node] for part in parts}
-        self.ports = {part.node: numbers[part.node] for part in parts if part.process.state.alive}
-        running = [part for part in parts if part.process.state is ProcessState.RUNNING]
-        present = frame.present()
-        able = [part for part in running if part.node in present]
-        self.able = [part.node for part in able or running] or [self.node]
+        self.able = [node for node in frame.able_brokers() if node in numbers] or [self.node]
+        before, self.sessions = self.sessions, frame.brokers
+        named = self.able if self.sessions else [x.node for x in parts if x.process.state.alive]
+        self.ports = {node: port for node, port in self.members.items() if node in named}
+        if before and self.sessions and before != self.sessions:
+            self.on_change(before, self.sessions)
 
     def coordinator(self, name: str) -> int:
-        """Return the node for a name. By rendezvous hashing, the loss of a node moves only its own names."""
-        key = name.encode(errors="replace")
-        return max(self.able, key=lambda n: hashlib.sha256(b"%d/%b" % (n, key)).digest())
+        """Return the node for a name."""
+        return coordinator(name, self.able, self.sessions)
 
     def coordinates(self, name: str) -> bool:
         """Tell whether this port is the coordinator."""

@@ -2,6 +2,9 @@
 
 A broker leads the partitions whose sequencer runs on its own node, so it asks only that node. The leader epoch is
 the Raft term of the sequencer, which is also the epoch in the heads of its batches.
+
+In a realistic cluster the sessions decide who leads (`cluster.view.brokers`). After a fault the sequencer may run on
+another node, and the leader passes its requests on.
 """
 
 from __future__ import annotations
@@ -13,20 +16,29 @@ from typing import Final
 from kafka import errors
 
 from cluster.dlog.session import Session
+from cluster.gateways.kafka import configs
+from cluster.gateways.kafka.topics import Topics
 from cluster.gateways.kafka.wire import CodeError
-from node.dlog.messages import WAIT_MS_MAX, Ends, Failed, Follow, Reply
+from cluster.view.brokers import Roles
+from node.dlog.catalog import LogSpec
+from node.dlog.loop import Later
+from node.dlog.messages import WAIT_MS_MAX, Ends, Failed, Follow, Inspect, Reply, Report, Request
 from node.dlog.refusals import Problem
 from wal.common.quantities import MS, SECOND
 
 NO_EPOCH: Final = -1
 _TIMEOUT_NS: Final = 3 * SECOND
+_HINT_NS: Final = 250 * MS
+_MOVED: Final = Failed(Problem.NOT_READY, "the sequencer has moved")
 
 
 class Leaders:
-    """Asks the broker's own node. Any thread may use it. Partitions are given by their ids."""
+    """Any thread may use it. Partitions are given by their ids."""
 
-    def __init__(self, session: Session, node: int) -> None:
-        self._session, self._node = session, node
+    def __init__(self, session: Session, topics: Topics) -> None:
+        self._session, self._topics, self._node = session, topics, topics.brokers.node
+        self._elsewhere: dict[int, int] = {}
+        """By partition: where its sequencer was last found."""
 
     def look(self, partitions: Iterable[int], *, confirm: bool = False) -> dict[int, Reply]:
         """Ask about several partitions at once. Give each reply to `led`.
@@ -43,14 +55,78 @@ class Leaders:
         )
 
     async def _ask(self, requests: list[Follow]) -> dict[int, Reply]:
-        router = self._session.router
-        asked = {
-            x.partition: router.loop.ask(self._node, x, _TIMEOUT_NS + x.wait_ms * MS)
-            for x in requests
-        }
+        asked = {x.partition: self.ask(x, _TIMEOUT_NS + x.wait_ms * MS) for x in requests}
         replies = {partition: await reply for partition, reply in asked.items()}
-        router.sequencers |= {x: self._node for x in replies if isinstance(replies[x], Ends)}
+        again = [x for x in requests if replies[x.partition] is _MOVED]
+        asked = {x.partition: self.ask(x, _TIMEOUT_NS + x.wait_ms * MS) for x in again}
+        replies |= {partition: await reply for partition, reply in asked.items()}
+        found = (x for x in replies if isinstance(replies[x], Ends))
+        self._session.router.sequencers |= {x: self._elsewhere.get(x, self._node) for x in found}
         return replies
+
+    # ---- for the thread of the session ----------------------------------------------------
+
+    def ask(self, request: Request, timeout: int) -> Later[Reply]:
+        """Ask the sequencer once. NOT_SEQUENCER means that this broker does not lead the partition."""
+        loop, partition = self._session.router.loop, request.partition
+        roles, sessions = self._topics.roles(partition), self._topics.brokers.sessions
+        if roles is None or sessions is None:
+            return loop.ask(self._node, request, timeout)
+        result, node = Later[Reply](), self._elsewhere.get(partition, self._node)
+        if node not in sessions.registered:  # it may be frozen
+            node = self._node
+
+        def take(reply: Reply) -> None:
+            if isinstance(reply, Failed):
+                self._elsewhere[partition] = reply.leader or self._node
+                if reply.problem in (Problem.NOT_SEQUENCER, Problem.UNREACHABLE):
+                    reply = _MOVED
+            else:
+                self._elsewhere[partition] = node
+            result.set(reply)
+
+        if roles.leader == self._node:
+            loop.ask(node, request, timeout).then(take)
+        else:
+            result.set(Failed(Problem.NOT_SEQUENCER, leader=max(0, roles.leader)))
+        return result
+
+    async def current(self, partition: int) -> tuple[int, int] | None:
+        """Return the leader and its epoch; None if there is none, or if nobody tells at once."""
+        router = self._session.router
+        router.sequencers.pop(partition, None)
+        reply = await router.ask(Inspect(partition), router.loop.now, _HINT_NS)
+        if not isinstance(reply, Report):
+            return None
+        roles = self._topics.roles(partition)
+        leader = roles.leader if roles else reply.now.sequencer
+        return (leader, reply.now.term) if leader in self._topics.brokers.ports else None
+
+    def require_in_sync(self, log: LogSpec, partition: int) -> None:
+        """Before a batch with acks=all: raise `CodeError` if `min.insync.replicas` forbids it."""
+        roles = self._topics.roles(partition)
+        if roles and roles.leader == self._node and not _has_enough(log, roles):
+            text = f"only {len(roles.in_sync)} of the replicas are in sync; see min.insync.replicas"
+            raise CodeError(errors.NotEnoughReplicasError, text)
+
+    async def replicated(self, log: LogSpec, partition: int, timeout: int) -> None:
+        """After a batch with acks=all: wait while a silent broker counts as in sync. Raises `CodeError`."""
+        topics = self._topics
+
+        def is_complete() -> bool:
+            roles, sessions = topics.roles(partition), topics.brokers.sessions
+            if roles is None or sessions is None:
+                return True
+            return _has_enough(log, roles) and set(sessions.silent).isdisjoint(roles.in_sync)
+
+        if not await self._session.router.loop.until(is_complete, topics.roles_changed, timeout):
+            raise CodeError(errors.RequestTimedOutError, "a replica has not confirmed the batch")
+
+
+def _has_enough(log: LogSpec, roles: Roles) -> bool:
+    return len(roles.in_sync) >= min(
+        len(roles.replicas), configs.number(log, "min.insync.replicas")
+    )
 
 
 def led(reply: Reply, current_epoch: int = NO_EPOCH) -> Ends:

@@ -2,7 +2,7 @@
 
 The leader of a partition is its sequencer, and its leader epoch is the term of its Raft group. All partitions of a
 group have the same leader and term, and their replicas change only with the term. So a broker asks once for each
-group, and remembers the replicas.
+group, and remembers the replicas. In a realistic cluster, leaders and replicas follow from the brokers' sessions.
 """
 
 from __future__ import annotations
@@ -17,8 +17,10 @@ from cluster.dlog.admin import Admin
 from cluster.gateways.kafka.topics import Topics, topic_id
 from cluster.gateways.kafka.wire import CodeError, Fields, code_of
 from cluster.system.endpoints import HOST
+from cluster.view.brokers import NO_LEADER, Roles
 from node.dlog.catalog import PARTITIONS_MAX, LogSpec
 from node.dlog.messages import Inspect, Reply, Report
+from node.dlog.quorums import Placement
 from node.dlog.records import Nodes
 from node.dlog.status import PartitionSnapshot
 from wal.common.quantities import MS
@@ -44,6 +46,8 @@ class Metadata:
         self._router = admin.session.router
         self._replicas: dict[int, tuple[int, Nodes]] = {}
         """By partition: a term, and the node set of its epoch. Only the session's thread changes it."""
+        self._terms: dict[int, int] = {}
+        """By group: the highest term so far. A leader epoch never falls."""
 
     def describe_cluster(self, request: Any) -> Fields:
         """Answer DescribeCluster."""
@@ -73,7 +77,8 @@ class Metadata:
         wants_all = request.topics is None or (request.version == 0 and not request.topics)
         # librdkafka first asks for no topic. If that answer is slow, its consumer may never join its group.
         found = self._described(request, wants_all=wants_all) if wants_all or request.topics else []
-        listed = self._brokers.members if lists_all else self._brokers.able
+        leaders = {part["leader_id"] for topic in found for part in topic["partitions"]}
+        listed = leaders.union(self._brokers.members if lists_all else self._brokers.able)
         return self._cluster(request, "node_id", listed) | {"topics": found}
 
     def _described(self, request: Any, *, wants_all: bool) -> list[Fields]:
@@ -98,7 +103,10 @@ class Metadata:
         ids = [partition.id for log in logs for partition in log.partitions]
         leaders = self._admin.session.run(self._leaders, ids)
         for log in logs:
-            parts = [self._partition(log, n, leaders) for n in range(len(log.partitions))]
+            parts = [
+                self._partition(log, n, leaders, request.version)
+                for n in range(len(log.partitions))
+            ]
             found.append({"name": log.name, "topic_id": topic_id(log), "partitions": parts})
             if request.include_topic_authorized_operations:
                 found[-1]["authorized_operations"] = _ON_TOPIC
@@ -118,27 +126,40 @@ class Metadata:
         return topics.log(name)
 
     def _partition(
-        self, log: LogSpec, number: int, leaders: dict[int, PartitionSnapshot]
+        self, log: LogSpec, number: int, leaders: dict[int, PartitionSnapshot], version: int
     ) -> Fields:
-        partition = log.partitions[number].id
-        brokers, row = self._brokers, leaders.get(self._group_of(partition))
-        term, nodes = self._replicas.get(partition, (-1, ()))
-        if (
-            row and not nodes
-        ):  # it is new, or its leader is busy; these are the nodes that it chooses
-            members = tuple(sorted(brokers.members))
-            nodes = log.placement(partition, members, row.sequencer, set(brokers.able)).nodes
-        leader = row.sequencer if nodes and row and row.sequencer in brokers.ports else -1
-        in_sync = [node for node in nodes if node in brokers.able or node == leader]
+        partition, sessions = log.partitions[number].id, self._brokers.sessions
+        group = self._group_of(partition)
+        if sessions is None:
+            leader, nodes, in_sync = self._of_sequencer(log, number, leaders.get(group))
+        else:
+            leader, nodes, in_sync = sessions.roles(partition, self._topics.replicas(log, number))
+        offline = [node for node in nodes if node not in self._brokers.able and node != leader]
+        hidden = offline if version == 0 else []
+        code = errors.ReplicaNotAvailableError.errno if hidden else 0
         return {
-            "error_code": _NO_LEADER.errno if leader < 0 else 0,
+            "error_code": _NO_LEADER.errno if leader == NO_LEADER else code,
             "partition_index": number,
             "leader_id": leader,
-            "leader_epoch": row.term if row else term,
-            "replica_nodes": list(nodes),
-            "isr_nodes": in_sync,
-            "offline_replicas": [node for node in nodes if node not in in_sync],
+            "leader_epoch": self._terms.get(group, -1),
+            "replica_nodes": [node for node in nodes if node not in hidden],
+            "isr_nodes": [node for node in in_sync if node not in hidden],
+            "offline_replicas": offline,
         }
+
+    def _of_sequencer(self, log: LogSpec, number: int, row: PartitionSnapshot | None) -> Roles:
+        """Without sessions, the sequencer leads, and the node set of its epoch has the replicas."""
+        partition, brokers = log.partitions[number].id, self._brokers
+        term, nodes = self._replicas.get(partition, (-1, ()))
+        leader = row.sequencer if row and row.sequencer in brokers.ports else NO_LEADER
+        up = {leader, *brokers.able}
+        if not nodes:  # it is new, or its leader is busy; these are the nodes that it chooses
+            nodes = log.placement(partition, tuple(sorted(brokers.members)), leader, up).nodes
+        in_sync = tuple(node for node in nodes if node in up)
+        is_sealing = row is not None and term < row.term
+        if not in_sync or (is_sealing and not Placement(log.replication, nodes).can_seal(up)):
+            leader = NO_LEADER
+        return Roles(leader, nodes, in_sync or nodes[:1])  # Kafka 3.9 never shows an empty ISR
 
     def _group_of(self, partition: int) -> int:
         return partition % self._topics.spec.dlog_groups
@@ -152,7 +173,9 @@ class Metadata:
             groups.setdefault(self._group_of(partition), []).append(partition)
         loop = self._router.loop
         rows = await loop.gather(self._ask_leader(its[0]) for its in groups.values())
-        leaders = {group: row for group, row in zip(groups, rows, strict=True) if row}
+        answers = zip(groups, rows, strict=True)
+        leaders = {x: row for x, row in answers if row and row.term >= self._terms.get(x, 0)}
+        self._terms |= {group: row.term for group, row in leaders.items()}
         # Only now, because a thousand of these questions would delay those for the leaders.
         asked = {
             x: loop.ask(row.sequencer, Inspect(x), _REPLICAS_NS)

@@ -23,7 +23,10 @@ from cluster.gateways.kafka.brokers import Brokers
 from cluster.gateways.kafka.configs import CONFIGS, Kind
 from cluster.gateways.kafka.wire import CodeError, Fields, by_partition, code_of
 from cluster.spec import ClusterSpec
+from cluster.view.brokers import BrokerSessions, Roles
 from node.dlog.catalog import CATALOG_KEY, FORMAT, PARTITIONS_MAX, Catalog, LogSpec
+from node.dlog.loop import Signal
+from node.dlog.messages import EndEpoch, Inspect, Report
 from node.dlog.quorums import COPIES_MAX
 from node.dlog.records import Nodes
 from node.raft.transfer import preferred_node
@@ -50,6 +53,11 @@ class Topics:
         self._item: KeyValue | None = None
         self._staying: dict[int, int] = {}
         """By Raft group: a term whose leader has not handed over in time."""
+        self._places: dict[int, tuple[LogSpec, int]] = {}
+        """By the id of a partition: its log and its number."""
+        self.roles_changed = Signal()
+        """For the thread of the session."""
+        brokers.on_change = lambda old, new: admin.session.submit(lambda: self._take_over(old, new))
         admin.session.submit(self._watch)
 
     # ---- the catalog ----------------------------------------------------------------------
@@ -70,6 +78,7 @@ class Topics:
         # Another read may have overtaken this one.
         if found > known or (self._item is before and item != before):
             logs = decoded(item, Catalog, newest=FORMAT).logs if item else ()
+            self._places = {x.id: (log, n) for log in logs for n, x in enumerate(log.partitions)}
             self._item, self.by_name = item, {log.name: log for log in logs}
 
     def refresh(self, wait_s: float | None = None) -> None:
@@ -114,6 +123,50 @@ class Topics:
             self._admin.update(name, change)
             self.refresh()
 
+    # ---- replicas in a realistic cluster --------------------------------------------------
+
+    def roles(self, partition: int) -> Roles | None:
+        """Return the brokers of a partition; None if they have no sessions, or if it was removed."""
+        sessions, place = self.brokers.sessions, self._places.get(partition)
+        return sessions.roles(partition, self.replicas(*place)) if sessions and place else None
+
+    def replicas(self, log: LogSpec, number: int) -> Nodes:
+        """See `LogSpec.replicas`. While all is well, the first one also runs the sequencer."""
+        spec = self.spec
+        group = spec.groups + log.partitions[number].id % spec.dlog_groups
+        first = preferred_node(group, range(1, spec.nodes + 1), spec.preferred_leader)
+        return log.replicas(number, tuple(sorted(self.brokers.members)), first)
+
+    def _pinned(self, log: LogSpec, since: int = 0) -> LogSpec:
+        """Store the replicas, so that new nodes change nothing. From `since` on, avoid fenced brokers."""
+        if self.brokers.sessions is None:
+            return log
+        assigned, able = [], self.brokers.able
+        for number in range(len(log.partitions)):
+            nodes = self.replicas(log, number)
+            if number >= since and not any(log.assigned[number : number + 1]):
+                order = sorted(dict.fromkeys((*nodes, *able)), key=lambda node: node not in able)
+                nodes = tuple(order[: len(nodes)])
+            assigned.append(nodes)
+        return replace(log, assigned=tuple(assigned))
+
+    async def _take_over(self, old: BrokerSessions, new: BrokerSessions) -> None:
+        """Begin a new leader epoch in the partitions that have come to this broker."""
+        self.roles_changed.fire()
+        router, gained = self._admin.session.router, {}
+        for its, place in self._places.items():
+            before, after = (x.roles(its, self.replicas(*place)).leader for x in (old, new))
+            if before != after == self.brokers.node:
+                gained[its % self.spec.dlog_groups] = its
+
+        async def renew(partition: int) -> None:
+            router.sequencers.pop(partition, None)
+            deadline = router.loop.now + SECOND
+            if isinstance(report := await router.ask(Inspect(partition), deadline), Report):
+                await router.ask(EndEpoch(partition, report.now.term, drain=True), deadline)
+
+        await router.loop.gather(map(renew, gained.values()))
+
     # ---- creating -------------------------------------------------------------------------
 
     def default_replicas(self) -> int:
@@ -145,7 +198,7 @@ class Topics:
             self._add(changes.divided(log, self.spec.kafka_partitions, new_id()))
 
     def _add(self, log: LogSpec) -> None:
-        self._admin.add(log)
+        self._admin.add(self._pinned(log))
         self.refresh()
         self._await_leaders(log.name)
 
@@ -261,7 +314,7 @@ class Topics:
                 raise CodeError(errors.InvalidReplicationAssignmentError, text)
             old = log.assigned + ((),) * (count - len(log.assigned))
             log = replace(log, assigned=old + self._assigned(topic.assignments, log.replication.n))
-        return changes.grown(log, topic.count, new_id())
+        return self._pinned(changes.grown(log, topic.count, new_id()), count)
 
     # ---- deleting -------------------------------------------------------------------------
 
@@ -289,6 +342,9 @@ class Topics:
             try:
                 self.refresh()
                 log = self.log(name, number)
+                roles = self.roles(log.partitions[number].id)
+                if roles and roles.leader != self.brokers.node:
+                    raise CodeError(errors.NotLeaderForPartitionError)
                 if self.spec.is_strict and "delete" not in configs.value(log, "cleanup.policy"):
                     raise CodeError(errors.PolicyViolationError)
                 end = self._admin.offsets(name, [number])[number].stop
@@ -298,7 +354,10 @@ class Topics:
                     "low_watermark": self._admin.trim(log, number, end if offset < 0 else offset)
                 }
             except ClientError as error:
-                return {"low_watermark": -1, "error_code": _code(error)}
+                code = code_of(
+                    error, wrong=errors.OffsetOutOfRangeError, later=errors.RequestTimedOutError
+                )
+                return {"low_watermark": -1, "error_code": code}
 
         return {
             "topics": by_partition(

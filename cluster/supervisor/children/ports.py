@@ -196,7 +196,7 @@ class _Gateway:
             if port.process is not None:
                 self._check(port, port.process, ready)
             if port.process is None:
-                self._start_if_due(port)
+                self._start_if_due(port, frame)
             if port.process is not None and not port.process.is_killed:
                 self._follow(port, port.process, self._view)
         self._publish()
@@ -222,14 +222,21 @@ class _Gateway:
     def _tell(self, port: _Port, text: str) -> None:
         self._events.add("gateway", text, cause="system", node=port.node.node)
 
-    def _start_if_due(self, port: _Port) -> None:
+    def _awaits_session(self, node: NodeProcess, frame: ClusterFrame) -> bool:
+        """As in Kafka, a restarted broker serves nobody while the session of its last process lasts."""
+        if self.api != "kafka" or frame.brokers is None or node.starts <= 1:
+            return False
+        lives = {part.node: part.process.starts for part in frame.nodes}
+        return node.node in frame.brokers.dead or lives.get(node.node) != node.starts
+
+    def _start_if_due(self, port: _Port, frame: ClusterFrame) -> None:
         node, now = port.node, time.monotonic()
         port.awaits_forker = False
         if port.reserved is None:
             return
         if not CAN_RESERVE_PORTS:
             port.reserved.close()  # it has only chosen the number
-        if node.state is not ProcessState.RUNNING:
+        if node.state is not ProcessState.RUNNING or self._awaits_session(node, frame):
             port.is_published = True
         elif self._starter.is_loading(self._module):
             port.awaits_forker = True
@@ -326,9 +333,10 @@ class Ports:
         if not self._gateways:
             return
         parts = [_essence(part) for part in frame.nodes]
-        essence = parts, frame.leader(), frame.present(), frame.healthy()
+        essence = parts, frame.leader(), frame.present(), frame.healthy(), frame.brokers
         alive = sum(part.process.state.alive for part in frame.nodes)
-        if essence != self._essence or len(frame.following()) < alive:
+        is_expiring = frame.brokers is not None and frame.brokers.silent
+        if essence != self._essence or is_expiring or len(frame.following()) < alive:
             self._eager_until = time.monotonic() + EAGER_S
         if essence != self._essence:
             self._essence, self._frame = essence, replace(frame.slimmed(1), events=())

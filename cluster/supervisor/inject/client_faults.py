@@ -23,6 +23,7 @@ from cluster.system.exits import OperationFailedError, UsageError
 if TYPE_CHECKING:
     from cluster.client.store import Store
     from cluster.dlog.admin import Admin
+    from cluster.view.brokers import BrokerSessions
     from node.dlog.status import PartitionSnapshot
 
 MARKER_KEY: Final = b"\0raftdeck/compact"
@@ -169,7 +170,11 @@ def _move_leaders(faults: Faults, fault: Running) -> Operation:
     operations, draws = faults.operations, random.Random(fault.seed)
     spec = operations.spec
     found = yield from _as_admin(faults, fault, lambda admin: _partitions(admin, fault))
-    present = (yield from operations.fresh_frame()).present()
+    frame = yield from operations.fresh_frame()
+    if frame.brokers is not None:
+        yield from _elect_other_replicas(faults, fault, found, frame.brokers)
+        return
+    present = frame.present()
     chosen = [row for row in found if row.sequencer in fault.nodes]
     moves: dict[int, tuple[int, int]] = {}
     for row in chosen:
@@ -187,7 +192,7 @@ def _move_leaders(faults: Faults, fault: Running) -> Operation:
         yield from operations.tell(leader, "transfer", {"groups": [group], "to": target})
 
     yield from together([move(group, *nodes) for group, nodes in moves.items()])
-    limit_s = LEAD_TIMEOUT_S + spec.election_ms_max * spec.pace / 1000
+    limit_s = LEAD_TIMEOUT_S + spec.timers.election_ms_max / 1000
     moved = yield from _as_admin(faults, fault, lambda admin: _moved(admin, chosen, limit_s))
     fault.struck(len(moved))
     fault.notes += moved[:_NOTES_MAX]
@@ -196,6 +201,38 @@ def _move_leaders(faults: Faults, fault: Running) -> Operation:
         yield from fault.hold()
     ends = [(target, {"group": group, "stays": False}) for group, (_, target) in moves.items()]
     yield from together([operations.tell(target, "stay", args) for target, args in ends])
+
+
+def _elect_other_replicas(
+    faults: Faults, fault: Running, rows: Sequence[PartitionSnapshot], sessions: BrokerSessions
+) -> Operation:
+    """Move leaders in a realistic cluster, where only a replica that is in sync can lead."""
+    operations, draws, moves = faults.operations, random.Random(fault.seed), dict[int, int]()
+    for row in rows:
+        leader, _, in_sync = sessions.roles(row.id, row.replicas)
+        others = [node for node in in_sync if node != leader and node not in sessions.silent]
+        if leader in fault.nodes:
+            text = "no other replica is in sync"
+            if others:
+                moves[row.id] = min(others, key=lambda node: (node in fault.nodes, draws.random()))
+                text = f"from n{leader} to n{moves[row.id]}"
+            if len(fault.notes) < _NOTES_MAX:
+                fault.notes.append(f"{row.log}/{row.number}: {text}")
+
+    def publish() -> Operation:
+        operations.ports.see((yield from operations.fresh_frame()))
+        yield from operations.ports.settle()
+
+    operations.observer.controller.moved[fault.number] = moves
+    try:
+        yield from publish()
+        fault.struck(len(moves))
+        if moves:
+            fault.last_from(time.monotonic_ns())
+            yield from fault.hold()
+    finally:
+        del operations.observer.controller.moved[fault.number]
+    yield from publish()
 
 
 def _partitions(admin: Admin, fault: Running) -> list[PartitionSnapshot]:

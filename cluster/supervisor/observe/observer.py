@@ -20,6 +20,7 @@ import msgspec
 from cluster.spec import ClusterSpec
 from cluster.supervisor.children.processes import NodeProcess
 from cluster.supervisor.events import EventLog
+from cluster.supervisor.observe.controller import Controller
 from cluster.supervisor.observe.status_view import StatusView
 from cluster.supervisor.observe.vacancies import Vacancies
 from cluster.view.frames import (
@@ -73,6 +74,7 @@ class Observer:
         self._states: dict[int, ProcessState] = {}
         self._vacancies = Vacancies(spec.names)
         self._progress = ProgressWatch()
+        self.controller = Controller(spec.broker_session_ms)
         self._sequence = 0
         self.recording: bool | None = None
         self.faults: Callable[[], tuple[FaultTruth, ...]] = tuple
@@ -199,6 +201,8 @@ class Observer:
         """A node ended or froze. Return the effect on the leaders, as text."""
         history = self._history[node]
         self._vacancies.lost(node, time.monotonic())
+        if not (state := self._processes[node].state).alive:
+            self.controller.ended(node, state, time.monotonic())
         groups = history[-1].snapshot.groups if history else ()
         leads = sum(group.role == "leader" for group in groups)
         if self._spec.groups > 1 and leads:
@@ -357,7 +361,7 @@ class Observer:
             faults=self.faults(),
             guests=self._spec.guests,
         )
-        frame = self._progress.marked(frame, int(now * 1000))
+        frame = self.controller.marked(self._progress.marked(frame, int(now * 1000)), now)
         self._note_obstacles(frame, min(as_of_s, now))
         return frame
 

@@ -23,6 +23,7 @@ from dashboard.cli.common.options import ascii_option, cluster_option, json_opti
 from dashboard.cli.common.output import note, print_json
 
 if TYPE_CHECKING:
+    from cluster.spec import ClusterSpec
     from cluster.view.frames import ClusterFrame
     from dashboard.sources.source import FrameSource
 
@@ -86,9 +87,12 @@ def status(
     if not 0 <= group < frame.groups:
         raise CommandError(Exit.USAGE, f"no group {group}; there are 0 to {frame.groups - 1}")
     if options["as_json"]:
-        print_json(with_old_fields(frame.encode()) | _verdicts(frame, group))
+        mode = {"realistic": found.spec.realistic, "failover_ms": found.spec.failover_ms}
+        print_json(with_old_fields(frame.encode()) | _verdicts(frame, group) | mode)
     else:
         _print(frame, group, ascii_only=options["ascii_only"])
+        if line := _realism(found.spec, frame):
+            note(f"realistic: {line}")
     if problem is not None:
         raise problem
 
@@ -105,6 +109,19 @@ def _print(frame: ClusterFrame, group: int, *, ascii_only: bool) -> None:
     for fault in frame.faults:
         if fault.left_ms is not None:
             note(shown(f"fault: {fault.text} ({fault.left_ms / 1000:.1f} s left)"))
+
+
+def _realism(spec: ClusterSpec, frame: ClusterFrame) -> str:
+    parts = []
+    if spec.elects_as_etcd:
+        parts.append(f"election timeout {spec.timers.election_ms_min / 1000:g} s")
+    if (sessions := frame.brokers) is not None:
+        parts.append(f"broker session {spec.broker_session_ms / 1000:g} s")
+        if sessions.silent:
+            parts.append(f"silent, but not fenced yet: {frame.names.join(sessions.silent, ', ')}")
+        if fenced := [x.node for x in frame.nodes if x.node not in sessions.registered]:
+            parts.append(f"fenced: {frame.names.join(fenced, ', ')}")
+    return "; ".join(parts)
 
 
 def _terminal_size() -> os.terminal_size:

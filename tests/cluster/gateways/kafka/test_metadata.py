@@ -1,5 +1,6 @@
-"""Metadata from a node that is too busy to describe every partition."""
+"""Metadata about dead replicas, and from a busy node."""
 
+from functools import partial
 from types import SimpleNamespace
 
 from cluster.dlog import changes
@@ -7,21 +8,22 @@ from cluster.dlog.router import Router
 from cluster.gateways.kafka.brokers import Brokers
 from cluster.gateways.kafka.metadata import Metadata
 from node.dlog.catalog import LogSpec
+from node.dlog.epochs import Epoch
 from node.dlog.loop import Loop
 from node.dlog.messages import Report
+from node.dlog.quorums import Placement, Replication
 from node.dlog.status import PartitionSnapshot
 
 
-def test_a_partition_has_the_leader_of_its_group_even_if_its_replicas_come_late():
-    log, asked, brokers = changes.divided(LogSpec("log"), 6, 0), [], Brokers(1)
+def answerer(log, report_for):
+    """Return the brokers, and a function that asks for Metadata. Only n2 answers, with `report_for`."""
+    brokers = Brokers(1)
     brokers.members = brokers.ports = {1: 9092, 2: 9093, 3: 9094}
     brokers.able = [1, 2, 3]
 
     def send(node, number, request):
-        asked.append(request.partition)
-        if request.partition < 2:
-            row = PartitionSnapshot(request.partition, "log", 0, "opening", 1, sequencer=node)
-            loop.receive(node, number, Report(row, (), (1, 2, 3), {}))
+        if report := report_for(request.partition):
+            loop.receive(node, number, report)
 
     def run(work, *arguments):
         found = []
@@ -41,10 +43,52 @@ def test_a_partition_has_the_leader_of_its_group_even_if_its_replicas_come_late(
     topics = SimpleNamespace(
         brokers=brokers, spec=spec, by_name={"log": log}, logs=(log,), refresh=lambda _: None
     )
-    request = SimpleNamespace(
-        topics=None, allow_auto_topic_creation=False,
+    request = partial(
+        SimpleNamespace, topics=None, allow_auto_topic_creation=False,
         include_topic_authorized_operations=False, include_cluster_authorized_operations=False,
     )  # fmt: skip
-    parts = Metadata(admin, topics).answer(request)["topics"][0]["partitions"]
+    metadata = Metadata(admin, topics)
+    return brokers, lambda version=12: metadata.answer(request(version=version))
+
+
+def report(nodes, term=1):
+    """Epoch 1 has these nodes."""
+    row = PartitionSnapshot(0, "log", 0, "active", term, sequencer=2, nodes=nodes)
+    epochs = (Epoch(1, 2, Placement(Replication(), nodes), 0),) if nodes else ()
+    return Report(row, epochs, (1, 2, 3), {})
+
+
+def shown(answer):
+    (part,) = answer["topics"][0]["partitions"]
+    names = "error_code leader_id leader_epoch replica_nodes isr_nodes offline_replicas"
+    return [part[name] for name in names.split()]
+
+
+def test_a_dead_replica_is_offline_and_version_0_leaves_it_out():
+    brokers, ask = answerer(changes.divided(LogSpec("log"), 1, 0), lambda _: report((1, 2, 3)))
+    brokers.able = [1]
+    assert shown(ask()) == [0, 2, 1, [1, 2, 3], [1, 2], [3]]
+    assert shown(ask(0))[:5] == [9, 2, 1, [1, 2], [1, 2]]
+    assert [x["node_id"] for x in ask()["brokers"]] == [1, 2], "a leader is always listed"
+
+
+def test_a_partition_without_a_living_replica_has_no_leader_and_its_epoch_never_falls():
+    log, reports = LogSpec("log", replication=Replication(1, 1)), []
+    brokers, ask = answerer(changes.divided(log, 1, 0), lambda _: reports[-1])
+    brokers.able = [1, 2]
+    for each in (report((3,), term=5), None, report((3,), term=4)):
+        reports.append(each)
+        assert shown(ask()) == [5, -1, 5, [3], [3], [3]]
+
+
+def test_a_partition_has_the_leader_of_its_group_even_if_its_replicas_come_late():
+    asked = []
+
+    def report_for(partition):
+        asked.append(partition)
+        return partition < 2 and report(())
+
+    _, ask = answerer(changes.divided(LogSpec("log"), 6, 0), report_for)
+    parts = ask()["topics"][0]["partitions"]
     assert [(x["leader_id"], x["replica_nodes"]) for x in parts] == [(2, [1, 2, 3])] * 6
     assert sorted(asked) == list(range(6)), "a repeated question would add to the load"

@@ -1,0 +1,67 @@
+"""The roles of Kafka's brokers in a realistic cluster. They follow from the sessions, so all readers agree."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from typing import Final, NamedTuple
+
+NO_LEADER: Final = -1
+
+
+@dataclass(frozen=True, slots=True)
+class Absence:
+    """The last time that a broker had no session. The numbers only order the changes of sessions."""
+
+    node: int
+    began: int
+    ended: int | None = None
+
+
+class Roles(NamedTuple):
+    """The brokers of one partition."""
+
+    leader: int
+    replicas: tuple[int, ...]
+    in_sync: tuple[int, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class BrokerSessions:
+    """What Kafka's controller would know. `cluster.supervisor.observe.controller` keeps it."""
+
+    registered: tuple[int, ...]
+    """The brokers with a session. The others are fenced."""
+    silent: tuple[int, ...] = ()
+    """Those of them that are dead, frozen or cut off."""
+    dead: tuple[int, ...] = ()
+    """Those whose session belongs to a process that has ended. A new process must wait for its end."""
+    absences: tuple[Absence, ...] = ()
+    moved: tuple[tuple[int, int], ...] = ()
+    """The id of a partition, and the leader that a fault has given it."""
+
+    def seniors(self, nodes: Iterable[int]) -> list[int]:
+        """Return those with the oldest session. So a broker that returns takes no role back."""
+        returned = {x.node: x.ended or 0 for x in self.absences}
+        since = {node: returned.get(node, 0) for node in nodes if node in self.registered}
+        return [node for node in since if since[node] == min(since.values())]
+
+    def roles(self, partition: int, replicas: Sequence[int]) -> Roles:
+        """Elect the first replica that is in sync. The last one stays in sync when it is fenced."""
+        away = [x for x in self.absences if x.node in replicas]
+        if fenced := [x for x in away if x.ended is None]:
+            last = max(fenced, key=lambda x: x.began)
+            stale = [x for x in away if x.began < last.began < (x.ended or 0)]
+            if len(fenced) + len(stale) == len(replicas):  # there is no unclean election
+                return Roles(NO_LEADER, tuple(replicas), (last.node,))
+        in_sync = tuple(node for node in replicas if node in self.registered)
+        chosen = [node for its, node in self.moved if its == partition and node in in_sync]
+        return Roles([*chosen, *self.seniors(in_sync), NO_LEADER][0], tuple(replicas), in_sync)
+
+
+def coordinator(name: str, able: Sequence[int], sessions: BrokerSessions | None) -> int:
+    """Return the broker for a group or a transactional id. The loss of one moves only its own names."""
+    from hashlib import sha256  # it loads OpenSSL, which `raftdeck status` does not need
+
+    key, nodes = name.encode(errors="replace"), sessions.seniors(able) if sessions else able
+    return max(nodes or able, key=lambda node: sha256(b"%d/%b" % (node, key)).digest())

@@ -1,0 +1,64 @@
+"""The sessions of Kafka's brokers, and the roles that follow from them."""
+
+import pytest
+
+from cluster.supervisor.observe.controller import Controller
+from cluster.view.brokers import coordinator
+from cluster.view.frames import ClusterFrame, ProcessState
+from tests.support.frames import frame_of, node_frame
+
+
+def frame_at(controller, now, n2="running", n3="running"):
+    nodes = node_frame(1, role="leader"), node_frame(2, n2), node_frame(3, n3)
+    return controller.marked(frame_of(*nodes), now)
+
+
+def roles_at(controller, now, **states):
+    roles = frame_at(controller, now, **states).brokers.roles(7, (2, 3))
+    return roles.leader, roles.in_sync
+
+
+@pytest.fixture
+def controller():
+    controller = Controller(9_000)
+    frame_at(controller, 0)
+    return controller
+
+
+@pytest.mark.parametrize("state", ["killed", "frozen"])
+def test_a_silent_broker_leads_until_its_session_ends_and_again_after_a_rebalance(
+    controller, state
+):
+    assert roles_at(controller, 1, n2=state) == roles_at(controller, 9.9, n2=state) == (2, (2, 3))
+    assert roles_at(controller, 10, n2=state) == (3, (3,))
+    assert roles_at(controller, 11) == roles_at(controller, 310) == (3, (2, 3))
+    assert roles_at(controller, 311) == (2, (2, 3))
+
+
+def test_a_short_freeze_changes_nothing(controller):
+    before = frame_at(controller, 1).brokers
+    assert frame_at(controller, 2, n2="frozen").brokers.silent == (2,)
+    assert frame_at(controller, 10).brokers == frame_at(controller, 20).brokers == before
+
+
+def test_a_restarted_broker_waits_for_its_old_session_and_then_has_no_roles(controller):
+    controller.ended(2, ProcessState.KILLED, 1)
+    for now, late, coordinators in ((9, (2,), {1, 2, 3}), (10, (), {1, 3})):
+        frame = ClusterFrame.decode(frame_at(controller, now).encode())
+        assert frame.late_brokers() == frame.brokers.dead == late
+        found = {coordinator(f"g{n}", frame.able_brokers(), frame.brokers) for n in range(30)}
+        assert found == coordinators
+
+
+def test_a_clean_stop_hands_over_at_once_and_only_the_last_replica_can_lead_again(controller):
+    controller.ended(2, ProcessState.STOPPED, 1)
+    assert roles_at(controller, 1, n2="stopped") == (3, (3,))
+    controller.ended(3, ProcessState.STOPPED, 2)
+    assert roles_at(controller, 2, n2="stopped", n3="stopped") == (-1, (3,))
+    assert roles_at(controller, 3, n3="stopped") == (-1, (3,))
+    assert roles_at(controller, 4)[1] == (2, 3)
+
+
+def test_other_clusters_have_no_sessions():
+    frame = frame_at(Controller(0), 0, n2="killed")
+    assert (frame.brokers, frame.able_brokers()) == (None, (1, 3))
