@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
+from cluster.faults.kafka_codes import ERRORS_OF
+from cluster.faults.kafka_codes import KAFKA_ERRORS as KAFKA_ERRORS
 from cluster.system.exits import UsageError
 from cluster.system.suggestions import choices
 
@@ -17,7 +19,9 @@ REQUESTS: Final[Mapping[str, tuple[str, ...]]] = {
         "Range", "Put", "DeleteRange", "Txn", "Compact", "Watch", "LeaseGrant", "LeaseRevoke", "LeaseKeepAlive",
         "LeaseTimeToLive", "LeaseLeases", "Lock", "Unlock", "Campaign", "Proclaim", "Leader", "Observe", "Resign",
         "MemberList", "MemberAdd", "MemberRemove", "Status", "Alarm", "Hash", "HashKV", "Snapshot", "MoveLeader",
-        "Defragment", "AuthStatus", "Authenticate",
+        "Defragment", "AuthStatus", "Authenticate", "AuthEnable", "AuthDisable", "UserAdd", "UserGet", "UserList",
+        "UserDelete", "UserChangePassword", "UserGrantRole", "UserRevokeRole", "RoleAdd", "RoleGet", "RoleList",
+        "RoleDelete", "RoleGrantPermission", "RoleRevokePermission",
     ),
     "kafka": (
         "Produce", "Fetch", "ListOffsets", "Metadata", "ApiVersions", "FindCoordinator", "JoinGroup", "SyncGroup",
@@ -66,28 +70,12 @@ ETCD_ERRORS: Final[Mapping[str, tuple[str, str]]] = {
     "ErrTooManyOps": ("INVALID_ARGUMENT", "etcdserver: too many operations in txn request"),
     "ErrPermissionDenied": ("PERMISSION_DENIED", "etcdserver: permission denied"),
     "ErrInvalidAuthToken": ("UNAUTHENTICATED", "etcdserver: invalid auth token"),
+    "ErrAuthOldRevision": ("INVALID_ARGUMENT", "etcdserver: revision of auth store is old"),
     "ErrCorrupt": ("DATA_LOSS", "etcdserver: corrupt cluster"),
     **{code: (code, "raftdeck: injected by client fail") for code in _GRPC_CODES},
 }  # fmt: skip
 """The status of gRPC and the text: by the names of etcd's package `rpctypes`, and by the status alone."""
 
-KAFKA_ERRORS: Final[Mapping[str, int]] = {
-    "REQUEST_TIMED_OUT": 7, "UNKNOWN_SERVER_ERROR": -1, "OFFSET_OUT_OF_RANGE": 1, "CORRUPT_MESSAGE": 2,
-    "UNKNOWN_TOPIC_OR_PARTITION": 3, "LEADER_NOT_AVAILABLE": 5, "NOT_LEADER_OR_FOLLOWER": 6,
-    "BROKER_NOT_AVAILABLE": 8, "REPLICA_NOT_AVAILABLE": 9, "MESSAGE_TOO_LARGE": 10, "OFFSET_METADATA_TOO_LARGE": 12,
-    "NETWORK_EXCEPTION": 13, "COORDINATOR_LOAD_IN_PROGRESS": 14, "COORDINATOR_NOT_AVAILABLE": 15,
-    "NOT_COORDINATOR": 16, "INVALID_TOPIC_EXCEPTION": 17, "RECORD_LIST_TOO_LARGE": 18, "NOT_ENOUGH_REPLICAS": 19,
-    "NOT_ENOUGH_REPLICAS_AFTER_APPEND": 20, "ILLEGAL_GENERATION": 22, "UNKNOWN_MEMBER_ID": 25,
-    "REBALANCE_IN_PROGRESS": 27, "TOPIC_AUTHORIZATION_FAILED": 29, "GROUP_AUTHORIZATION_FAILED": 30,
-    "CLUSTER_AUTHORIZATION_FAILED": 31, "INVALID_TIMESTAMP": 32, "TOPIC_ALREADY_EXISTS": 36, "NOT_CONTROLLER": 41,
-    "INVALID_REQUEST": 42, "POLICY_VIOLATION": 44, "OUT_OF_ORDER_SEQUENCE_NUMBER": 45,
-    "DUPLICATE_SEQUENCE_NUMBER": 46, "INVALID_PRODUCER_EPOCH": 47, "INVALID_TXN_STATE": 48,
-    "INVALID_PRODUCER_ID_MAPPING": 49, "CONCURRENT_TRANSACTIONS": 51, "TRANSACTIONAL_ID_AUTHORIZATION_FAILED": 53,
-    "KAFKA_STORAGE_ERROR": 56, "UNKNOWN_PRODUCER_ID": 59, "NON_EMPTY_GROUP": 68, "GROUP_ID_NOT_FOUND": 69,
-    "FENCED_LEADER_EPOCH": 74, "UNKNOWN_LEADER_EPOCH": 75, "OFFSET_NOT_AVAILABLE": 78, "FENCED_INSTANCE_ID": 82,
-    "INVALID_RECORD": 87, "UNSTABLE_OFFSET_COMMIT": 88, "THROTTLING_QUOTA_EXCEEDED": 89, "PRODUCER_FENCED": 90,
-}  # fmt: skip
-"""The codes, by the names in Kafka's protocol guide."""
 
 ERRORS: Final[Mapping[str, tuple[str, ...]]] = {
     "etcd": tuple(ETCD_ERRORS),
@@ -127,3 +115,15 @@ def check_error(requests: str, error: object) -> None:
     if error not in ERRORS[api]:
         name = str(error)[:60]
         raise UsageError(f"--error: {name!r} is no error of {api}{choices(name, ERRORS[api])}")
+
+
+def realistic_error(requests: str, error: object = None) -> str:
+    """Return `error`, or a default, if Kafka can give it to all these requests. Raises `UsageError`."""
+    first, *others = (ERRORS_OF[kind] for kind in requests.split(","))
+    possible = [name for name in first if all(name in its for its in others)]
+    if error is not None and error not in possible:
+        raise UsageError(
+            f"--error: Kafka never answers {requests} with {error}, and this cluster is realistic;"
+            f" choose from: {', '.join(possible)}"
+        )
+    return str(error or possible[0])

@@ -107,7 +107,7 @@ OPTIONS: Final[Mapping[str, Option]] = {
     "point": Option("POINT", "WORD", "A point of the write path.", words=WORDS["point"]),
     "effect": Option("ACTION", "WORD", "What happens there.", words=WORDS["effect"]),
     "requests": Option("KIND", "WORDS", "The kinds of requests, by commas.", words=sum(REQUESTS.values(), ())),
-    "error": Option("--error", "WORD", f"The error that the client gets. [{ERRORS['etcd'][0]}; Kafka: {ERRORS['kafka'][0]}]", words=sum(ERRORS.values(), ())),
+    "error": Option("--error", "WORD", f"The error that the client gets. [{ERRORS['etcd'][0]}; Kafka: {ERRORS['kafka'][0]}, or with --realistic one that fits the request]", words=sum(ERRORS.values(), ())),
     "api": Option("--api", "WORD", "Only the ports of this API. [all]", words=tuple(REQUESTS)),
     "key": Option("--key", "TEXT", "Only the requests, watches or leases of keys with this prefix. [all]", (1, 1_024)),
     "group": Option("--group", "TEXT", "Only this consumer group. [all]", (1, 1_024)),

@@ -37,7 +37,7 @@ from cluster.system.features import require
 from cluster.system.names import NUMBERED
 from cluster.system.paths import DATA_LOCK_FILE, FileLock
 from cluster.view.frames import ClusterFrame, ProcessState
-from cluster.view.selectors import Selection, select
+from cluster.view.selectors import NoPartitionLeaderError, Selection, select
 from wal.common.system.features import FEATURES
 
 Operation = Generator[None, None, Any]
@@ -111,6 +111,19 @@ class Operations:
 
     # --- acting on a selection --------------------------------------------------------
 
+    def _select(self, request: ActionRequest, verb: Action) -> Operation:
+        """Return a frame and the selection in it. The partition of a new topic gets some time to elect."""
+        deadline = time.monotonic() + LEAD_TIMEOUT_S
+        while True:
+            frame: ClusterFrame = yield from self.fresh_frame()
+            able = tuple(n.node for n in frame.nodes if n.process.state in verb.applies_to)
+            try:
+                return frame, select(request.selector, frame, candidates=able, seed=request.seed)
+            except NoPartitionLeaderError:
+                if time.monotonic() > deadline:
+                    raise
+            yield
+
     def act(self, request: ActionRequest) -> Operation:
         """Run a verb on all selected nodes at the same time."""
         action = request.action
@@ -123,9 +136,7 @@ class Operations:
             require(verb.command)
         options = verb.checked(request.options)
         check_fits(verb, options, self.spec.kind)
-        frame: ClusterFrame = yield from self.fresh_frame()
-        candidates = tuple(n.node for n in frame.nodes if n.process.state in verb.applies_to)
-        selection = select(request.selector, frame, candidates=candidates, seed=request.seed)
+        frame, selection = yield from self._select(request, verb)
         request = replace(request, options=with_peers(options, frame, request.seed))
         needs_process = verb.group not in ("net", "clock", "client") and verb.word != "heal"
         busy = self._leaving if action in self.further else self._busy if needs_process else set()

@@ -24,6 +24,10 @@ _PARTITION = re.compile(r"(?i:leader):([\w.-]+)(?:/([0-9]{1,9}))?")
 _COORDINATOR = re.compile(r"(?i:coordinator):(.+)")
 
 
+class NoPartitionLeaderError(CommandError):
+    """A partition has no leader. A new one has none for a moment."""
+
+
 @dataclass(frozen=True, slots=True)
 class Selection:
     """The selected nodes in ascending order, and notes about the selection for the user."""
@@ -139,6 +143,8 @@ def _term(
             return [_leader(frame, group)], ""
     elif match := _PARTITION.fullmatch(typed):
         return [_partition_leader(frame, match[1], match[2])], ""
+    elif match := _COORDINATOR.fullmatch(typed):
+        return [_coordinator(frame, match[1])], ""
     elif term == "random":
         return _random(frame, candidates, seed, term)
     elif term == "follower":
@@ -190,20 +196,40 @@ def _partition_leader(frame: view.frames.ClusterFrame, log: str, number: str | N
     if number is None and any(rows):
         raise UsageError(f"{log} has several partitions; name one, as in leader:{log}/0")
     row, name = rows.get(int(number or 0)), f"{log}/{number or 0}"
-    if row is not None and row.sequencer:
-        return row.sequencer
+    if row is not None:
+        sessions = frame.brokers
+        leader = sessions.roles(row.id, row.replicas).leader if sessions else row.sequencer
+        if leader > 0:
+            return leader
     total = max((report.total for report in dlog.reports(frame).values()), default=0)
     if row is None and len(everything) >= total:
         known = [f"{x.log}/{x.number}" for x in everything]
         problem = f"there is no partition {name}{did_you_mean(name, known)}"
     else:
         problem = f"no node reports that it leads {name} at present"
-    raise CommandError(Exit.FAILED, f"{problem}; see: raftdeck dlog describe {log}")
+    raise NoPartitionLeaderError(Exit.FAILED, f"{problem}; see: raftdeck dlog ls")
+
+
+def _coordinator(frame: view.frames.ClusterFrame, name: str) -> int:
+    """As in Kafka, every name has a coordinator, also before its first use."""
+    from cluster.view.brokers import coordinator
+
+    if not (frame.kind.runs_raft and (able := frame.able_brokers())):
+        raise CommandError(Exit.FAILED, f"no node can coordinate {name!r}; see: raftdeck status")
+    return coordinator(name, able, frame.brokers)
 
 
 def _valid(frame: view.frames.ClusterFrame) -> str:
     names = frame.names.join(_all(frame), ", ")
     sets = ["leader", "leader:GROUP" if frame.groups > 1 else "leader:0"]
+    of_kafka = ["leader:TOPIC/PARTITION", "coordinator:NAME"] if frame.kind.runs_raft else []
     return ", ".join(
-        [names, *sets, *(name for name in _SETS if name != "leader"), "follower", "random"]
+        [
+            names,
+            *sets,
+            *(name for name in _SETS if name != "leader"),
+            "follower",
+            "random",
+            *of_kafka,
+        ]
     )

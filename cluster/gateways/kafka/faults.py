@@ -27,7 +27,6 @@ _BESIDE_THE_CODE: Final[dict[str, Fields]] = {
     "JoinGroup": {"generation_id": -1, "protocol_name": "", "leader": "", "members": []},
     "SyncGroup": {"assignment": b""},
     "InitProducerId": {"producer_id": -1, "producer_epoch": -1},
-    "OffsetFetch": {"topics": []},
     "DescribeCluster": {"cluster_id": "", "brokers": []},
     "ListGroups": {"groups": []},
     "LeaveGroup": {"members": []},
@@ -77,6 +76,11 @@ def failed(kind: str, request: Any, code: int, answer: Callable[[Any], Fields]) 
         case "FindCoordinator" if request.version >= 4:
             nobody = _BESIDE_THE_CODE[kind] | error
             return {"coordinators": [{"key": x} | nobody for x in request.coordinator_keys]}
+        case "OffsetFetch" if request.API_VERSION >= 8:
+            groups = request.groups
+            return {"groups": [{"group_id": x.group_id} | _of_offsets(x, code) for x in groups]}
+        case "OffsetFetch":
+            return _of_offsets(request, code, is_old=request.API_VERSION < 2)
         case "DescribeGroups":
             return {"groups": [{"group_id": x, "members": []} | error for x in request.groups]}
         case "DeleteGroups":
@@ -87,6 +91,17 @@ def failed(kind: str, request: Any, code: int, answer: Callable[[Any], Fields]) 
         case "JoinGroup":
             error["member_id"] = request.member_id
     return _of_partitions(kind, request, code) or _BESIDE_THE_CODE.get(kind, {}) | error
+
+
+def _of_offsets(group: Any, code: int, *, is_old: bool = False) -> Fields:
+    """Return the part of OffsetFetch for one group."""
+    if not is_old and code not in _OF_ONE_OFFSET:
+        return {"topics": [], "error_code": code}
+    part = {"error_code": code, "committed_offset": -1}
+    return {"topics": [
+        {"name": topic.name, "partitions": [{"partition_index": x} | part for x in topic.partition_indexes]}
+        for topic in group.topics or ()
+    ]}  # fmt: skip
 
 
 def _of_partitions(kind: str, request: Any, code: int) -> Fields:
@@ -102,14 +117,8 @@ def _of_partitions(kind: str, request: Any, code: int) -> Fields:
         case "Fetch":
             empty = error | _NO_OFFSETS | {"aborted_transactions": [], "records": b""}
             return {"responses": [
-                {"topic": topic.topic, "partitions": [{"partition_index": x.partition} | empty for x in topic.partitions]}
+                {"topic": topic.topic, "topic_id": topic.topic_id, "partitions": [{"partition_index": x.partition} | empty for x in topic.partitions]}
                 for topic in request.topics
-            ]}  # fmt: skip
-        case "OffsetFetch" if request.API_VERSION < 2 or code in _OF_ONE_OFFSET:
-            part = error | {"committed_offset": -1}
-            return {"topics": [
-                {"name": topic.name, "partitions": [{"partition_index": x} | part for x in topic.partition_indexes]}
-                for topic in request.topics or ()
             ]}  # fmt: skip
         case "AddPartitionsToTxn":
             part = {"partition_error_code": code}

@@ -14,7 +14,7 @@ from concurrent.futures import Future
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
-from cluster.faults.apis import ERRORS, apis_for
+from cluster.faults.apis import ERRORS, apis_for, realistic_error
 from cluster.faults.client_rules import ClientRule, Tally
 from cluster.supervisor.inject.faults import Faults, Procedure, Running
 from cluster.supervisor.operations import LEAD_TIMEOUT_S, Operation, together
@@ -62,13 +62,16 @@ def _rule(faults: Faults, fault: Running) -> ClientRule:
             f"{verb.command}: this cluster has no {' or '.join(wanted)} ports; start it with:"
             f" raftdeck up {flags}; in a test: {fixtures}; in a scenario: workload.api = {scenario}"
         )
+    error = str(given.get("error", ERRORS[api][0])) if "error" in verb.options else ""
+    if error and api == "kafka" and faults.operations.spec.realistic:
+        error = realistic_error(requests, given.get("error"))
     return ClientRule(
         fault=fault.number,
-        effect="fail-after" if given.get("error") == _AFTER_APPEND else verb.word,
+        effect="fail-after" if error == _AFTER_APPEND else verb.word,
         nodes=fault.nodes,
         api=api,
         requests=tuple(filter(None, requests.split(","))),
-        error=str(given.get("error", ERRORS[api][0])) if "error" in verb.options else "",
+        error=error,
         odds=int(given.get("odds", 100)),
         times=int(verb.implied(given).get("times", fault.option("times"))),
         delay_ms=fault.option("delay_ms"),

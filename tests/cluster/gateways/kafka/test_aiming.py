@@ -1,0 +1,44 @@
+"""Selectors name the brokers that Kafka's clients are told, and a realistic cluster injects only Kafka's errors."""
+
+import pytest
+from confluent_kafka.admin import AdminClient, NewTopic
+
+from cluster import ClusterSpec, LocalCluster
+from cluster.faults.apis import realistic_error
+from cluster.system.exits import CommandError, UsageError
+from tests.cluster.gateways.requests import WAIT_S
+from tests.support.hand import PATIENT
+
+
+@pytest.mark.process
+@pytest.mark.long("kafka")
+@pytest.mark.parametrize("realistic", [False, True])
+def test_selectors_find_leaders_and_coordinators(home, realistic):
+    settings = {"kafka": True, "kafka_port": 0, "realistic": realistic, **PATIENT}
+    with LocalCluster.launch(ClusterSpec("aim", home / "data", 3, **settings)) as cluster:
+        cluster.wait_ready(WAIT_S)
+        admin = AdminClient({"bootstrap.servers": cluster.kafka_bootstrap(), "log_level": 0})
+
+        def selected(selector):
+            [outcome] = cluster.net.heal(selector).outcomes
+            return outcome.node
+
+        for topic, count in (("Orders", 1), ("a.b", 3), ("7", 2)):
+            admin.create_topics([NewTopic(topic, count, 3)])[topic].result(WAIT_S)
+            found = {n: selected(f"leader:{topic}/{n}") for n in range(count)}
+            told = admin.list_topics(topic, WAIT_S).topics[topic].partitions
+            assert found == {n: its.leader for n, its in told.items()}
+        assert selected("leader:Orders") == selected("LEADER:Orders/0")
+        with pytest.raises(CommandError, match=r"several partitions.*leader:a\.b/0"):
+            selected("leader:a.b")
+        with pytest.raises(CommandError, match="no partition orders/0 .did you mean 'Orders/0'"):
+            selected("leader:orders")
+        for group, told in admin.describe_consumer_groups(list("aAbBcC")).items():
+            assert selected(f"coordinator:{group}") == told.result(WAIT_S).coordinator.id
+
+
+def test_a_realistic_error_fits_all_its_requests():
+    assert realistic_error("Produce") == "REQUEST_TIMED_OUT"
+    assert realistic_error("OffsetCommit,Heartbeat") == "NOT_COORDINATOR"
+    with pytest.raises(UsageError, match=r"never answers Heartbeat.*REBALANCE_IN_PROGRESS"):
+        realistic_error("Heartbeat", "COORDINATOR_LOAD_IN_PROGRESS")
