@@ -9,8 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from cluster.faults.kafka_codes import ERRORS_OF
-from cluster.faults.kafka_codes import KAFKA_ERRORS as KAFKA_ERRORS
+from cluster.faults.kafka_codes import ERRORS_OF, KAFKA_ERRORS
 from cluster.system.exits import UsageError
 from cluster.system.suggestions import choices
 

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 from cluster.client.types import ClientError
-from cluster.faults.apis import KAFKA_ERRORS
+from cluster.faults.kafka_codes import KAFKA_ERRORS
 from cluster.gateways.kafka.config_requests import named
 from cluster.gateways.kafka.topics import Topics, doomed
 from cluster.gateways.kafka.wire import Fields, by_partition

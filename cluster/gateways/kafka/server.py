@@ -21,8 +21,9 @@ from typing import Any, Final
 from kafka.protocol import producer as p
 
 from cluster.dlog.admin import Admin
-from cluster.faults.apis import KAFKA_ERRORS
+from cluster.faults.kafka_codes import KAFKA_ERRORS
 from cluster.gateways.door import Door, has_hung_up
+from cluster.gateways.kafka.audit import check_answer
 from cluster.gateways.kafka.records import NEWEST_VERSION, Records
 from cluster.gateways.kafka.requests import Broker, Connection
 from cluster.gateways.kafka.wire import Fields, framed, has_error
@@ -81,7 +82,10 @@ class _Produced:
         if (version := int.from_bytes(frame[2:4])) > NEWEST_VERSION:
             raise ValueError(f"version {version} of Produce is not supported")
         request = p.ProduceRequest.decode(frame, version=version, header=True)
-        return request, self._records.begin(request, error_code)
+        outcome = self._records.begin(request, error_code)
+        if not error_code:
+            outcome.add_done_callback(lambda done: check_answer("Produce", done.result()))
+        return request, outcome
 
     def add(self, request: Any, outcome: Future[Fields]) -> None:
         earlier = list(self._tasks)

@@ -16,10 +16,11 @@ from cluster.gateways.kafka.wire import built
 from cluster.system.exits import CommandError
 
 TOPIC = {"name": "t", "partitions": [{"partition_index": 3}]}
+INDEXES = {"topics": [{"name": "t", "partition_indexes": [3]}]}
 ASKED = {
     "Produce": {"acks": -1, "topic_data": [{"name": "t", "partition_data": [{"index": 3}]}]},
     "Fetch": {"topics": [{"topic": "t", "partitions": [{"partition": 3}]}]},
-    "OffsetFetch": {"topics": [{"name": "t", "partition_indexes": [3]}]},
+    "OffsetFetch": {**INDEXES, "groups": [{"group_id": "g", **INDEXES}]},
     "AddPartitionsToTxn": {"v3_and_below_topics": [{"name": "t", "partitions": [3]}]},
     "CreateTopics": {"topics": [{"name": "t"}]},
     "Metadata": {"topics": [{"name": "t"}]},

@@ -1,5 +1,7 @@
 """Selectors name the brokers that Kafka's clients are told, and a realistic cluster injects only Kafka's errors."""
 
+from functools import partial
+
 import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
 
@@ -8,6 +10,7 @@ from cluster.faults.apis import realistic_error
 from cluster.system.exits import CommandError, UsageError
 from tests.cluster.gateways.requests import WAIT_S
 from tests.support.hand import PATIENT
+from tests.support.waiting import until
 
 
 @pytest.mark.process
@@ -20,18 +23,20 @@ def test_selectors_find_leaders_and_coordinators(home, realistic):
         admin = AdminClient({"bootstrap.servers": cluster.kafka_bootstrap(), "log_level": 0})
 
         def selected(selector):
-            [outcome] = cluster.net.heal(selector).outcomes
+            [outcome] = cluster.net.heal(selector).nodes
             return outcome.node
+
+        def agrees(topic):
+            told = admin.list_topics(topic, WAIT_S).topics[topic].partitions
+            return told and all(selected(f"leader:{topic}/{n}") == told[n].leader for n in told)
 
         for topic, count in (("Orders", 1), ("a.b", 3), ("7", 2)):
             admin.create_topics([NewTopic(topic, count, 3)])[topic].result(WAIT_S)
-            found = {n: selected(f"leader:{topic}/{n}") for n in range(count)}
-            told = admin.list_topics(topic, WAIT_S).topics[topic].partitions
-            assert found == {n: its.leader for n, its in told.items()}
+            until(partial(agrees, topic))  # a new partition may still move to its preferred node
         assert selected("leader:Orders") == selected("LEADER:Orders/0")
         with pytest.raises(CommandError, match=r"several partitions.*leader:a\.b/0"):
             selected("leader:a.b")
-        with pytest.raises(CommandError, match="no partition orders/0 .did you mean 'Orders/0'"):
+        with pytest.raises(CommandError, match=r"no partition orders/0 .did you mean 'Orders/0'"):
             selected("leader:orders")
         for group, told in admin.describe_consumer_groups(list("aAbBcC")).items():
             assert selected(f"coordinator:{group}") == told.result(WAIT_S).coordinator.id
