@@ -76,6 +76,7 @@ def test_the_names_are_those_of_the_apis():
     assert methods < set(REQUESTS["etcd"])
     assert {status for status, _ in ETCD_ERRORS.values()} < set(StatusCode.__members__)
     older = {-1: "UNKNOWN", 6: "NOT_LEADER_FOR_PARTITION", 10: "MESSAGE_SIZE_TOO_LARGE"}
+    older[39] = "INVALID_REPLICATION_ASSIGNMENT"
     for name, code in KAFKA_ERRORS.items():
         assert errors.for_code(code).message == older.get(
             code, name.removesuffix("_EXCEPTION" * (code == 17))

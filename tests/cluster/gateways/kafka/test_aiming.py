@@ -23,8 +23,8 @@ def test_selectors_find_leaders_and_coordinators(home, realistic):
         admin = AdminClient({"bootstrap.servers": cluster.kafka_bootstrap(), "log_level": 0})
 
         def selected(selector):
-            [outcome] = cluster.net.heal(selector).nodes
-            return outcome.node
+            [node] = cluster.net.heal(selector).nodes
+            return node
 
         def agrees(topic):
             told = admin.list_topics(topic, WAIT_S).topics[topic].partitions
