@@ -9,9 +9,7 @@ from __future__ import annotations
 
 import json
 import re
-from dataclasses import asdict
-from enum import Enum
-from typing import Final
+from typing import Final, TypeVar
 
 import msgspec
 
@@ -23,34 +21,45 @@ from node.config import TIMER_MS_MAX
 from node.formats import NewerFormatError, check_format
 
 SCHEMA: Final = "raftdeck.schedule/1"
+GUEST_SCHEMA: Final = "raftdeck.guest-schedule/1"
+"""Of a `GuestPlan`. It names no program, so a file cannot start one."""
+_Plan = TypeVar("_Plan")
 
 
 class ScheduleError(ValueError):
     """The document is not a schedule. The text says where it is wrong."""
 
 
-def encode_plan(plan: Plan, expect: str = "") -> str:
-    """Return the document of a plan."""
-    document = {"schema": SCHEMA, "expect": expect, "plan": asdict(plan)}
-    return json.dumps(document, indent=1, default=_plain) + "\n"
+def encode_plan(plan: object, expect: str = "") -> str:
+    """Return the document of a `Plan` or a `GuestPlan`."""
+    schema = SCHEMA if isinstance(plan, Plan) else GUEST_SCHEMA
+    document = {"schema": schema, "expect": expect, "plan": msgspec.to_builtins(plan)}
+    return json.dumps(document, indent=1) + "\n"
 
 
 def decode_plan(text: str) -> Plan:
     """Return the plan of a document. `ScheduleError` names the mistake."""
+    return decode_as(Plan, text)
+
+
+def decode_as(kind: type[_Plan], text: str) -> _Plan:
+    """As `decode_plan`, for a `Plan` or a `GuestPlan`."""
     try:
         document = parse_json(text, "schedule")
     except TextError as error:
         raise ScheduleError(str(error).removeprefix("schedule: ")) from None
-    _check_schema(document.get("schema") if isinstance(document, dict) else None)
+    schema = document.get("schema") if isinstance(document, dict) else None
+    _check_schema(schema, SCHEMA if kind is Plan else GUEST_SCHEMA)
     try:
-        plan = msgspec.convert(prepared(document.get("plan"), Plan, "plan"), Plan)
+        plan = msgspec.convert(prepared(document.get("plan"), kind, "plan"), kind)
     except msgspec.ValidationError as error:
         what, _, path = str(error).replace("`", "").partition(" - at $")
         place = re.sub(r"\[(\d+)\]\.?", lambda found: f" {int(found[1]) + 1} ", path)
         raise ScheduleError(f"plan{place.rstrip()}: {what}") from None
     except ValueError as error:
         raise ScheduleError(str(error)) from None
-    _check_values(plan)
+    if isinstance(plan, Plan):
+        _check_values(plan)
     return plan
 
 
@@ -80,17 +89,16 @@ def _check_values(plan: Plan) -> None:
         )
 
 
-def _check_schema(schema: object) -> None:
-    if found := re.fullmatch(r"raftdeck\.schedule/([0-9]{1,9})", str(schema)):
+def _check_schema(schema: object, wanted: str) -> None:
+    if found := re.fullmatch(r"raftdeck\.(?:guest-)?schedule/([0-9]{1,9})", str(schema)):
         try:
             check_format("schema", int(found[1]), 1)
         except NewerFormatError as error:
             raise ScheduleError(str(error)) from None
-    if schema != SCHEMA:
-        raise ScheduleError(f"no schedule: its schema must be {SCHEMA}")
-
-
-def _plain(value: object) -> object:
-    if isinstance(value, Enum):
-        return value.value
-    raise TypeError(f"{value!r} has no place in a schedule")
+    if schema == wanted:
+        return
+    if schema == GUEST_SCHEMA:
+        raise ScheduleError("is for your own node; give it to sim replay or sim watch, with --bin")
+    if schema == SCHEMA:
+        raise ScheduleError("is for raftdeck's own node; leave out --bin")
+    raise ScheduleError(f"no schedule: its schema must be {wanted}")
