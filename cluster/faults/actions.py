@@ -530,6 +530,7 @@ _CLIENTS: Final = (
     _client("end-watch all --key jobs/", "Cancel the open watches of etcd's clients.", "watches ended", "etcd", key=None),
     replace(_client("compact all", "Compact the revisions that etcd's watches need next. With --for, they first get no events for that time.", "watches compacted", "etcd", for_ms=None), duration="delay"),
     _client("expire-lease all --key locks/", "Let etcd's leases expire now, in the whole cluster. Their keys are deleted.", "leases expired", "etcd", key=None),
+    _client("expire-token all", "Let the tokens of etcd's users expire now, at these nodes. Open watches continue.", "tokens expired", "etcd"),
     _client("rebalance all --group billing", "Make the members of Kafka's consumer groups join again, in the whole cluster.", "rebalances begun", "kafka", group=None),
     _client("move-leader all --topic orders", "Move the leaders of Kafka's partitions away from these nodes. They return when the fault ends.", "leaders moved", "kafka", for_ms=FOR_MS, topic=None, partition=None),
     _client("expire-transaction all --id copier", "Let Kafka's open transactions time out now, in the whole cluster. They are aborted.", "transactions expired", "kafka", id=None),

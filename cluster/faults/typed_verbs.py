@@ -289,6 +289,9 @@ class ClientVerbs(ConnectingVerbs["Client"]):
         def expire_lease(self, selector: Selector, *, key: str | bytes = ..., seed: int | None = None) -> ActionResult:
             """Let etcd's leases expire now, in the whole cluster. Their keys are deleted."""
 
+        def expire_token(self, selector: Selector, *, seed: int | None = None) -> ActionResult:
+            """Let the tokens of etcd's users expire now, at these nodes. Open watches continue."""
+
         def rebalance(self, selector: Selector, *, group: str | bytes = ..., seed: int | None = None) -> ActionResult:
             """Make the members of Kafka's consumer groups join again, in the whole cluster."""
 

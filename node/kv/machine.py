@@ -45,7 +45,7 @@ from node.kv.commands import (
 from node.kv.model import TO_THE_END, ReadEvents, ReadPage, Result, pack, unpack_read, unpack_write
 from node.kv.outcomes import Outcome, Outcomes
 from node.kv.reads import Watchers, answer_read, read_page
-from node.kv.records import HEAD, ITEMS, LEASES, SESSIONS, Encoded, numbered, whole_table
+from node.kv.records import ACCESS, HEAD, ITEMS, LEASES, SESSIONS, Encoded, numbered, whole_table
 from node.kv.sessions import Session, SessionBounds, SessionTable
 from node.kv.state import State, Steps
 from node.kv.writes import apply_write
@@ -487,6 +487,7 @@ class KeyValueMachine:
             state.scan(b"", TO_THE_END),
             state.history.since(state.history.kept_from),
             whole_table(state.engine, LEASES),
+            whole_table(state.engine, ACCESS),
         ):
             digest.update(pack(part))
         return digest.digest()

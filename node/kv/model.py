@@ -211,8 +211,18 @@ class Alarm(Value, frozen=True, tag=10):
     raised: bool = True
 
 
+class Access(Value, frozen=True, tag=11):
+    """Store etcd's users and roles, if `version` follows the stored one. The revision stays.
+
+    Only the etcd ports read and write `accounts` (`cluster.gateways.etcd.auth`).
+    """
+
+    version: _Natural = 0
+    accounts: bytes = b""
+
+
 Step = Select | Put | Delete | Txn
-Write = Step | Compact | Grant | Revoke | KeepAlive | TimeToLive | Alarm
+Write = Step | Compact | Grant | Revoke | KeepAlive | TimeToLive | Alarm | Access
 
 # --- queries: each takes a node a few ms at most, and `cluster.client.paging` puts them together ---
 
@@ -262,7 +272,13 @@ class ReadProof(Value, frozen=True, tag=4):
     earlier: _Natural = 0
 
 
-Read = ReadPage | ReadEvents | ReadSummary | ReadProof
+class ReadAccess(Value, frozen=True, tag=5):
+    """Ask for the stored `Access`, if its version is above `known`."""
+
+    known: int = 0
+
+
+Read = ReadPage | ReadEvents | ReadSummary | ReadProof | ReadAccess
 
 
 class Result(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
@@ -292,6 +308,7 @@ class Result(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     alarms: Sequence[Alarm] = ()
     proof: Proof | None = None
     refused: Why | None = None
+    access: Access | None = None
 
     def accepted(self) -> Result:
         """Return this result. Raises `RefusedError` if it is a refusal."""

@@ -10,6 +10,7 @@ from node.kv.model import (
     Event,
     Item,
     Read,
+    ReadAccess,
     ReadEvents,
     ReadPage,
     ReadProof,
@@ -62,6 +63,9 @@ def answer_read(state: State, query: Read) -> Result:
                 return _events(state, query)
             case ReadProof():
                 return _proof(state, query)
+            case ReadAccess(known):
+                is_newer = state.access.version > known
+                return Result(state.revision, access=state.access if is_newer else None)
             case ReadSummary():
                 leases = sorted(state.leases) if query.leases else []
                 oldest = state.history.oldest

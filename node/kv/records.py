@@ -5,6 +5,7 @@
     l LEASE         Lease
     a LEASE KEY     Attached        this key ends with this lease
     s SESSION       SavedSession
+    u               Access          etcd's users and roles
     z               Head            the applied index, and all that exists only once
 
 Numbers in keys have 8 bytes, big-endian. An engine on disk holds the records as msgpack.
@@ -20,13 +21,14 @@ from typing import Any, Final
 import msgspec
 
 from node.engines.protocol import Change, Engine, EngineError, EngineStats, Row, V
-from node.kv.model import Alarm, Event, Item, Value, pack
+from node.kv.model import Access, Alarm, Event, Item, Value, pack
 
 ITEMS: Final = b"k"
 PAGES: Final = b"h"
 LEASES: Final = b"l"
 ATTACHED: Final = b"a"
 SESSIONS: Final = b"s"
+ACCESS: Final = b"u"
 HEAD: Final = b"z"
 
 
@@ -81,7 +83,7 @@ class Head(Value, frozen=True, tag=6):
     alarms: Sequence[Alarm] = ()
 
 
-Record = Item | Page | Lease | Attached | SavedSession | Head
+Record = Item | Page | Lease | Attached | SavedSession | Head | Access
 _RECORDS: Final[msgspec.msgpack.Decoder[Record]] = msgspec.msgpack.Decoder(Record)
 
 

@@ -21,8 +21,9 @@ import msgspec
 from node.engines.memory import MemoryEngine
 from node.engines.protocol import Engine
 from node.kv.history import EVENT_BYTES, History
-from node.kv.model import TO_THE_END, Event, Item, RefusedError, Why, upper_bound
+from node.kv.model import TO_THE_END, Access, Event, Item, RefusedError, Why, upper_bound
 from node.kv.records import (
+    ACCESS,
     ATTACHED,
     HEAD,
     ITEMS,
@@ -76,6 +77,7 @@ class State:
         self.index, self.term, self.time_ms = head.index, head.term, head.time_ms
         self.revision, self.keys, self.item_bytes = head.revision, head.keys, head.item_bytes
         self.alarms = list(head.alarms)
+        self.access: Access = engine.get(ACCESS) or Access()
         self.history = History(whole_table(engine, PAGES), head)
         self.leases: dict[int, Lease] = {lease.id: lease for lease in whole_table(engine, LEASES)}
         self.pending: dict[bytes, Any] = {}

@@ -10,6 +10,7 @@ from node.kv.model import (
     TO_THE_END,
     TTL_S_MAX,
     TTL_S_MIN,
+    Access,
     Alarm,
     Compact,
     Compare,
@@ -34,7 +35,7 @@ from node.kv.model import (
     upper_bound,
     without_value,
 )
-from node.kv.records import ITEMS, overlaid
+from node.kv.records import ACCESS, ITEMS, overlaid
 from node.kv.state import Removal, Rows, State, Steps
 from node.limits import KIB, LEASES_MAX
 
@@ -88,7 +89,7 @@ def _allowance(request: Write) -> int:
 
 
 def _administer(
-    state: State, request: Compact | Grant | KeepAlive | Alarm, new_lease: int
+    state: State, request: Compact | Grant | KeepAlive | Alarm | Access, new_lease: int
 ) -> Result:
     match request:
         case Grant():
@@ -103,6 +104,9 @@ def _administer(
             if revision < history.oldest or 0 < revision == history.oldest:
                 raise RefusedError(Why.COMPACTED, history.oldest)
             history.oldest, history.compacted_ms = revision, state.time_ms
+        case Access(version) if version == state.access.version + 1:
+            state.access = state.pending[ACCESS] = request
+            return Result(state.revision, succeeded=True)
         case Alarm():
             alarm = replace(request, raised=True)
             others = [one for one in state.alarms if one != alarm]

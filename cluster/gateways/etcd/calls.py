@@ -8,9 +8,9 @@ from __future__ import annotations
 
 import asyncio
 import functools
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
-from dataclasses import dataclass
-from typing import Any, Final
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
+from dataclasses import dataclass, replace
+from typing import Any, Final, Protocol
 
 import grpc
 import zmq
@@ -60,9 +60,20 @@ class Call:
     """Needed with `gives_stream`."""
     requires_leader: bool = False
     """Whether the client has sent the metadata `hasleader: true`."""
+    metadata: Sequence[tuple[str, str]] = ()
 
 
 Answer = Callable[[Call], Awaitable[Any]]
+
+
+class Guard(Protocol):
+    """Decides who may make a call (`auth.guard`)."""
+
+    def is_disabled(self) -> bool:
+        """Tell quickly whether everybody may do everything now."""
+
+    async def admit(self, call: Call, handler: Answer) -> Any:
+        """Pass a call on to `handler`, or raise."""
 
 
 class Calls:
@@ -73,8 +84,9 @@ class Calls:
         """By gRPC's path, such as "/etcdserverpb.KV/Put"."""
         self.around: Callable[[Call, Answer], Awaitable[Any]] = lambda call, answer: answer(call)
         """Wraps every call, for faults. It may raise `CallError`, or pass on a changed call."""
+        self.guard: Guard | None = None
         self._member = member
-        self._strict = strict
+        self.strict = strict
 
     def add(self, service: Any, handlers: object) -> None:
         """Serve a protobuf `ServiceDescriptor` with the methods of `handlers` that have its names."""
@@ -104,9 +116,12 @@ class Calls:
 
     def _grpc_handler(self, method: Method) -> Any:
         async def serve(request: Any, context: Any) -> Any:
-            requires_leader = ("hasleader", "true") in context.invocation_metadata()
+            metadata = context.invocation_metadata()
+            requires_leader = ("hasleader", "true") in metadata
             try:
-                return await self.run(Call(method, request, context.write, requires_leader))
+                return await self.run(
+                    Call(method, request, context.write, requires_leader, metadata)
+                )
             except CallError as error:
                 code, details = error.code, error.details
             return await context.abort(code, details)
@@ -131,18 +146,25 @@ class Calls:
         raise CallError(code, text)
 
     async def _handle(self, call: Call) -> Any:
-        method, request = call.method, call.request
-        if self._strict and method.takes_stream:
-            request = _checked(request)
-        elif self._strict:
+        method, request, guard = call.method, call.request, self.guard
+        if self.strict and method.takes_stream:
+            call = replace(call, request=_checked(request))
+        elif self.strict:
             limits.check_message(request)
         if call.requires_leader and not await self._member.finds_leader():
             raise CallError(StatusCode.UNAVAILABLE, "no leader")
+        # A stream may still be open when authentication is enabled.
+        if guard is not None and (method.gives_stream or not guard.is_disabled()):
+            return await guard.admit(call, self._run_handler)
+        return await self._run_handler(call)
+
+    def _run_handler(self, call: Call) -> Awaitable[Any]:
+        method, request = call.method, call.request
         if not method.gives_stream:
-            return await method.handler(request)
+            return method.handler(request)
         if not call.requires_leader:
-            return await method.handler(request, call.send)
-        return await beside(method.handler(request, call.send), self._end_without_leader())
+            return method.handler(request, call.send)
+        return beside(method.handler(request, call.send), self._end_without_leader())
 
     async def _end_without_leader(self) -> None:
         await self._member.until_leaderless()

@@ -7,7 +7,6 @@ fields with their default value are left out. A stream is a sequence of JSON obj
 from __future__ import annotations
 
 import asyncio
-import base64
 import codecs
 import json
 import re
@@ -20,6 +19,7 @@ from google.protobuf import json_format
 from grpc import StatusCode
 
 from cluster.gateways.etcd.calls import Call, Calls, Method
+from cluster.gateways.etcd.json_requests import RequestReader
 from cluster.gateways.etcd.messages import CallError
 from node.limits import VALUE_BYTES_MAX
 
@@ -61,6 +61,11 @@ _HTTP_STATUS: Final = {
 }  # fmt: skip
 """Every other code is 500."""
 _UNITS_S: Final = {"H": 3600, "M": 60, "S": 1, "m": 1e-3, "u": 1e-6, "n": 1e-9}
+_METADATA: Final = {
+    "Authorization": "authorization",
+    "Grpc-Metadata-Authorization": "authorization",
+    "Grpc-Metadata-Token": "token",
+}
 _JSON: Final = {"Content-Type": "application/json"}
 
 
@@ -93,7 +98,7 @@ class _Exchange:
     async def run(self, calls: Calls) -> web.StreamResponse:
         """Raises `CallError`."""
         requires_leader = self._request.headers.get("Grpc-Metadata-Hasleader") == "true"
-        timeout_s, messages = self._timeout_s(), self._messages()
+        timeout_s, messages = self._timeout_s(), self._messages(RequestReader(strict=calls.strict))
         first = await anext(messages, None)
         if self._method.takes_stream:
             sent = _chain(first, messages)
@@ -101,9 +106,12 @@ class _Exchange:
             sent = self._method.request_type() if first is None else first
         if self._method.gives_stream:
             self._stream = web.StreamResponse(headers=_JSON)
+        headers = self._request.headers
+        metadata = [(key, headers[name]) for name, key in _METADATA.items() if name in headers]
+        call = Call(self._method, sent, self._write, requires_leader, metadata)
         try:
             async with asyncio.timeout(timeout_s):
-                response = await calls.run(Call(self._method, sent, self._write, requires_leader))
+                response = await calls.run(call)
         except TimeoutError:
             raise _error(StatusCode.DEADLINE_EXCEEDED, "context deadline exceeded") from None
         if self._stream is not None:
@@ -138,11 +146,11 @@ class _Exchange:
         await self._stream.prepare(self._request)
         await self._stream.write(chunk)
 
-    async def _messages(self) -> AsyncIterator[Any]:
+    async def _messages(self, reader: RequestReader) -> AsyncIterator[Any]:
         try:
-            async for value in _values(self._request.content.iter_any()):
-                yield _message(self._method.request_type, value)
-        except (ValueError, TypeError, RecursionError, json_format.ParseError) as error:
+            async for value in _values(self._request.content.iter_any(), reader.decoder):
+                yield reader.message(self._method.request_type, value)
+        except (ValueError, RecursionError) as error:
             streams = self._method.takes_stream
             code = StatusCode.UNKNOWN if streams else StatusCode.INVALID_ARGUMENT
             raise _error(code, str(error)) from None
@@ -155,9 +163,9 @@ async def _chain(first: Any, rest: AsyncIterator[Any]) -> AsyncIterator[Any]:
         yield message
 
 
-async def _values(chunks: AsyncIterator[bytes]) -> AsyncIterator[object]:
+async def _values(chunks: AsyncIterator[bytes], decoder: json.JSONDecoder) -> AsyncIterator[object]:
     """Yield each JSON value of a body as soon as it is complete. Raises ValueError and `CallError`."""
-    utf8, decoder, text = codecs.getincrementaldecoder("utf-8")(), json.JSONDecoder(), ""
+    utf8, text = codecs.getincrementaldecoder("utf-8")(), ""
     async for chunk in chunks:
         text += utf8.decode(chunk)
         while b"}" in chunk and (text := text.lstrip()):
@@ -171,44 +179,11 @@ async def _values(chunks: AsyncIterator[bytes]) -> AsyncIterator[object]:
             reason = f"received message larger than max ({MESSAGE_CHARS_MAX} characters of JSON)"
             raise _error(StatusCode.RESOURCE_EXHAUSTED, reason)
     if text.strip():
-        yield json.loads(text)
-
-
-def _message(kind: Any, value: object) -> Any:
-    return json_format.ParseDict(_known(kind.DESCRIPTOR, value), kind())
+        yield decoder.decode(text)
 
 
 def _error(code: StatusCode, text: str) -> CallError:
     return CallError(code, text, prefix="")
-
-
-def _known(descriptor: Any, value: object) -> dict[str, object]:
-    """Return an object without its unknown fields, which etcd ignores. Raises ValueError.
-
-    By itself, `json_format` would also ignore an unknown name of an enumeration, and whatever is not base64.
-    """
-    if not isinstance(value, dict):
-        raise ValueError(f"a {descriptor.name} must be a JSON object")
-    known: dict[str, object] = {}
-    for field in descriptor.fields:
-        given = value.get(field.name, value.get(field.json_name))
-        if isinstance(given, list):
-            known[field.name] = [_checked(field, one) for one in given]
-        elif given is not None:
-            known[field.name] = _checked(field, given)
-    return known
-
-
-def _checked(field: Any, value: Any) -> object:
-    if field.message_type is not None:
-        return _known(field.message_type, value)
-    if field.type == field.TYPE_BYTES:
-        try:
-            value = value.replace("\n", "").replace("\r", "")  # the tool base64 wraps its lines
-            base64.b64decode(value, validate=True)
-        except (ValueError, AttributeError):
-            raise ValueError(f'illegal base64 data in the field "{field.name}"') from None
-    return value
 
 
 def _fields(message: Any) -> object:

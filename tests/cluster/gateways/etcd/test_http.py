@@ -156,7 +156,7 @@ def test_errors_have_etcds_status_code_and_text(port):
     large = {"key": b64("a"), "value": b64("x" * 1_600_000)}
     assert port.post("kv/put", large) == (400, error(3, "etcdserver: request is too large"))
     assert port.post("kv/put", '"' + "x" * MESSAGE_CHARS_MAX)[0] == 429
-    assert port.post("auth/enable")[0] == 501
+    assert port.post("maintenance/downgrade")[0] == 501
 
 
 @pytest.mark.parametrize(

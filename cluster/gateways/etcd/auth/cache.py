@@ -1,0 +1,79 @@
+"""A port's copy of the accounts, which the map replicates as one versioned record (`model.Access`).
+
+Theory of operation. A change must hold at all ports once it is acknowledged, but a read before every call would
+halve their speed. So the ports map one file of the run directory, with a byte for each version. A port sets that byte
+*before* it proposes to replace the version. A copy whose byte is clear is therefore the newest one. Otherwise the
+port asks its node, so a port that is cut off learns nothing that its node does not know.
+
+No byte is ever cleared, so no lock is needed. A byte that was set in vain only costs reads.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import copy
+import mmap
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from cluster.client.types import FOLLOWER, LOCAL, ReadMode
+from cluster.gateways.etcd.auth.accounts import Accounts
+from cluster.gateways.etcd.member import Member
+from node.kv.model import Access, ReadAccess, pack
+
+MARKS: Final = 1 << 16
+"""After so many changes in one run of a cluster, every call needs a read."""
+_UNREAD: Final = -1
+
+
+class AccountCache:
+    """Its methods raise what `Member` raises."""
+
+    def __init__(self, member: Member, run_dir: Path) -> None:
+        self.accounts = Accounts()
+        """Replaced as a whole, and never changed."""
+        self._member = member
+        self._version = _UNREAD
+        self._changing = asyncio.Lock()
+        with (run_dir / "accounts.marks").open("a+b") as file:
+            file.truncate(MARKS)
+            self._marks = mmap.mmap(file.fileno(), MARKS)
+
+    def is_disabled(self) -> bool:
+        """Tell whether authentication is certainly disabled. Every call asks this."""
+        version = self._version
+        return not (self.accounts.secret or version == _UNREAD or self._marks[version % MARKS])
+
+    async def current(self, mode: ReadMode) -> Accounts:
+        """Return the accounts. Read them only if they may have changed."""
+        if self._version == _UNREAD:  # a port serves only after its node has caught up
+            await self.read(LOCAL)
+        if self._marks[self._version % MARKS]:
+            await self.read(mode)
+        return self.accounts
+
+    async def read(self, mode: ReadMode = FOLLOWER) -> int:
+        """Update `accounts`, and return the revision of the map."""
+        result = await self._member.read(ReadAccess(self._version), mode)
+        if (found := result.access) is not None and found.version > self._version:
+            if found.version:
+                self.accounts = msgspec.msgpack.decode(found.accounts, type=Accounts)
+            self._version = found.version
+        return result.revision
+
+    async def change(self, edit: Callable[[Accounts], None]) -> int:
+        """Apply `edit` to the newest accounts, atomically. Return the revision of the map."""
+        while True:  # a round fails only because another change has succeeded
+            await self.read()  # without a quorum, calls time out together and not one by one
+            async with self._changing:
+                revision = await self.read()
+                edit(changed := copy.deepcopy(self.accounts))
+                if changed == self.accounts:
+                    return revision
+                self._marks[self._version % MARKS] = 1
+                result = await self._member.write(Access(self._version + 1, pack(changed)))
+            if result.succeeded:
+                return result.revision
