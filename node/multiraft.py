@@ -84,9 +84,6 @@ class Service(Protocol):
     def request(self, client: bytes, parts: Sequence[Buffer]) -> None:
         """Take a request from a client. Raises `RequestError`."""
 
-    def prepare_stop(self) -> bool:
-        """Note that the node will stop. Return False while work that it has answered still needs its peers."""
-
     def note_leaving(self, nodes: tuple[int, ...]) -> None:
         """Note which nodes leave the cluster. They still run, also when they no longer vote."""
 

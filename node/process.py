@@ -140,7 +140,6 @@ class NodeProcess:
             self._clients = RelayingLane(self._lanes["client"], me, self._transport, self._group)
             verbs = {
                 "status": self._status,
-                "prepare-stop": self._prepare_stop,
                 "stop": self._stop,
                 "fault": self._fault,
                 "rules": self._rules,
@@ -543,9 +542,6 @@ class NodeProcess:
             "snapshot": group.snapshot_index,
             "writing": compactor.writing,
         }
-
-    def _prepare_stop(self, _: Mapping[str, Any], _now: int) -> bool:
-        return self._node.service is None or self._node.service.prepare_stop()
 
     def _stop(self, _: Mapping[str, Any], _now: int) -> str:
         self._stopping = True

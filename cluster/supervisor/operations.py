@@ -26,6 +26,7 @@ from cluster.supervisor.children.ports import Ports
 from cluster.supervisor.children.processes import NodeProcess
 from cluster.supervisor.events import EventLog
 from cluster.supervisor.observe.observer import Observer
+from cluster.system.early_acks import end_early_acks
 from cluster.system.exits import (
     CommandError,
     OperationFailedError,
@@ -209,12 +210,13 @@ class Operations:
         return (yield from together([runs[verb](x) for x in chosen if x in self.processes]))
 
     def _prepare_stop(self, node: int) -> Operation:
-        """Let a node replicate its records of `acks=1`, before any of its followers stops."""
+        """Let a Kafka port store its records of `acks=1`, before any node stops."""
         process, deadline = self.processes[node], time.monotonic() + REPLICATE_S
-        with contextlib.suppress(CommandError):  # it stops all the same
+        with contextlib.suppress(OSError):  # it stops all the same
             while process.state is ProcessState.RUNNING and time.monotonic() < deadline:
-                if (yield from self.asked(node, "prepare-stop", {})):
+                if end_early_acks(self.ports.run_dir, node):
                     return
+                yield
 
     def _outcome(
         self, action: str, selection: Selection, chosen: list[int], skipped: list[int]

@@ -10,8 +10,6 @@ from __future__ import annotations
 from collections import Counter
 from typing import Final
 
-from msgspec.structs import replace
-
 from node.dlog.loop import Loop, Signal
 from node.dlog.messages import Append, Numbered, Reply
 from node.dlog.refusals import Problem, RefusalError
@@ -30,8 +28,6 @@ class Handovers:
     def __init__(self, loop: Loop) -> None:
         self._loop, self._answered = loop, Signal()
         self._appends, self._drains = Counter[GroupRuntime](), Counter[GroupRuntime]()
-        self._early, self._allows_early = 0, True
-        """`_early` counts the batches in flight that were answered with `Numbered`."""
 
     async def append(
         self, group: GroupRuntime, sequencer: Sequencer | None, request: Append
@@ -43,26 +39,15 @@ class Handovers:
         # A redirect between two terms of this node would let later batches overtake this one.
         if not sequencer or sequencer.term != core.term or core.hands_over or self._drains[group]:
             raise RefusalError(Problem.NOT_READY, "the term changes")
-        if not self._allows_early:
-            request = replace(request, is_early=False)
         self._count(group, 1)
         try:
             reply = await sequencer.append(request)
-            if isinstance(reply, Numbered):
-                self._count_early(group, 1)
-                sequencer.newest_outcome.then(lambda _: self._count_early(group, -1))
+            if isinstance(reply, Numbered):  # it is still in flight
+                self._count(group, 1)
+                sequencer.newest_outcome.then(lambda _: self._count(group, -1))
             return reply
         finally:
             self._count(group, -1)
-
-    def prepare_stop(self) -> bool:
-        """Give no further answer before the write quorum. Tell whether all such batches have ended."""
-        self._allows_early = False
-        return not self._early
-
-    def _count_early(self, group: GroupRuntime, change: int) -> None:
-        self._early += change
-        self._count(group, change)
 
     def _count(self, group: GroupRuntime, change: int) -> None:
         self._appends[group] += change

@@ -342,8 +342,6 @@ class Sequencer:
             raise RefusalError(Problem.BUSY, self._problem)
         placement = self._state.epochs[-1].placement
         copyset = placement.pick(self._id, self.next_offset, up)
-        if copyset is None and request.is_early and not self._can_renew():
-            copyset = placement.pick(self._id, self.next_offset, set(placement.nodes))
         if copyset is None:
             self._avoid_dead_nodes()
             raise RefusalError(Problem.NO_QUORUM, f"{names(set(placement.nodes) - up)} down")

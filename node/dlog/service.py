@@ -135,10 +135,6 @@ class Dlog:
         self._up = set()
         self.loop.lost(peer)
 
-    def prepare_stop(self) -> bool:
-        """See `Service`."""
-        return self._handovers.prepare_stop()
-
     def note_leaving(self, nodes: Nodes) -> None:
         """See `Service`. They may have the copies of nodes that have left before."""
         if not set(nodes) <= set(self.leaving):

@@ -298,7 +298,7 @@ class Ports:
         events: EventLog,
         starter: Starter,
     ) -> None:
-        self._nodes = nodes
+        self.run_dir, self._nodes = run_dir, nodes
         self._gateways = [
             _Gateway(api, getattr(spec, f"{api}_port"), run_dir, events, starter)
             for api in spec.apis
