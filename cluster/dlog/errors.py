@@ -56,6 +56,10 @@ class RebalancedError(AbortedError):
     """The consumer group has a new generation. Another member may have the partitions now."""
 
 
+class MarkerError(NoQuorumDefiniteError):
+    """A transaction is decided, but one of its partitions does not have the marker yet."""
+
+
 class GapError(DefiniteError):
     """The records with start ≤ offset < end cannot be read. A consumer continues behind them."""
 

@@ -27,7 +27,7 @@ import msgspec
 from msgspec.structs import replace
 
 from cluster.client.types import ClientError, NoQuorumDefiniteError
-from cluster.dlog.errors import AbortedError, FencedError, LogError
+from cluster.dlog.errors import AbortedError, FencedError, LogError, MarkerError
 from cluster.dlog.groups import Groups, Offset, Progress, checked, key_of
 from cluster.dlog.map import Map, decoded
 from cluster.dlog.router import Router
@@ -394,9 +394,7 @@ class Transactions:
         request = Append(partition, origin, crc32c(_MARKER), _MARKER)
         reply = await self._router.ask(request, self._router.loop.now + self._timeout_ns)
         if isinstance(reply, Failed) and reply.problem is not Problem.REMOVED:
-            raise NoQuorumDefiniteError(
-                f"a partition does not take the marker of a transaction: {reply}"
-            )
+            raise MarkerError(f"a partition does not take the marker of a transaction: {reply}")
 
 
 def _epoch_at(wall_ms: int) -> int:

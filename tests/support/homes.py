@@ -34,8 +34,20 @@ def fresh_home():
             for pid in survivors:
                 with suppress(psutil.NoSuchProcess):
                     psutil.Process(pid).kill()
+            wrong = wrong_answers(root)
             shutil.rmtree(root, ignore_errors=True)
         assert not survivors, f"the test left processes behind: {survivors}"
+        assert not wrong, wrong
+
+
+def wrong_answers(root):
+    """Return what the Kafka ports below a directory have logged about errors that Kafka does not give."""
+    lines = []
+    for log in root.rglob("supervisor.log*"):
+        if log.is_file():
+            with suppress(PermissionError):
+                lines += log.read_bytes().splitlines()
+    return [line for line in lines if b"Kafka never answers" in line]
 
 
 def processes_naming(text):

@@ -14,6 +14,7 @@ from cluster.dlog.groups import Offset, Progress, checked
 from cluster.gateways.kafka.coordinator import Seat
 from cluster.gateways.kafka.groups import Groups, status_of
 from cluster.gateways.kafka.membership import Caller, Group, State
+from cluster.gateways.kafka.tenures import LOADING
 from cluster.gateways.kafka.topics import Topics
 from cluster.gateways.kafka.wire import CodeError, Fields, by_partition
 
@@ -71,15 +72,15 @@ class Commits:
             with seat.group.changed:
                 if is_member or (has_ids and seat.group.members):
                     seat.group.check(caller, refused)
-            store(
-                seat, Progress(request.group_id, caller.generation if is_member else None, offsets)
-            )
+            generation = caller.generation if is_member else None
+            store(seat, Progress(request.group_id, generation, offsets))
 
-        status = status_of(partial(self._prepare, request.group_id))
+        later = errors.RequestTimedOutError if self._topics.spec.realistic else LOADING
+        status = status_of(partial(self._prepare, request.group_id), later)
         topics = by_partition(
             request.topics, lambda name, part: status or status_of(partial(take, name, part))
         )
-        status = status or status_of(store_all)
+        status = status or status_of(store_all, later)
         for part in (part for topic in topics for part in topic["partitions"]):
             part.update(status | part)
         return {"topics": topics}
@@ -90,8 +91,15 @@ class Commits:
         self._topics.refresh()  # another broker may have replaced a topic
 
     def fetch(self, request: Any) -> Fields:
-        """Answer OffsetFetch."""
-        answer = status_of(partial(self._fetch, request))
+        """Answer OffsetFetch. From version 8 on, it has several groups."""
+        fetch = partial(self._fetch, require_stable=request.require_stable)
+        if request.version >= 8:
+            groups = [
+                {"group_id": x.group_id, "topics": []} | status_of(partial(fetch, x))
+                for x in request.groups
+            ]
+            return {"groups": groups}
+        answer = status_of(partial(fetch, request))
         if "error_code" not in answer:
             return answer
         # Version 1 has no error code for the whole request.
@@ -105,7 +113,7 @@ class Commits:
         ]
         return answer | {"topics": topics}
 
-    def _fetch(self, request: Any) -> Fields:
+    def _fetch(self, request: Any, *, require_stable: bool) -> Fields:
         self._prepare(group := request.group_id)
         logs = {log.name: log.partitions for log in self._topics.logs}
         if request.topics is None:
@@ -114,17 +122,20 @@ class Commits:
             wanted = {topic.name: topic.partition_indexes for topic in request.topics}
         ids = {(x, n): each.id for x in wanted for n, each in enumerate(logs.get(x, ()))}
         unstable: Collection[int] = ()
-        if request.require_stable:  # other clients may not know the error code
+        if require_stable:  # other clients may not know the error code
             unstable = self._run(self._admin.transactions.unstable, group, [*ids.values()])
         found = self._run(self._admin.groups.offsets, group)
         topics = []
         for name, numbers in wanted.items():
             parts = []
             for number in numbers:
-                if (partition := ids.get((name, number), -1)) in unstable:
+                partition = ids.get((name, number), -1)
+                if request.topics is None and partition not in found:
+                    continue
+                if partition in unstable:
                     code = errors.UnstableOffsetCommitError.errno
                     parts.append(_fields(number, _NONE) | {"error_code": code})
-                elif partition in found or request.topics is not None:
+                else:
                     parts.append(_fields(number, found.get(partition, _NONE)))
             topics += [{"name": name, "partitions": parts}] if parts else []
         return {"topics": topics}

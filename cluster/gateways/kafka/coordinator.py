@@ -7,7 +7,6 @@ A group with members has a thread, which sleeps until the next session can end. 
 from __future__ import annotations
 
 import contextlib
-import math
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -20,7 +19,7 @@ from cluster.client.store import Store, with_prefix
 from cluster.client.types import ClientError
 from cluster.dlog import groups as stored
 from cluster.dlog.admin import Admin
-from cluster.dlog.groups import KAFKA, REBALANCES, Generation, Progress, checked, key_of
+from cluster.dlog.groups import KAFKA, REBALANCES, TENURES, Generation, Progress, checked, key_of
 from cluster.dlog.map import decoded
 from cluster.gateways.kafka.brokers import Brokers
 from cluster.gateways.kafka.membership import Group, Roster
@@ -34,19 +33,30 @@ LEASE_S: Final = 6
 _RETRY_S: Final = 1.0
 _LATE_S: Final = 0.5
 """A timer that is later than this shows that the broker was silent, and not the members."""
+_SILENCE_STEP_S: Final = 0.5
+"""`Group.silences` is stored in these steps. Once all members have found their coordinator, nothing is written."""
 
 
 class Seat:
     """One group during one tenure. Implements `membership.Storage`."""
 
-    def __init__(self, admin: Admin, name: str, tenure: Tenure, roster: Roster) -> None:
-        self.tenure, self.group = tenure, Group(self, roster)
+    def __init__(
+        self, admin: Admin, name: str, tenure: Tenure, roster: Roster, initial_delay_s: float
+    ) -> None:
+        """Raises `ClientError`."""
+        self.tenure, self.group = tenure, Group(self, roster, initial_delay_s=initial_delay_s)
         self.stored = stored.Groups(tenure.map)
         self._name, self._run, self._store = name, admin.session.run, Store(admin.map)
         self._lease = 0
         self._is_occupied = bool(roster.members)
         """Whether the map may tell of members."""
         self.has_timer = False
+        self._silences_key = TENURES + f"silences/{name}".encode()
+        self._silences: dict[str, float] | None = {}
+        """What that key holds; None after a write with an unknown outcome."""
+        if roster.members and (item := self._run(tenure.map.get, self._silences_key)):
+            self._silences = decoded(item, dict[str, float])
+            self.group.inherit(self._silences)
 
     def advance(self, members: tuple[str, ...]) -> int:
         """See `Storage`."""
@@ -60,10 +70,11 @@ class Seat:
         """See `Storage`."""
         steps: list[Step] = [Put(key_of(self._name, "roster"), msgspec.json.encode(roster))]
         if not roster.members:
-            steps.append(Delete(key_of(self._name, f"members/{KAFKA}")))
+            steps += Delete(key_of(self._name, f"members/{KAFKA}")), Delete(self._silences_key)
         progress = Progress(self._name, roster.generation if roster.members else None, {})
         if not self._run(self.tenure.map.change, progress.guards, steps):
-            raise progress.refusal()
+            self.tenure.is_over = True  # the map has a newer generation, so load the group again
+            raise CodeError(errors.NotCoordinatorError)
 
     def vacate(self) -> None:
         """If the last member has gone, store that. The caller holds the group's lock."""
@@ -101,15 +112,31 @@ class Seat:
                 if self.group.members:
                     self._mark()
 
+    def _store_silences(self) -> None:
+        with self.group.changed:
+            exact = self.group.silences()
+        silences = {
+            name: x - x % _SILENCE_STEP_S for name, x in exact.items() if x >= _SILENCE_STEP_S
+        }
+        if silences != self._silences:
+            key, self._silences = self._silences_key, None
+            step = Put(key, msgspec.json.encode(silences)) if silences else Delete(key)
+            with contextlib.suppress(ClientError):  # the timer tries again
+                self._run(self.tenure.map.change, [], [step])
+                self._silences = silences
+
     def _keep_time(self) -> None:
-        group, renew_at, due_at = self.group, 0.0, math.inf
+        group, renew_at = self.group, 0.0
         while True:
-            if time.monotonic() >= renew_at:
+            if (woke_at := time.monotonic()) >= renew_at:
                 self._renew()
                 renew_at = time.monotonic() + LEASE_S / 3
+            self._store_silences()
             with group.changed:
-                if (late_s := time.monotonic() - due_at) > _LATE_S:
-                    group.excuse(late_s + LEASE_S / 3)
+                if (busy_s := time.monotonic() - woke_at) > _LATE_S:
+                    group.excuse(
+                        busy_s
+                    )  # no more than that, or slow disks would keep every session alive
                 due_at = min(renew_at, group.expire())
                 self.vacate()
                 if self.tenure.is_over:
@@ -117,13 +144,19 @@ class Seat:
                 if self.tenure.is_over or not (group.members or self._is_occupied):
                     self.has_timer = False
                     return
-                group.changed.wait(due_at - time.monotonic())
+                slept_at = time.monotonic()
+                if group.silences() or self._silences:
+                    due_at = min(due_at, slept_at + _SILENCE_STEP_S)
+                group.changed.wait(due_at - slept_at)
+                if time.monotonic() - due_at > _LATE_S:
+                    group.excuse(time.monotonic() - slept_at)
 
 
 class Coordinator:
     """Any thread may use it. The methods raise `ClientError`."""
 
-    def __init__(self, admin: Admin, brokers: Brokers) -> None:
+    def __init__(self, admin: Admin, brokers: Brokers, initial_delay_s: float) -> None:
+        self._initial_delay_s = initial_delay_s
         self._admin, self._brokers, self._run = admin, brokers, admin.session.run
         self._map = admin.session.map_of(admin.map)
         self._tenures = Tenures(admin, brokers, "groups")
@@ -145,7 +178,7 @@ class Coordinator:
             if seat is not None and not seat.tenure.is_over:
                 return seat
             tenure = self._tenures.of(name)
-            seat = Seat(self._admin, name, tenure, self._load(name))
+            seat = Seat(self._admin, name, tenure, self._load(name), self._initial_delay_s)
             wanted = self._run(self._admin.groups.rebalances) if seat.group.members else {}
             with self._lock:
                 if len(self._seats) >= GROUPS_MAX:

@@ -11,25 +11,29 @@ from kafka import errors
 
 from cluster.client.types import ClientError
 from cluster.dlog.admin import Admin
+from cluster.dlog.errors import LogError
 from cluster.dlog.groups import KAFKA
 from cluster.gateways.kafka.brokers import Brokers
 from cluster.gateways.kafka.coordinator import Coordinator
 from cluster.gateways.kafka.membership import Caller, Group, Profile
 from cluster.gateways.kafka.tenures import LOADING
 from cluster.gateways.kafka.wire import CodeError, Fields, code_of
+from cluster.spec import ClusterSpec
 from cluster.system.endpoints import HOST
 
 SESSION_MS: Final = range(1_000, 1_800_001)
 """Tests want to wait less than Kafka allows."""
 STRICT_SESSION_MS: Final = range(6_000, 1_800_001)
+INITIAL_DELAY_MS: Final = 3_000
+"""Kafka's `group.initial.rebalance.delay.ms`: a third of its broker session, which `failover_ms` replaces."""
 
 
-def status_of(work: Callable[[], Fields | None]) -> Fields:
-    """Return the result of some work for a group, or its error code."""
+def status_of(work: Callable[[], Fields | None], later: Any = LOADING) -> Fields:
+    """Return the result of some work for a group, or its error code. That is `later` if the map fails."""
     try:
         return work() or {}
     except ClientError as error:
-        return {"error_code": code_of(error, wrong=errors.InvalidGroupIdError, later=LOADING)}
+        return {"error_code": code_of(error, wrong=errors.InvalidGroupIdError, later=later)}
 
 
 def _caller(request: Any) -> Caller:
@@ -39,10 +43,11 @@ def _caller(request: Any) -> Caller:
 class Groups:
     """Any thread may use it."""
 
-    def __init__(self, admin: Admin, brokers: Brokers, *, strict: bool = False) -> None:
-        self.coordinator = Coordinator(admin, brokers)
+    def __init__(self, admin: Admin, brokers: Brokers, spec: ClusterSpec) -> None:
+        delay_ms = min(INITIAL_DELAY_MS, spec.failover_ms / 3 or INITIAL_DELAY_MS)
+        self.coordinator = Coordinator(admin, brokers, delay_ms / 1000 if spec.realistic else 0.0)
         self._admin, self._brokers, self._run = admin, brokers, admin.session.run
-        self._session_ms = STRICT_SESSION_MS if strict else SESSION_MS
+        self._session_ms = STRICT_SESSION_MS if spec.is_strict else SESSION_MS
 
     def natives(self, name: str) -> dict[str, str]:
         """Return the members that are a `GroupConsumer`, each with its log. Raises `ClientError`."""
@@ -80,7 +85,7 @@ class Groups:
             return _joined(group, name, former, request.version)
 
     def sync(self, request: Any) -> Fields:
-        """Answer SyncGroup."""
+        """Answer SyncGroup. If the group cannot be loaded or stored, the member must join again."""
 
         def sync() -> Fields:
             group, caller = self.coordinator.seat(request.group_id).group, _caller(request)
@@ -92,17 +97,17 @@ class Groups:
                 assignments = {x.member_id: bytes(x.assignment) for x in request.assignments}
                 return {"assignment": group.sync(caller, assignments), **kind}
 
-        return {"assignment": b""} | status_of(sync)
+        return {"assignment": b""} | status_of(sync, errors.RebalanceInProgressError)
 
     def heartbeat(self, request: Any) -> Fields:
-        """Answer Heartbeat."""
+        """Answer Heartbeat. As in Kafka, it succeeds while the group is loading."""
 
         def beat() -> None:
             group = self.coordinator.seat(request.group_id).group
             with group.changed:
                 group.check(_caller(request), "PreparingRebalance")
 
-        return status_of(beat)
+        return status_of(beat, errors.NoError)
 
     def leave(self, request: Any) -> Fields:
         """Answer LeaveGroup. From version 3 on, it names any number of members."""
@@ -140,7 +145,12 @@ class Groups:
             ]
             return {"groups": groups}
 
-        return {"groups": []} | status_of(listing)
+        try:
+            return listing()
+        except LogError:
+            return {"groups": [], "error_code": errors.UnknownError.errno}
+        except ClientError:  # also if a group has moved meanwhile
+            return {"groups": [], "error_code": LOADING.errno}
 
     def describe(self, request: Any) -> Fields:
         """Answer DescribeGroups."""

@@ -9,6 +9,9 @@ former self without a rebalance, and fences that.
 The coordinator stores a `Roster` after each rebalance, so that the next coordinator continues without one. If it
 changes during a rebalance, the members join again. The number of the generation is in the replicated map
 (`cluster.dlog.groups`), so it still fences old members then.
+
+As in Kafka, the next coordinator gives each member a new session. But coordinators move more often here, so a member
+gets no further one until it has sent a request (`Group.silences`). Otherwise a dead member could stay for ever.
 """
 
 from __future__ import annotations
@@ -84,8 +87,14 @@ class Group:
     """The caller holds `changed`. The methods raise `CodeError`, and what the storage raises."""
 
     def __init__(
-        self, storage: Storage, roster: Roster, clock: Callable[[], float] = time.monotonic
+        self,
+        storage: Storage,
+        roster: Roster,
+        clock: Callable[[], float] = time.monotonic,
+        *,
+        initial_delay_s: float = 0.0,
     ) -> None:
+        """An empty group waits `initial_delay_s` for more members before it completes a rebalance."""
         self.changed = threading.Condition()
         """Notified when the state or the members change."""
         self.members = {
@@ -100,6 +109,22 @@ class Group:
         """Of the present phase of a rebalance."""
         self._invited: dict[str, None] = {}
         self._is_closed = False
+        self._unheard = dict(self.members)
+        """The members of the roster that have sent nothing to this coordinator, also expired ones."""
+        self._initial_delay_s, self._has_newcomer = initial_delay_s, False
+        self._delayed_until: float | None = None
+
+    def silences(self) -> dict[str, float]:
+        """Return how many seconds of their sessions those members have used that no new coordinator has heard."""
+        now = self._clock()
+        return {
+            name: min(now - x.seen_at, x.profile.session_s) for name, x in self._unheard.items()
+        }
+
+    def inherit(self, silences: Mapping[str, float]) -> None:
+        """Take the `silences` of the last coordinator."""
+        for name, member in self._unheard.items():
+            member.seen_at -= silences.get(name, 0.0)
 
     def roster(self) -> Roster:
         """Return what the next coordinator needs."""
@@ -126,6 +151,7 @@ class Group:
         if len(others) >= MEMBERS_MAX:
             raise CodeError(errors.GroupMaxSizeReachedError)
         self._invited.pop(name, None)
+        self._unheard.pop(former or name, None)
         self.protocol_type = protocol_type
         if former is not None and self._replace(former, name, profile):
             return former
@@ -136,8 +162,12 @@ class Group:
                 known.seen_at = self._clock()
                 return None
         member = self.members.setdefault(name, Member(profile, self._clock()))
-        member.profile = profile
+        member.profile, was_empty = profile, self.state == "Empty"
         self.prepare()
+        if was_empty and self._initial_delay_s:
+            self._delayed_until, self._has_newcomer = self._clock() + self._initial_delay_s, False
+        elif known is None and self.generation == 0:
+            self._has_newcomer = True
         member.has_joined, before = True, self.generation
         self._wait(name, lambda: self.generation != before)
         return None
@@ -184,6 +214,7 @@ class Group:
         if caller.generation != self.generation:
             raise CodeError(errors.IllegalGenerationError)
         member.seen_at = self._clock()
+        self._unheard.pop(caller.member, None)
         if self.state == refused:
             raise CodeError(errors.RebalanceInProgressError)
         return member
@@ -220,7 +251,17 @@ class Group:
             ends.append(self._deadline)
         else:
             self.changed.notify_all()  # the others stop waiting for static members
-        return min(ends, default=math.inf)
+        return min([*ends, self._end_of_delay(now)])
+
+    def _end_of_delay(self, now: float) -> float:
+        """As in Kafka, a new group repeats its initial delay if another member has come meanwhile."""
+        if self._delayed_until is not None and now >= self._delayed_until:
+            self._delayed_until = None
+            if self._has_newcomer and now < self._deadline:
+                self._delayed_until = min(now + self._initial_delay_s, self._deadline)
+            self._has_newcomer = False
+            self.changed.notify_all()
+        return self._delayed_until or math.inf
 
     def excuse(self, seconds: float) -> None:
         """Extend all timeouts, because the coordinator itself was silent for so long."""
@@ -281,6 +322,8 @@ class Group:
 
     def _have_all_joined(self) -> bool:
         """After the deadline, a static member that has not joined stays in the group."""
+        if self._delayed_until is not None:
+            return False
         is_late = self._clock() >= self._deadline
         return all(x.has_joined or (is_late and x.profile.instance) for x in self.members.values())
 
@@ -289,6 +332,7 @@ class Group:
         self.generation = self._storage.advance(tuple(self.members))
         self.leader = self.leader if self.leader in joined else joined[0]
         self.protocol = self._vote()
+        self._unheard = {name: x for name, x in self._unheard.items() if name in self.members}
         self._enter("CompletingRebalance")
 
     def _vote(self) -> str:

@@ -11,7 +11,8 @@ from kafka import errors
 
 from cluster.client.types import ClientError
 from cluster.dlog.admin import Admin
-from cluster.dlog.errors import error_of
+from cluster.dlog.errors import LogError, error_of
+from cluster.dlog.groups import checked
 from cluster.dlog.transactions import Holder, State, producer_of
 from cluster.gateways.kafka.tenures import LOADING
 from cluster.gateways.kafka.topics import Topics
@@ -34,7 +35,7 @@ def _status(work: Callable[[], Fields], later: Any = LOADING) -> Fields:
     try:
         return work()
     except ClientError as error:
-        return {"error_code": code_of(error, wrong=errors.InvalidRequestError, later=later)}
+        return {"error_code": code_of(error, wrong=errors.UnknownError, later=later)}
 
 
 class Producers:
@@ -75,7 +76,10 @@ class Producers:
         """Answer DescribeTransactions."""
 
         def describe(name: str) -> Fields:
-            self._topics.brokers.require(name)
+            try:
+                self._topics.brokers.require(checked(name))
+            except LogError as error:
+                raise CodeError(errors.InvalidRequestError, str(error)) from None
             state = self._state(name)
             self._topics.refresh()
             numbers = {

@@ -13,6 +13,7 @@ from kafka.protocol import metadata as m
 from kafka.protocol import producer as p
 
 from cluster.dlog.admin import Admin
+from cluster.gateways.kafka.audit import check_answer
 from cluster.gateways.kafka.brokers import Brokers
 from cluster.gateways.kafka.commits import Commits
 from cluster.gateways.kafka.config_requests import ConfigRequests
@@ -48,7 +49,7 @@ class Broker:
         self.admin, self.brokers = admin, Brokers(node)
         self.topics = Topics(admin, self.brokers, spec)
         self.metadata = Metadata(admin, self.topics)
-        self.groups = Groups(admin, self.brokers, strict=spec.is_strict)
+        self.groups = Groups(admin, self.brokers, spec)
         self.commits = Commits(admin, self.topics, self.groups)
         self.transactions = Transactions(admin, self.topics, self.commits)
         self.producers = Producers(admin, self.topics)
@@ -68,12 +69,12 @@ class Connection:
         self._is_librdkafka = False
         self._topics = broker.topics
         topics, metadata = broker.topics, broker.metadata
-        leaders = Leaders(broker.admin.session, broker.brokers.node)
+        leaders = Leaders(broker.admin.session, topics)
         fetcher = Fetcher(broker.admin, topics, leaders)
         offsets = Offsets(broker.admin, topics, leaders)
         configs = ConfigRequests(topics)
         apis = (
-            _Api(m.ApiVersionsRequest, 0, 3, self._greet),
+            _Api(m.ApiVersionsRequest, 0, 4, self._greet),
             _Api(
                 m.MetadataRequest,
                 0,
@@ -81,7 +82,7 @@ class Connection:
                 lambda x: metadata.answer(x, is_librdkafka=self._is_librdkafka),
             ),
             _Api(a.DescribeClusterRequest, 0, 1, metadata.describe_cluster),
-            _Api(m.FindCoordinatorRequest, 0, 4, broker.brokers.find),
+            _Api(m.FindCoordinatorRequest, 0, 6, broker.brokers.find),
             _Api(p.ProduceRequest, 0, NEWEST_VERSION, _by_the_server),
             _Api(c.FetchRequest, 4, 11, fetcher.fetch),
             _Api(c.ListOffsetsRequest, 1, 7, offsets.list_offsets),
@@ -108,17 +109,18 @@ class Connection:
             _Api(c.SyncGroupRequest, 0, 5, groups.sync),
             _Api(c.HeartbeatRequest, 0, 4, groups.heartbeat),
             _Api(c.LeaveGroupRequest, 0, 5, groups.leave),
-            _Api(c.OffsetCommitRequest, 1, 8, dated(commits.commit)),
-            _Api(c.OffsetFetchRequest, 1, 7, commits.fetch),
+            _Api(c.OffsetCommitRequest, 1, 9, dated(commits.commit)),
+            _Api(c.OffsetFetchRequest, 1, 9, commits.fetch),
             _Api(c.OffsetDeleteRequest, 0, 0, dated(commits.delete)),
             _Api(a.ListGroupsRequest, 0, 5, groups.listing),
             _Api(a.DescribeGroupsRequest, 0, 5, groups.describe),
             _Api(a.DeleteGroupsRequest, 0, 2, groups.delete),
-            _Api(p.InitProducerIdRequest, 0, 4, dated(transactions.start)),
+            _Api(p.InitProducerIdRequest, 0, 5, dated(transactions.start)),
+            # Only brokers send the later versions.
             _Api(p.AddPartitionsToTxnRequest, 0, 3, dated(transactions.add_partitions)),
-            _Api(p.AddOffsetsToTxnRequest, 0, 3, dated(transactions.add_offsets)),
-            _Api(p.TxnOffsetCommitRequest, 0, 3, dated(transactions.commit_offsets)),
-            _Api(p.EndTxnRequest, 0, 3, dated(transactions.end)),
+            _Api(p.AddOffsetsToTxnRequest, 0, 4, dated(transactions.add_offsets)),
+            _Api(p.TxnOffsetCommitRequest, 0, 4, dated(transactions.commit_offsets)),
+            _Api(p.EndTxnRequest, 0, 4, dated(transactions.end)),
             _Api(a.ListTransactionsRequest, 0, 1, broker.producers.list_transactions),
             _Api(a.DescribeTransactionsRequest, 0, 0, broker.producers.describe_transactions),
             _Api(a.DescribeProducersRequest, 0, 0, broker.producers.describe_producers),
@@ -166,6 +168,7 @@ class Connection:
                 fields = failed(kind_of(api.request), request, error_code, api.answer)
             else:
                 fields = api.answer(request)
+                check_answer(kind_of(api.request), fields)
             if not request.expect_response():
                 return fields, b""
         elif key == m.ApiVersionsRequest.API_KEY:

@@ -13,7 +13,7 @@ from cluster.client.types import ClientError
 from cluster.dlog import transactions as stored
 from cluster.dlog.admin import Admin
 from cluster.dlog.changes import NoSuchLogError
-from cluster.dlog.errors import LogError
+from cluster.dlog.errors import LogError, MarkerError
 from cluster.dlog.groups import Progress, checked
 from cluster.dlog.transactions import SPARE_BITS, TIMEOUT_MS_MAX, Holder, producer_of
 from cluster.gateways.kafka.commits import Commits
@@ -41,6 +41,7 @@ class Transactions:
         self._run = admin.session.run
         self._transactions = admin.transactions.owned_by(timeline_of(topics.spec.data_dir))
         self._topics, self._commits = topics, commits
+        self._is_realistic = topics.spec.realistic
 
     def _answer(
         self,
@@ -59,8 +60,11 @@ class Transactions:
                     raise CodeError(errors.InvalidRequestError, str(error)) from None
                 tenure.admit(arrived_after)
                 return work(self._transactions.through(tenure.map)) or {}
+        except MarkerError:
+            code = errors.ConcurrentTransactionsError.errno
         except ClientError as error:
-            code = code_of(error, wrong=errors.InvalidTxnStateError, later=LOADING)
+            later = errors.CoordinatorNotAvailableError if self._is_realistic else LOADING
+            code = code_of(error, wrong=errors.InvalidTxnStateError, later=later)
         is_fenced = knows_fenced and code == errors.InvalidProducerEpochError.errno
         return {"error_code": errors.ProducerFencedError.errno if is_fenced else code}
 
@@ -75,8 +79,19 @@ class Transactions:
         def start(transactions: stored.Transactions) -> Fields:
             if not 0 < timeout_ms <= TIMEOUT_MS_MAX:
                 raise CodeError(errors.InvalidTransactionTimeoutError)
-            epoch = 0 if request.producer_id < 0 else _holder_in(request).epoch
-            return fields_of(self._run(transactions.start, name, timeout_ms, epoch))
+            try:
+                epoch = 0 if request.producer_id < 0 else _holder_in(request).epoch
+            except CodeError:
+                raise CodeError(errors.InvalidProducerEpochError) from None
+            try:
+                before = self._run(transactions.state, name) if self._is_realistic else None
+                holder = self._run(transactions.start, name, timeout_ms, epoch)
+            except LogError as error:
+                raise CodeError(errors.InvalidRequestError, str(error)) from None
+            if before is not None and before.phase != "ended":
+                # Kafka gives out the id only after all partitions have the markers of its last transaction.
+                raise CodeError(errors.ConcurrentTransactionsError)
+            return fields_of(holder)
 
         answer = self._answer(name, arrived_after, start, knows_fenced=request.version >= 4)
         return {"producer_epoch": -1} | answer
@@ -122,7 +137,7 @@ class Transactions:
             try:
                 nothing = Progress(checked(request.group_id), None, {})
             except LogError as error:
-                raise CodeError(errors.InvalidGroupIdError, str(error)) from None
+                raise CodeError(errors.InvalidRequestError, str(error)) from None
             self._run(transactions.extend, _holder_in(request), (), nothing)
 
         name = request.transactional_id
@@ -140,6 +155,8 @@ class Transactions:
             except LogError as error:
                 if type(error) is not LogError:  # its subclasses have codes of their own
                     raise
+                if request.version >= 4:
+                    raise CodeError(errors.TransactionAbortableError, str(error)) from None
                 raise CodeError(errors.InvalidTxnStateError, str(error)) from None
 
         caller = Caller(request.member_id, request.group_instance_id, request.generation_id)

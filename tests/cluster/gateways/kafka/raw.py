@@ -16,10 +16,16 @@ def connect(cluster, api, node):
 
 
 def ask(cluster, node, kind, version, **fields):
+    return ask_at(cluster.api_endpoints("kafka")[node], kind, version, **fields)
+
+
+def ask_at(address, kind, version, **fields):
+    """Any thread may call it."""
     request = built(kind, fields)
     request.API_VERSION = version
     request.with_header()
-    with connect(cluster, "kafka", node) as connection, connection.makefile("rb") as file:
+    connection = socket.create_connection(address.split(":"), WAIT_S)
+    with connection, connection.makefile("rb") as file:
         connection.sendall(request.encode(header=True, framed=True))
         frame = file.read(int.from_bytes(file.read(4)))
     return request.header.get_response_class().decode(frame, header=True)

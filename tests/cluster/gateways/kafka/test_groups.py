@@ -249,10 +249,52 @@ def test_an_administrator_sees_a_transaction_and_expires_it(servers, admin, name
     assert read(admin, name) == [0, 1, 2]
 
 
-def test_offsets_do_not_begin_a_transaction(name, coordinator):
+@pytest.mark.parametrize(
+    ("version", "error"), [(3, errors.InvalidTxnStateError), (4, errors.TransactionAbortableError)]
+)
+def test_offsets_do_not_begin_a_transaction(name, coordinator, version, error):
     line = coordinator(name)
-    late = line.ask(p.TxnOffsetCommitRequest, 3, **holder_at(line, name), **offset_of(name, 1))
-    assert code_in(late) == errors.InvalidTxnStateError.errno
+    late = line.ask(
+        p.TxnOffsetCommitRequest, version, **holder_at(line, name), **offset_of(name, 1)
+    )
+    assert code_in(late) == error.errno
+
+
+def test_a_foreign_producer_id_is_fenced_and_an_empty_group_name_is_invalid(name, coordinator):
+    line = coordinator(name)
+    holder = holder_at(line, name)
+    foreign = holder | {"producer_id": 7, "transaction_timeout_ms": 1_000}
+    assert insist(line, p.InitProducerIdRequest, 5, **foreign) == errors.ProducerFencedError.errno
+    assert (
+        insist(line, p.AddOffsetsToTxnRequest, 4, group_id="", **holder)
+        == errors.InvalidRequestError.errno
+    )
+
+
+@pytest.mark.parametrize("version", [8, 9])
+def test_offset_fetch_answers_each_group_and_holds_back_pending_offsets(name, coordinator, version):
+    line = coordinator(name)
+    found = line.ask(m.FindCoordinatorRequest, 6, coordinator_keys=[*map(str, range(30))])
+    foreign = next(x.key for x in found.coordinators if x.port != line.found.port)
+
+    def fetched(topics, **more):
+        groups = [{"group_id": x, "topics": topics} for x in (name, foreign)]
+        own, other = line.ask(c.OffsetFetchRequest, version, groups=groups, **more).groups
+        assert (own.group_id, own.error_code) == (name, 0)
+        assert (other.error_code, other.topics) == (errors.NotCoordinatorError.errno, [])
+        return [
+            (x.committed_offset, x.error_code) for topic in own.topics for x in topic.partitions
+        ]
+
+    holder, named = holder_at(line, name), [{"name": name, "partition_indexes": [0]}]
+    pending = [(-1, errors.UnstableOffsetCommitError.errno)]
+    assert insist(line, p.AddOffsetsToTxnRequest, 4, group_id=name, **holder) == 0
+    assert insist(line, p.TxnOffsetCommitRequest, 4, **holder, **offset_of(name, 2)) == 0
+    assert [fetched(x, require_stable=True) for x in (named, None)] == [pending, []]
+    assert insist(line, c.OffsetCommitRequest, 9, **offset_of(name, 1)) == 0
+    assert (fetched(None), fetched(None, require_stable=True)) == ([(1, 0)], pending)
+    assert insist(line, p.EndTxnRequest, 4, committed=True, **holder) == 0
+    assert fetched(named, require_stable=True) == [(2, 0)]
 
 
 def test_a_caller_without_a_generation_commits_only_if_it_claims_no_membership(name, coordinator):

@@ -156,3 +156,35 @@ def test_a_static_member_that_restarts_during_a_rebalance_takes_part_in_it(desk)
     assert desk.do("join", "b2", profile("B"), "consumer") is None
     joined.result(30)
     assert (list(desk.group.members), desk.group.generation) == (["a", "b2"], 2)
+
+
+def test_moves_of_the_coordinator_renew_only_the_sessions_of_members_that_were_heard(desk):
+    for _ in range(3):
+        assert list(desk.group.members) == ["a", "b"]
+        desk.now += SESSION_S / 3
+        desk.do("check", Caller("b", "B", 1))
+        silences = desk.do("silences")
+        desk.now += 100  # without a coordinator, no session runs
+        desk.group = Group(desk, desk.roster, lambda: desk.now)
+        desk.do("inherit", silences)
+        desk.do("expire")
+    assert list(desk.group.members) == ["b"]
+    assert desk.do("silences") == {"a": SESSION_S, "b": 0}, "the stored roster still has both"
+    desk.do("join", "b", profile("B"), "consumer")
+    assert desk.do("silences") == {}
+
+
+@pytest.mark.parametrize("ends", [[3], [3, 6], [3, 6, 9, REBALANCE_S]])
+def test_a_new_group_repeats_its_initial_delay_while_members_come(desk, ends):
+    desk.group = Group(desk, Roster(), lambda: desk.now, initial_delay_s=3)
+    desk.do("invite", "a")
+    joined = desk.joining("a", profile())
+    for end in ends:
+        if end != ends[-1] or end == REBALANCE_S:
+            desk.do("invite", f"before {end}")
+            desk.joining(f"before {end}", profile())
+        assert (desk.do("expire"), desk.group.generation) == (end, 0)
+        desk.now = end
+        desk.do("expire")
+    joined.result(30)
+    assert desk.group.generation == 1

@@ -1,0 +1,123 @@
+"""Kafka's coordinators while brokers move, disks hang and partitions are offline."""
+
+import time
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+
+import pytest
+from kafka.protocol import admin as a
+from kafka.protocol import consumer as c
+from kafka.protocol import producer as p
+
+from cluster.faults.kafka_codes import KAFKA_ERRORS
+from tests.cluster.gateways.kafka.raw import ask, ask_at, coordinator_of
+from tests.support.dlog import WAIT_S, launched
+from tests.support.waiting import until
+
+pytestmark = [pytest.mark.process, pytest.mark.long("kafka")]
+ALL = [1, 2, 3]
+REALISTIC = {"kafka": True, "kafka_port": 0, "realistic": True, "failover_ms": 1_500}
+CONCURRENT = KAFKA_ERRORS["CONCURRENT_TRANSACTIONS"]
+
+
+def member_at(broker, session_ms):
+    joined = broker(
+        c.JoinGroupRequest, 0, group_id="x", session_timeout_ms=session_ms, member_id="",
+        protocol_type="consumer", protocols=[{"name": "range", "metadata": b""}],
+    )  # fmt: skip
+    member = {"group_id": "x", "member_id": joined.member_id, "generation_id": joined.generation_id}
+    assert broker(c.SyncGroupRequest, 0, assignments=[], **member).error_code == 0
+    return member
+
+
+def init_at(broker, timeout_ms=600_000):
+    return broker(
+        p.InitProducerIdRequest, 5, transactional_id="x", transaction_timeout_ms=timeout_ms
+    )
+
+
+def holder_at(broker, timeout_ms=600_000):
+    got = init_at(broker, timeout_ms)
+    assert got.error_code == 0
+    return {
+        "transactional_id": "x",
+        "producer_id": got.producer_id,
+        "producer_epoch": got.producer_epoch,
+    }
+
+
+def test_a_dead_member_and_its_transaction_expire_while_the_coordinator_keeps_moving(home):
+    with launched(home, kafka=True, kafka_port=0) as (cluster, admin):
+        first = coordinator_of(cluster, "x", ALL)
+        broker = partial(ask, cluster, first)
+        holder = holder_at(broker, 3_000)
+        assert broker(p.AddOffsetsToTxnRequest, 4, group_id="x", **holder).error_code == 0
+        member_at(broker, 3_000)
+        away = cluster.node.pause, [x for x in ALL if x != first]
+        for move, working in 10 * (away, (cluster.node.resume, ALL)):
+            move(first)
+            broker = partial(ask, cluster, coordinator_of(cluster, "x", working))
+            if broker(a.DescribeGroupsRequest, 5, groups=["x"]).groups[0].group_state == "Empty":
+                break
+            time.sleep(1.2)  # each tenure is shorter than the session
+        else:
+            pytest.fail("the member is still in its group")
+        assert admin.session.run(admin.transactions.state, "x").outcome == "abort"
+        assert admin.map.get(b"/dlog/tenures/silences/x").item is None
+        cluster.node.heal()
+
+
+def test_a_realistic_coordinator_delays_a_new_group_and_times_out_with_kafkas_codes(home):
+    with launched(home, **REALISTIC) as (cluster, admin), ThreadPoolExecutor(5) as threads:
+        admin.create("log")
+        node = coordinator_of(cluster, "x", ALL)
+        broker, began = partial(ask, cluster, node), time.monotonic()
+        member = member_at(broker, 600_000)
+        assert time.monotonic() - began >= 0.5
+        holder = holder_at(broker)
+        own = (x for x in map(str, range(99)) if coordinator_of(cluster, x, ALL) == node)
+        loading = [member | {"group_id": next(own)} for _ in range(3)]
+        cluster.disk.stall("all", seconds=WAIT_S)
+        send = partial(threads.submit, ask_at, cluster.api_endpoints("kafka")[node])
+        answers = [
+            send(c.HeartbeatRequest, 4, **loading[0]),
+            send(c.SyncGroupRequest, 3, assignments=[], **loading[1]),
+            send(c.LeaveGroupRequest, 0, group_id=loading[2]["group_id"], member_id="nobody"),
+            send(p.AddOffsetsToTxnRequest, 4, group_id="x", **holder),
+        ]
+        commit = broker(
+            c.OffsetCommitRequest, 9, group_id="x", member_id=member["member_id"], generation_id_or_member_epoch=1,
+            topics=[{"name": "log", "partitions": [{"partition_index": 0, "committed_offset": 1}]}],
+        )  # fmt: skip
+        codes = [x.result().error_code for x in answers] + [
+            commit.topics[0].partitions[0].error_code
+        ]
+        cluster.disk.heal("all")
+    names = (
+        "REBALANCE_IN_PROGRESS",
+        "COORDINATOR_LOAD_IN_PROGRESS",
+        "COORDINATOR_NOT_AVAILABLE",
+        "REQUEST_TIMED_OUT",
+    )
+    assert codes == [0, *(KAFKA_ERRORS[x] for x in names)]
+
+
+def test_a_transactional_id_is_busy_until_an_offline_partition_has_its_marker(home):
+    with launched(home, **REALISTIC) as (cluster, admin):
+        node = coordinator_of(cluster, "x", ALL)
+        broker, other = partial(ask, cluster, node), node % 3 + 1
+        admin.create("log", nodes=(other,))
+        holder = holder_at(broker)
+        fields = holder | {"topics": [{"name": "log", "partitions": [0]}]}
+        broker(
+            p.AddPartitionsToTxnRequest,
+            3,
+            **{f"v3_and_below_{key}": x for key, x in fields.items()},
+        )
+        cluster.node.kill(other)
+        until(lambda: broker(p.EndTxnRequest, 4, committed=True, **holder).error_code == 0)
+        assert broker(p.AddOffsetsToTxnRequest, 4, group_id="x", **holder).error_code == CONCURRENT
+        assert init_at(broker).error_code == CONCURRENT
+        cluster.node.start(other)
+        until(lambda: init_at(broker).error_code == 0)
+        assert admin.session.run(admin.transactions.state, "x").outcome == "commit"
