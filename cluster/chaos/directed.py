@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from itertools import cycle
 from typing import Any, Final
 
+from cluster.chaos.guests.catching_up import REPORT_S, catch_up
 from cluster.chaos.last_reads import LAST_READS
 from cluster.chaos.player import STEP_TIMEOUT_S, Player, Problem
 from cluster.chaos.scenario import DIRECTED, LEADER_NOT, Step, parse_send
@@ -24,7 +25,9 @@ from cluster.guest.client import GuestClient, NodeDownError
 from cluster.system.exits import CommandError
 from cluster.system.names import NUMBERED, NodeNames
 from cluster.view.frames import ProcessState
+from cluster.view.guests import GuestReport, StatusChange
 from cluster.view.selectors import select
+from node.guest.rules import ONE_LEADER, VOTES_KEPT
 from node.guest.services import DEFINITE, ErrorCode
 
 FIRST_KEY: Final = 1_000_000_000
@@ -32,7 +35,9 @@ FIRST_KEY: Final = 1_000_000_000
 STEADY_S: Final = 1.0
 """For "one leader", the leader must keep its term for so long."""
 NO_LEADER_S: Final = 2.0
-"""How long "no leader" watches."""
+"""How long "no leader" and "no new leader" watch."""
+CAMPAIGN_S: Final = 4.0
+"""How long "campaigns" waits. A node that asks for pre-votes need not become a candidate."""
 SEND_S: Final = 0.5
 """How long `send` waits for answers. Later ones are still judged."""
 RETRY_S: Final = 2.0
@@ -117,22 +122,71 @@ class Keys:
             self._proofs.setdefault(key, request)
 
 
+def new_leader(statuses: Sequence[StatusChange], first: int, names: NodeNames) -> str:
+    """Describe a status from `first` on that names a leader in a term which had none before."""
+    led = max((one.term for one in statuses[:first] if one.role == "leader"), default=-1)
+    latest = {one.node: one for one in statuses[:first]}
+    for one in statuses[first:]:
+        before, latest[one.node] = latest.get(one.node, one), one
+        if one.term <= led:
+            continue
+        if one.role == "leader":
+            return f"{names(one.node)} leads in term {one.term}, although no majority can have voted for it"
+        gives_up = (before.role, one.role, before.term) == ("candidate", "follower", one.term)
+        if gives_up and one.leader and one.leader != before.leader:
+            return (
+                f"{names(one.node)} follows {names(one.leader)} in term {one.term}, which has no leader\n"
+                "hint: Refuse a request whose term is older than yours. Its sender has been deposed."
+            )
+    return ""
+
+
 class DirectedPlayer(Player):
     """A `Player` with a client of its own. The caller closes the client."""
 
-    def __init__(self, player: Player, client: GuestClient) -> None:
+    def __init__(
+        self,
+        player: Player,
+        client: GuestClient,
+        *,
+        report: Callable[[], GuestReport] = GuestReport,
+        stop_workload: Callable[[], None] = lambda: None,
+    ) -> None:
         super().__init__(player.system, player.evidence, player.now, tell=player.tell)
-        self._client = client
+        self._client, self._ask_report, self._stop_workload = client, report, stop_workload
+        self._seen, self._seen_s = GuestReport(), 0.0
+        self._step = Step()
+        self._step_began = 0
+        """The number of statuses before the present step."""
         self._keys = Keys(player.evidence.names)
         self._open: list[tuple[Request, Future[dict[str, Any]]]] = []
         self._sent = 0
         self._last_outcome = ""
 
     def play_step(self, step: Step, number: int) -> Generator[None, None, Problem | None]:
-        """Play one step now. A wrong answer fails it, whatever it expects."""
+        """Play one step now. A wrong answer or a broken rule fails it, whatever it expects."""
+        self._step, self._step_began = step, len(self._seen.statuses)
         problem = yield from super().play_step(step, number)
+        self._step, self._seen = Step(), self._ask_report()
         self._take_answers()
-        return (Verdict.FAIL, self._keys.wrong) if self._keys.wrong else problem
+        wrong = self._keys.wrong or self._broken(step)
+        return (Verdict.FAIL, wrong) if wrong else problem
+
+    def _broken(self, step: Step) -> str:
+        """Return what the statuses show to be wrong. A crash counts if the step has a hint that may explain it."""
+        for breach in self._seen.breaches:
+            if breach.rule not in (ONE_LEADER, VOTES_KEPT):  # the scenario's hint is for these
+                return str(breach)
+        crashes = [one for one in self._seen.mistakes if one.kind == "crash"]
+        if crashes and step.hint and not self.evidence.scenario.needs_power_loss:
+            return f"{self.evidence.names(crashes[0].node)} has crashed"
+        return ""
+
+    def _has_failed(self) -> bool:
+        self._take_answers()
+        if self.now() > self._seen_s + REPORT_S:
+            self._seen, self._seen_s = self._ask_report(), self.now()
+        return bool(self._keys.wrong or self._broken(self._step))
 
     def read_back(self) -> Iterator[None]:
         """After the last fault has ended, read every key of the steps, and add the finding to the evidence."""
@@ -171,6 +225,9 @@ class DirectedPlayer(Player):
 
     def _send(self, line: str) -> Generator[None, None, str]:
         kind, count, selector = parse_send(line)
+        if kind == "stop":
+            self._stop_workload()
+            return ""
         if not (yield from self._until(lambda: bool(self._selected(selector)))):
             why = "there is no such node" if self._has_status() else NO_STATUS
             return f"`{line}` could not be sent: {why}"
@@ -187,6 +244,8 @@ class DirectedPlayer(Player):
         needs_status = what in (*DIRECTED, "writes") or what.startswith(LEADER_NOT)
         if needs_status and not (yield from self._until(self._has_status)):
             return NO_STATUS
+        if what in ("campaigns", "no new leader", "caught up"):
+            return (yield from self._expect_statuses(what))
         late = f"within {STEP_TIMEOUT_S:.0f} s"
         if what == "one leader":
             is_met = yield from self._until(self._steady_leader())
@@ -214,21 +273,34 @@ class DirectedPlayer(Player):
             return (yield from super()._expect(what))
         return "" if is_met else f"{problem}: {self._roles()}"
 
+    def _expect_statuses(self, what: str) -> Generator[None, None, str]:
+        names = self.evidence.names
+        if what == "campaigns":
+            yield from self._until(lambda: False, STEADY_S)  # an election under way ends
+            yield from self._until(
+                lambda: all(role != "follower" for role, _ in self._states().values()), CAMPAIGN_S
+            )
+            return ""
+        if what == "no new leader":
+            yield from self._until(lambda: False, NO_LEADER_S)
+            return new_leader(self._ask_report().statuses, self._step_began, names)
+        yield from self._until(lambda: False, SEND_S)  # the leader's last commit becomes known
+        if self._has_failed():
+            return ""
+        breach = yield from catch_up(self._ask_report, self._selected("up"), names, self.now)
+        return str(breach or "")
+
     def _until(
         self, condition: Callable[[], bool], seconds: float = STEP_TIMEOUT_S
     ) -> Generator[None, None, bool]:
-        def is_over() -> bool:
-            self._take_answers()
-            return bool(self._keys.wrong) or condition()
-
-        return (yield from super()._until(is_over, seconds))
+        return (yield from super()._until(lambda: self._has_failed() or condition(), seconds))
 
     # ---- requests ----------------------------------------------------------------------------
 
     def _until_served(self, what: str, others: Iterator[int]) -> Generator[None, None, bool]:
         """Ask the leader for one write, or for a read of every key, until it succeeds. Without one, ask `others`."""
         deadline, unread = self.now() + STEP_TIMEOUT_S, set(self._keys.written)
-        while self.now() < deadline and not self._keys.wrong:
+        while self.now() < deadline and not self._has_failed():
             if (leader := self.system.frame().leader() or next(others, None)) is None:
                 self._last_outcome = f"no node led: {self._roles()}"
             else:

@@ -7,7 +7,11 @@ from cluster.chaos.workloads import BUILT_IN_WORKLOADS, GUEST_WORKLOADS
 SECONDS_MAX: Final = 3_600
 """At the default rate that makes a million operations. The judges need 2 GB for them."""
 LatencyDist = Literal["constant", "uniform", "exponential"]
-NemesisKind = Literal["partition", "kill", "pause"]
+NemesisKind = Literal[
+    "partition", "kill", "pause", "delay", "loss", "duplicate", "one-way", "powercut"
+]
+OF_LINKS: Final = ("partition", "delay", "loss", "duplicate", "one-way")
+"""The kinds of nemesis that need two nodes."""
 
 if TYPE_CHECKING:
     WorkloadKind = str

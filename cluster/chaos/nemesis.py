@@ -8,13 +8,15 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from cluster.chaos.kinds import NemesisKind
+from cluster.chaos.kinds import OF_LINKS, NemesisKind
 from cluster.system.names import NUMBERED, NodeNames
 from node.faults import FOR_MS_MAX
 from wal.faults.draws import Stream
 
 SHORTEST_MS: Final = 1_000
 """A shorter fault would often meet no message. A shorter interval or run lowers this."""
+_LATE_MS: Final = (100, 500, 2_000)
+"""From a few heartbeats to a few terms."""
 
 
 def draw_faults(
@@ -37,14 +39,27 @@ def draw_faults(
         at_ms += for_ms + draws.between(shortest_ms, longest_ms)
 
 
+def aimed(selector: str, leader: str) -> str:
+    """Return as many nodes as were drawn, with the leader among them."""
+    drawn = selector.split(",")
+    return selector if {leader, "all"} & set(drawn) else ",".join([leader, *drawn[1:]])
+
+
 def _command(kind: NemesisKind, nodes: int, draws: Stream, names: NodeNames) -> str:
     order = draws.shuffled(range(1, nodes + 1))
 
     def some(*sizes: int) -> str:
         return names.join(order[: max(1, draws.pick(sizes))])
 
+    if kind not in OF_LINKS:
+        group = "disk" if kind == "powercut" else "node"
+        return f"{group} {kind} {some(1, (nodes - 1) // 2, nodes // 2 + 1, nodes)}"
+    if kind == "one-way":
+        return f"net {draws.pick(('mute', 'deaf'))} {some(1, nodes // 2)}"
     if kind != "partition":
-        return f"node {kind} {some(1, (nodes - 1) // 2, nodes // 2 + 1, nodes)}"
+        verb = {"delay": "reorder", "loss": "loss", "duplicate": "replay"}[kind]
+        late = "" if kind == "loss" else f" --by {draws.pick(_LATE_MS)}ms"
+        return f"net {verb} {some(1, nodes)} --odds {draws.between(20, 50)}{late}"
     if nodes >= 4 and not draws.below(4):
         return "net ring all"
     return f"net partition {some(1, (nodes - 1) // 3, nodes // 2)}"

@@ -20,15 +20,17 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, Protocol
 
 from cluster.chaos.evidence import Evidence
-from cluster.chaos.scenario import Command, Step, parse_command
+from cluster.chaos.nemesis import aimed
+from cluster.chaos.scenario import AimedStep, Command, Step, parse_command
 from cluster.check.verdict import Finding, Verdict
 from cluster.faults.actions import ActionResult
 from cluster.faults.options import SELECTING, Options
-from cluster.system.exits import CommandError, NoClusterError, UsageError
+from cluster.system.exits import CommandError, NoClusterError, OperationFailedError, UsageError
 from cluster.system.text import printable
 from cluster.view.conditions import parse_conditions
 from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.logs import parse_logs
+from cluster.view.selectors import select
 from node.faults import FOR_MS_MAX
 from wal.faults.draws import Stream
 
@@ -139,6 +141,8 @@ class Player:
         duration = self._default_duration(step) if lasts else {}
         seed = Stream(self.evidence.seed, "step", number).below(1 << 32)
         given = {**duration, **verb.implied(options), **options}
+        if isinstance(step, AimedStep) and (leader := self.system.frame().leader()):
+            selector = aimed(selector, self.evidence.names(leader))
         result = self.system.act(verb.name, self._named(selector), seed=seed, **given)
         self._names[step.name] = self.evidence.names.join(result.nodes)
         self._fault = result.fault or self._fault
@@ -147,7 +151,18 @@ class Player:
         self._report(Command(verb, selector, options), result)
 
     def _named(self, selector: str) -> str:
-        return ",".join(self._names.get(term, term) for term in selector.split(","))
+        """Replace the names of steps, and leave out the nodes of terms such as `-old`. Raises `CommandError`."""
+        terms = selector.split(",")
+        wanted = ",".join(self._names.get(x, x) for x in terms if not x.startswith("-"))
+        if not (unwanted := ",".join(x[1:] for x in terms if x.startswith("-"))):
+            return wanted
+        frame, seed = self.system.frame(), self.evidence.seed
+        without = set(select(self._named(unwanted), frame, seed=seed).nodes)
+        pool = {one.node for one in frame.nodes if one.process.state is ProcessState.RUNNING}
+        chosen = select(wanted, frame, candidates=tuple(pool - without), seed=seed).nodes
+        if without.issuperset(chosen):
+            raise OperationFailedError(f"selector {selector!r}: there is no such node now")
+        return self.evidence.names.join(set(chosen) - without)
 
     def _expect(self, what: str) -> Generator[None, None, str]:
         """Wait for something. Return what is wrong, or an empty string."""

@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection
+from itertools import cycle
 from pathlib import Path
 from typing import Annotated, Any, Final, Literal, NamedTuple
 
@@ -25,7 +26,7 @@ from msgspec.structs import replace
 
 from cluster.chaos.kinds import SECONDS_MAX as SECONDS_MAX  # noqa: PLC0414
 from cluster.chaos.kinds import GuestKind as GuestKind  # noqa: PLC0414
-from cluster.chaos.kinds import LatencyDist, NemesisKind, WorkloadName
+from cluster.chaos.kinds import OF_LINKS, LatencyDist, NemesisKind, WorkloadName
 from cluster.chaos.kinds import WorkloadKind as WorkloadKind  # noqa: PLC0414
 from cluster.chaos.nemesis import draw_faults
 from cluster.chaos.workloads import GUEST_WORKLOADS, WORKLOADS
@@ -59,7 +60,7 @@ STAGES: Final = Path(__file__).parent / "stages"
 FILE_BYTES_MAX: Final = 1 << 20
 EXPECTATIONS: Final = ("writes", "no writes", "strike")
 """What a step can expect, besides the conditions of `status --wait`."""
-DIRECTED: Final = ("reads", "one leader", "no leader")
+DIRECTED: Final = ("reads", "one leader", "no leader", "no new leader", "campaigns", "caught up")
 LEADER_NOT: Final = "leader not "
 """These too, with a user's Raft (`cluster.chaos.directed`). A selector follows `LEADER_NOT`."""
 _OF_GUESTS: Final = {
@@ -169,7 +170,7 @@ class Step(_Table, frozen=True):
     optional: bool = False
     """Whether other faults may keep this one from striking."""
     send: str = ""
-    """Requests for a user's nodes, after `do`: "write 3 to leader" or "read to n2"."""
+    """Requests for a user's nodes, after `do`: "write 3 to leader" or "read to n2". "stop" ends the workload."""
     hint: str = ""
     """Advice that is shown if this step fails."""
 
@@ -177,6 +178,10 @@ class Step(_Table, frozen=True):
     def is_directed(self) -> bool:
         """Whether only a `cluster.chaos.directed.DirectedPlayer` can play it."""
         return bool(self.send) or self.expect in DIRECTED or self.expect.startswith(LEADER_NOT)
+
+
+class AimedStep(Step, frozen=True):
+    """A drawn fault that strikes the leader, if one is known at its time."""
 
 
 class Scenario(_Table, frozen=True):
@@ -210,7 +215,9 @@ class Scenario(_Table, frozen=True):
         """Whether the nodes must keep unsynced data in memory, so that a fault can take it."""
         lines = [*self.mix, *(step.do for step in self.step if step.do)]
         verbs = (parse_command(line).verb for line in lines)
-        return any(x.group == "disk" and x.word in (*NEEDS_POWER_LOSS, "at", "fail") for x in verbs)
+        return "powercut" in self.nemesis.faults or any(
+            x.group == "disk" and x.word in (*NEEDS_POWER_LOSS, "at", "fail") for x in verbs
+        )
 
     def lasting(self, seconds: float) -> Scenario:
         """Return the scenario for another length. Every `at` and `--for` of a step is stretched."""
@@ -236,7 +243,8 @@ class Scenario(_Table, frozen=True):
         times = {"interval_s": self.nemesis.interval_s, "seconds": self.seconds}
         for kind in dict.fromkeys(self.nemesis.faults):
             faults = draw_faults(kind, self.cluster.nodes, seed, names=names, **times)
-            steps += [Step(at=at, do=line, optional=True) for at, line in faults]
+            shapes = cycle((AimedStep, AimedStep, Step))
+            steps += [next(shapes)(at=at, do=line, optional=True) for at, line in faults]
         return sorted(steps, key=lambda step: step.at)
 
 
@@ -273,10 +281,12 @@ def parse_command(line: str) -> Command:
 
 def parse_send(line: str) -> tuple[str, int, str]:
     """Return the kind, the count and the selector of a step's `send`. Raises `CommandError` (usage)."""
+    if line == "stop":
+        return line, 0, "all"
     found = re.fullmatch(r"(read|write)(?:(?<=write) ([1-9][0-9]?))? to (\S+)", line)
     if found is None:
         raise _wrong(
-            'send: write it as "read to leader" or "write 3 to n2", with at most 99 writes'
+            'send: write it as "read to leader" or "write 3 to n2", with at most 99 writes, or as "stop"'
         )
     return found[1], int(found[2] or 1), found[3]
 
@@ -368,8 +378,9 @@ def check(scenario: Scenario) -> None:
     """Check what the types cannot say. Raises `CommandError` (usage)."""
     shape, workload = scenario.cluster, scenario.workload
     _check_kind_of_nodes(scenario)
-    if "partition" in scenario.nemesis.faults and shape.nodes < 2:
-        raise _wrong("the nemesis partition needs at least 2 nodes")
+    for kind in scenario.nemesis.faults:
+        if kind in OF_LINKS and shape.nodes < 2:
+            raise _wrong(f"the nemesis {kind} needs at least 2 nodes")
     if shape.nodes < shape.nodes_min:
         raise _wrong(f"{scenario.name} needs at least {shape.nodes_min} nodes")
     if shape.engine not in ENGINES:
@@ -437,7 +448,7 @@ def _check_for_guests(scenario: Scenario) -> None:
         raise _wrong("--availability needs requests, but there are none at rate 0")
     for number, step in enumerate(scenario.step, 1):
         sent = step.send and parse_send(step.send)[0]
-        if not has_written and (sent == "read" or (step.expect == "reads" and not sent)):
+        if not has_written and (sent == "read" or (step.expect == "reads" and sent != "write")):
             raise _wrong(
                 f"step {number}: there is nothing to read; send a write in an earlier step"
             )
@@ -489,7 +500,7 @@ def check_step(step: Step, known: Collection[str]) -> None:
 
 
 def _check_selectors(selectors: list[str], known: Collection[str]) -> None:
-    for term in (term for selector in selectors for term in selector.split(",")):
+    for term in (term for selector in selectors for term in re.split(",-?", selector)):
         if term not in known and not is_selector(term):
             valid = choices(term, [*known, "n3", *list(SELECTORS)[1:]])
             raise _wrong(f"{term!r} is no selector, and no earlier step has this name{valid}")

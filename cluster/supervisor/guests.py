@@ -21,6 +21,7 @@ from cluster.supervisor.events import EventLog
 from cluster.system.exits import UnfitEnvironmentError, UsageError
 from cluster.view.guests import GuestReport, Mistake, StatusChange
 from node.guest.counts import CLIENTS, DROPPED, SERVERS, map_counts, reset_counts, total, used_links
+from node.guest.rules import Claim, Rules
 from node.guest.services import ErrorCode, Services, error_body
 from node.guest.streams import Stream, Streams, services_path
 from node.guest.wire import LINE_BYTES_MAX, RAFTDECK, Envelope, decode_line, envelope_of
@@ -51,6 +52,7 @@ class Guests:
         self._services = Services(spec.seed)
         self._statuses: list[StatusChange] = []
         self._statuses_lost = 0
+        self._rules = Rules(spec.nodes, spec.names)
         self._first: list[Mistake] = []
         self._last: deque[Mistake] = deque(maxlen=MISTAKES_MAX // 2)
 
@@ -101,6 +103,9 @@ class Guests:
             server_messages=total(self._counts, SERVERS),
             dropped_messages=total(self._counts, DROPPED),
             used_links=used_links(self._counts),
+            breaches=tuple(self._rules.breaches.values()),
+            latest=tuple(self._rules.latest.values()),
+            led_commit=self._rules.led_commit,
         )
         return msgspec.to_builtins(report)
 
@@ -134,8 +139,14 @@ class Guests:
             (self._first if len(self._first) < MISTAKES_MAX // 2 else self._last).append(mistake)
             effect = f"stderr: {own[-1]}" if own else ""
             self._events.add("mistake", mistake.text, cause="system", node=node, effect=effect)
-        elif len(self._statuses) < STATUSES_MAX:
-            change = StatusChange(node, unix_ms, body["role"], body["term"], body["vote"])
-            self._statuses.append(change)
+            return
+        claim = msgspec.convert(body["claim"], Claim)
+        self._rules.take(claim)
+        if body["type"] == "progress":
+            return
+        if len(self._statuses) < STATUSES_MAX:
+            self._statuses.append(
+                StatusChange(node, claim.at_ms, claim.role, claim.term, claim.vote, body["leader"])
+            )
         else:
             self._statuses_lost += 1

@@ -9,6 +9,7 @@ from typing import Any, Final
 import msgspec
 
 from cluster.view.frames import ClusterFrame, NodeFrame
+from node.guest.rules import Breach, Claim
 from node.guest.services import SERVICES
 from node.guest.wire import RAFTDECK, WAL, is_client
 from node.kinds import GUEST, NodeKind
@@ -28,6 +29,8 @@ class StatusChange(msgspec.Struct, frozen=True):
     term: int
     vote: int | None = None
     """The node that it has voted for in this term: 0 for nobody, and None if it has not said."""
+    leader: int | None = None
+    """The leader that it has named."""
 
 
 class Mistake(msgspec.Struct, frozen=True):
@@ -62,6 +65,10 @@ class GuestReport(msgspec.Struct, frozen=True):
     """Messages that found a full queue or a node that was down. Faults of links count their own."""
     used_links: tuple[tuple[int, int], ...] | None = None
     """Sender and receiver of the links between nodes on which a message was ever sent; None if unknown."""
+    breaches: tuple[Breach, ...] = ()
+    """This and the following fields are those of `node.guest.rules.Rules`."""
+    latest: tuple[Claim, ...] = ()
+    led_commit: int = 0
 
 
 def listed(frame: ClusterFrame) -> tuple[NodeFrame, ...]:

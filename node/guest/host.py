@@ -34,6 +34,7 @@ from node.guest.flood import FloodWatch
 from node.guest.network import Network
 from node.guest.program import Command, Program
 from node.guest.role import Role
+from node.guest.rules import Claim
 from node.guest.streams import QUEUE_BYTES_MAX, Stream, Streams
 from node.guest.wire import RAFTDECK, WAL, Envelope, Head, MistakeError, decode_line, envelope_of
 from node.lanes.admin import AdminError, AdminLane
@@ -71,6 +72,8 @@ class Host:
         self._streams = Streams()
         self._network = Network(config, self._streams, self._deliver)
         self._role = Role(config.node, self._network.numbers)
+        self._claim: Claim | None = None
+        self._told: Claim | None = None
         self._disk = DiskFaults(config, OsFilesystem())
         self._wal: WalService | None = None
         self._reports = Counter[str]()
@@ -223,13 +226,24 @@ class Host:
             self._deliver(bytes(line), origin)
 
     def _take_status(self, message: Envelope, head: Head) -> None:
-        if self._role.take(message, time.monotonic_ns() - self._started_ns):
-            status = self._role.status
-            assert status is not None
-            self._network.note(message, head)
-            self._network.tell_supervisor(
-                "status", role=status.role, term=status.term, vote=self._role.vote
-            )
+        """Tell the supervisor of a change or a fall at once. Mere progress waits, since each request makes some."""
+        role, network = self._role, self._network
+        is_change = role.take(message, time.monotonic_ns() - self._started_ns)
+        claim = role.claim(self._life, time.time_ns() // MS)
+        if is_change or (self._claim is not None and claim.falls_below(self._claim)):
+            assert role.status is not None
+            self._tell_progress()
+            network.note(message, head)
+            kind = "status" if is_change else "progress"
+            leader = network.numbers.get(role.status.leader or "")
+            network.tell_supervisor(kind, claim=claim, leader=leader)
+            self._told = claim
+        self._claim = claim
+
+    def _tell_progress(self) -> None:
+        if self._told is not self._claim:
+            self._told = self._claim
+            self._network.tell_supervisor("progress", claim=self._claim)
 
     def _deliver(self, line: bytes, origin: str) -> None:
         early = self._early.get(origin)
@@ -285,6 +299,7 @@ class Host:
         """Answer in the layout of `node.status.wire`."""
         if self._early:
             raise AdminError("the program has not answered init yet")
+        self._tell_progress()
         group = self._role.group()
         own = NodeSnapshot(
             node=self._config.node,

@@ -18,6 +18,7 @@ import msgspec
 
 ONE_LEADER: Final = "one leader per term"
 VOTES_KEPT: Final = "votes are kept"
+ONE_VOTE: Final = "one vote per term"
 TERM_RISES: Final = "the term never falls"
 COMMIT_RISES: Final = "the commit index never falls"
 ENTRIES_KEPT: Final = "committed entries are kept"
@@ -28,10 +29,11 @@ TERMS_MAX: Final = 16_000
 _COMPARED_MAX: Final = 64
 """A leader is compared with so many older terms."""
 _HINTS: Final = {
+    ONE_VOTE: "Grant a vote only if you have voted for nobody else in this term. A candidate has voted for itself.",
     TERM_RISES: "Take the term of a message only if it is newer. Send statuses in the order of the changes.",
     COMMIT_RISES: "A late message, or a new leader, can bring an older commit index. Keep the higher one.",
     ENTRIES_KEPT: "Remove entries only if one conflicts with the leader's, because a message can be a late copy."
-    " Refuse the entries of an older term's leader.",
+    " Refuse the entries of an older term's leader. Commit by counting only an entry of your own term.",
     LEADER_COMPLETE: "Vote only for a log that is at least as new as yours. Commit only what a majority has"
     " stored and confirmed in your own term.",
     CATCH_UP: "A follower learns the commit index from the leader's messages, also from heartbeats."
@@ -51,6 +53,10 @@ class Claim(msgspec.Struct, frozen=True):
     """0 for nobody."""
     commit: int | None = None
     last: int | None = None
+
+    def falls_below(self, before: Claim) -> bool:
+        """Tell whether the commit index or the end of the log is lower than in an earlier status."""
+        return (self.commit or 0) < (before.commit or 0) or (self.last or 0) < (before.last or 0)
 
 
 class Breach(msgspec.Struct, frozen=True):
@@ -151,6 +157,13 @@ class Rules:
         if claim.term < before.term - (before.role == "candidate"):
             text = f"the term of {who(claim.node)} fell from {before.term} to {claim.term}"
             self._add(TERM_RISES, text, claim)
+        # A follower may note its leader as its vote, so only a candidate's second vote is certainly wrong.
+        campaigns = claim.role == before.role == "candidate" and claim.term == before.term
+        if campaigns and claim.vote and claim.vote != before.vote == claim.node:
+            text = (
+                f"{who(claim.node)} voted for itself and for {who(claim.vote)} in term {claim.term}"
+            )
+            self._add(ONE_VOTE, text, claim)
         if self._is_log_lost:
             return
         if last is not None and last < min(commit, before.last or 0):

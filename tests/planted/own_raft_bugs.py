@@ -27,19 +27,60 @@ def edited(edits: dict[str, str], directory: Path) -> Path:
     return path
 
 
-TWO_LEADERS = "both led in term"
 NO_MAJORITY = "acknowledged a write without a majority"
 LOST = "does not exist, but .*"
 SEND = "self.outbox.append((self.stored, dest, body))"
 
 MISTAKES = {
     "two votes in one term": Mistake(
-        "raft-election", TWO_LEADERS, {" and self.vote in (None, peer)": ""}
+        "raft-election",
+        "voted for itself and for.*Grant a vote only",
+        {" and self.vote in (None, peer)": ""},
     ),
     "a duplicated vote counts twice": Mistake(
         "raft-election",
         "no majority can have voted.*Count voters",
         {'"candidate", None, set()': '"candidate", None, []', "votes.add(": "votes.append("},
+    ),
+    "two votes in one term, and no vote in the status": Mistake(
+        "raft-election",
+        "both led in term",
+        {" and self.vote in (None, peer)": "", '"vote": self.vote, "last"': '"last"'},
+    ),
+    "a vote of an older term counts": Mistake(
+        "raft-election",
+        "Count a vote only if the term|has counted a vote wrongly",
+        {'"candidate" and body["term"] == self.term': '"candidate"'},
+    ),
+    "a deposed leader is obeyed": Mistake(
+        "raft-election",
+        "which has no leader.*deposed",
+        {'body["prev_index"], body["term"] == self.term': 'body["prev_index"], True'},
+    ),
+    "a deposed leader's entries are taken": Mistake(
+        "raft-replication",
+        "cut its log back.*older term's leader",
+        {"if not is_current or prev >": "if prev >"},
+    ),
+    "a reply of an older term counts": Mistake(
+        "raft-replication",
+        NO_MAJORITY + ".*Ignore a reply",
+        {'!= "leader" or body["term"] != self.term': '!= "leader"'},
+    ),
+    "entries are removed without a conflict": Mistake(
+        "raft-replication",
+        "cut its log back.*late copy",
+        {'if index > self.last or self.log[index]["term"] != entry["term"]:': "if True:"},
+    ),
+    "a follower never commits": Mistake(
+        "raft-replication",
+        "stays at 0.*learns the commit index",
+        {'self.commit_until(min(body["commit"], matched))': "pass"},
+    ),
+    "the commit index falls": Mistake(
+        "raft-replication",
+        "commit index of n. fell.*Keep the higher",
+        {"self.commit = max(self.commit, index)": "self.commit = index"},
     ),
     "an answer before the commit": Mistake(
         "raft-replication",

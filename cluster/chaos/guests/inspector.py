@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import threading
 import time
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from itertools import chain
 
 from cluster.chaos.clients import Transport
 from cluster.chaos.directed import DirectedPlayer
+from cluster.chaos.guests.catching_up import catch_up
 from cluster.chaos.guests.output import Output
 from cluster.chaos.guests.overload import overload_at, watch_hosts
 from cluster.chaos.guests.transport import GuestTransport
@@ -20,6 +23,7 @@ from cluster.local import LocalCluster
 from cluster.supervisor.control import MessageFeed
 from cluster.system.exits import CommandError
 from cluster.view.frames import ClusterFrame
+from cluster.view.signs import FAULTS
 
 
 @dataclass
@@ -58,20 +62,25 @@ class GuestInspector(Inspector):
         is_idle = scenario.workload.kind == "lin-kv" and not scenario.workload.rate
         if is_idle or any(step.is_directed for step in scenario.step):
             client = GuestClient(self.cluster.run_dir, self.cluster.spec.nodes)
-            self._directed = DirectedPlayer(super().player(), self.resources.enter_context(client))
+            self._directed = DirectedPlayer(
+                super().player(),
+                self.resources.enter_context(client),
+                report=self.cluster.guest_report,
+                stop_workload=self._stop_workload,
+            )
         return self._directed or super().player()
 
     def recover(self) -> str:
         """See `Inspector`. The workload stops first, because --availability counts every request."""
-        if self.clients is not None:
-            self.clients.scheduler.stop()
+        self._stop_workload()
+        self.evidence.seconds = self.now()  # a step may have stopped the workload earlier
         heal_all(self.cluster)
         self.cluster.wait_ready(RECOVERY_S)
         return "all nodes ran after the faults"
 
     def check(self, recovery: Verdict) -> None:
         """See `Inspector`."""
-        for _ in self._directed.read_back() if self._directed else ():
+        for _ in chain(self._directed.read_back() if self._directed else (), self._check_calm()):
             time.sleep(TICK_S)
         self._stopping.set()
         self._measuring.result()
@@ -103,6 +112,22 @@ class GuestInspector(Inspector):
         elif not overload_at(self.evidence, self.now()):  # recording would make it worse
             feed.renew()
         self._output.show_stderr()
+
+    def _stop_workload(self) -> None:
+        if self.clients is not None:
+            self.clients.scheduler.stop()
+
+    def _check_calm(self) -> Iterator[None]:
+        """Without faults, the followers of a Raft must catch up. After faults, a repair may take any time."""
+        evidence, report = self.evidence, self.cluster.guest_report
+        if (
+            evidence.scenario.workload.kind == "lin-kv"
+            and not (evidence.faults or any(one.kind in FAULTS for one in evidence.events))
+            and all(one.verdict is Verdict.PASS for one in evidence.found)
+        ):
+            rafts = [one.node for one in report().latest if one.vote is not None]
+            if breach := (yield from catch_up(report, rafts, evidence.names, self.now)):
+                evidence.found.append(Finding(breach.rule, Verdict.FAIL, str(breach)))
 
     def _take_report(self) -> None:
         try:

@@ -18,6 +18,7 @@ from cluster.check.verdict import Finding, Verdict
 from cluster.view.frames import FaultTruth
 from cluster.view.guests import GuestReport, Mistake
 from cluster.view.signs import FAULTS
+from node.guest.rules import ONE_LEADER, Claim, Rules
 
 _SHOWN_MAX: Final = 10
 
@@ -37,7 +38,6 @@ def judge_nodes(evidence: Evidence, history: History, findings: list[Finding]) -
         *findings,
         *check_answered(evidence, history),
         *check_leaders(evidence, report),
-        *check_votes(evidence, report),
     ]
 
 
@@ -84,45 +84,24 @@ def check_protocol(evidence: Evidence, report: GuestReport) -> Finding:
 
 def check_leaders(evidence: Evidence, report: GuestReport) -> Iterator[Finding]:
     """Check every status message. Nodes that send none make no claim, so there is no finding."""
-    name = "one leader per term"
-    leaders: dict[int, int] = {}
-    for status in sorted(report.statuses, key=lambda status: status.unix_ms):
-        if status.role == "leader" and leaders.setdefault(status.term, status.node) != status.node:
-            both = evidence.names.join((leaders[status.term], status.node), " and ")
-            reason = f"{both} both led in term {status.term}"
-            yield Finding(name, Verdict.FAIL, reason, [], {"at_s": evidence.at(status.unix_ms)})
-            return
+    rules = Rules(evidence.scenario.cluster.nodes, evidence.names)
+    # The report of an earlier release has only these changes. They name no life, so each gets its own.
+    for life, one in enumerate(sorted(report.statuses, key=lambda status: status.unix_ms)):
+        rules.take(Claim(one.node, life, one.unix_ms, one.role, one.term, one.vote))
+    breaches = {one.rule: one for one in report.breaches} | rules.breaches
+    for breach in breaches.values():
+        is_told = any(breach.text in finding.reason for finding in evidence.found)  # by a step
+        if breach.applies_to(evidence.scenario.workload.kind) and not is_told:
+            facts = {"at_s": evidence.at(breach.at_ms)}
+            yield Finding(breach.rule, Verdict.FAIL, str(breach), [], facts)
+    if ONE_LEADER in breaches:
+        return
     if report.statuses_lost:
         reason = f"{report.statuses_lost:,} changes of role or term were not kept"
-        yield Finding(name, Verdict.UNKNOWN, reason)
+        yield Finding(ONE_LEADER, Verdict.UNKNOWN, reason)
     elif report.statuses:
-        yield Finding(name, Verdict.PASS, f"terms in which a node led: {len(leaders)}")
-
-
-def check_votes(evidence: Evidence, report: GuestReport) -> Iterator[Finding]:
-    """Fail if so many voters of a leader have forgotten their vote that no majority is left.
-
-    One forgotten vote proves nothing: a node may report a vote, and be killed before it stores and sends it.
-    """
-    nodes = evidence.scenario.cluster.nodes
-    leaders: dict[int, int] = {}
-    voted: set[tuple[int, int, int | None]] = set()
-    forgetful: dict[int, set[int]] = {}
-    for one in sorted(report.statuses, key=lambda status: status.unix_ms):
-        if one.role == "leader":
-            leaders.setdefault(one.term, one.node)
-        voted.add((one.node, one.term, one.vote))
-        leader = leaders.get(one.term)
-        if leader and one.vote not in (None, leader) and (one.node, one.term, leader) in voted:
-            forgetful.setdefault(one.term, set()).add(one.node)
-            if nodes - len(forgetful[one.term]) <= nodes // 2:
-                reason = (
-                    f"{evidence.names.join(forgetful[one.term])} forgot a vote for {evidence.names(leader)}, the leader"
-                    f" of term {one.term}, so a second leader could be elected in that term"
-                )
-                facts = {"at_s": evidence.at(one.unix_ms)}
-                yield Finding("votes are kept", Verdict.FAIL, reason, [], facts)
-                return
+        led = {one.term for one in report.statuses if one.role == "leader"}
+        yield Finding(ONE_LEADER, Verdict.PASS, f"terms in which a node led: {len(led)}")
 
 
 def check_answered(evidence: Evidence, history: History) -> Iterator[Finding]:

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, get_args
 import click
 from msgspec.structs import replace
 
-from cluster.chaos.kinds import SECONDS_MAX, GuestKind, LatencyDist, NemesisKind
+from cluster.chaos.kinds import OF_LINKS, SECONDS_MAX, GuestKind, LatencyDist, NemesisKind
 from cluster.system.exits import UsageError
 from cluster.system.suggestions import choices
 from dashboard.cli.common.options import all_of
@@ -99,7 +99,7 @@ workload_option: Final = all_of(
     click.option("--rate", "workload_rate", type=click.IntRange(1, 1_000_000), metavar="N", help="With --workload: operations per second. [10]"),
 )  # fmt: skip
 test_options: Final = all_of(
-    click.option("--nemesis", "faults", callback=_nemeses, metavar="LIST", help="Faults that begin and end at random, by commas: partition, kill, pause. [none]"),
+    click.option("--nemesis", "faults", callback=_nemeses, metavar="LIST", help=f"Faults that begin and end at random, mostly at the leader, by commas: {', '.join(get_args(NemesisKind))}. [none]"),
     click.option("--nemesis-interval", "interval_s", type=click.FloatRange(0.1, SECONDS_MAX), metavar="S", help="Mean time until such a fault begins or ends. [10]"),
     click.option("--topology", metavar="SHAPE", help="With broadcast: grid, line, total, tree, tree2, tree3 or tree4. [grid]"),
     click.option("--availability", "availability_min", callback=_share, metavar="total|SHARE", help="With --bin: the share of the operations that must be served. [not checked]"),
@@ -184,9 +184,12 @@ def with_flags(scenario: Scenario, given: Mapping[str, Any]) -> Scenario:
         for table, keys in _KEYS.items()
     }
     nodes = scenario.cluster.nodes
-    if scenario.kind.runs_program and nodes == 1 and "partition" in (given["faults"] or ()):
-        note("left out: the nemesis partition, because a single node has no link to cut")
-        changes["nemesis"]["faults"] = tuple(one for one in given["faults"] if one != "partition")
+    of_links = [one for one in given["faults"] or () if one in OF_LINKS]
+    if scenario.kind.runs_program and nodes == 1 and of_links:
+        note(
+            f"left out: the nemesis {','.join(of_links)}, because a single node has no link to cut"
+        )
+        changes["nemesis"]["faults"] = tuple(one for one in given["faults"] if one not in OF_LINKS)
     if text := given["concurrency"]:
         clients = int(text[:-1]) * nodes if text.endswith("n") else int(text)
         if clients > CLIENTS_MAX:
