@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from cluster.chaos.built_in.judges import finding_of
+from cluster.chaos.built_in.lost_records import ACKS
 from cluster.chaos.evidence import HISTORY, REPORT, Evidence, read_evidence
 from cluster.chaos.guests.judges import (
     figures,
@@ -119,6 +120,8 @@ class Result:
             )
         for one in self.judgement.findings:
             notes += one.lines if (one.judge, one.verdict) == ("kafka", Verdict.PASS) else []
+            if one.judge == ACKS and any(one.facts.values()):
+                notes.append(f"{ACKS}: {one.reason}")
         overload = overload_at(evidence, None)
         if overload and not any(overload in one.reason for one in self.problems):
             notes.append(f"warning: {overload}")

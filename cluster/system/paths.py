@@ -5,6 +5,7 @@
         supervisor.control supervisor.frames nI.LANE (`node.config.LANES`)    sockets
         nI.grpc           the socket of the gRPC server behind node I's etcd port
         nI.json           the configuration of node I
+        nI.acks           what node I's Kafka port has acknowledged early (`cluster.system.early_acks`)
         rules.json        the faults of links and clocks (`node.fault_rules`)
     DATA (default ${XDG_STATE_HOME:-~/.local/state}/raftdeck/clusters/NAME)
         CLUSTER.json LOCK supervisor.log nI/ log-ends/nI
@@ -315,6 +316,7 @@ def how_to_end(holder: Holder | None) -> str:
 _OURS = re.compile(
     r"(n[0-9]{1,10}\.(control|data|snapshot|client|admin|grpc|json)|supervisor\.(control|frames|guests))(\.shut)?"
     r"|supervisor\.lock|(rules|etcd|kafka|metrics|addresses)\.json(\.new)?|fault-[0-9]+\.tally"
+    r"|n[0-9]+\.acks"
 )
 
 

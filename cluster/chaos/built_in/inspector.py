@@ -6,6 +6,7 @@ import contextlib
 from collections.abc import Hashable
 from typing import ClassVar, Final
 
+from cluster.chaos.built_in.lost_records import count_lost
 from cluster.chaos.built_in.replicas import read_replica
 from cluster.chaos.built_in.transport import StoreTransport
 from cluster.chaos.clients import Transport
@@ -69,6 +70,15 @@ class BuiltInInspector(Inspector):
             ports = [int(address.rpartition(":")[2]) for address in addresses]
             gateway = Gateway(ports, takes_turns=True, timeout_s=factor * TIMEOUT_S)
         return StoreTransport(self.cluster, factor, gateway)
+
+    def begin(self) -> None:
+        """Count the lost records at the end, also of a test that fails, perhaps because of them."""
+        self.resources.callback(self._count_lost)
+
+    def _count_lost(self) -> None:
+        with contextlib.suppress(CommandError, FileNotFoundError):  # the cluster is gone
+            if found := count_lost(self.cluster, self.evidence.began_unix_ms):
+                self.evidence.found.append(found)
 
     def listen(self, feed: MessageFeed) -> None:
         """Keep the messages that are recorded anyway. Asking for appends would change the run's timing."""

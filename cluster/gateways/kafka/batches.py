@@ -45,7 +45,7 @@ _ONE_BYTE: Final = tuple((byte >> 1) ^ -(byte & 1) for byte in range(128))
 
 
 class Header(NamedTuple):
-    """The fields before the records of a batch. A message set has the defaults."""
+    """The fields before the records of a batch. A message set has only its codec."""
 
     base_offset: int = 0
     size: int = 0
@@ -90,7 +90,7 @@ def decode_batch(encoded: bytes | None) -> tuple[Header, list[Record]]:
             return _batch(encoded)
         records = list(islice(_message_set(encoded), RECORDS_MAX + 1))
         _check_count(len(records))
-        return Header(), records
+        return Header(attributes=encoded[_FORMAT_AT + 1] & Format.CODEC_MASK), records
     except CodeError:
         raise
     except Exception as error:  # each library for compression has errors of its own

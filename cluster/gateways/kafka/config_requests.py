@@ -30,7 +30,7 @@ class ConfigRequests:
         self._topics = topics
 
     def describe(self, request: Any) -> Fields:
-        """Answer DescribeConfigs."""
+        """Answer DescribeConfigs. Without a quorum the last catalog counts, as the metadata cache does in Kafka."""
         failure: ClientError | None = None
         try:
             if any(each.resource_type == _TOPIC for each in request.resources):
@@ -41,8 +41,8 @@ class ConfigRequests:
         def describe(resource: Any) -> Fields:
             if resource.resource_type != _TOPIC:
                 found = self._of_broker(resource)
-            elif failure is not None:
-                raise failure
+            elif failure is not None and resource.resource_name not in self._topics.by_name:
+                raise CodeError(errors.UnknownTopicOrPartitionError, str(failure))
             else:
                 found = described(self._topics.log(resource.resource_name))
             keys = resource.configuration_keys

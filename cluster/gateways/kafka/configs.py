@@ -17,6 +17,8 @@ from node.dlog.catalog import LogSpec, Segments
 _INT_MAX: Final = (1 << 31) - 1
 _LONG_MAX: Final = (1 << 63) - 1
 _WEEK_MS: Final = 604_800_000
+_CODECS: Final = ("uncompressed", "gzip", "snappy", "lz4", "zstd")
+"""By their numbers in a batch."""
 _REPLICAS: Final = re.compile(r"\*|([0-9]+:[0-9]+(,[0-9]+:[0-9]+)*)?")
 
 
@@ -138,6 +140,12 @@ def value(log: LogSpec, name: str) -> str:
 def number(log: LogSpec, name: str) -> int:
     """As `value`, for a whole number."""
     return int(value(log, name))
+
+
+def codec(log: LogSpec, of_producer: int) -> int:
+    """Return the codec in which Kafka would store a batch."""
+    name = value(log, "compression.type")
+    return _CODECS.index(name) if name in _CODECS else of_producer
 
 
 def configured(log: LogSpec, given: Mapping[str, str], *, strict: bool) -> LogSpec:

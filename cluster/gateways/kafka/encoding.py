@@ -1,15 +1,19 @@
-"""Encodes the batches that a consumer gets: format 2, uncompressed, and without a producer id.
+"""Encodes the batches that a consumer gets: format 2, in the codec of their head, and without a producer id.
 
 The builder of `kafka-python` costs about a third more CPU time, and this is most of the work of a fetch.
 """
 
 from __future__ import annotations
 
+import gzip
 import struct
-from collections.abc import Sequence
-from functools import lru_cache
+from collections.abc import Callable, Sequence
+from functools import lru_cache, partial
 from typing import Final
 
+import lz4.frame
+import zstandard
+from kafka.codec import snappy_encode
 from kafka.record.default_records import DefaultRecordBase as Format
 
 from node.dlog.records import Batch, Record, unpack_records
@@ -21,6 +25,13 @@ _CONTENT: Final = struct.Struct(">hiqqqhii")
 """Attributes, last offset delta, first and highest time, producer id, its epoch, sequence, and records."""
 _COMMIT: Final = Record(bytes(6), struct.pack(">hh", 0, 1))
 _NULL: Final = b"\x01"
+_COMPRESSORS: Final[dict[int, Callable[[bytes], bytes]]] = {
+    Format.CODEC_GZIP: partial(gzip.compress, compresslevel=6, mtime=0),
+    Format.CODEC_SNAPPY: snappy_encode,
+    # Java's client cannot read linked blocks.
+    Format.CODEC_LZ4: partial(lz4.frame.compress, block_linked=False, store_size=False),
+    Format.CODEC_ZSTD: zstandard.compress,
+}
 
 
 def encode_batch(batch: Batch, start: int) -> bytes:
@@ -30,9 +41,15 @@ def encode_batch(batch: Batch, start: int) -> bytes:
     records = unpack_records(batch.payload)[base - head.offset :]
     while records and records[-1] is None:  # some clients continue after the last record
         records.pop()
-    encoded = _batch((base, head.epoch), 0, records, head.totals.appended_ms) if records else b""
+    place = base, head.epoch
+    encoded = _batch(place, head.codec, records, head.totals.appended_ms) if records else b""
     is_whole = base + len(records) == head.end
     return encoded if is_whole else encoded + encode_skip(head.end - 1, head.epoch)
+
+
+def encoded_size(records: Sequence[Record], codec: int) -> int:
+    """Return the bytes of these records as one batch."""
+    return len(_batch((0, 0), codec, records, 0))
 
 
 def encode_skip(offset: int, epoch: int) -> bytes:
@@ -59,6 +76,8 @@ def _batch(
             )
             value, after = value or b"", _headers(record) if record.headers else b"\0"
             pieces += _varint(len(before) + len(value) + len(after)), before, value, after
+    if codec := attributes & Format.CODEC_MASK:
+        pieces[1:] = [_COMPRESSORS[codec](b"".join(pieces[1:]))]
     content = b"".join(pieces)
     size = _PLACE.size + len(content) - Format.AFTER_LEN_OFFSET
     return _PLACE.pack(place[0], size, place[1], 2, crc32c(content)) + content

@@ -7,6 +7,7 @@ Each pass asks the node for the ends of all partitions, and takes the records be
 from __future__ import annotations
 
 import time
+import uuid
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from dataclasses import dataclass, field
 from typing import Any, Final
@@ -16,10 +17,13 @@ from kafka import errors
 from cluster.client.types import ClientError
 from cluster.dlog.admin import Admin
 from cluster.dlog.errors import DataLossError, DivergedError, RefusedError, TrimmedError
+from cluster.gateways.kafka import configs
 from cluster.gateways.kafka.cursor import Cursor
-from cluster.gateways.kafka.leaders import Leaders, led
-from cluster.gateways.kafka.topics import Topics
+from cluster.gateways.kafka.leaders import NO_EPOCH, Leaders, led
+from cluster.gateways.kafka.redirects import redirect
+from cluster.gateways.kafka.topics import Topics, topic_id
 from cluster.gateways.kafka.wire import CodeError, Fields, code_of
+from node.dlog.catalog import LogSpec
 from node.dlog.messages import Ends
 from node.dlog.refusals import Problem
 from node.limits import MIB
@@ -34,6 +38,9 @@ _READS_MAX: Final = 32
 """A fetch reads ahead for so many partitions after the one that it encodes."""
 _IDLE_S: Final = 10.0
 """A cursor is dropped if no fetch has named its partition for so long."""
+_ZSTD_SINCE, _TOPIC_IDS_SINCE, _LEADER_SINCE = 10, 13, 16
+"""Versions of Fetch."""
+_MISLED: Final = (errors.NotLeaderForPartitionError.errno, errors.FencedLeaderEpochError.errno)
 
 
 @dataclass(slots=True)
@@ -46,6 +53,8 @@ class _Part:
     ends: Ends | None = None
     error_code: int = 0
     batches: list[bytes] = field(default_factory=list)
+    extras: Fields = field(default_factory=dict)
+    """The tagged fields of its response. With any, it has no records."""
 
     @property
     def has_backlog(self) -> bool:
@@ -74,7 +83,15 @@ class _Part:
             "log_start_offset": ends.start if ends else -1,
             "aborted_transactions": [],
             "records": b"".join(self.batches),
-        }
+        } | self.extras
+
+    def check_divergence(self, ends: Ends) -> None:
+        """Tell a consumer whose last record is behind the end of its epoch where that epoch has ended."""
+        if 0 <= self.wanted.last_fetched_epoch < ends.term:
+            epoch, end = end_of(self.wanted.last_fetched_epoch, ends)
+            if end < self.wanted.fetch_offset:
+                self.extras["diverging_epoch"] = {"epoch": epoch, "end_offset": end}
+                self.cursor = None
 
 
 class Fetcher:
@@ -84,6 +101,8 @@ class Fetcher:
         self._admin, self._topics, self._leaders = admin, topics, leaders
         self._cursors: dict[tuple[int, bool], Cursor] = {}
         """By the id of the partition, and whether it reads only committed records."""
+        self._names: dict[uuid.UUID, str] = {}
+        """By topic id."""
 
     def fetch(self, request: Any) -> Fields:
         """Answer when there are `min_bytes`, when a partition has an error, or after `max_wait_ms`."""
@@ -92,13 +111,14 @@ class Fetcher:
         began, committed = time.monotonic(), request.isolation_level == 1
         deadline = began + min(WAIT_S_MAX, request.max_wait_ms / 1000)
         room = min(request.max_bytes, FETCH_BYTES_MAX)
-        topics = [(topic.topic, self._parts(request, topic)) for topic in request.topics]
+        topics = [(topic, self._parts(request, topic)) for topic in request.topics]
         parts = [part for _, its in topics for part in its]
         while parts:
             self._look([part for part in parts if not part.error_code])
             size = _fill(parts, room, max(deadline, time.monotonic() + _READ_S))
             is_enough = size >= min(request.min_bytes, max(1, room))
-            if is_enough or any(x.error_code for x in parts) or not self._wait(parts, deadline):
+            is_urgent = any(x.error_code or x.extras for x in parts)
+            if is_enough or is_urgent or not self._wait(parts, deadline):
                 break
         failed = {(part.id, committed) for part in parts if part.error_code}
         self._cursors = {
@@ -106,11 +126,36 @@ class Fetcher:
             for key, cursor in self._cursors.items()
             if cursor.used_at > began - _IDLE_S and key not in failed
         }
-        return {
-            "responses": [
-                {"topic": name, "partitions": [x.fields() for x in its]} for name, its in topics
-            ]
-        }
+        session, response = self._admin.session, {}
+        misled = [(x.id, x.extras) for x in parts if x.error_code in _MISLED and x.id >= 0]
+        if misled and request.version >= _LEADER_SINCE:
+            response = session.run(
+                redirect, session.router.loop, self._leaders, self._topics.brokers, misled
+            )
+        response["responses"] = [
+            {"topic": x.topic, "topic_id": x.topic_id, "partitions": [y.fields() for y in its]}
+            for x, its in topics
+        ]
+        return response
+
+    def _log(self, version: int, topic: Any, number: int) -> LogSpec:
+        """Return the log of a partition. Raises `ClientError`."""
+        topics = self._topics
+        if version < _TOPIC_IDS_SINCE:
+            log = topics.log(topic.topic, number)
+            lacks_zstd = topics.spec.realistic and version < _ZSTD_SINCE
+            if lacks_zstd and configs.value(log, "compression.type") == "zstd":
+                raise CodeError(errors.UnsupportedCompressionTypeError)
+            return log
+        if topic.topic_id not in self._names:
+            if all(topic_id(x) != topic.topic_id for x in topics.logs):
+                topics.refresh()
+            self._names = {topic_id(x): x.name for x in topics.logs}
+        name = self._names.get(topic.topic_id, "")
+        # A later topic may have the same name.
+        if name in topics.by_name and topic_id(log := topics.log(name, number)) == topic.topic_id:
+            return log
+        raise CodeError(errors.UnknownTopicIdError)
 
     def _parts(self, request: Any, topic: Any) -> list[_Part]:
         """Find the partitions and their cursors. If one is named twice, the last one counts."""
@@ -118,7 +163,7 @@ class Fetcher:
         for number, wanted in {x.partition: x for x in topic.partitions}.items():
             parts.append(part := _Part(wanted))
             try:
-                log = self._topics.log(topic.topic, number)
+                log = self._log(request.version, topic, number)
             except ClientError as error:
                 part.fail(error)
                 continue
@@ -141,12 +186,14 @@ class Fetcher:
                 part.ends = led(replies[part.id], part.wanted.current_leader_epoch)
                 if part.wanted.fetch_offset < part.ends.start:
                     raise CodeError(errors.OffsetOutOfRangeError)
+                part.check_divergence(part.ends)
                 if part.has_backlog:
                     self._watch(part)
             except ClientError as error:
                 part.fail(error)
         # A successor may have this offset. The error would make the consumer skip or repeat records.
-        behind = [(x, x.ends) for x in parts if x.ends and x.wanted.fetch_offset > x.ends.released]
+        readable = [(x, x.ends) for x in parts if x.ends and x.cursor]
+        behind = [(x, ends) for x, ends in readable if x.wanted.fetch_offset > ends.released]
         replies = self._leaders.look((part.id for part, _ in behind), confirm=True)
         for part, ends in behind:
             reply = replies[part.id]
@@ -204,6 +251,17 @@ def _fill(parts: list[_Part], room: int, deadline: float) -> int:
             part.fail(error)
         available, room = available + size, room - size
     return available
+
+
+def end_of(epoch: int, ends: Ends) -> tuple[int, int]:
+    """Return the highest epoch up to `epoch` that has records, and its end; -1 for both if that is unknown."""
+    if not 0 <= epoch <= ends.term:
+        return NO_EPOCH, -1
+    if epoch == ends.term:
+        return epoch, ends.released
+    following = next(first for number, first in ends.epochs if number > epoch)
+    earlier = (number for number, _ in ends.epochs if number <= epoch)
+    return max(earlier, default=epoch), max(following, ends.start)
 
 
 def code_of_read(error: ClientError) -> int:

@@ -12,18 +12,18 @@ from kafka import errors
 
 from cluster.client.types import ClientError
 from cluster.dlog.admin import Admin
-from cluster.dlog.errors import TrimmedError, error_of
+from cluster.dlog.errors import GapError, TrimmedError, error_of
 from cluster.dlog.reader import Entry, Reader, entries_of
-from cluster.gateways.kafka.fetch import code_of_read
-from cluster.gateways.kafka.leaders import NO_EPOCH, Leaders, led
+from cluster.gateways.kafka.fetch import code_of_read, end_of
+from cluster.gateways.kafka.leaders import Leaders, led
 from cluster.gateways.kafka.topics import Topics
 from cluster.gateways.kafka.wire import CodeError, Fields, by_partition
 from node.dlog.catalog import LogSpec
 from node.dlog.messages import Done, Ends, Failed, FindTime
 
-_LATEST, _EARLIEST, _HIGHEST_TIME = -1, -2, -3
-_HIGHEST_TIME_FROM: Final = 7
-"""The first version of ListOffsets that may ask for it (KIP-734)."""
+_LATEST, _EARLIEST, _HIGHEST_TIME, _EARLIEST_LOCAL, _LATEST_TIERED = -1, -2, -3, -4, -5
+_LOWEST: Final = {7: _HIGHEST_TIME, 8: _EARLIEST_LOCAL, 9: _LATEST_TIERED}
+"""By version of ListOffsets: the lowest time for which it may ask (KIP-734, KIP-405, KIP-1005)."""
 _Key = tuple[str, int]
 """A topic, and the number of a partition."""
 _Found = tuple[LogSpec, Ends] | ClientError
@@ -60,7 +60,7 @@ class Offsets:
         named = [(topic.name, x) for topic in request.topics for x in topic.partitions]
         counts = Counter((name, x.partition_index) for name, x in named)
         found = self._look({(name, x.partition_index): x.current_leader_epoch for name, x in named})
-        lowest = _HIGHEST_TIME if request.version >= _HIGHEST_TIME_FROM else _EARLIEST
+        lowest = _LOWEST.get(request.version, _EARLIEST)
 
         def answer(name: str, wanted: Any) -> Fields:
             number = wanted.partition_index
@@ -77,6 +77,8 @@ class Offsets:
                     ends = self._settled(log.partitions[number].id, ends)
                     end = ends.stable
                 return self._offset(log, number, wanted.timestamp, ends, end)
+            except GapError:  # the codes of Fetch for it do not exist here
+                return {"error_code": errors.KafkaStorageError.errno}
             except ClientError as error:
                 return {"error_code": code_of_read(error)}
 
@@ -98,7 +100,9 @@ class Offsets:
         """A record that is not below `end` is not found."""
         if time_ms == _LATEST:
             return {"offset": end, "leader_epoch": ends.term}
-        if time_ms == _EARLIEST:
+        if time_ms == _LATEST_TIERED:  # there is no tiered storage
+            return {}
+        if time_ms in (_EARLIEST, _EARLIEST_LOCAL):
             return {"offset": ends.start, "leader_epoch": ends.epoch_at(ends.start)}
         entry = self._first(log, number, ends.time_ms if time_ms < 0 else time_ms, ends)
         if entry is None and time_ms == _HIGHEST_TIME:  # that record is trimmed or compacted
@@ -154,14 +158,3 @@ class Offsets:
                 for topic in request.topics
             ]
         }  # fmt: skip
-
-
-def end_of(epoch: int, ends: Ends) -> tuple[int, int]:
-    """Return the highest epoch up to `epoch` that has records, and its end; -1 for both if that is unknown."""
-    if not 0 <= epoch <= ends.term:
-        return NO_EPOCH, -1
-    if epoch == ends.term:
-        return epoch, ends.released
-    following = next(first for number, first in ends.epochs if number > epoch)
-    earlier = (number for number, _ in ends.epochs if number <= epoch)
-    return max(earlier, default=epoch), max(following, ends.start)

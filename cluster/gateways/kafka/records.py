@@ -12,6 +12,8 @@ batch, so the next one may arrive without its predecessor. Such a batch gets the
 While the batches of a partition succeed, the next one is sent *ahead*, before the last one has its quorum. After
 a failure they go one at a time, until one succeeds. Batches without a producer id have no sequence that keeps
 their order, so they always go one at a time.
+
+With `--realistic`, such a batch with `acks=1` or `acks=0` does not wait for its quorum: see `backlog`.
 """
 
 from __future__ import annotations
@@ -29,7 +31,11 @@ from cluster.client.types import ClientError
 from cluster.dlog.admin import Admin
 from cluster.dlog.transactions import Holder
 from cluster.gateways.kafka import configs
+from cluster.gateways.kafka.backlog import Backlogs
 from cluster.gateways.kafka.batches import Header, decode_batch
+from cluster.gateways.kafka.encoding import encoded_size
+from cluster.gateways.kafka.leaders import Leaders
+from cluster.gateways.kafka.redirects import redirect
 from cluster.gateways.kafka.topics import Topics
 from cluster.gateways.kafka.wire import CodeError, Fields, code_of
 from node.dlog.catalog import LogSpec
@@ -40,11 +46,14 @@ from node.dlog.refusals import Problem
 from wal.checksum import crc32c
 from wal.common.quantities import MS, SECOND
 
-NEWEST_VERSION: Final = 8
+NEWEST_VERSION: Final = 11
 """All older ones work too. Older releases of librdkafka compress only if version 0 is offered."""
 WAIT_MS_MIN, WAIT_MS_MAX = 1_000, 10_000
 _BATCHES_SINCE, _STORAGE_ERROR_SINCE, _ZSTD_SINCE = 3, 4, 7
+_LEADER_SINCE, _ABORTABLE_SINCE = 10, 11
 """Versions of Produce."""
+EARLY: Final = "early"
+"""Not a field of Kafka: a list of `Taken`, which the server takes out of a response."""
 _NOT_LEADER: Final = errors.NotLeaderForPartitionError
 _REFUSALS: Final = {
     Problem.NOT_SEQUENCER: _NOT_LEADER,
@@ -80,6 +89,8 @@ class _Batch(NamedTuple):
     successor: Origin | None = None
     """None without a producer id."""
     is_transactional: bool = False
+    log: LogSpec | None = None
+    records: int = 0
 
 
 class _Attempt(NamedTuple):
@@ -116,16 +127,15 @@ class _RecordsError(CodeError):
 class Records:
     """For one connection. With `--strict`, it also refuses the batches that only Kafka cannot take."""
 
-    def __init__(self, admin: Admin, topics: Topics) -> None:
-        self._admin, self._topics, self._node = admin, topics, topics.brokers.node
+    def __init__(self, admin: Admin, topics: Topics, backlogs: Backlogs | None = None) -> None:
+        """Only a realistic cluster has `backlogs`."""
+        self._admin, self._topics, self._backlogs = admin, topics, backlogs
+        self._leaders = Leaders(admin.session, topics)
         self._lanes: dict[tuple[str, int], _Lane] = {}
         """By topic and partition. They belong to the thread of the session."""
 
     def begin(self, request: Any, error_code: int = 0) -> Future[Fields]:
-        """Decode a request, and store it after the earlier ones. With an `error_code`, fail it instead.
-
-        Every batch waits for its write quorum, whatever `acks` is.
-        """
+        """Decode a request, and store it after the earlier ones. With an `error_code`, fail it instead."""
         batches = [
             self._decode(request, topic.name, part, error_code)
             for topic in request.topic_data
@@ -145,28 +155,41 @@ class Records:
             log, payload = self._topics.log(name, part.index), pack(records)
             if self._topics.spec.is_strict:
                 _check_request(request, header)
-                _check_topic(log, request.acks, len(part.records), records)
+                _check_topic(log, len(part.records), records)
             if len(payload) > PAYLOAD_BYTES_MAX:
                 raise CodeError(errors.MessageSizeTooLargeError)
             append = Append(log.partitions[part.index].id, origin, crc32c(payload), payload)
-            return _Batch(name, part.index, append, successor, header.is_transactional)
+            if self._backlogs is not None:
+                if (codec := configs.codec(log, header.codec)) != header.codec:
+                    _check_topic(log, encoded_size(records, codec), records)
+                # A single replica of Kafka shows a record at once, and keeps it when its process is killed.
+                is_early = request.acks != -1 and not origin.producer and log.replication.n > 1
+                append = replace(append, codec=codec, is_early=is_early)
+            return _Batch(
+                name, part.index, append, successor, header.is_transactional, log, len(records)
+            )
         except ClientError as error:
             return _Batch(name, part.index, _refusal(error), successor)
 
     async def _store(self, request: Any, batches: list[_Batch]) -> Fields:
         loop = self._admin.session.router.loop
         timeout = min(max(request.timeout_ms, WAIT_MS_MIN), WAIT_MS_MAX) * MS
-        # With acks=0 nobody else would repeat a batch, so the broker must stay free to do that.
-        finish = partial(self._finish, timeout=timeout, may_go_ahead=request.acks != 0)
+        finish = partial(self._finish, timeout=timeout, acks=request.acks)
         found = await loop.gather(map(finish, batches))
         topics: dict[str, list[Fields]] = {}
+        early, misled = [fields.pop(EARLY) for fields in found if EARLY in fields], []
         for batch, fields in zip(batches, found, strict=True):
-            is_unknown = fields.get("error_code") == errors.KafkaStorageError.errno
-            if is_unknown and request.version < _STORAGE_ERROR_SINCE:
-                fields["error_code"] = _NOT_LEADER.errno
-            part = {"index": batch.number, "base_offset": -1, "record_errors": []}
-            topics.setdefault(batch.topic, []).append(part | fields)
-        return {"responses": [{"name": x, "partition_responses": its} for x, its in topics.items()]}
+            part = {"index": batch.number, "base_offset": -1, "record_errors": []} | fields
+            topics.setdefault(batch.topic, []).append(part)
+            if "error_code" in fields and isinstance(batch.work, Append):
+                part["error_code"] = _code_for(request, fields["error_code"])
+                if part["error_code"] == _NOT_LEADER.errno and request.version >= _LEADER_SINCE:
+                    misled.append((batch.work.partition, part))
+        response = (
+            await redirect(loop, self._leaders, self._topics.brokers, misled) if misled else {}
+        )
+        response["responses"] = [{"name": x, "partition_responses": y} for x, y in topics.items()]
+        return response | {EARLY: early}
 
     def _lane(self, batch: _Batch) -> _Lane:
         key, lanes = (batch.topic, batch.number), self._lanes
@@ -176,7 +199,7 @@ class Records:
         lanes[key] = lane
         return lane
 
-    async def _finish(self, batch: _Batch, *, timeout: int, may_go_ahead: bool) -> Fields:
+    async def _finish(self, batch: _Batch, *, timeout: int, acks: int) -> Fields:
         lane, work, ahead = self._lane(batch), batch.work, None
         last_sent, last_ended = lane.sent, lane.ended
         sent, ended = lane.sent, lane.ended = Later[None](), Later[None]()
@@ -185,11 +208,20 @@ class Records:
             try:
                 if batch.is_transactional:
                     work = await self._in_transaction(work)
-                if may_go_ahead and work.origin.producer and lane.is_smooth:
+                await self._admit(batch, work, timeout, acks)
+                # With acks=0 nobody else would repeat a batch, so the broker must stay free to do that.
+                if acks and work.origin.producer and lane.is_smooth:
                     lane.ahead.append(ahead := self._attempt(work, timeout))
                     sent.set(None)
                 await last_ended
-                work = await self._append(lane, work, timeout, ahead)
+                if work.is_early:
+                    work = await self._append_early(work, batch.records, timeout)
+                else:
+                    partition, work = work.partition, await self._append(lane, work, timeout, ahead)
+                    if self._backlogs is not None:
+                        self._backlogs.note_end(partition, work["base_offset"] + batch.records)
+                    if acks == -1 and batch.log is not None:
+                        await self._leaders.replicated(batch.log, partition, timeout)
             except ClientError as error:
                 work = _refusal(error)
         await last_ended
@@ -204,6 +236,23 @@ class Records:
         ended.set(None)
         return work
 
+    async def _admit(self, batch: _Batch, request: Append, timeout: int, acks: int) -> None:
+        assert batch.log is not None
+        if acks == -1:
+            self._leaders.require_in_sync(batch.log, request.partition)
+        backlogs = None if request.is_early else self._backlogs
+        if backlogs is not None and not await backlogs.make_way(request.partition, timeout):
+            raise CodeError(errors.RequestTimedOutError, "earlier batches are not replicated")
+
+    async def _append_early(self, request: Append, records: int, timeout: int) -> Fields:
+        assert self._backlogs is not None
+        place = self._leaders.ask(Locate(request.partition), SECOND)
+        taken = await self._backlogs.add(request, records, timeout)
+        if isinstance(taken, Failed):
+            raise CodeError(_REFUSALS.get(taken.problem, errors.RequestTimedOutError), str(taken))
+        start = place.value.start if place.done and isinstance(place.value, Place) else -1
+        return {"base_offset": taken.offset, "log_start_offset": start, EARLY: taken}
+
     async def _in_transaction(self, request: Append) -> Append:
         holder = Holder(request.origin.producer, request.origin.epoch)
         if not (number := await self._admin.transactions.open_in(holder, request.partition)):
@@ -211,10 +260,9 @@ class Records:
         return replace(request, origin=replace(request.origin, transaction=number))
 
     def _attempt(self, request: Append, timeout: int) -> _Attempt:
-        loop = self._admin.session.router.loop
         # Without a producer id, only the client may decide to try again.
-        appended = loop.ask(self._node, request, SECOND if request.origin.producer else timeout)
-        return _Attempt(appended, loop.ask(self._node, Locate(request.partition), SECOND))
+        appended = self._leaders.ask(request, SECOND if request.origin.producer else timeout)
+        return _Attempt(appended, self._leaders.ask(Locate(request.partition), SECOND))
 
     async def _append(
         self, lane: _Lane, request: Append, timeout: int, ahead: _Attempt | None
@@ -252,6 +300,17 @@ class Records:
         return {"base_offset": reply.offset, "log_start_offset": start}
 
 
+def _code_for(request: Any, code: int) -> int:
+    """Return the code that Kafka gives for the version and the `acks` of a request."""
+    if code == errors.KafkaStorageError.errno and request.version < _STORAGE_ERROR_SINCE:
+        return int(_NOT_LEADER.errno)
+    if code == errors.NotEnoughReplicasError.errno and request.acks != -1:
+        return int(_NOT_LEADER.errno)
+    if code == errors.InvalidTxnStateError.errno and request.version >= _ABORTABLE_SINCE:
+        return int(errors.TransactionAbortableError.errno)
+    return code
+
+
 def _check_request(request: Any, header: Header) -> None:
     """Raise `CodeError` for what Kafka refuses in any topic."""
     if request.acks not in (-1, 0, 1):
@@ -269,16 +328,13 @@ def _check_request(request: Any, header: Header) -> None:
         raise CodeError(errors.InvalidRecordError, "a batch numbers its records from 0")
 
 
-def _check_topic(log: LogSpec, acks: int, size: int, records: list[Record]) -> None:
+def _check_topic(log: LogSpec, size: int, records: list[Record]) -> None:
     """Raise `CodeError` for what the configs of a topic forbid. `size` is that on the wire."""
     if size > (most := configs.number(log, "max.message.bytes")):
         text = f"the batch has {size} bytes, and max.message.bytes of {log.name} is {most}"
         raise CodeError(errors.MessageSizeTooLargeError, text)
     if log.compact and (places := [n for n, x in enumerate(records) if x.key is None]):
         raise _RecordsError(f"a record needs a key, because {log.name} is compacted", places)
-    if acks == -1 and configs.number(log, "min.insync.replicas") > log.replication.n:
-        text = f"{log.name} has fewer replicas than its min.insync.replicas"
-        raise CodeError(errors.NotEnoughReplicasError, text)
 
 
 def _refusal(error: ClientError) -> Fields:

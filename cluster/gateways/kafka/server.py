@@ -24,10 +24,13 @@ from cluster.dlog.admin import Admin
 from cluster.faults.kafka_codes import KAFKA_ERRORS
 from cluster.gateways.door import Door, has_hung_up
 from cluster.gateways.kafka.audit import check_answer
-from cluster.gateways.kafka.records import NEWEST_VERSION, Records
+from cluster.gateways.kafka.backlog import Backlogs
+from cluster.gateways.kafka.leaders import Leaders
+from cluster.gateways.kafka.records import EARLY, NEWEST_VERSION, Records
 from cluster.gateways.kafka.requests import Broker, Connection
 from cluster.gateways.kafka.wire import Fields, framed, has_error
 from cluster.gateways.ports import Port
+from cluster.system.early_acks import EarlyAcks
 from cluster.view.frames import ClusterFrame
 from node.console import say
 from node.limits import MIB
@@ -73,8 +76,8 @@ def _is_quiet(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> boo
 class _Produced:
     """The Produce requests of one connection, and the responses that it still owes, in their order."""
 
-    def __init__(self, broker: Broker, writer: asyncio.StreamWriter) -> None:
-        self._records, self._writer = Records(broker.admin, broker.topics), writer
+    def __init__(self, records: Records, writer: asyncio.StreamWriter) -> None:
+        self._records, self._writer = records, writer
         self._tasks: deque[asyncio.Task[None]] = deque()
 
     def begin(self, frame: bytes, error_code: int) -> tuple[Any, Future[Fields]]:
@@ -104,6 +107,9 @@ class _Produced:
             for task in earlier:
                 await task
             if request.expect_response():
+                for taken in fields.pop(EARLY):
+                    if not self._writer.is_closing():
+                        taken.slot.acknowledge(taken.total)
                 number = request.header.correlation_id
                 self._writer.write(framed(p.ProduceResponse, request.version, number, fields))
             elif has_error(fields):
@@ -121,6 +127,11 @@ class KafkaServer:
         self._port = port
         self._broker = Broker(Admin(port.endpoints, TIMEOUT_S), port.node, port.spec)
         self._threads = ThreadPoolExecutor(CONNECTIONS_MAX, "kafka")
+        self._backlogs: Backlogs | None = None
+        if port.spec.realistic:
+            session, topics = self._broker.admin.session, self._broker.topics
+            leaders, acks = Leaders(session, topics), EarlyAcks(port.run_dir, port.node)
+            self._backlogs = Backlogs(session.router.loop, leaders, topics.brokers, acks)
         self._connections = 0
         self._door = Door(
             port.faults, lambda: asyncio.StreamReaderProtocol(_Reader(MIB), self._serve)
@@ -184,7 +195,8 @@ class KafkaServer:
         return True
 
     async def _converse(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        connection, produced = Connection(self._broker), _Produced(self._broker, writer)
+        records = Records(self._broker.admin, self._broker.topics, self._backlogs)
+        connection, produced = Connection(self._broker), _Produced(records, writer)
         try:
             while True:
                 size = int.from_bytes(await reader.readexactly(4))

@@ -42,6 +42,8 @@ def built(kind: Any, fields: Mapping[str, Any]) -> Any:
     """Make a message of `kafka.protocol`. Its encoder leaves out the fields that a version does not have."""
 
     def value(name: str, given: Any) -> Any:
+        if isinstance(given, dict):
+            return built(kind.fields[name].data_class, given)
         if given is None or not kind.fields[name].is_struct_array():
             return given
         return [built(kind.fields[name].data_class, each) for each in given]

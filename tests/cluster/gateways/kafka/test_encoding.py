@@ -11,10 +11,13 @@ from node.dlog.records import Batch, Head, Origin, Record, Totals, pack
 EPOCH, FIRST, APPENDED_MS = 7, 100, 555
 
 
-def decoded(records, start=0):
-    head = Head(0, EPOCH, FIRST, len(records), (1,), 0, Totals(0, APPENDED_MS), Origin(), 0, 0)
+def decoded(records, start=0, codec=0):
+    head = Head(
+        0, EPOCH, FIRST, len(records), (1,), 0, Totals(0, APPENDED_MS), Origin(), 0, 0, codec
+    )
     batches = list(MemoryRecords(encode_batch(Batch(head, pack(records)), start)))
     assert all(x.validate_crc() and x.leader_epoch == EPOCH for x in batches)
+    assert all(x.compression_type == (0 if x.is_control_batch else codec) for x in batches)
     assert batches[-1].next_offset == head.end
     return [x for batch in batches if not batch.is_control_batch for x in batch]
 
@@ -33,6 +36,7 @@ def test_every_field_arrives():
 
 
 @pytest.mark.parametrize(("start", "offsets"), [(0, [101, 103]), (102, [103]), (104, [])])
-def test_compacted_records_leave_gaps(start, offsets):
-    got = decoded([None, Record(b"a"), None, Record(b"b"), None], start)
+@pytest.mark.parametrize("codec", range(5))
+def test_compacted_records_leave_gaps(start, offsets, codec):
+    got = decoded([None, Record(b"a"), None, Record(b"b"), None], start, codec)
     assert [(x.offset, x.timestamp) for x in got] == [(x, APPENDED_MS) for x in offsets]

@@ -10,14 +10,17 @@ import time
 import pytest
 from kafka import errors
 from kafka.protocol.consumer import FetchRequest, ListOffsetsRequest, OffsetForLeaderEpochRequest
+from kafka.protocol.producer import ProduceRequest
 from kafka.record.memory_records import MemoryRecords
 
 from cluster import Record, TransactionalProducer
 from cluster.dlog.errors import BehindEndError
 from cluster.dlog.reader import Reader
+from cluster.gateways.kafka.topics import topic_id
 from cluster.gateways.kafka.wire import built
 from node.dlog.messages import Append
 from node.dlog.records import Origin, pack
+from tests.cluster.gateways.kafka.batches import plain
 from tests.support.dlog import WAIT_S, launched
 from tests.support.hand import PATIENT
 from wal.checksum import crc32c
@@ -68,14 +71,15 @@ class Topic:
         with self.socket.makefile("rb") as stream:
             return request.header.get_response_class().decode(stream.read(size), header=True)
 
-    def begin_fetch(self, offsets, limit=1 << 20, epoch=-1, **fields):
+    def begin_fetch(self, offsets, limit=1 << 20, epoch=-1, version=11, last_epoch=-1, **fields):
         parts = [
-            {"partition": n, "fetch_offset": x, "partition_max_bytes": limit, "current_leader_epoch": epoch}
+            {"partition": n, "fetch_offset": x, "partition_max_bytes": limit, "current_leader_epoch": epoch,
+             "last_fetched_epoch": last_epoch}
             for n, x in offsets.items()
         ]  # fmt: skip
         fields = {"max_wait_ms": LONG_MS, "min_bytes": 1, "forgotten_topics_data": []} | fields
-        topics = [{"topic": self.name, "partitions": parts}]
-        return self.send(FetchRequest, 11, topics=topics, **fields)
+        topics = [{"topic": self.name, "topic_id": topic_id(self.log), "partitions": parts}]
+        return self.send(FetchRequest, version, topics=topics, **fields)
 
     def fetched(self, request):
         return self.receive(request).responses[0].partitions
@@ -255,3 +259,46 @@ def test_a_backlog_arrives_whole_while_the_log_grows(topic):
         if len(got) == 6:
             topic.write(Record(b"late"))
     assert (got, part.high_watermark) == (list(range(13)), 13)
+
+
+def test_every_version_of_kafka_3_9_reads_the_same(topic):
+    topic.write(Record(b"a"))
+    for version in range(4, 18):
+        assert offsets_of(topic.fetch({0: 0}, version=version)[0]) == [0]
+    assert [topic.offset(time_ms, 9).offset for time_ms in (-1, -4, -5)] == [1, 0, -1]
+    assert topic.offset(-5, 8).error_code == errors.UnsupportedVersionError.errno
+
+
+def test_the_id_of_a_deleted_topic_does_not_read_its_successor(topic):
+    def code():
+        return topic.fetch({0: 0}, version=13, max_wait_ms=0)[0].error_code
+
+    old = topic.log
+    assert code() == 0
+    topic.admin.remove(topic.name)
+    topic.log = topic.admin.create(topic.name, 1)
+    topic.write(Record(b"a"))
+    assert code() == 0
+    topic.log = old
+    assert code() == errors.UnknownTopicIdError.errno
+
+
+def test_a_refusal_names_the_leader(topic):
+    now, port = topic.now, topic.socket.getpeername()[1]
+    topic.connect(now.sequencer % 3 + 1)
+    batch = [{"name": topic.name, "partition_data": [{"index": 0, "records": plain()}]}]
+    produced = topic.receive(topic.send(ProduceRequest, 11, acks=-1, topic_data=batch))
+    fetched = topic.receive(topic.begin_fetch({0: 0}, version=16))
+    for part in (*produced.responses[0].partition_responses, *fetched.responses[0].partitions):
+        leader = part.current_leader
+        assert part.error_code == NOT_LEADER
+        assert (leader.leader_id, leader.leader_epoch) == (now.sequencer, now.term)
+    for response in (produced, fetched):
+        assert [(x.node_id, x.port) for x in response.node_endpoints] == [(now.sequencer, port)]
+
+
+def test_a_fetch_behind_the_end_of_its_last_epoch_is_told_that_end(topic):
+    topic.write(Record(b"a"), Record(b"b"))
+    (part,) = topic.fetch({0: 1}, version=12, last_epoch=topic.now.term - 1)
+    assert (part.error_code, part.diverging_epoch.end_offset, offsets_of(part)) == (0, 0, [])
+    assert offsets_of(topic.fetch({0: 1}, version=12, last_epoch=topic.now.term)[0]) == [1]

@@ -6,148 +6,15 @@ So only a real gap may get that code.
 
 from __future__ import annotations
 
-from concurrent.futures import Future
-from types import SimpleNamespace
-
 import pytest
 from kafka import errors
-from kafka.protocol.producer import ProduceRequest
-from kafka.record.default_records import DefaultRecordBatchBuilder
-from msgspec.structs import replace
 
-from cluster.client.types import IndefiniteError
-from cluster.dlog.router import Router
-from cluster.dlog.transactions import SPARE_BITS
-from cluster.gateways.kafka.records import Records
-from cluster.gateways.kafka.wire import built
-from node.dlog.catalog import LogSpec, Partition
-from node.dlog.host import Known
-from node.dlog.loop import Loop
-from node.dlog.messages import Append, Done, Failed, Locate, Place
-from node.dlog.records import unpack_records
-from node.dlog.refusals import Problem, RefusalError
-from node.dlog.sequencer import Sequencer
+from node.dlog.refusals import Problem
 from tests.cluster.gateways.kafka.batches import NOT_LEADER, plain
+from tests.cluster.gateways.kafka.desk import COUNT, OK, TIMED_OUT, Desk, numbered
 from wal.common.quantities import MS
 
-OK, COUNT = 0, 2
-TIMED_OUT = errors.RequestTimedOutError.errno
 OUT_OF_ORDER = errors.OutOfOrderSequenceNumberError.errno
-
-
-class Desk:
-    """One partition, with the host of its sequencer, and the session and topics of a gateway."""
-
-    node, members = 1, (1, 2, 3)
-
-    def __init__(self):
-        self.loop = Loop(self._send)
-        self.router = Router(self.loop, lambda: [self.node])
-        self.known = Known(LogSpec("log", (Partition(0, 0, 1),)), 0)
-        self.partitions = {0: self.known}
-        self.refusal, self.answers, self.leads, self.has_catalog = None, True, True, True
-        self.brokers, self.spec = self, SimpleNamespace(is_strict=False)
-        self.refusals, self.stored, self.start = [], [], 0
-        """`refusals` are for the next appends, one each."""
-        self.sequencer = Sequencer(self, self.known, 1)
-        self.records = Records(SimpleNamespace(session=self), self)
-        self._run_until(lambda: self.sequencer.is_ready)
-
-    def up(self):
-        return set(self.members)
-
-    def disconnected(self):
-        return set()
-
-    def wall_ms(self):
-        return 1
-
-    def has_space(self, _size):
-        return True
-
-    def propose(self, _partition, _term, state):
-        if self.leads:
-            self.known.state = state
-        return True
-
-    def log(self, _name, _number):
-        if not self.has_catalog:
-            raise IndefiniteError("no quorum")
-        return self.known.log
-
-    def submit(self, work):
-        future = Future()
-
-        async def run():
-            try:
-                future.set_result(await work())
-            except Exception as error:
-                future.set_exception(error)
-
-        self.loop.spawn(run())
-        return future
-
-    def _run_until(self, condition):
-        while not condition():
-            self.loop.run(self.loop.next_deadline)
-
-    def _send(self, node, number, request):
-        async def serve():
-            reply = Done()
-            if isinstance(request, Locate):
-                reply = Place(
-                    self.start, self.sequencer.released, None, self.members, False, node, None
-                )
-            elif isinstance(request, Append):
-                try:
-                    if refusal := self.refusals.pop(0) if self.refusals else self.refusal:
-                        raise RefusalError(refusal)
-                    reply = await self.sequencer.append(request)
-                    self.stored.append(unpack_records(request.payload)[0].value)
-                except RefusalError as error:
-                    reply = Failed(error.problem)
-                await self.loop.sleep(10 * MS)
-                if not self.answers:
-                    return
-            self.loop.receive(node, number, reply)
-
-        self.loop.spawn(serve())
-
-    def begin(self, records, error_code=0, version=8, **fields):
-        topics = [{"name": "log", "partition_data": [{"index": 0, "records": records}]}]
-        request = built(
-            ProduceRequest, {"acks": -1, "timeout_ms": 3_000, "topic_data": topics} | fields
-        )
-        request.API_VERSION = version
-        return self.records.begin(request, error_code)
-
-    def end(self, future):
-        self._run_until(future.done)
-        return {"error_code": OK} | future.result()["responses"][0]["partition_responses"][0]
-
-    def send(self, records, **fields):
-        return self.end(self.begin(records, **fields))
-
-    def produce(self, number, epoch=0, error_code=0):
-        """Send the batch with this number, and return its error code."""
-        return self.send(numbered(number, epoch), error_code=error_code)["error_code"]
-
-    def in_flight(self, batches, **fields):
-        """Send all batches at once, and return their error codes."""
-        futures = [self.begin(batch, **fields) for batch in batches]
-        return [self.end(future)["error_code"] for future in futures]
-
-    def configure(self, **changes):
-        self.known.log = replace(self.known.log, **changes)
-
-
-def numbered(number, epoch=0):
-    builder = DefaultRecordBatchBuilder(
-        2, 0, False, 1 << SPARE_BITS, epoch, number * COUNT, 1 << 20
-    )
-    for offset in range(COUNT):
-        builder.append(offset, 1, None, b"%d" % number, [])
-    return bytes(builder.build())
 
 
 @pytest.fixture
@@ -288,7 +155,6 @@ def test_a_new_batch_does_not_overtake_those_that_wait_for_their_next_attempt(de
     [
         ({"value": bytes(2_000_000)}, {}, {}, errors.MessageSizeTooLargeError),
         ({}, {}, {"configs": (("max.message.bytes", "70"),)}, errors.MessageSizeTooLargeError),
-        ({}, {}, {"configs": (("min.insync.replicas", "4"),)}, errors.NotEnoughReplicasError),
         ({"keys": [None]}, {}, {"compact": True}, errors.InvalidRecordError),
         ({}, {"acks": 2}, {}, errors.InvalidRequiredAcksError),
         (
@@ -313,7 +179,7 @@ def test_a_strict_broker_takes_what_kafka_takes(desk):
     assert desk.send(plain(bytes(2_000_000), codec=1))["error_code"] == OK
     assert desk.send(plain(magic=0), version=0)["error_code"] == OK
     desk.configure(configs=(("max.message.bytes", "3000000"), ("min.insync.replicas", "4")))
-    assert desk.send(plain(bytes(2_000_000)), acks=1)["error_code"] == OK
+    assert desk.send(plain(bytes(2_000_000)))["error_code"] == OK
 
 
 def test_a_refusal_names_the_records_without_a_key(desk):
@@ -329,3 +195,9 @@ def test_a_refusal_names_the_records_without_a_key(desk):
 def test_an_old_client_gets_no_code_that_it_does_not_know(desk, version, code):
     desk.refusal = Problem.DISK_FULL
     assert desk.send(plain(), version=version)["error_code"] == code
+
+
+def test_only_acks_all_is_told_of_too_few_replicas(desk):
+    desk.refusal = Problem.NO_QUORUM
+    codes = [desk.send(plain(), acks=acks)["error_code"] for acks in (-1, 1)]
+    assert codes == [errors.NotEnoughReplicasError.errno, NOT_LEADER]

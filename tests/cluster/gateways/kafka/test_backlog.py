@@ -1,0 +1,111 @@
+"""Produce in a realistic cluster, in virtual time: `acks=1`, and the codec of a batch."""
+
+from __future__ import annotations
+
+import contextlib
+import random
+
+import pytest
+from kafka import errors
+
+from cluster.gateways.kafka import backlog
+from cluster.system.early_acks import EarlyAcks, end_early_acks, read_early_acks, records_written
+from node.dlog.producers import ProducerState, Written
+from node.dlog.records import SEQUENCES, unpack_records
+from node.dlog.refusals import Problem
+from tests.cluster.gateways.kafka.batches import NOT_LEADER, plain
+from tests.cluster.gateways.kafka.desk import OK, TIMED_OUT, Desk
+
+
+@pytest.fixture
+def desk(tmp_path):
+    with contextlib.closing(EarlyAcks(tmp_path, 1)) as acks:
+        yield Desk(acks)
+
+
+def offset_of(desk, number, acks=1):
+    return desk.send(plain(b"%d" % number), acks=acks)["base_offset"]
+
+
+def healed_log(desk):
+    desk.refusal, desk.replicates, desk.answers = None, True, True
+    desk.run_until(lambda: not desk.backlogs.size)
+    return [int(unpack_records(x.payload)[0].value) for _, x in sorted(desk.copies.items())]
+
+
+def test_only_acks_all_waits_for_the_followers(desk):
+    desk.replicates = False
+    assert [offset_of(desk, n, acks) for n, acks in enumerate((1, -1, 1))] == [0, -1, 2]
+    assert desk.sequencer.released == 0
+    assert healed_log(desk) == [0, 1, 2]
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_a_broker_that_stays_the_leader_stores_each_record_once_at_its_offset(desk, seed):
+    draw = random.Random(seed)
+    for number in range(30):
+        desk.refusal = draw.choice([None] * 4 + [Problem.NOT_READY, Problem.NO_QUORUM])
+        desk.answers = number == 0 or draw.random() < 0.8
+        desk.replicates &= draw.random() < 0.7
+        desk.connect()
+        assert offset_of(desk, number) == number
+        if draw.random() < 0.2:
+            desk.new_term()
+            desk.replicates = True
+    assert healed_log(desk) == list(range(30))
+
+
+def test_acks_all_does_not_take_an_offset_that_was_promised(desk):
+    assert offset_of(desk, 0, acks=-1) == 0
+    desk.refusal = Problem.NOT_READY
+    assert [offset_of(desk, n) for n in (1, 2)] == [1, 2]
+    desk.refusal = None
+    assert offset_of(desk, 3, acks=-1) == 3
+
+
+def test_a_broker_that_loses_the_partition_drops_its_backlog(desk, tmp_path):
+    desk.refusal = Problem.NOT_READY
+    assert offset_of(desk, 0) == 0
+    desk.refusal = Problem.NOT_SEQUENCER
+    desk.run_until(lambda: not desk.backlogs.size)
+    assert desk.send(plain(), acks=1)["error_code"] == NOT_LEADER
+    assert [(x.taken, x.stored, x.is_pending) for x in read_early_acks(tmp_path)] == [(1, 0, False)]
+    desk.refusal = None
+    assert (offset_of(desk, 7), healed_log(desk)) == (0, [7])
+
+
+def test_a_full_backlog_takes_nothing(desk, monkeypatch):
+    monkeypatch.setattr(backlog, "BYTES_MAX", 2_000)
+    desk.replicates = False
+    assert desk.in_flight([plain(b"1")] * 3, acks=1) == [OK, OK, TIMED_OUT]
+    assert healed_log(desk) == [1, 1]
+
+
+def test_a_clean_stop_waits_for_the_backlog_and_ends_early_answers(desk, tmp_path):
+    desk.replicates = False
+    assert offset_of(desk, 0) == 0
+    assert not end_early_acks(tmp_path, 1)
+    assert offset_of(desk, 1) == -1
+    assert healed_log(desk) == [0, 1]
+    assert end_early_acks(tmp_path, 1)
+    assert (offset_of(desk, 2), desk.sequencer.released) == (2, 3)
+
+
+def test_the_count_of_records_survives_the_wrap_of_the_sequence():
+    states = [ProducerState(7, 0, (Written(1, 2, 0),))]
+    assert records_written(states, 7, SEQUENCES - 5) == SEQUENCES + 3
+    assert records_written(states, 8, 5) == records_written(states, 7, 5) == 5
+
+
+@pytest.mark.parametrize("magic", [1, 2])
+@pytest.mark.parametrize(("config", "codec"), [("producer", 2), ("uncompressed", 0), ("zstd", 4)])
+def test_a_batch_has_the_codec_of_its_topic_or_else_of_its_producer(desk, magic, config, codec):
+    desk.configure(configs=(("compression.type", config),))
+    desk.send(plain(bytes(500), magic=magic, codec=2))
+    assert desk.copies[0].head.codec == codec
+
+
+def test_the_size_limit_applies_again_in_the_codec_of_the_topic(desk):
+    desk.configure(configs=(("compression.type", "uncompressed"), ("max.message.bytes", "400")))
+    found = desk.send(plain(bytes(500), codec=1))
+    assert found["error_code"] == errors.MessageSizeTooLargeError.errno
