@@ -59,13 +59,15 @@ class Scheduler:
 
     def see(self, frame: ClusterFrame) -> None:
         """Learn the members, and which of them have restarted and need a new set-up."""
-        workload = self._workload
-        starts = {frame.names(part.node): part.process.starts for part in frame.nodes}
-        workload.members = tuple(starts)
-        workload.has_restarts |= self._due is not None and starts != self._starts
-        workload.has_crashed = any(
+        self.see_starts({frame.names(part.node): part.process.starts for part in frame.nodes})
+        self._workload.has_crashed = any(
             part.process.state is ProcessState.CRASHED for part in frame.nodes
         )
+
+    def see_starts(self, starts: dict[str, int]) -> None:
+        """Learn how often each member has started."""
+        self._workload.members = tuple(starts)
+        self._workload.has_restarts |= self._due is not None and starts != self._starts
         self._starts = starts
 
     def set_up(self, client: Client) -> Exchange:

@@ -25,9 +25,14 @@ fields of the messages between nodes, but each needs a "type" and a "term". Test
 The later stages are raft-replication, raft-partitions, raft-persistence and raft-power-cuts.
 `raftdeck lesson own-raft` explains them. Stage 1 also needs heartbeats: the messages of
 send_entries and on_append_request, still without entries.
+
+Take the time from clock.now(), and keep all state in the Node. Then the simulator can search for
+rare bugs, and repeat each one:
+
+    raftdeck sim run --bin ./my_raft.py
 """'''
 _GIVEN: Final = {
-    "reset_election_timer": "self.deadline = time.monotonic() + ELECTION_S",
+    "reset_election_timer": "self.deadline = clock.now() + ELECTION_S",
     "on_timeout": "self.reset_election_timer()",
     "save_vote": "self.term, self.vote = term, vote",
     "save_entry": "self.log[index:] = [entry]",

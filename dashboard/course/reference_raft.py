@@ -5,6 +5,7 @@ It follows Figure 2 of the Raft paper, and has no snapshots and no changes of me
 request goes through the log, also a read. Only the leader serves clients.
 
     raftdeck test raft-election --bin ./reference_raft.py
+    raftdeck sim run --bin ./reference_raft.py
 """
 
 from __future__ import annotations
@@ -23,6 +24,19 @@ ELECTION_S = 0.3  # an election timeout is drawn between this and twice as much
 BATCH_MAX = 64  # entries in one message
 
 Body = dict[str, Any]
+
+
+class Clock:
+    """Real time, or the virtual time that the simulator sends with each message."""
+
+    virtual_ms: int | None = None
+
+    def now(self) -> float:
+        """Return the time in seconds. Use no other clock, or a seed cannot be repeated."""
+        return time.monotonic() if self.virtual_ms is None else self.virtual_ms / 1000
+
+
+clock = Clock()
 
 
 class Node:
@@ -44,7 +58,7 @@ class Node:
         self.votes: set[str] = set()
         self.next: dict[str, int] = {}  # for each peer, the next index to send
         self.match: dict[str, int] = {}  # for each peer, the last index that it has confirmed
-        self.deadline = 0.0  # when on_timeout is called, by time.monotonic()
+        self.deadline = 0.0  # when on_timeout is called, by clock.now()
         # Numbers of records in the write-ahead log, and the messages that wait for their sync.
         self.stored = self.syncing = self.synced = 0
         self.outbox: deque[tuple[int, str, Body]] = deque()
@@ -60,7 +74,7 @@ class Node:
 
     def reset_election_timer(self) -> None:
         """Set the deadline to a random election timeout from now, so that votes seldom split."""
-        self.deadline = time.monotonic() + random.uniform(ELECTION_S, 2 * ELECTION_S)
+        self.deadline = clock.now() + random.uniform(ELECTION_S, 2 * ELECTION_S)
 
     def on_timeout(self) -> None:
         """A leader sends heartbeats. Any other node begins a term, and sends vote_request to all."""
@@ -110,7 +124,7 @@ class Node:
         """Send append_request to every peer, and set the deadline for the next heartbeat."""
         for peer in self.peers:
             self.send_entries(peer)
-        self.deadline = time.monotonic() + HEARTBEAT_S
+        self.deadline = clock.now() + HEARTBEAT_S
 
     # ---- Stage 2: replication. Stage 3 tests the same methods with partitions. ----
 
@@ -265,52 +279,63 @@ def error(code: int, text: str) -> Body:
 
 
 def emit(src: str, dest: str, body: Body) -> None:
-    """Write a message now. Standard output is only for messages; debug on standard error."""
+    """Write a message. Standard output is only for messages; debug on standard error."""
     sys.stdout.write(json.dumps({"src": src, "dest": dest, "body": body}) + "\n")
-    sys.stdout.flush()
 
 
-def start() -> Node:
-    """Wait for init, read the write-ahead log, and answer."""
-    init = json.loads(sys.stdin.readline())
-    node = Node(init["body"]["node_id"], init["body"]["node_ids"])
-    while True:
+def load(node: Node, init: Body, page: Body | None) -> bool:
+    """Restore a page of the write-ahead log. Ask for the next, or answer init and return True."""
+    for record in page["entries"] if page else ():
+        node.restore(record)
+        node.stored += 1
+    if not page or node.stored < page["last"]:
         emit(node.name, "wal", {"type": "read", "from": node.stored + 1, "msg_id": 1})
-        page = json.loads(sys.stdin.readline())["body"]
-        for record in page["entries"]:
-            node.restore(record)
-        node.stored += len(page["entries"])
-        if node.stored == page["last"]:
-            emit(node.name, init["src"], {"type": "init_ok", "in_reply_to": init["body"]["msg_id"]})
-            return node
+        return False
+    emit(node.name, init["src"], {"type": "init_ok", "in_reply_to": init["body"]["msg_id"]})
+    node.reset_election_timer()
+    return True
+
+
+def read_lines(lines: queue.SimpleQueue[str]) -> None:
+    """Pass on standard input, so that the main thread can wait for it with a timeout."""
+    for line in sys.stdin:
+        lines.put(line)
+    lines.put("")
 
 
 def main() -> None:
     """Handle messages and timeouts, one at a time, until standard input ends."""
-    node = start()
-    node.reset_election_timer()
     lines: queue.SimpleQueue[str] = queue.SimpleQueue()
-
-    def read() -> None:
-        for line in sys.stdin:
-            lines.put(line)
-        lines.put("")
-
-    threading.Thread(target=read, daemon=True).start()
-    while True:
-        node.report()
-        node.flush()
+    line = sys.stdin.readline()
+    if line and "now" not in json.loads(line):
+        threading.Thread(target=read_lines, args=(lines,), daemon=True).start()
+    while line:
+        message = json.loads(line)
+        body, clock.virtual_ms = message["body"], message.get("now")
+        if body["type"] == "init":  # the simulator sends it again instead of a restart
+            random.seed(body.get("seed"))
+            init, node = message, Node(body["node_id"], body["node_ids"])
+            is_loaded = load(node, init, None)
+        elif not is_loaded:
+            is_loaded = load(node, init, body)
+        elif message["src"] != "raftdeck":
+            node.receive(message["src"], body)
+        if is_loaded:
+            if clock.now() >= node.deadline:
+                node.on_timeout()
+            node.report()
+            node.flush()
+        if clock.virtual_ms is not None:
+            wake = node.deadline * 1000 if is_loaded else None
+            emit(node.name, "raftdeck", {"type": "done", "wake": wake, "reset": True})
+            sys.stdout.flush()
+            line = sys.stdin.readline()
+            continue
+        sys.stdout.flush()
         try:
-            line = lines.get(timeout=max(0.001, node.deadline - time.monotonic()))
+            line = lines.get(timeout=max(0.001, node.deadline - clock.now()) if is_loaded else None)
         except queue.Empty:
-            line = None
-        if line == "":
-            return
-        if line is not None:
-            message = json.loads(line)
-            node.receive(message["src"], message["body"])
-        if time.monotonic() >= node.deadline:
-            node.on_timeout()
+            line = '{"src": "raftdeck", "body": {"type": "tick"}}'
 
 
 if __name__ == "__main__":

@@ -21,7 +21,7 @@ import msgspec
 import psutil
 
 from node.guest.streams import OnLine, Stream, Streams
-from node.guest.wire import DIRECTORY_VARIABLE, LINE_BYTES_MAX, MistakeError, quoted
+from node.guest.wire import DIRECTORY_VARIABLE, LINE_BYTES_MAX, LineReader, MistakeError, quoted
 from wal.common.system.family import Family
 from wal.common.system.orphans import GroupGuard, adopt_orphans, new_group, reap_children
 
@@ -52,27 +52,12 @@ class Program:
         self._family = Family(os.getpid(), psutil.pids())
         self._groups = GroupGuard()
         adopt_orphans()
-        environment = {name: text for name, text in os.environ.items() if name != "PYTHONPATH"}
-        environment |= {DIRECTORY_VARIABLE: str(files), "PWD": command.directory}
-        if command.python_path is not None:
-            environment["PYTHONPATH"] = command.python_path
         (its_stdin, stdin), (stdout, its_stdout) = os.pipe(), os.pipe()
         # With the node's log itself as stderr, a shell's `echo >/dev/stderr` would truncate it.
         self._stderr, its_stderr = os.pipe()
         try:
-            with new_group() as group:
-                self._groups.guard({group})
-                self._process = subprocess.Popen(
-                    command.arguments,
-                    stdin=its_stdin,
-                    stdout=its_stdout,
-                    stderr=its_stderr,
-                    cwd=command.directory,
-                    env=environment,
-                    process_group=group,
-                )
-        except OSError as error:
-            raise MistakeError("start", _why_not_started(command.arguments[0], error)) from None
+            pipes = its_stdin, its_stdout, its_stderr
+            self._process = spawn(command, environment_of(command, files), pipes, self._groups)
         finally:
             os.close(its_stdin)
             os.close(its_stdout)
@@ -93,23 +78,13 @@ class Program:
     def check(self) -> None:
         """Raise `MistakeError` if the guest has ended, or its output can no longer be read."""
         if self.stdout.reader.is_overrun:
-            raise MistakeError(
-                "line",
-                f"wrote more than {LINE_BYTES_MAX >> 20} MiB without a newline, beginning with"
-                f" {self._unfinished()}; end each message with a newline",
-            )
+            raise overrun(self.stdout.reader)
         if (code := reap_children().get(self._process.pid)) is None:
             return
         self._process.returncode = code
         for _ in range(_LAST_READS):
             self.stdout.read()
-        how = (
-            f"was ended by signal {-code} ({signal.strsignal(-code)})"
-            if code < 0
-            else f"exited with code {code}"
-        )
-        advice = "" if code else "; a node must keep reading stdin until it is stopped"
-        raise MistakeError("crash", f"{how}{advice}")
+        raise ended(code)
 
     def missing_init(self) -> MistakeError:
         """Return the mistake of a guest that has not answered `init`."""
@@ -120,14 +95,7 @@ class Program:
 
     def why_silent(self, reply: str) -> str:
         """Return the likely reason why a reply has not arrived, as advice."""
-        if not self.stdout.is_open:
-            return "it has closed or redirected its stdout, to which it must write its messages"
-        return (
-            f"it wrote {self._unfinished()} without a newline; end each message with one"
-            if self.stdout.reader.rest
-            else f"reply with {reply} and in_reply_to, and flush stdout after every message"
-            " (in Python: print(…, flush=True))"
-        )
+        return why_silent(self.stdout.reader if self.stdout.is_open else None, reply)
 
     def stop(self) -> None:
         """Ask all processes of the guest to end. The end of the host kills those that do not."""
@@ -136,8 +104,70 @@ class Program:
             self._process.wait(STOP_S)
         self.drain_stderr()
 
-    def _unfinished(self) -> str:
-        return quoted(bytes(self.stdout.reader.rest[:1024]))
+
+def environment_of(command: Command, files: Path) -> dict[str, str]:
+    """Return the environment of a guest whose own files are in `files`."""
+    environment = {name: text for name, text in os.environ.items() if name != "PYTHONPATH"}
+    environment |= {DIRECTORY_VARIABLE: str(files), "PWD": command.directory}
+    if command.python_path is not None:
+        environment["PYTHONPATH"] = command.python_path
+    return environment
+
+
+def spawn(
+    command: Command, environment: dict[str, str], pipes: tuple[int, int, int], guard: GroupGuard
+) -> subprocess.Popen[bytes]:
+    """Start a guest on stdin, stdout and stderr, in a guarded process group. Raises `MistakeError`."""
+    try:
+        with new_group() as group:
+            guard.guard({group})
+            return subprocess.Popen(
+                command.arguments,
+                stdin=pipes[0],
+                stdout=pipes[1],
+                stderr=pipes[2],
+                cwd=command.directory,
+                env=environment,
+                process_group=group,
+            )
+    except OSError as error:
+        raise MistakeError("start", _why_not_started(command.arguments[0], error)) from None
+
+
+def ended(code: int) -> MistakeError:
+    """Return the mistake of a guest that has ended. A code below zero is a signal."""
+    how = (
+        f"was ended by signal {-code} ({signal.strsignal(-code)})"
+        if code < 0
+        else f"exited with code {code}"
+    )
+    advice = "" if code else "; a node must keep reading stdin until it is stopped"
+    return MistakeError("crash", f"{how}{advice}")
+
+
+def overrun(stdout: LineReader) -> MistakeError:
+    """Return the mistake of a guest whose line is too long."""
+    return MistakeError(
+        "line",
+        f"wrote more than {LINE_BYTES_MAX >> 20} MiB without a newline, beginning with"
+        f" {_unfinished(stdout)}; end each message with a newline",
+    )
+
+
+def why_silent(stdout: LineReader | None, reply: str) -> str:
+    """Return the likely reason why a reply has not arrived, as advice. None stands for a closed stdout."""
+    if stdout is None:
+        return "it has closed or redirected its stdout, to which it must write its messages"
+    return (
+        f"it wrote {_unfinished(stdout)} without a newline; end each message with one"
+        if stdout.rest
+        else f"reply with {reply} and in_reply_to, and flush stdout after every message"
+        " (in Python: print(…, flush=True))"
+    )
+
+
+def _unfinished(stdout: LineReader) -> str:
+    return quoted(bytes(stdout.rest[:1024]))
 
 
 def _why_not_started(path: str, error: OSError) -> str:

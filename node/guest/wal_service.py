@@ -30,6 +30,7 @@ from node.storage.guard import LogGuard
 from wal import DiskFullError, Log, LogIdentity, LostLogError, OpenOptions
 from wal.frame import Record, batch_record, split_batch_body, truncate_record
 from wal.job import AppendHandle
+from wal.recovery import Recovered
 
 STORED_BYTES_MAX: Final = 256 << 20
 """All entries stay in memory. Each counts with `_ENTRY_BYTES` more than its JSON."""
@@ -52,41 +53,24 @@ class _Progress(NamedTuple):
     is_synced: bool
 
 
-class WalService:
-    """Main thread, except for `_completed`."""
+class WalList:
+    """The entries and the waiting replies, over an open log. Its owner decides when a sync begins."""
 
-    def __init__(self, config: NodeConfig, disk: DiskFaults, wake: Callable[[], None]) -> None:
-        """Open and recover the log. Raises what the start of any node raises."""
-        self._disk, self._wake = disk, wake
-        self._guard = guard = LogGuard(config.data_dir)
-        began_ns = time.monotonic_ns()
-        policy = replace(config.wal, commit="buffered", sync="fdatasync")
-        options = OpenOptions(
-            policy, clock=time.monotonic_ns, recovery=config.recovery, known_end=guard.known_end
-        )
-        identity = LogIdentity(config.cluster_id_bytes, config.node)
-        try:
-            check = recognise_directory if guard.known_end else claim_directory
-            check(config.data_dir, Identity(config.cluster_id, config.node))
-            self.log, self.recovered = Log.open(
-                disk.filesystem, str(config.wal_dir), identity, options
-            )
-        except LostLogError as error:
-            raise StartError(NodeExit.CORRUPT_LOG, str(error)) from None
-        self._done: deque[AppendHandle] = deque()
-        self.log.on_complete = self._completed
-        found = self.recovered.groups.get(_GROUP)
+    def __init__(self, log: Log, recovered: Recovered) -> None:
+        self.log = log
+        self.done: deque[AppendHandle] = deque()
+        """The owner adds the handles that the log has completed, on any thread."""
+        found = recovered.groups.get(_GROUP)
         self._entries = [
             bytes(split_batch_body(1, self.log.read(_GROUP, ref).body)[0])
             for ref in (found.batches if found else ())
         ]
-        self.recovery_ns = time.monotonic_ns() - began_ns
         self._bytes = _size(self._entries)
         self._waiting: deque[tuple[_Progress, Envelope]] = deque()
         self._waiting_bytes = self._changes = self._written = 0
         self._synced = self._syncing = self._wanted = -1
         """-1, because what the log has recovered may not be durable yet."""
-        self._moved_ns = self._retry_ns = self._unsynced_entries = 0
+        self._unsynced_entries = 0
         self.sync_entries: list[int] = []
         """As in `wal.log.LogStats`, which counts only the entries that are written together with their sync."""
 
@@ -96,21 +80,19 @@ class WalService:
         return len(self._entries)
 
     @property
-    def disk_full(self) -> bool:
-        """Whether the disk refuses new space."""
-        return self.log.disk_full
+    def is_waiting(self) -> bool:
+        """Whether a reply waits."""
+        return bool(self._waiting)
 
     @property
-    def stalled_ns(self) -> int:
-        """How long requests have waited for the disk, without any progress."""
-        return time.monotonic_ns() - self._moved_ns if self._waiting else 0
+    def wants_sync(self) -> bool:
+        """Whether a request waits for a sync, and none runs."""
+        return self._syncing == self._synced < self._wanted and not self.log.waits_for_space
 
     def take(self, request: Envelope, head: Head) -> bool:
         """Take a request; `replies` returns its reply later. False: too many wait, and it was dropped."""
         if len(self._waiting) >= WAITING_MAX or self._waiting_bytes >= QUEUE_BYTES_MAX:
             return False
-        if not self._waiting:
-            self._moved_ns = time.monotonic_ns()
         try:
             body = self._run(head.type, msgspec.json.decode(request.body, type=_Request))
         except (ValueError, msgspec.DecodeError) as error:
@@ -174,32 +156,24 @@ class WalService:
             page.append(msgspec.Raw(entry))
         return page
 
-    def _completed(self, handles: Sequence[AppendHandle]) -> None:
-        """Runs on the thread of the log."""
-        self._guard.reached(self.log.durable)
-        self._done.extend(handles)
-        self._wake()
+    def sync(self) -> None:
+        """Begin a sync of all changes so far."""
+        self.log.flush(_Progress(self._changes, is_synced=True))
+        self._syncing = self._changes
+        bucket, self._unsynced_entries = self._unsynced_entries.bit_length(), 0
+        self.sync_entries += [0] * (bucket + 1 - len(self.sync_entries))
+        self.sync_entries[bucket] += 1
 
-    def replies(self, now: int) -> list[Envelope]:
-        """Start the next fsync, and return the replies that are due. Raises the error of a failed log."""
-        while self._done:
-            handle, self._moved_ns = self._done.popleft(), now
+    def replies(self) -> list[Envelope]:
+        """Return the replies that are due. Raises the error of a failed log."""
+        while self.done:
+            handle = self.done.popleft()
             if handle.error is not None:
                 raise handle.error
             assert isinstance(handle.context, _Progress)
             self._written = max(self._written, handle.context.changes)
             if handle.context.is_synced:
                 self._synced = handle.context.changes
-        self._guard.look(self.log, now)
-        if self._syncing == self._synced < self._wanted and not self.log.waits_for_space:
-            self.log.flush(_Progress(self._changes, is_synced=True))
-            self._syncing = self._changes
-            bucket, self._unsynced_entries = self._unsynced_entries.bit_length(), 0
-            self.sync_entries += [0] * (bucket + 1 - len(self.sync_entries))
-            self.sync_entries[bucket] += 1
-        if self.disk_full and now >= self._retry_ns:
-            self._retry_ns = now + DISK_FULL_RETRY_NS
-            self.log.retry()
         due = []
         while self._waiting:
             needed = self._waiting[0][0]
@@ -207,6 +181,74 @@ class WalService:
                 break
             due.append(self._waiting.popleft()[1])
             self._waiting_bytes -= len(due[-1].body)
+        return due
+
+
+class WalService:
+    """A `WalList` on the real disk of a host. Main thread, except for `_completed`."""
+
+    def __init__(self, config: NodeConfig, disk: DiskFaults, wake: Callable[[], None]) -> None:
+        """Open and recover the log. Raises what the start of any node raises."""
+        self._disk, self._wake = disk, wake
+        self._guard = guard = LogGuard(config.data_dir)
+        began_ns = time.monotonic_ns()
+        policy = replace(config.wal, commit="buffered", sync="fdatasync")
+        options = OpenOptions(
+            policy, clock=time.monotonic_ns, recovery=config.recovery, known_end=guard.known_end
+        )
+        identity = LogIdentity(config.cluster_id_bytes, config.node)
+        try:
+            check = recognise_directory if guard.known_end else claim_directory
+            check(config.data_dir, Identity(config.cluster_id, config.node))
+            self.log, self.recovered = Log.open(
+                disk.filesystem, str(config.wal_dir), identity, options
+            )
+        except LostLogError as error:
+            raise StartError(NodeExit.CORRUPT_LOG, str(error)) from None
+        self._list = WalList(self.log, self.recovered)
+        self.log.on_complete = self._completed
+        self.recovery_ns = time.monotonic_ns() - began_ns
+        self.sync_entries = self._list.sync_entries
+        self._moved_ns = self._retry_ns = 0
+
+    @property
+    def last(self) -> int:
+        """The number of entries."""
+        return self._list.last
+
+    @property
+    def disk_full(self) -> bool:
+        """Whether the disk refuses new space."""
+        return self.log.disk_full
+
+    @property
+    def stalled_ns(self) -> int:
+        """How long requests have waited for the disk, without any progress."""
+        return time.monotonic_ns() - self._moved_ns if self._list.is_waiting else 0
+
+    def take(self, request: Envelope, head: Head) -> bool:
+        """See `WalList.take`."""
+        if not self._list.is_waiting:
+            self._moved_ns = time.monotonic_ns()
+        return self._list.take(request, head)
+
+    def _completed(self, handles: Sequence[AppendHandle]) -> None:
+        """Runs on the thread of the log."""
+        self._guard.reached(self.log.durable)
+        self._list.done.extend(handles)
+        self._wake()
+
+    def replies(self, now: int) -> list[Envelope]:
+        """Start the next fsync, and return the replies that are due. Raises the error of a failed log."""
+        if self._list.done:
+            self._moved_ns = now
+        due = self._list.replies()
+        self._guard.look(self.log, now)
+        if self._list.wants_sync:
+            self._list.sync()
+        if self.disk_full and now >= self._retry_ns:
+            self._retry_ns = now + DISK_FULL_RETRY_NS
+            self.log.retry()
         return due
 
     def close(self) -> None:

@@ -22,6 +22,8 @@ from wal.faults.draws import Stream
 Deliver = Callable[[int, int, object], None]
 """Called with (source, target, frame)."""
 
+LATE_NS_MAX = 4 * SECOND
+"""Several terms of a usual Raft. Most late frames take less than a quarter of it."""
 _SLOW_ONE_IN = 64
 """One frame in so many waits in a queue and takes `delay_tail` longer."""
 _QUEUE_NS = SECOND
@@ -48,7 +50,7 @@ class Link:
     """One direction between two endpoints. Faults change `cuts`, `loss` and `extra_delay`."""
 
     __slots__ = (
-        "corruption", "cuts", "duplicates", "extra_delay", "in_order", "last_arrival", "loss",
+        "corruption", "cuts", "duplicates", "extra_delay", "in_order", "last_arrival", "late", "loss",
         "source", "stream", "target",
     )  # fmt: skip
 
@@ -66,6 +68,8 @@ class Link:
         self.corruption = 0
         """Permille of the frames that arrive with one bit flipped."""
         self.extra_delay = 0
+        self.late = 0
+        """Permille of the frames that are late."""
         self.last_arrival = {False: 0, True: 0}
         """By lane: whether it is that of bulk frames."""
 
@@ -113,6 +117,7 @@ class Network:
         """End every fault of every link, and the normal loss too, so that all frames arrive."""
         for link in self._links.values():
             link.cuts = link.loss = link.extra_delay = link.duplicates = link.corruption = 0
+            link.late = 0
         self._profile = replace(self._profile, loss=0, duplication=0, rate=0)
 
     def drop_all(self) -> None:
@@ -174,6 +179,8 @@ class Network:
             delay += (bits >> 28 & 0xFFFF) * profile.delay_tail // 0xFFFF
         if link.extra_delay:
             delay += (bits >> 26 & 0xFFFF) * link.extra_delay // 0xFFFF
+        if link.late and link.stream.chance(link.late):
+            delay += link.stream.below(LATE_NS_MAX >> link.stream.below(4))
         arrival = self._heap.now + delay
         if link.in_order:
             if arrival < link.last_arrival[bulk]:

@@ -15,6 +15,7 @@ import msgspec
 
 from cluster.client.types import read_mode
 from cluster.sim.world.plan import Plan
+from cluster.sim.world.schedule import GUESTS_ONLY
 from cluster.system.documents import prepared
 from cluster.system.text import TextError, parse_json
 from node.config import TIMER_MS_MAX
@@ -76,6 +77,9 @@ def _check_values(plan: Plan) -> None:
         for name, value in msgspec.to_builtins(part).items():
             if isinstance(value, int) and value < 0 and name != "seed":
                 raise ScheduleError(f"{place}{name}: {value} is negative; give 0 or more")
+    for place, fault in faults.items():
+        if fault.kind in GUESTS_ONLY:
+            raise ScheduleError(f"{place}kind: {fault.kind.value} needs a program (--bin)")
     if plan.nodes < 1 or plan.clients < 1 or plan.groups < 1 or not plan.value_bytes:
         raise ScheduleError("plan: at least one node, one client, one group and one size of values")
     if (size := min(plan.value_bytes)) < 0:

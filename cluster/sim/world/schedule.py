@@ -76,7 +76,14 @@ class FaultKind(Enum):
     WALL_CLOCK = "wall-clock"
     """A victim restarts at the end, with its wall clock set back by `amount` ms; 0: to 1970. So its new life
     has a lower number than its peers know."""
+    LATE = "late"
+    """`amount` permille of the frames to and from victims arrive up to `network.LATE_NS_MAX` late."""
+    DUPLICATE = "duplicate"
+    """`amount` permille of the frames to and from victims arrive twice."""
 
+
+GUESTS_ONLY = (FaultKind.LATE, FaultKind.DUPLICATE)
+"""Only for a user's program. raftdeck's own node gets this noise from its `LinkProfile` and from HOLD."""
 
 CLOCKS = (FaultKind.CLOCK_RATE, FaultKind.CLOCK_JUMP)
 

@@ -8,7 +8,7 @@ import pytest
 from cluster.sim.campaigns.campaign import Campaign, SeedFailure, run_campaign, run_seed
 from cluster.sim.campaigns.parallel import Task, run_task
 from cluster.sim.world.plan import PROFILES, Profile, draw_plan
-from cluster.sim.world.schedule import FaultKind
+from cluster.sim.world.schedule import GUESTS_ONLY, FaultKind
 from tests.support.suites import first_by_default
 from wal.common.quantities import SECOND
 
@@ -120,7 +120,9 @@ def test_seeds_differ_in_all_that_a_plan_may_draw() -> None:
     }
     for choice in ("codec", "torn", "reports_death", "apply_ns"):
         assert len({getattr(plan, choice) for plan in plans}) == 2, choice
-    assert {fault.kind for plan in plans for fault in plan.faults} == set(FaultKind)
+    assert {fault.kind for plan in plans for fault in plan.faults} == set(FaultKind) - set(
+        GUESTS_ONLY
+    )
     assert all(len(plan.faults) >= 3 for plan in plans)
     assert all(plan.clients * plan.operations >= 60 for plan in plans)
 

@@ -11,7 +11,7 @@ from cluster.faults.actions import ACTIONS
 from cluster.sim.real import scenario_of
 from cluster.sim.scenario import differences, simulate_scenario
 from cluster.sim.world.plan import draw_plan
-from cluster.sim.world.schedule import FaultKind, ScheduledFault
+from cluster.sim.world.schedule import GUESTS_ONLY, FaultKind, ScheduledFault
 from dashboard.cli.main import main
 from wal.common.quantities import MS
 
@@ -27,7 +27,7 @@ def scenario(*lines, seconds=1):
 
 def test_the_table_names_exactly_the_kinds_of_a_schedule():
     named = {kind for verb in ACTIONS for kind in verb.simulation.kinds}
-    assert named == {kind.value for kind in FaultKind}
+    assert named == {kind.value for kind in FaultKind if kind not in GUESTS_ONLY}
 
 
 @pytest.mark.long("scenarios")

@@ -11,7 +11,7 @@ from cluster.chaos.run import run_scenario
 from cluster.chaos.scenario import check
 from cluster.sim.real import scenario_of
 from cluster.sim.world.plan import draw_plan
-from cluster.sim.world.schedule import FaultKind, ScheduledFault
+from cluster.sim.world.schedule import GUESTS_ONLY, FaultKind, ScheduledFault
 
 pytestmark = pytest.mark.process
 
@@ -40,4 +40,4 @@ def test_every_kind_of_simulated_fault_has_a_real_one() -> None:
     for plan in map(draw_plan, range(200)):
         check(scenario_of(plan))
         kinds |= {fault.kind for fault in plan.faults}
-    assert kinds == set(FaultKind)
+    assert kinds == set(FaultKind) - set(GUESTS_ONLY)

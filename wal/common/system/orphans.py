@@ -138,6 +138,12 @@ class GroupGuard:
             for end in self._pairs.pop(group):
                 os.close(end)
 
+    def close(self) -> None:
+        """Kill the listed groups now."""
+        if self._watchdog is not None:
+            self._watchdog.close()
+        self.guard(frozenset())
+
 
 def kill_at_exit(group: int) -> tuple[int, int]:
     """Return a pair of sockets. When one of them closes, Linux sends SIGKILL to a process group."""

@@ -1,0 +1,123 @@
+"""Drives the workloads of `raftdeck test` and their scheduler on virtual time."""
+
+from __future__ import annotations
+
+import io
+from collections import Counter
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+
+from cluster.chaos.evidence import Evidence
+from cluster.chaos.scenario import Scenario, ScenarioCluster
+from cluster.chaos.scheduler import Phase, Scheduler, recorder_for
+from cluster.chaos.traffic import options_of
+from cluster.chaos.workloads import GUEST_WORKLOADS
+from cluster.chaos.workloads.base import Client, Exchange, Pause
+from cluster.chaos.workloads.messages import MessageWorkload
+from cluster.sim.guests.outcome import Sent
+from node.guest.services import Body
+from node.guest.wire import envelope_of
+from node.raft.types import NodeId
+from wal.common.quantities import SECOND
+
+if TYPE_CHECKING:
+    from cluster.sim.guests.world import GuestWorld
+
+_HOME_EVERY: Final = 5
+"""One of so many requests goes to the client's own node, whoever leads."""
+
+
+class Clients:
+    """The clients of one run. See `workloads.messages` for what their routines yield and get."""
+
+    def __init__(self, world: GuestWorld) -> None:
+        """Raises `UsageError` for wrong options of the workload."""
+        plan, heap = world.plan, world.heap
+        scenario = Scenario("", cluster=ScenarioCluster(plan.nodes), workload=plan.traffic)
+        self.evidence = Evidence(scenario, plan.seed)
+        self.options = options_of(scenario, plan.seed)
+        self.history = io.StringIO()
+        recorder = recorder_for(self.options, self.history, lambda: heap.now)
+        workload = GUEST_WORKLOADS[plan.traffic.kind](self.options, recorder)
+        assert isinstance(workload, MessageWorkload)
+        self.scheduler = Scheduler(self.evidence, workload, lambda: heap.now / SECOND)
+        self.running = 0
+        """Clients that have not finished the current phase."""
+        self.requests: list[tuple[int, int]] = []
+        self.kinds: set[str] = set()
+        """The types of the requests so far."""
+        self.answers: set[str] = set()
+        """The types of the replies so far."""
+        self._homes = [client.node for client in workload.clients]
+        self._leaders: list[str] = []
+        self._world, self._heap = world, heap
+        self._timeout_ns = round(workload.timeout_s * SECOND)
+        self._skipped = set(plan.skipped)
+        self._last_ids = Counter[str]()
+        self._open: dict[tuple[str, int], tuple[Client, Exchange]] = {}
+
+    def begin(self, phase: Phase) -> None:
+        """Begin a phase for all clients."""
+        for client in self.scheduler.clients:
+            self.running += 1
+            self._heap.after(0, self._resume, client, phase(client), None)
+
+    def prefer(self, leaders: list[str]) -> None:
+        """Send most requests to these nodes. Otherwise followers refuse nearly all, and the logs stay short."""
+        self._leaders = leaders
+        for client in self.scheduler.clients:
+            self._aim(client)
+
+    def _aim(self, client: Client) -> None:
+        turn, leaders = client.number + self._last_ids[client.name], self._leaders
+        is_home = not leaders or turn % _HOME_EVERY == 0
+        client.node = self._homes[client.number] if is_home else leaders[turn % len(leaders)]
+
+    def receive(self, sent: Sent) -> None:
+        """Take a reply. One that cannot be read leaves its request to the timeout."""
+        try:
+            body = msgspec.json.decode(sent.body)
+        except msgspec.DecodeError as error:
+            sent.dropped = f"the reply cannot be read: {error}"
+            return
+        sent.arrivals.append(self._heap.now)
+        self.answers.add(sent.kind)
+        if type(number := body.get("in_reply_to")) is int:
+            self._end((sent.dest, number), body)
+
+    def _end(self, key: tuple[str, int], reply: Body | None) -> None:
+        if (waiting := self._open.pop(key, None)) is not None:
+            self._resume(*waiting, reply)
+
+    def _resume(self, client: Client, routine: Exchange, reply: Body | Exception | None) -> None:
+        try:
+            request = routine.throw(reply) if isinstance(reply, Exception) else routine.send(reply)
+        except StopIteration:
+            self.running -= 1
+            return
+        if isinstance(request, Pause):
+            self._heap.after(int(request.seconds * SECOND) + 1, self._resume, client, routine, None)
+        else:
+            self._send(client, routine, request)
+
+    def _send(self, client: Client, routine: Exchange, request: Body) -> None:
+        world, timeout_ns = self._world, self._timeout_ns
+        node = world.nodes[NodeId(world.numbers[client.node])]
+        number = self._last_ids[client.name] = self._last_ids[client.name] + 1
+        self._aim(client)
+        refusal = "" if node.up else f"{node.name} is down"
+        if self._heap.now < world.plan.safety_ns and request["type"] != "topology":
+            timeout_ns = world.plan.timeout_ns or timeout_ns
+            if (client.number + 1, number) in self._skipped:
+                refusal = "the schedule leaves this request out"
+            elif node.up:
+                self.requests.append((client.number + 1, number))
+        if refusal:
+            self._resume(client, routine, ConnectionError(refusal))
+            return
+        self.kinds.add(request["type"])
+        self._open[client.name, number] = client, routine
+        self._heap.after(timeout_ns, self._end, (client.name, number), None)
+        message = envelope_of(client.name, node.name, request | {"msg_id": number})
+        node.receive(world.post.enter(message, request["type"]), "client")

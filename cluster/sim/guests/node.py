@@ -1,0 +1,211 @@
+"""One node of a user's program in the simulator. It does what `node.guest.host` does on real time."""
+
+from __future__ import annotations
+
+import math
+import zlib
+from dataclasses import replace
+from typing import TYPE_CHECKING, Final, NoReturn
+
+import msgspec
+
+from cluster.sim.guests.outcome import Sent, Step
+from cluster.sim.guests.processes import Process
+from cluster.sim.guests.storage import SimWal
+from cluster.supervisor.guests import STDERR_LINES
+from cluster.system.text import printable
+from cluster.view.guests import Mistake
+from node.guest.addresses import INIT_CLIENT, INIT_ID, check_dest, check_init_reply, check_src
+from node.guest.flood import FloodWatch
+from node.guest.role import Role
+from node.guest.wire import RAFTDECK, WAL, Envelope, Head, MistakeError, envelope_of, guest_name
+from node.raft.types import FOREVER, NodeId
+from wal.common.quantities import MS
+from wal.faults.draws import Stream
+
+if TYPE_CHECKING:
+    from cluster.sim.guests.world import GuestWorld
+
+_LINE: Final = b'{"src":%b,"dest":%b,"body":%b,"id":%d,"now":%d}\n'
+_TICK: Final = Sent(0, 0, 0, RAFTDECK, "", "tick", b'{"type":"tick"}')
+_STDERR_BYTES: Final = 16 << 10
+
+
+class GuestNode:
+    """A node through all its lives."""
+
+    _process: Process
+    _role: Role
+
+    def __init__(self, world: GuestWorld, node: NodeId) -> None:
+        self.node, self.name = node, guest_name(node, world.plan.nodes)
+        self.up = self.paused = False
+        self.life = 0
+        self.times = replace(world.plan.disk)
+        stream = Stream(world.plan.seed, "wal", node)
+        self.wal = SimWal(world.heap, self.times, stream, self._from_wal)
+        self._world, self._heap = world, world.heap
+        self._dest = msgspec.json.encode(self.name)
+        self._flood = FloodWatch(lambda: world.heap.now)
+        self._closed: set[str] = set()
+        """The origins whose messages wait for `init_ok`."""
+        self._held: list[tuple[Sent, str]] = []
+        self._wake_ns = self._timer_ns = FOREVER
+        self._stderr = b""
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether it runs, and has answered `init`."""
+        return self.up and not self._closed
+
+    def boot(self) -> None:
+        """Begin a life."""
+        world = self._world
+        self.up, self.life, self._stderr = True, self.life + 1, b""
+        self._closed, self._role = {"peer", "client"}, Role(self.node, world.numbers)
+        world.note("start", self.node)
+        try:
+            self._process = world.processes.begin_life(self.node)
+        except MistakeError as mistake:
+            self.blame(mistake)
+        seed = Stream(world.plan.seed, "life", self.node, self.life).between(1, (1 << 31) - 1)
+        body = {"type": "init", "msg_id": INIT_ID, "node_id": self.name}
+        body |= {"node_ids": list(world.numbers), "seed": seed}
+        self._step(world.post.enter(envelope_of(INIT_CLIENT, self.name, body), "init"))
+
+    def kill(self) -> None:
+        """See `Victim`."""
+        self._world.note("kill", self.node)
+        self._end_life()
+
+    def power_loss(self) -> None:
+        """See `Victim`."""
+        self._world.note("power", self.node)
+        self._end_life()
+        self.wal.power_cut(torn=self._world.plan.torn)
+
+    def pause(self) -> None:
+        """See `Victim`."""
+        self._world.note("pause", self.node)
+        self.paused = True
+
+    def resume(self) -> None:
+        """See `Victim`."""
+        self._world.note("resume", self.node)
+        self.paused = False
+        self._release()
+        self._set_timer()
+
+    def receive(self, sent: Sent, origin: str) -> None:
+        """Take a message of a "peer", a "client" or a "service"."""
+        if not self.up:
+            sent.dropped = f"{self.name} is down"
+        elif self.paused or origin in self._closed:
+            self._held.append((sent, origin))
+        else:
+            if origin == "client":
+                self._flood.asked()
+            self._step(sent)
+
+    def blame(self, mistake: MistakeError) -> NoReturn:
+        """End the run with a mistake of this node, in the words of a run on real time."""
+        lines = self._stderr.decode(errors="replace").splitlines()[-STDERR_LINES:]
+        stderr = tuple(map(printable, lines))
+        self._world.blame(Mistake(self.node, 0, mistake.kind, f"{self.name} {mistake}", stderr))
+
+    def _end_life(self) -> None:
+        self.up = self.paused = False
+        for sent, _ in self._held:
+            sent.dropped = f"{self.name} ended before it read the message"
+        self._held, self._wake_ns = [], FOREVER
+        self.wal.kill()
+        self._world.processes.end_life(self.node)
+
+    def _release(self) -> None:
+        held, self._held = self._held, []
+        for sent, origin in held:
+            self.receive(sent, origin)
+
+    def _set_timer(self) -> None:
+        """Most steps move the deadline back. The earlier event then stays, and sets the next one."""
+        if self._wake_ns < self._timer_ns:
+            self._timer_ns = max(self._wake_ns, self._heap.now)
+            self._heap.at(self._timer_ns, self._ring)
+
+    def _ring(self) -> None:
+        if self._heap.now == self._timer_ns:
+            self._timer_ns = FOREVER
+            if self._wake_ns > self._heap.now:
+                self._set_timer()
+            elif not self.paused:
+                self._step(None)
+
+    def _step(self, cause: Sent | None) -> None:
+        world, process, now = self._world, self._process, self._heap.now
+        outcome, given, step = world.outcome, cause or _TICK, None
+        line = _LINE % (msgspec.json.encode(given.src), self._dest, given.body, given.id, now // MS)
+        outcome.steps += 1
+        if world.has_journal:
+            outcome.journal.append(step := Step(now, self.node, self.life, cause, line))
+            if cause is not None:
+                cause.arrivals.append(now)
+        try:
+            try:
+                messages, done = process.step(line)
+            finally:
+                if step is not None or process.stderr:
+                    self._keep_output(step)
+            # A step that fails is left out: how much of its output has arrived depends on real time.
+            outcome.digest = zlib.crc32(process.output, zlib.crc32(line, outcome.digest))
+            for message, head in messages:
+                self._send(message, head, world.post.enter(message, head.kind, self.node, step))
+        except MistakeError as mistake:
+            self.blame(mistake)
+        wake = done.wake
+        self._wake_ns = FOREVER if wake is None else max(math.ceil(wake), now // MS + 1) * MS
+        self._set_timer()
+
+    def _keep_output(self, step: Step | None) -> None:
+        stderr, self._process.stderr = self._process.stderr, b""
+        self._stderr = (self._stderr + stderr)[-_STDERR_BYTES:]
+        if step is not None:
+            step.output, step.stderr = bytes(self._process.output), stderr.decode(errors="replace")
+
+    def _send(self, message: Envelope, head: Head, sent: Sent) -> None:
+        world, dest = self._world, message.dest
+        self._flood.sent(head, dest)
+        if dest == RAFTDECK:
+            sent.arrivals.append(sent.at_ns)
+            self._role.take(message, sent.at_ns)
+            world.see(self._role.claim(self.life, sent.at_ns // MS))
+            return
+        if self._closed and (dest == INIT_CLIENT or head.type == "init_ok"):
+            check_init_reply(message, head)
+            sent.arrivals.append(sent.at_ns)
+            self._admit("peer", "client")
+            return
+        check_src(message, head, world.numbers)
+        if dest in world.numbers:
+            world.post.to_node(self.node, sent)
+            if self._closed:
+                self._admit("peer")  # it may need the reply before it can answer `init`
+        elif dest == WAL:
+            sent.arrivals.append(sent.at_ns)
+            self.wal.take(message, head)
+        else:
+            try:
+                check_dest(message, head, world.numbers)
+            except MistakeError as mistake:
+                if mistake.kind != "reply":
+                    raise
+                sent.dropped = "it has no in_reply_to"
+                world.warn(mistake.kind, f"{self.name} {mistake}")
+            else:
+                world.post.to_outside(self, sent)
+
+    def _admit(self, *origins: str) -> None:
+        self._closed.difference_update(origins)
+        self._heap.after(0, self._release)
+
+    def _from_wal(self, reply: Envelope) -> None:
+        self._world.post.reply(self, self.life, reply, self.times.operation)

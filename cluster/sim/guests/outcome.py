@@ -1,0 +1,97 @@
+"""What one simulated run of a user's program leaves: its verdict, its figures, and its journal."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+import msgspec
+
+from cluster.check.verdict import Finding
+from cluster.sim.guests.plan import GuestFault
+
+
+class Sent(msgspec.Struct, eq=False):
+    """One message, and what became of it."""
+
+    id: int
+    at_ns: int
+    sender: int
+    """The node that really sent it; 0 for a client or a service."""
+    src: str
+    dest: str
+    kind: str
+    body: bytes
+    step: Step | None = None
+    """The step in which it was sent, if the run keeps a journal."""
+    arrivals: list[int] = []
+    dropped: str = ""
+    """Why it, or a copy of it, did not arrive."""
+
+
+@dataclass(slots=True, eq=False)
+class Step:
+    """One line to a process, and all that the process wrote until it was done."""
+
+    at_ns: int
+    node: int
+    life: int
+    cause: Sent | None = field(repr=False)
+    """None for a tick."""
+    line: bytes
+    output: bytes = b""
+    sent: list[Sent] = field(default_factory=list, repr=False)
+    stderr: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Note:
+    """An act of the simulator: fault, start, kill, power, pause, resume or healed."""
+
+    at_ns: int
+    kind: str
+    nodes: tuple[int, ...] = ()
+    fault: GuestFault | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class GuestFailure:
+    """Why a run failed. `kind` is the name of the check, and stays the same while a plan shrinks."""
+
+    kind: str
+    text: str
+    at_ns: int
+    nodes: tuple[int, ...] = ()
+    finding: Finding | None = None
+
+
+class RunEndedError(Exception):
+    """A run cannot go on. Its outcome says why."""
+
+
+@dataclass(slots=True)
+class GuestOutcome:
+    """The result of one plan."""
+
+    failure: GuestFailure | None = None
+    unknown: str = ""
+    """What a run without a failure could not judge."""
+    findings: list[Finding] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
+    history: str = ""
+    digest: int = 0
+    """A checksum of all lines to and from the processes."""
+    operations: int = 0
+    acked: int = 0
+    indefinite: int = 0
+    steps: int = 0
+    elections: int = 0
+    virtual_ns: int = 0
+    resets: int = 0
+    """Lives that began in the process of an earlier life."""
+    struck: tuple[GuestFault, ...] = ()
+    """The faults with their real times and victims. A plan with these gives the same run."""
+    spared: int = 0
+    """Kills and power cuts that were left out, because the program stores nothing."""
+    requests: tuple[tuple[int, int], ...] = ()
+    """The requests that were sent, and that `GuestPlan.skipped` can leave out."""
+    journal: list[Step | Note] = field(default_factory=list, repr=False)

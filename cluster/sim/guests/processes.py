@@ -1,0 +1,255 @@
+"""The processes of a user's program, in lockstep: one line in, and all lines out until `done`.
+
+    → {"src": "n2", "dest": "n1", "body": {…}, "id": 7, "now": 412}
+    ← any messages
+    ← {"src": "n1", "dest": "raftdeck", "body": {"type": "done", "wake": 450, "reset": true}}
+
+Only one process works at a time, so the load of the machine cannot change a run. Real time only limits a step
+that never ends. A start costs as much as hundreds of steps, so a process that offers `reset` serves many lives.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import select
+import shutil
+import signal
+import tempfile
+import time
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Annotated, Final, Self
+
+import msgspec
+
+from cluster.supervisor.children.processes import INIT_TIMEOUT_S, NodeProgram
+from cluster.system.exits import UsageError
+from node.guest.flood import SENT_MAX
+from node.guest.program import Command, ended, environment_of, overrun, spawn, why_silent
+from node.guest.wire import RAFTDECK, Envelope, Head, LineReader, MistakeError, decode_line, quoted
+from wal.common.system.orphans import GroupGuard
+
+HOW_TO_OPT_IN: Final = """\
+In the simulator, every message has the field "now" beside "body": the time in ms. If it is there:
+  1. Take all time from "now", and all randomness from the "seed" in init. Use no timer or thread.
+  2. After each message, also init, write this line and flush stdout:
+     {"src": NODE, "dest": "raftdeck", "body": {"type": "done", "wake": MS or null}}
+  3. At the time "wake", the node gets a message of the type tick.
+For an example, run: raftdeck lesson --copy skeleton. `raftdeck test` needs none of this."""
+_READ_BYTES: Final = 64 << 10
+_STDERR_BYTES: Final = 16 << 10
+_OUTPUT_BYTES_MAX: Final = 256 << 20
+"""Of one step: the longest line to each of 25 nodes."""
+_LOOK_MS: Final = 50
+
+
+class NotOptedInError(UsageError):
+    """A program speaks the protocol, but not its extension for the simulator."""
+
+
+class Done(msgspec.Struct, forbid_unknown_fields=True):
+    """The end of a step. Unknown fields are refused, because a misspelt `wake` would stop all timers."""
+
+    type: str
+    wake: Annotated[float, msgspec.Meta(ge=-1e300, le=1e300)] | None = None
+    reset: bool = False
+    msg_id: int | None = None
+
+
+_DONES: Final = msgspec.json.Decoder(Done)
+
+
+def command_for(
+    words: Sequence[str | os.PathLike[str]], timeout_s: float = INIT_TIMEOUT_S
+) -> Command:
+    """Return the command of a program whose steps may take `timeout_s` each. Raises `UsageError`."""
+    program = NodeProgram.of_guest(words, init_timeout_s=timeout_s)
+    return msgspec.json.decode(str(program.options["command"]), type=Command)
+
+
+class Process:
+    """One process of the program."""
+
+    def __init__(self, command: Command, files: Path) -> None:
+        """Start it. Raises `MistakeError`."""
+        self.can_reset = self.is_busy = self.has_stepped = False
+        self.output = bytearray()
+        """What it wrote to stdout in the last step."""
+        self.stderr = b""
+        """The end of what it wrote there, since the caller last emptied this."""
+        self._command, self._reader, self._guard = command, LineReader(), GroupGuard()
+        self._is_open = True
+        self._unsent = b""
+        self._waited_s = self._looked_s = 0.0
+        # Without it, Python orders a set of strings differently in each process.
+        environment = {"PYTHONHASHSEED": "0"} | environment_of(command, files)
+        (stdin, self._stdin), (self._stdout, stdout) = os.pipe(), os.pipe()
+        self._stderr, stderr = os.pipe()
+        with contextlib.ExitStack() as ending, contextlib.ExitStack() as started:
+            for fd in (self._stdin, self._stdout, self._stderr, stderr):
+                ending.callback(os.close, fd)
+            started.callback(os.close, stdin)
+            started.callback(os.close, stdout)
+            ending.callback(self._guard.close)
+            self._child = spawn(command, environment, (stdin, stdout, stderr), self._guard)
+            self._ending = ending.pop_all()
+        os.set_blocking(self._stdin, False)
+        self._poll = select.poll()
+        self._poll.register(self._stderr, select.POLLIN)
+        self._poll.register(self._stdout, select.POLLIN)
+
+    def step(self, line: bytes) -> tuple[list[tuple[Envelope, Head]], Done]:
+        """Give it a line, and return what it sends. Raises `MistakeError` and `NotOptedInError`."""
+        self.is_busy, self._waited_s = True, 0.0
+        self.output.clear()
+        self._write(line)
+        messages: list[tuple[Envelope, Head]] = []
+        while True:
+            lines = iter(self._read())
+            for one in lines:
+                message, head = decoded = decode_line(one)
+                if head.type == "done" and message.dest == RAFTDECK:
+                    return messages, self._done(message, next(lines, self._reader.rest))
+                messages.append(decoded)
+            self._check(len(messages))
+
+    def close(self) -> None:
+        """Kill it and its children."""
+        if self._child.returncode is None:  # it may have left its group for one of its own
+            with contextlib.suppress(ProcessLookupError, PermissionError):
+                os.killpg(self._child.pid, signal.SIGKILL)
+        self._child.kill()
+        self._ending.close()
+        self._child.wait()
+
+    def _write(self, line: bytes) -> None:
+        try:
+            rest = line[os.write(self._stdin, line) :]
+        except BlockingIOError:
+            rest = line
+        except BrokenPipeError:  # `_check` finds out why
+            rest = b""
+        if rest:
+            self._poll.register(self._stdin, select.POLLOUT)
+        elif self._unsent:
+            self._poll.unregister(self._stdin)
+        self._unsent = rest
+
+    def _read(self) -> list[bytes]:
+        lines = []
+        for fd, _ in self._poll.poll(_LOOK_MS):
+            if fd == self._stdin:
+                self._write(self._unsent)
+            elif fd == self._stderr:
+                self.stderr = (self.stderr + os.read(fd, _READ_BYTES))[-_STDERR_BYTES:]
+            elif chunk := os.read(fd, _READ_BYTES):
+                self.output += chunk
+                lines = self._reader.feed(chunk)
+            else:
+                self._is_open = False
+                self._poll.unregister(fd)
+        return lines
+
+    def _done(self, message: Envelope, later: bytes | bytearray) -> Done:
+        if later.strip():
+            text = f"wrote {quoted(bytes(later))} after done; end each step with exactly one done"
+            raise MistakeError("envelope", text)
+        try:
+            done = _DONES.decode(message.body)
+        except msgspec.DecodeError as error:
+            raise MistakeError(
+                "envelope",
+                f"sent a wrong done ({error!s:.100}): {quoted(bytes(message.body))};"
+                " it may have wake (a time in ms, or null) and reset (true or false)",
+            ) from None
+        self.is_busy, self.has_stepped = False, True
+        self.can_reset |= done.reset
+        return done
+
+    def _check(self, messages: int) -> None:
+        """Raise if the step cannot end. Time in which the simulator itself stood still does not count."""
+        if self._reader.is_overrun:
+            raise overrun(self._reader)
+        if (code := self._child.poll()) is not None:
+            self._read()
+            raise ended(code)
+        before, self._looked_s = self._looked_s, time.monotonic()
+        self._waited_s += min(self._looked_s - before, 2 * _LOOK_MS / 1000)
+        is_endless = messages > SENT_MAX or len(self.output) > _OUTPUT_BYTES_MAX
+        if self._waited_s < self._command.init_timeout_s and not is_endless:
+            return
+        is_cut_off = self._reader.rest or not self._is_open
+        if messages and not self.has_stepped and not is_cut_off:
+            raise NotOptedInError(
+                f"{self._command.arguments[0]} does not run on virtual time: it sent no done"
+                f" after init.\n{HOW_TO_OPT_IN}"
+            )
+        advice = why_silent(self._reader if self._is_open else None, "init_ok")
+        waited = f"within {self._command.init_timeout_s:g} s"
+        if not self.has_stepped:
+            raise MistakeError("init", f"did not answer init {waited}; {advice}")
+        if is_endless:
+            raise MistakeError("silent", "sends without end in one step; look for an endless loop")
+        if not is_cut_off:
+            advice = (
+                "send done after every message and flush stdout; look for an endless loop,"
+                " or a wait for another message"
+            )
+        raise MistakeError("silent", f"did not send done {waited} of real time; {advice}")
+
+
+class Processes:
+    """The processes and directories of all nodes, for one run after another."""
+
+    def __init__(self, command: Command, *, reuse: bool = True) -> None:
+        """Without `reuse`, every life gets a new process, whatever the program offers."""
+        self.command, self.reuse = command, reuse
+        self.started = self.resets = 0
+        self._root = tempfile.TemporaryDirectory(prefix="raftdeck-sim-")
+        self._running: dict[int, Process] = {}
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def begin_life(self, node: int) -> Process:
+        """Return a process that waits for `init`. Raises `MistakeError`."""
+        if node in self._running:
+            self.resets += 1
+        else:
+            os.makedirs(self._files(node), exist_ok=True)
+            self._running[node] = Process(self.command, Path(self._files(node)))
+            self.started += 1
+        return self._running[node]
+
+    def end_life(self, node: int) -> None:
+        """Keep a process only if a reset equals a kill. It would not drop the buffers and locks of files."""
+        if (process := self._running.get(node)) is None:
+            return
+        if not (self.reuse and process.can_reset) or process.is_busy or self.has_files(node):
+            self._running.pop(node).close()
+
+    def end_run(self, node: int) -> None:
+        """End a node's life, and remove its files."""
+        self.end_life(node)
+        if self.has_files(node):
+            shutil.rmtree(self._files(node))
+
+    def has_files(self, node: int) -> bool:
+        """Tell whether a node has put anything into its own directory."""
+        try:
+            return bool(os.listdir(self._files(node)))
+        except FileNotFoundError:
+            return False
+
+    def close(self) -> None:
+        """Kill all processes, and remove their files."""
+        while self._running:
+            self._running.popitem()[1].close()
+        self._root.cleanup()
+
+    def _files(self, node: int) -> str:
+        return f"{self._root.name}/{node}"

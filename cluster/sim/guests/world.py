@@ -1,0 +1,241 @@
+"""One simulated run of a user's program, and its verdict.
+
+Faults and requests come until `safety_ns`, and each status is checked as it arrives. Then all faults end. A
+store of lin-kv must now acknowledge a change, and its followers must catch up. The workload's final requests
+follow, and the judges of `raftdeck test` get the history.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import sys
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+from typing import Final, NoReturn
+
+from cluster.chaos.workloads.verdicts import judge_workload
+from cluster.check.budget import Budget
+from cluster.check.formats.detect import read_history
+from cluster.check.history import Status
+from cluster.check.verdict import Verdict
+from cluster.sim.guests.clients import Clients
+from cluster.sim.guests.faults import GuestFaults
+from cluster.sim.guests.node import GuestNode
+from cluster.sim.guests.outcome import GuestFailure, GuestOutcome, Note, RunEndedError
+from cluster.sim.guests.plan import GuestFault, GuestPlan
+from cluster.sim.guests.post import Post
+from cluster.sim.guests.processes import Processes
+from cluster.sim.world.heap import EventHeap
+from cluster.view.guests import Mistake
+from node.guest.program import Command, why_silent
+from node.guest.rules import Breach, Claim, Rules, lagging
+from node.guest.wire import LineReader, MistakeError, guest_name, guest_numbers
+from node.raft.types import NodeId
+from wal.common.quantities import MS, SECOND
+
+LIVENESS_S: Final = 120
+"""Virtual time for each demand on a healed cluster. A slow Raft repairs a log by one entry per heartbeat."""
+_LOOK_NS: Final = 50 * MS
+_CHECKS: Final = {"crash": "no crash", "silent": "hang"}
+
+
+class GuestWorld:
+    """A user's nodes, their clients and their faults, on one heap."""
+
+    def __init__(self, plan: GuestPlan, processes: Processes, *, journal: bool) -> None:
+        self.plan, self.processes, self.has_journal = plan, processes, journal
+        self.outcome = GuestOutcome()
+        self.heap = EventHeap()
+        self.numbers = guest_numbers(plan.nodes)
+        self._name = partial(guest_name, nodes=plan.nodes)
+        self.rules = Rules(plan.nodes, self._name)
+        self.post = Post(self)
+        self.network = self.post.network
+        self.nodes = {node: GuestNode(self, node) for node in map(NodeId, range(1, plan.nodes + 1))}
+        self.clients = Clients(self)
+        self._faults = GuestFaults(self)
+        self._is_store = self._follows_leaders = plan.traffic.kind == "lin-kv"
+        self._warned: set[str] = set()
+
+    def run(self) -> None:
+        """Run all phases. Raises `RunEndedError`."""
+        clients, scheduler = self.clients, self.clients.scheduler
+        for number in self.nodes:
+            self.boot(number)
+        clients.begin(scheduler.work)
+        self.heap.run_until(self.plan.safety_ns)
+        self._faults.heal()
+        self._demand_init()
+        if self._is_store:
+            self._demand_progress()
+        scheduler.stop()
+        self._follows_leaders = False
+        clients.prefer([])
+        self._finish_phase()
+        if self._is_store:
+            self._demand_catching_up()
+        for phase in scheduler.ending(lambda _: None):
+            clients.begin(phase)
+            self._finish_phase()
+
+    def _reaches(self, goal: Callable[[], bool], seconds: int = LIVENESS_S) -> bool:
+        end = self.heap.now + seconds * SECOND
+        while not goal() and self.heap.now < end:
+            self.heap.run_until(self.heap.now + _LOOK_NS)
+        return goal()
+
+    def _finish_phase(self) -> None:
+        while self.clients.running:
+            self.heap.run_until(self.heap.now + _LOOK_NS)
+
+    def _demand_init(self) -> None:
+        if not self._reaches(lambda: all(node.is_ready for node in self.nodes.values())):
+            text = (
+                f"did not answer init within {LIVENESS_S} s; {why_silent(LineReader(), 'init_ok')}"
+            )
+            silent = next(node for node in self.nodes.values() if not node.is_ready)
+            silent.blame(MistakeError("init", text))
+
+    def _demand_progress(self) -> None:
+        """Followers may refuse all requests, so this needs a busy client at every node."""
+        scheduler, traffic, healed_s = (
+            self.clients.scheduler,
+            self.plan.traffic,
+            self.heap.now / SECOND,
+        )
+        if traffic.concurrency < self.plan.nodes or not traffic.rate:
+            return
+        scheduler.writes_min = sys.maxsize  # no client waits for its turn
+        if not self._reaches(lambda: scheduler.newest_write >= healed_s):
+            states = "".join(
+                f"; {self._name(one.node)} is {one.role} in term {one.term}"
+                for one in self.rules.latest.values()
+            )
+            text = f"no write was acknowledged in the {LIVENESS_S} s after the last fault{states}"
+            self._fail("progress", text)
+        # The judges want to see each kind of request succeed.
+        self._reaches(lambda: self.clients.answers >= {"read_ok", "write_ok", "cas_ok"}, 10)
+
+    def _demand_catching_up(self) -> None:
+        rules, mark = self.rules, self.rules.led_commit
+
+        def breach() -> Breach | None:
+            return lagging(rules.latest.values(), min(mark, rules.led_commit), self._name)
+
+        self._reaches(lambda: breach() is None)
+        if (found := breach()) is not None:
+            self._fail(found.rule, str(found))
+
+    def _fail(self, kind: str, text: str, *nodes: int) -> NoReturn:
+        self.outcome.failure = GuestFailure(kind, text, self.heap.now, nodes)
+        raise RunEndedError
+
+    # ---- for nodes and faults ----------------------------------------------------------------
+
+    def boot(self, node: NodeId) -> None:
+        """Start a node. Its clients set it up again."""
+        self.nodes[node].boot()
+        self.clients.scheduler.see_starts({one.name: one.life for one in self.nodes.values()})
+
+    def connection_lost(self, node: NodeId) -> None:
+        """See `StruckWorld`. The protocol tells no program of a broken connection."""
+        if self._follows_leaders:
+            self._prefer_leaders()
+
+    def leader(self) -> NodeId | None:
+        """Return the living node that claims to lead the highest term."""
+        newest = max(self._leaders(), key=lambda claim: claim.term, default=None)
+        return None if newest is None else NodeId(newest.node)
+
+    def _leaders(self) -> list[Claim]:
+        claims = (self.rules.latest.get(node.node) for node in self.nodes.values() if node.up)
+        return [claim for claim in claims if claim and claim.role == "leader"]
+
+    def _prefer_leaders(self) -> None:
+        self.clients.prefer([self._name(claim.node) for claim in self._leaders()])
+
+    def see(self, claim: Claim) -> None:
+        """Check a status, and release the faults that wait for it."""
+        before = self.rules.latest.get(claim.node)
+        self.rules.take(claim)
+        for breach in self.rules.breaches.values():
+            if breach.applies_to(self.plan.traffic.kind):
+                self._fail(breach.rule, str(breach), claim.node)
+        if claim.role == "candidate" and (before is None or before.term != claim.term):
+            self.outcome.elections += 1
+        if self._follows_leaders and (before is None or before.role != claim.role):
+            self._prefer_leaders()
+        self._faults.see(before, claim)
+
+    def blame(self, mistake: Mistake) -> NoReturn:
+        """End the run. A flood during faults proves nothing, because correct retries can look like one."""
+        if mistake.kind == "flood" and self.outcome.struck and self.heap.now < self.plan.safety_ns:
+            self.outcome.unknown = mistake.text
+            raise RunEndedError
+        self._fail(_CHECKS.get(mistake.kind, "protocol"), str(mistake), mistake.node)
+
+    def warn(self, kind: str, text: str) -> None:
+        """Keep the first warning of each kind."""
+        if kind not in self._warned:
+            self._warned.add(kind)
+            self.outcome.warnings.append(text)
+
+    def note(self, kind: str, *nodes: int, fault: GuestFault | None = None) -> None:
+        """Add to the journal, if there is one."""
+        if self.has_journal:
+            self.outcome.journal.append(Note(self.heap.now, kind, nodes, fault))
+
+
+def run_guest(plan: GuestPlan, processes: Processes, *, journal: bool = False) -> GuestOutcome:
+    """Run a plan and judge it. Raises `NotOptedInError`, and `UsageError` for wrong options."""
+    world, resets = GuestWorld(plan, processes, journal=journal), processes.resets
+    try:
+        with contextlib.suppress(RunEndedError):
+            world.run()
+    finally:
+        for node in world.nodes:
+            processes.end_run(node)
+    outcome = world.outcome
+    outcome.virtual_ns, outcome.resets = world.heap.now, processes.resets - resets
+    _judge(outcome, world.clients)
+    return outcome
+
+
+def _judge(outcome: GuestOutcome, clients: Clients) -> None:
+    outcome.history, outcome.requests = clients.history.getvalue(), tuple(clients.requests)
+    history, evidence = read_history(outcome.history.encode()), clients.evidence
+    outcome.operations = len(history.operations)
+    outcome.acked, outcome.indefinite = history.count(Status.OK), history.count(Status.INFO)
+    # Wrong replies explain a lack of progress better than the lack itself.
+    if outcome.unknown or (outcome.failure and outcome.failure.kind != "progress"):
+        return
+    judgement = judge_workload(history, clients.options, Budget(), final_s=evidence.final_s)
+    outcome.findings = [*judgement.findings, *evidence.found]
+    if failed := next((one for one in outcome.findings if one.verdict is Verdict.FAIL), None):
+        text = "\n".join([failed.reason, *failed.lines])
+        outcome.failure = GuestFailure(failed.judge, text, outcome.virtual_ns, (), failed)
+    elif outcome.failure is None:
+        unknown = (one.reason for one in outcome.findings if one.verdict is Verdict.UNKNOWN)
+        outcome.unknown = next(unknown, "")
+
+
+def reset_leak(plan: GuestPlan, command: Command) -> str:
+    """Return a sentence if the program behaves differently after a reset than in a new process.
+
+    Such a leak can invent a failure, or hide one, because memory survives a kill. If new processes differ
+    too, the program is not deterministic, which is another matter.
+    """
+    with Processes(command) as reused, Processes(command, reuse=False) as fresh:
+        first = run_guest(replace(plan, seed=plan.seed + 1), reused).failure
+        if first is not None and first.kind in ("hang", "protocol"):
+            return ""
+        again = run_guest(plan, reused)
+        if not again.resets or again.digest == (digest := run_guest(plan, fresh).digest):
+            return ""
+        if run_guest(plan, fresh).digest != digest:
+            return ""
+    return (
+        "the program offers reset, but behaves differently after a second init than in a new"
+        " process; look for global or static variables that init does not set again"
+    )
