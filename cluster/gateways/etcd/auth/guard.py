@@ -25,6 +25,7 @@ from cluster.gateways.etcd.auth.errors import AuthError, Reason, untranslated
 from cluster.gateways.etcd.auth.service import AuthService
 from cluster.gateways.etcd.auth.tokens import Tokens
 from cluster.gateways.etcd.calls import Answer, Call, Calls
+from cluster.gateways.etcd.limits import check_peer_urls
 from cluster.gateways.etcd.member import Member
 from cluster.gateways.etcd.messages import CallError, is_read_only, is_serializable, step_of
 from cluster.gateways.etcd.protos import ELECTION, HEALTH, LOCK
@@ -106,6 +107,8 @@ class _Guard:
         except AuthError as error:
             if name in _STEPS:  # etcd reports a malformed request first
                 model.unpack_write(model.pack(step_of(request)))
+            if name == "MemberAdd":
+                check_peer_urls(request.peerURLs)
             if name in _OF_THE_FILE:
                 raise untranslated(str(error)) from None
             raise

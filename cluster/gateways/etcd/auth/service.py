@@ -9,14 +9,13 @@ from typing import Any
 from aetcd.rpc import rpc_pb2 as pb
 from grpc import StatusCode
 
-from cluster.gateways.etcd.auth.accounts import READ_WRITE, ROOT, Accounts, Permission
+from cluster.gateways.etcd.auth.accounts import Accounts, Permission
 from cluster.gateways.etcd.auth.cache import AccountCache
 from cluster.gateways.etcd.auth.errors import AuthError, Reason, untranslated
 from cluster.gateways.etcd.auth.passwords import hash_password, matches
 from cluster.gateways.etcd.auth.tokens import Tokens
 from cluster.gateways.etcd.member import Member
 from cluster.gateways.etcd.messages import CallError, Fields
-from node.kv.model import TO_THE_END
 
 
 class AuthService:
@@ -102,8 +101,6 @@ class AuthService:
         """List the permissions of a role."""
         header, accounts = await self._read()
         granted = accounts.role(request.role)
-        if request.role == ROOT:
-            granted = [Permission(READ_WRITE, b"", TO_THE_END)]
         listed = [{"permType": one.kind, "key": one.key, "range_end": one.end} for one in granted]
         return pb.AuthRoleGetResponse(header=header, perm=listed)
 
