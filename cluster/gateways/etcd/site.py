@@ -16,6 +16,7 @@ from cluster.gateways.etcd.json_gateway import ROUTES, encoded
 from cluster.gateways.etcd.loopback import Loopback
 from cluster.gateways.etcd.protos import HEALTH
 from cluster.gateways.etcd.services import VERSION
+from cluster.gateways.hosts import WRONG_HOST, is_own_host
 from cluster.gateways.metrics.families import Family, Point, etcd_points, text_of
 from cluster.local import LocalCluster
 
@@ -45,6 +46,8 @@ class Site:
         if "Origin" in request.headers:
             # Otherwise every page in the user's browser could write keys and remove nodes.
             return _text("raftdeck refuses requests from web pages (with an Origin header)\n", 403)
+        if not is_own_host(request.headers.get("Host") or "localhost"):
+            return _text(f"{WRONG_HOST}\n", 403)
         prefix, _, rest = request.path[1:].partition("/")
         if prefix in ("v3", "v3beta"):
             return await self._call(rest, request)

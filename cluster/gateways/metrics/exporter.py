@@ -23,10 +23,11 @@ from pathlib import Path
 from socketserver import ThreadingTCPServer
 from typing import Final
 
+from cluster.gateways.hosts import WRONG_HOST, is_own_host
 from cluster.gateways.metrics.families import all_points, etcd_points, own_points, text_of
 from cluster.local import LocalCluster
 from cluster.supervisor.control import report_start
-from cluster.system.endpoints import LOOPBACK, WHOLE_CLUSTER, Published
+from cluster.system.endpoints import WHOLE_CLUSTER, Published
 from cluster.system.exits import CommandError
 from cluster.view.frames import ClusterFrame, ProcessState
 from node.console import say
@@ -111,8 +112,8 @@ class _Request(BaseHTTPRequestHandler):
         own = "{}:{}".format(*self.connection.getsockname())
         path = self.path.partition("?")[0]
         host = self.headers.get("Host", own)
-        if self.server.is_private and not LOOPBACK.fullmatch(host):  # DNS rebinding
-            self.send_error(HTTPStatus.FORBIDDEN, "wrong Host: use 127.0.0.1 or localhost")
+        if self.server.is_private and not is_own_host(host):
+            self.send_error(HTTPStatus.FORBIDDEN, WRONG_HOST)
             return
         status, kind, content = self.server.page(path, host)
         self.send_response(status)
