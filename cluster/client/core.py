@@ -38,7 +38,7 @@ from cluster.client.types import (
 )
 from cluster.client.waits import WaitLane, wait_ns
 from node.kv.commands import Operation
-from node.lanes.client_wire import Refusal, Status, WireError, decode_reply
+from node.lanes.client_wire import Refusal, ReplyOrigin, Status, WireError, decode_reply
 from node.limits import CLUSTER_ID_BYTES, KEY_BYTES_MAX, QUERY_BYTES_MAX
 from node.raft.types import NO_NODE, Buffer, GroupId, NodeId
 from wal.checksum import crc32c
@@ -94,6 +94,8 @@ class ClientCore:
         """Replies that could not be decoded and were dropped."""
         self.unexpected = 0
         """Replies to requests that are not pending."""
+        self.origins: dict[NodeId, ReplyOrigin] = {}
+        """Of the last reply of each node."""
 
     @property
     def pending(self) -> int:
@@ -107,12 +109,17 @@ class ClientCore:
 
     # --- operations in ----------------------------------------------------------------
 
-    def submit_write(self, operation: Operation, now: int, deadline: int) -> Ticket:
-        """Queue a write. Raises DefiniteError if its keys are in several groups or the client is full."""
+    def submit_write(
+        self, operation: Operation, now: int, deadline: int, leader: NodeId | None = None
+    ) -> Ticket:
+        """Queue a write. Raises DefiniteError if its keys are in several groups or the client is full.
+
+        With `leader`, no other node gets it.
+        """
         group = self._group_of_all(operation.keys)
         self._admit(1, deadline)
         pending = Pending(self._take_ticket(), operation, now, deadline)
-        self._submit(self._lane(group), pending)
+        self._submit(self._lane(group, leader or NO_NODE), pending)
         return pending.ticket
 
     def submit_bulk(
@@ -277,7 +284,8 @@ class ClientCore:
             self.unexpected += 1
             return
         lane, flight = found
-        if is_unreachable:
+        self.origins[node] = reply.origin
+        if is_unreachable and not lane.is_aimed(flight):
             lane.not_sent(flight, request_id, now)
         else:
             lane.answered(flight, request_id, reply, now)

@@ -40,6 +40,7 @@ from cluster.client.types import (
     Ticket,
 )
 from node.kv.commands import Operation
+from node.lanes.client_wire import ReplyOrigin
 from node.raft.types import NodeId
 from node.sockets import receive_parts
 
@@ -92,6 +93,9 @@ def on_client_thread() -> bool:
 class Engine:
     """Owns the thread and the sockets. Any thread may call `submit`, `stop` and `join`."""
 
+    _aims_writes = False
+    """Whether `Call.node` also counts for a write."""
+
     def __init__(
         self, endpoints: Endpoints, deliver: Deliver, config: ClientConfig | None = None
     ) -> None:
@@ -135,6 +139,10 @@ class Engine:
         self._wake()
         if self._finished:  # the thread ended in the meantime and will not read the inbox
             self._refuse_inbox()
+
+    def last_origin(self, node: NodeId) -> ReplyOrigin | None:
+        """Return the leader and the term in the last reply of a node."""
+        return self._core.origins.get(node)
 
     def _wake(self) -> None:
         if not self._connections.awake:
@@ -232,7 +240,8 @@ class Engine:
                 self._follow_members(now)
             try:
                 if isinstance(call.subject, Operation):
-                    ticket = core.submit_write(call.subject, now, call.deadline)
+                    leader = call.node if self._aims_writes else None
+                    ticket = core.submit_write(call.subject, now, call.deadline, leader)
                 else:
                     rest = now, call.deadline, call.node, call.mode
                     if isinstance(call.subject, Listed):

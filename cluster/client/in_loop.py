@@ -2,23 +2,41 @@
 
 This saves two hand-overs between threads for each call, which matters to a gateway. But the client stands still
 while the loop is blocked, and `close` blocks the loop for one commit.
+
+A write that is submitted with a `node` goes only to that node, and fails unless it leads.
+
+gRPC hands its calls over one by one, even if a thousand wait, and the nodes answer before the fourth has come. But a
+request costs the nodes as much as dozens of operations. So while calls overlap, the client gathers them until they
+stop coming. A lone call never waits.
 """
 
 from __future__ import annotations
 
 import asyncio
 import time
+from typing import Final
 
 from cluster.client.api import AsyncClient, complete_on_loop
 from cluster.client.connections import Endpoints
-from cluster.client.engine import Engine
+from cluster.client.engine import Call, Engine
 from cluster.client.types import ClientConfig
+from node.lanes.client_wire import ReplyOrigin
+from node.raft.types import NodeId
+
+CROWD: Final = 4
+"""With so many open calls, further ones are gathered."""
+PAUSE_S: Final = 0.001
+"""Gathering ends when no call has come for this time, which is the shortest timer of the loop."""
+GATHER_S_MAX: Final = 0.03
 
 
 class _LoopEngine(Engine):
     """An `Engine` whose turns are callbacks of the running loop. Only that loop may use it."""
 
+    _aims_writes = True
+
     def _start(self) -> None:
+        self._is_gathering = self._was_crowded = False
         self._loop = asyncio.get_running_loop()
         self._soon: asyncio.Handle | None = None
         self._timer: asyncio.TimerHandle | None = None
@@ -26,7 +44,32 @@ class _LoopEngine(Engine):
         self._loop.add_reader(self._connections.fileno(), self._step)
         self._wake()
 
+    def submit(self, call: Call) -> None:
+        """See `Engine`."""
+        if not self._is_gathering and (self._was_crowded or len(self._calls) >= CROWD):
+            self._is_gathering = True
+            self._loop.call_later(
+                PAUSE_S, self._gather, len(self._inbox) + 1, self._loop.time() + GATHER_S_MAX
+            )
+        super().submit(call)
+
+    def _gather(self, before: int, until: float) -> None:
+        gathered = len(self._inbox)
+        if gathered > before and self._loop.time() < until:
+            self._loop.call_later(PAUSE_S, self._gather, gathered, until)
+        else:
+            self._is_gathering, self._was_crowded = False, gathered >= CROWD
+            self._step()
+
+    def _admit(self, now: int) -> None:
+        if not self._is_gathering:
+            super()._admit(now)
+
     def _wake(self) -> None:
+        if not self._is_gathering:
+            self._step_soon()
+
+    def _step_soon(self) -> None:
         if self._soon is None:
             self._soon = self._loop.call_soon(self._step)
 
@@ -56,7 +99,7 @@ class _LoopEngine(Engine):
             self._finish()
             raise
         if self._connections.has_unread():
-            self._wake()
+            self._step_soon()
         due = self._core.next_deadline()
         if due is not None and (self._timer is None or due < self._timer_at):
             if self._timer is not None:
@@ -71,6 +114,10 @@ class _LoopEngine(Engine):
 
 class InLoopClient(AsyncClient):
     """See the module text."""
+
+    def last_origin(self, node: NodeId) -> ReplyOrigin | None:
+        """Return the leader and the term in the last reply of a node."""
+        return self._engine.last_origin(node)
 
     def _make_engine(self, endpoints: Endpoints, config: ClientConfig | None) -> Engine:
         return _LoopEngine(endpoints, complete_on_loop, config)

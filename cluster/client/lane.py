@@ -78,7 +78,7 @@ _IF_OLDER: Final = "; if the cluster runs an older raftdeck than this client, re
 class Lane:
     """The requests of one group: writes and linearizable reads, or the reads of another `mode`.
 
-    With `pinned`, only that node may answer.
+    With `pinned`, only that node may answer. Then a write fails as soon as the node cannot take it.
     """
 
     __slots__ = (
@@ -291,6 +291,10 @@ class Lane:
 
     # --- what happened to an attempt --------------------------------------------------
 
+    def is_aimed(self, flight: Flight) -> bool:
+        """Tell whether a request is a write for one node, which does not wait for an election."""
+        return bool(self._pinned) and not flight.is_read
+
     def not_sent(self, flight: Flight, request_id: int, now: int) -> None:
         """An attempt could not be sent, so the node never saw it."""
         node = flight.attempts.pop(request_id).node
@@ -359,7 +363,7 @@ class Lane:
         if flight.current != request_id:
             return  # a later attempt is in flight, and its answer decides
         flight.current = 0
-        if status not in _TRY_ELSEWHERE and status is not Status.BUSY:
+        if (status not in _TRY_ELSEWHERE or self.is_aimed(flight)) and status is not Status.BUSY:
             hint = _IF_OLDER if reply.text.startswith("a malformed query") else ""
             self._fail(flight, f"node {node}: {status.name} {reply.text}{hint}".rstrip(), status)
 

@@ -15,7 +15,7 @@ import grpc
 from aetcd.rpc import rpc_pb2, rpc_pb2_grpc
 
 from cluster.gateways.etcd.gateway import COLLECT_EVERY
-from cluster.gateways.etcd.server import SERVER_OPTIONS
+from cluster.gateways.etcd.server import ANY_PINGS, SERVER_OPTIONS
 from cluster.system.endpoints import HOST
 from wal.common.system.machine import raise_descriptor_limit
 
@@ -41,7 +41,7 @@ async def serve() -> None:
     async def find_nothing(_request: Any, _context: Any) -> Any:
         return rpc_pb2.RangeResponse()
 
-    service, server = rpc_pb2_grpc.KVServicer(), grpc.aio.server(options=SERVER_OPTIONS)
+    service, server = rpc_pb2_grpc.KVServicer(), grpc.aio.server(options=SERVER_OPTIONS + ANY_PINGS)
     service.Put, service.Range = put, find_nothing
     rpc_pb2_grpc.add_KVServicer_to_server(service, server)
     watches = rpc_pb2_grpc.WatchServicer()

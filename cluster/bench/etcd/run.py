@@ -77,7 +77,7 @@ class EtcdBench(Bench):
             rows += [
                 {"section": "gateway", "who": who, "puts_per_s": x} for who, x in rates.items()
             ]
-            ratios.append(judge("gateway_vs_echo", quotient(rates["raftdeck"], rates["echo"]), 0.4))
+            ratios.append(judge("gateway_vs_echo", quotient(rates["raftdeck"], rates["echo"]), 0.6))
             ratios.append(
                 judge("gateway_vs_etcd", quotient(rates["raftdeck"], rates["etcd"]), None)
             )

@@ -17,11 +17,12 @@ COLLECT_EVERY: Final = 20_000
 
 
 def _server_for(port: Port) -> EtcdServer:
-    timeout_s = timeout_for(port.endpoints)
+    election_ms = port.spec.timers.election_ms_min if port.spec.realistic else 0
+    timeout_s = timeout_for(port.endpoints) + 2 * election_ms / 1000  # as etcd: 7 s by default
     # gRPC hands calls over one by one. With one request in flight, they form larger batches.
     client = InLoopClient(port.endpoints, timeout_s, ClientConfig(requests_in_flight=1))
-    member = Member(port.node, client, port.frame, timeout_s=timeout_s)
-    return EtcdServer(member, port.run_dir, port.faults, strict=port.spec.is_strict)
+    member = Member(port.node, client, port.frame, timeout_s=timeout_s, election_ms=election_ms)
+    return EtcdServer(member, port.run_dir, port.faults, port.spec)
 
 
 if __name__ == "__main__":

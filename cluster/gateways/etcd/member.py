@@ -10,13 +10,26 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
-from cluster.client.api import TIMEOUT_S, AsyncClient
+from cluster.client.api import TIMEOUT_S
+from cluster.client.in_loop import InLoopClient
 from cluster.client.paging import read_all
 from cluster.client.types import FOLLOWER, LOCAL, ClientError, ModelQuery, ReadMode
-from cluster.gateways.etcd.messages import Fields
+from cluster.gateways.etcd.forwarding import Forwarder
+from cluster.gateways.etcd.messages import CallError, Fields
 from cluster.view.frames import ClusterFrame
 from node.kv import commands
-from node.kv.model import Read, ReadSummary, Result, Select, Write, pack, result_of, unpack_result
+from node.kv.model import (
+    KeepAlive,
+    Read,
+    ReadSummary,
+    Result,
+    Select,
+    TimeToLive,
+    Write,
+    pack,
+    result_of,
+    unpack_result,
+)
 from node.raft.types import NodeId
 
 LEADERLESS_MS: Final = 3_000
@@ -27,14 +40,24 @@ _RETRY_S: Final = 0.05
 
 
 class Member:
-    """Its methods raise `RefusedError`, `ClientError` and TimeoutError. For one event loop."""
+    """Its methods raise `RefusedError`, `CallError`, `ClientError` and TimeoutError. For one event loop."""
 
     def __init__(
-        self, node: int, client: AsyncClient, frame: ClusterFrame, *, timeout_s: float = TIMEOUT_S
+        self,
+        node: int,
+        client: InLoopClient,
+        frame: ClusterFrame,
+        *,
+        timeout_s: float = TIMEOUT_S,
+        election_ms: int = 0,
     ) -> None:
-        """A request waits `timeout_s` for a leader."""
+        """A request waits `timeout_s` for a leader. With `election_ms`, failovers are as visible as in etcd."""
         self._timeout_s = timeout_s
         self.node = NodeId(node)
+        self.forwarder = (
+            Forwarder(self.node, client, election_ms / 1000, timeout_s) if election_ms else None
+        )
+        self._leaderless_ms = 3 * election_ms or LEADERLESS_MS
         self.frame = frame
         self.revision = 0
         """The highest revision that this port has reported."""
@@ -50,6 +73,8 @@ class Member:
         """Take the newest state of the cluster. Of leaders, only what the node itself has reported counts."""
         self.frame, state = frame, frame.node(self.node).group()
         self._term = state.term if state else self._term
+        if self.forwarder:
+            self.forwarder.see(frame)
         if state and state.leader:
             self._has_leader.set()
             self._leaderless_since_ms = None
@@ -58,7 +83,7 @@ class Member:
             if self._leaderless_since_ms is None:
                 self._leaderless_since_ms = frame.unix_ms
         since_ms = self._leaderless_since_ms
-        if since_ms is not None and frame.unix_ms - since_ms >= LEADERLESS_MS:
+        if since_ms is not None and frame.unix_ms - since_ms >= self._leaderless_ms:
             self._leaderless.set()
         else:
             self._leaderless.clear()
@@ -72,7 +97,7 @@ class Member:
         while True:
             try:
                 await self.read(ReadSummary())
-            except (ClientError, TimeoutError):
+            except (CallError, ClientError, TimeoutError):
                 await asyncio.sleep(_RETRY_S)
             else:
                 return
@@ -82,15 +107,15 @@ class Member:
         await self._leaderless.wait()
 
     async def finds_leader(self) -> bool:
-        """Whether the node has a leader. Just after it has lost one, this waits for the election."""
-        while not self._decided.is_set():
+        """Whether the node has a leader. Just after it has lost one, a gentle member waits for the election."""
+        while not self.forwarder and not self._decided.is_set():
             await self._decided.wait()
         return self.has_leader
 
     @property
     def has_leader(self) -> bool:
         """Whether the node knows a leader now."""
-        return self._has_leader.is_set()
+        return self.forwarder.has_leader() if self.forwarder else self._has_leader.is_set()
 
     @property
     def freshest(self) -> ReadMode:
@@ -106,13 +131,23 @@ class Member:
     async def write(self, request: Write) -> Result:
         """Apply a request, at most once."""
         operation = commands.request(request)
-        await self._leader()
-        outcome = await self._client.submit(operation)
+        if self.forwarder is None:
+            await self._leader()
+            outcome = await self._client.submit(operation)
+        elif isinstance(request, (KeepAlive, TimeToLive)):
+            outcome = await self.forwarder.ask_leader(operation)
+        else:
+            outcome = await self.forwarder.propose(operation)
         self.revision = max(self.revision, outcome.revision)
         return result_of(outcome)
 
     async def read(self, request: Select | Read, mode: ReadMode = FOLLOWER) -> Result:
         """Read from the node: linearizably, or with `LOCAL` from what it has applied."""
+        if mode is FOLLOWER and self.forwarder:
+            return await self.forwarder.read(self._read(request, mode))
+        return await self._read(request, mode)
+
+    async def _read(self, request: Select | Read, mode: ReadMode) -> Result:
         if mode is FOLLOWER:
             await self._leader()
         return await read_all(request, lambda query: self._ask(query, mode))

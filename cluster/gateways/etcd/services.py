@@ -15,7 +15,7 @@ from grpc import StatusCode
 
 from cluster.client.api import TIMEOUT_S
 from cluster.client.paging import ALL
-from cluster.client.types import FOLLOWER, LOCAL
+from cluster.client.types import FOLLOWER, LOCAL, ClientError, ReadMode
 from cluster.gateways.etcd import limits
 from cluster.gateways.etcd.calls import Calls, Send, beside
 from cluster.gateways.etcd.member import Member
@@ -29,6 +29,7 @@ from cluster.gateways.etcd.messages import (
     response_of,
     step_of,
 )
+from cluster.gateways.etcd.peers import Peers
 from cluster.gateways.etcd.reading import read_txn
 from cluster.gateways.etcd.watches import Stream, Watches
 from cluster.local import LocalCluster
@@ -53,9 +54,11 @@ _LOOK_S: Final = 0.1
 class Services:
     """The handlers of KV, Watch, Lease, Cluster and Maintenance."""
 
-    def __init__(self, member: Member, run_dir: Path, *, strict: bool) -> None:
-        self._strict = strict
-        self.watches = Watches(member)
+    def __init__(
+        self, member: Member, run_dir: Path, *, strict: bool, realistic: bool = False
+    ) -> None:
+        self._strict, self._realistic = strict, realistic
+        self.watches = Watches(member, realistic=realistic)
         self.calls = Calls(member, strict=strict)
         self._member = member
         self._run_dir = run_dir
@@ -161,7 +164,7 @@ class Services:
 
     async def LeaseLeases(self, request: Any) -> Any:
         """List the leases."""
-        result = await self._member.read(ReadSummary(leases=True), self._member.freshest)
+        result = await self._member.read(ReadSummary(leases=True), self._own_mode())
         leases = [{"ID": lease} for lease in result.leases]
         return pb.LeaseLeasesResponse(header=self._header(result), leases=leases)
 
@@ -173,6 +176,10 @@ class Services:
             if error.why is not Why.LEASE_NOT_FOUND:
                 raise
             return Result(self._member.revision, lease=request.lease, left_s=-1)
+        except (ClientError, TimeoutError):
+            if self._member.has_leader:
+                raise
+            raise CallError(StatusCode.UNAVAILABLE, "no leader") from None
 
     # --- Cluster --------------------------------------------------------------------------
 
@@ -189,6 +196,7 @@ class Services:
             limits.check_peer_urls(request.peerURLs)
         if request.isLearner:
             raise CallError(StatusCode.UNIMPLEMENTED, "raftdeck has no members that only learn")
+        await self._check_health(Peers.allows_adding)
         (added,) = await self._with_cluster(LocalCluster.add_nodes)
         members = {node: self._described(node) for node in (*self._member.frame.voters(), added)}
         header = self._member.header()
@@ -197,6 +205,7 @@ class Services:
     async def MemberRemove(self, request: Any) -> Any:
         """Remove a node for good."""
         nodes = self._nodes_with(request.ID)
+        await self._check_health(lambda peers, now: peers.allows_removing(request.ID, now))
         is_own = self._member.node == request.ID and request.ID in self._member.frame.voters()
         removal = asyncio.create_task(
             self._with_cluster(lambda cluster: cluster.act("remove", f"n{request.ID}"))
@@ -216,6 +225,13 @@ class Services:
         self._nodes_with(request.ID)
         which = "" if request.ID in self._member.frame.voters() else " which is in sync with leader"
         raise CallError(StatusCode.FAILED_PRECONDITION, f"can only promote a learner member{which}")
+
+    async def _check_health(self, allows: Callable[[Peers, float], bool]) -> None:
+        """With `--realistic`, refuse a change of members that endangers the quorum, or that finds none."""
+        if forwarder := self._member.forwarder:
+            if not allows(forwarder.peers, asyncio.get_running_loop().time()):
+                raise CallError(StatusCode.UNAVAILABLE, "unhealthy cluster")
+            await self._member.read(ReadSummary())
 
     async def _has_left(self) -> bool:
         frame = await self._with_cluster(LocalCluster.frame)
@@ -287,7 +303,7 @@ class Services:
         return pb.HashResponse(header=self._header(summary), hash=crc)
 
     async def _checksum(self, revision: int) -> tuple[Result, int]:
-        summary = await self._member.read(ReadSummary(), self._member.freshest)
+        summary = await self._member.read(ReadSummary(), self._own_mode())
         key, crc = b"\0", 0
         while key:
             query = ReadPage(key, model.TO_THE_END, revision or summary.revision, ALL)
@@ -324,6 +340,10 @@ class Services:
     async def Defragment(self, request: Any) -> Any:
         """Do nothing. There is no quota, and an engine uses its free space again by itself."""
         return pb.DefragmentResponse()
+
+    def _own_mode(self) -> ReadMode:
+        """Return the mode of the reads that a member of etcd answers from its own state."""
+        return LOCAL if self._realistic else self._member.freshest
 
     def _header(self, result: Result) -> Fields:
         return self._member.header(result.revision)

@@ -7,6 +7,10 @@ until they are compacted.
 
 Progress is as in etcd 3.5.13, because Kubernetes serves consistent lists from its cache by it. A revision is
 reported only when every watch of the stream has got exactly the events up to it, and none starts after it.
+
+With `--realistic`, the messages are those of etcd too (mvcc/watchable_store.go). A synced watch gets one for each
+revision. A watch that is behind gets 1,000 revisions in one, however large, and its header has the newest revision
+of the store, even if more events follow. A request for the progress that cannot be answered at once is dropped.
 """
 
 from __future__ import annotations
@@ -17,9 +21,9 @@ import os
 import secrets
 import time
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from itertools import count
+from itertools import count, groupby
 from typing import Any, Final
 
 from aetcd.rpc import rpc_pb2
@@ -27,6 +31,7 @@ from msgspec.structs import replace
 
 from cluster.client.paging import ALL, WAIT_MS
 from cluster.client.types import LOCAL, ClientError, prefix_end
+from cluster.gateways.etcd.limits import MESSAGE_BYTES_MAX
 from cluster.gateways.etcd.member import Member
 from cluster.gateways.etcd.messages import event_of, event_type
 from node.kv.history import event_bytes
@@ -47,6 +52,12 @@ PROGRESS_S: Final = 5.0
 QUEUED_BYTES_MAX: Final = 4 * MIB
 """While so much waits for a client, its stream gets nothing new."""
 FRAGMENT_BYTES: Final = 1 * MIB
+ETCD_PROGRESS_S: Final = 600.0
+ETCD_BACKLOG_REVISIONS: Final = 1_000
+ETCD_QUEUED_RESPONSES: Final = 128
+"""A stream of etcd has room for so many responses of any size."""
+BACKLOG_BYTES_MAX: Final = 64 * MIB
+"""Bounds a message and a queue where etcd has no bound: the default size of the whole history."""
 _WHOLE_STREAM: Final = -1
 _RETRY_S: Final = 0.05
 
@@ -63,12 +74,23 @@ class _Watch:
     told_s: float
     is_synced: bool
     """Whether it has reached the node's revision, and was not left out since."""
+    oldest: int
+    """The last compaction before it began. The values that this revision has replaced are gone."""
     held_by: int = 0
     """The fault that keeps events from it (`client compact`); 0: none."""
 
     @property
     def takes_events(self) -> bool:
         return self.stream.has_room.is_set() and not self.held_by
+
+    def revisions_in(self, events: Sequence[Event]) -> list[list[Event]]:
+        """Return the new events of its range, by revision."""
+        own = (
+            x
+            for x in events
+            if self.key <= x.item.key < self.bound and x.item.mod_revision >= self.revision
+        )
+        return [list(same) for _, same in groupby(own, lambda event: event.item.mod_revision)]
 
 
 class Stream:
@@ -82,6 +104,8 @@ class Stream:
         self._queue: asyncio.Queue[Any] = asyncio.Queue()
         self._queued_bytes = 0
         self._ids = count()
+        self._compacted: set[int] = set()
+        """etcd keeps the id of a compacted watch until the client cancels it."""
         self._progress_from = 0
         """The client has asked for the progress when the node had this revision; 0: it has not asked."""
 
@@ -89,7 +113,7 @@ class Stream:
         """Wait for the next WatchResponse."""
         response = await self._queue.get()
         self._queued_bytes -= response.ByteSize()
-        if self._queued_bytes < QUEUED_BYTES_MAX and not self.has_room.is_set():
+        if not self.has_room.is_set() and not self._is_full():
             self.has_room.set()
             self._feed.hurry()
         return response
@@ -104,7 +128,10 @@ class Stream:
                 self._create(request.create_request, now, summary.oldest)
             case "cancel_request" if request.cancel_request.watch_id in self.watches:
                 self.cancel(self.watches[request.cancel_request.watch_id], now)
-            case "progress_request":
+            case "cancel_request" if request.cancel_request.watch_id in self._compacted:
+                self._compacted.remove(request.cancel_request.watch_id)
+                self._send(now, request.cancel_request.watch_id, canceled=True)
+            case "progress_request" if not self._feed.realistic or self._is_synced(now):
                 self._progress_from = now
                 self.tell_progress()
                 if any(watch.revision <= now for watch in self.watches.values()):
@@ -115,6 +142,8 @@ class Stream:
     ) -> None:
         """End a watch, and tell the client."""
         del self.watches[watch.id]
+        if compact_revision:
+            self._compacted.add(watch.id)
         self._send(
             revision,
             watch.id,
@@ -123,32 +152,45 @@ class Stream:
             cancel_reason=reason,
         )
 
-    def deliver(self, watch: _Watch, events: Sequence[Event], through: int) -> None:
-        """Send a watch its share of all events up to revision `through`."""
+    def deliver(self, watch: _Watch, events: Sequence[Event], through: int, newest: int) -> None:
+        """Send a watch its share of all events up to revision `through`. The node has the revision `newest`."""
         if through < watch.revision - 1:
             return
+        revisions, realistic = watch.revisions_in(events), self._feed.realistic
+        if realistic and watch.is_synced:
+            for same in revisions:
+                self._send_events(watch, [same], same[0].item.mod_revision)
+        elif revisions:
+            if realistic and len(revisions) > ETCD_BACKLOG_REVISIONS:
+                del revisions[ETCD_BACKLOG_REVISIONS:]
+                through = revisions[-1][0].item.mod_revision
+            self._send_events(watch, revisions, newest if realistic else through)
+        watch.revision, watch.is_synced = through + 1, watch.is_synced or through == newest
         request, now = watch.request, time.monotonic()
-        own = [
-            event
-            for event in events
-            if watch.key <= event.item.key < watch.bound
-            and event.item.mod_revision >= watch.revision
-            and event_type(event) not in request.filters
-        ]
-        watch.revision = through + 1
-        is_due = request.progress_notify and now > watch.told_s + PROGRESS_S
-        if not own and not (is_due and watch.is_synced and request.start_revision <= through):
+        is_due = now > watch.told_s + (ETCD_PROGRESS_S if realistic else PROGRESS_S)
+        if (
+            is_due
+            and request.progress_notify
+            and watch.is_synced
+            and request.start_revision <= through
+        ):
+            watch.told_s = now
+            self._send(through, watch.id)
+
+    def _send_events(self, watch: _Watch, revisions: list[list[Event]], revision: int) -> None:
+        request = watch.request
+        events = [x for same in revisions for x in same if event_type(x) not in request.filters]
+        if not events:
             return
-        watch.told_s = now
-        part: list[object] = []
-        size = 0
-        for event in own:
-            if request.fragment and size > FRAGMENT_BYTES:
-                self._send(through, watch.id, events=part, fragment=True)
-                part, size = [], 0
-            part.append(event_of(event, with_previous=request.prev_kv))
-            size += event_bytes(event)
-        self._send(through, watch.id, events=part)
+        watch.told_s = time.monotonic()
+        bytes_max = MESSAGE_BYTES_MAX if self._feed.realistic else FRAGMENT_BYTES
+        parts = list(_fragments(events, bytes_max)) if request.fragment else [events]
+        for part in parts:
+            fields = [
+                event_of(x, with_previous=request.prev_kv and x.item.mod_revision > watch.oldest)
+                for x in part
+            ]
+            self._send(revision, watch.id, events=fields, fragment=part is not parts[-1])
 
     def tell_progress(self) -> None:
         """Answer a request for the progress, when all watches have got the same revisions (etcd #15237)."""
@@ -166,7 +208,7 @@ class Stream:
         bound = upper_bound(key, request.range_end)
         if key >= bound:
             reason = "mvcc: watcher range is empty"
-        elif request.watch_id and request.watch_id in self.watches:
+        elif request.watch_id and self._is_taken(request.watch_id):
             reason = "mvcc: duplicate watch ID provided on the WatchStream"
         elif max(len(key), len(bound)) > KEY_BYTES_MAX + 1:
             reason = f"etcdserver: {Why.TOO_LARGE}"
@@ -175,9 +217,12 @@ class Stream:
         if reason:
             self._send(now, _WHOLE_STREAM, created=True, canceled=True, cancel_reason=reason)
             return
-        number = request.watch_id or next(n for n in self._ids if n not in self.watches)
+        number = request.watch_id or next(n for n in self._ids if not self._is_taken(n))
+        self._compacted.discard(number)
         first = request.start_revision or now + 1
-        watch = _Watch(self, number, request, key, bound, first, time.monotonic(), first > now)
+        watch = _Watch(
+            self, number, request, key, bound, first, time.monotonic(), first > now, oldest
+        )
         self.watches[number] = watch
         self._send(now, number, created=True)
         if first < oldest:
@@ -190,14 +235,28 @@ class Stream:
         response = rpc_pb2.WatchResponse(header=header, watch_id=watch_id, **fields)
         self._queue.put_nowait(response)
         self._queued_bytes += response.ByteSize()
-        if self._queued_bytes >= QUEUED_BYTES_MAX:
+        if self._is_full():
             self.has_room.clear()
+
+    def _is_full(self) -> bool:
+        is_short = self._feed.realistic and self._queue.qsize() < ETCD_QUEUED_RESPONSES
+        return self._queued_bytes >= (BACKLOG_BYTES_MAX if is_short else QUEUED_BYTES_MAX)
+
+    def _is_taken(self, number: int) -> bool:
+        return number in self.watches or (self._feed.realistic and number in self._compacted)
+
+    def _is_synced(self, now: int) -> bool:
+        watches = self.watches.values()
+        return bool(watches) and all(
+            x.is_synced and x.request.start_revision <= now for x in watches
+        )
 
 
 class Watches:
     """Serves the `streams` of a member while `run` runs."""
 
-    def __init__(self, member: Member) -> None:
+    def __init__(self, member: Member, *, realistic: bool = False) -> None:
+        self.realistic = realistic
         self.streams: set[Stream] = set()
         self._member = member
         self._reader = secrets.randbits(62) + 1
@@ -272,7 +331,10 @@ class Watches:
     async def _serve(self, query: ReadEvents, watches: list[_Watch] | None) -> None:
         """Read for some watches; None: for those that are synced when the answer comes."""
         try:
-            result = await self._member.read(query, LOCAL)
+            if self.realistic and watches and not watches[0].is_synced:
+                result = await self._read_backlog(query, watches)
+            else:
+                result = await self._member.read(query, LOCAL)
         except RefusedError as error:
             result = Result(0, refused=error.why, oldest=error.oldest)
         if watches is None:
@@ -288,10 +350,37 @@ class Watches:
             elif not watch.takes_events:
                 watch.is_synced = False
             elif through <= result.revision:
-                watch.is_synced = watch.is_synced or through == result.revision
-                stream.deliver(watch, result.events, through)
+                stream.deliver(watch, result.events, through, result.revision)
             else:  # the watch starts in the future
                 watch.is_synced = True
+
+    async def _read_backlog(self, query: ReadEvents, watches: list[_Watch]) -> Result:
+        """Read until each watch has a full message, or all events. A compaction ends them without a grace time."""
+        summary = await self._member.read(ReadSummary(), LOCAL)
+        if query.revision < summary.oldest:
+            raise RefusedError(Why.COMPACTED, summary.oldest)
+        events: list[Event] = []
+        size, found = 0, dict.fromkeys(watches, 0)
+        while True:
+            page = await self._member.read(query, LOCAL)
+            events += page.events
+            size += sum(map(event_bytes, page.events))
+            found = {x: n + len(x.revisions_in(page.events)) for x, n in found.items()}
+            query = replace(query, revision=page.next_event[0])
+            is_enough = min(found.values()) >= ETCD_BACKLOG_REVISIONS or size >= BACKLOG_BYTES_MAX
+            if is_enough or query.revision > summary.revision:
+                return replace(page, events=events)
+
+
+def _fragments(events: list[Event], bytes_max: int) -> Iterator[list[Event]]:
+    """Cut events into parts. Only a part with a single event may exceed the limit."""
+    start = size = 0
+    for index, event in enumerate(events):
+        if size and size + event_bytes(event) > bytes_max:
+            yield events[start:index]
+            start, size = index, 0
+        size += event_bytes(event)
+    yield events[start:]
 
 
 def _is_served(watch: _Watch, query: ReadEvents) -> bool:

@@ -1,0 +1,131 @@
+"""How a member reaches its leader with `--realistic`: as etcd does, which hides no failover from its clients.
+
+etcd's member (etcdserver/v3_server.go) has three ways, and each has its own errors:
+
+- A write goes once to the leader that the member knows. If it is lost there, nobody tells the member, so the client
+  waits for the whole timeout, although a new leader may have been elected long before.
+- A linearizable read fails as soon as there is a new leader.
+- A renewal of a lease, or a question about one, is repeated while the leader refuses the connection. But it waits
+  for a leader that is only silent.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Awaitable
+from typing import Final, TypeVar
+
+from grpc import StatusCode
+
+from cluster.client.in_loop import InLoopClient
+from cluster.client.types import ClientError, DefiniteError
+from cluster.gateways.etcd.messages import CallError
+from cluster.gateways.etcd.peers import Peers
+from cluster.view.frames import ClusterFrame
+from node.kv.commands import Operation
+from node.kv.outcomes import Outcome
+from node.lanes.client_wire import Status
+from node.raft.types import NO_NODE, NodeId
+
+T = TypeVar("T")
+
+_RETRY_S: Final = 0.05
+_LEADER_GONE: Final = (Status.UNREACHABLE, Status.NOT_LEADER, Status.LEAD_LOST)
+
+
+class Forwarder:
+    """Its methods raise `CallError`, `ClientError` and TimeoutError. For one event loop."""
+
+    def __init__(
+        self, node: NodeId, client: InLoopClient, election_s: float, timeout_s: float
+    ) -> None:
+        self.peers = Peers(node, election_s)
+        self._node, self._client = node, client
+        self._election_s, self._timeout_s = election_s, timeout_s
+        self._now = asyncio.get_running_loop().time
+        self._has_leader = asyncio.Event()
+        self._term, self._leader = 0, NO_NODE
+        """The last leader that the node has known."""
+
+    def see(self, frame: ClusterFrame) -> None:
+        """Take the newest state of the cluster."""
+        self.peers.see(frame, self._now())
+        state = frame.node(self._node).group()
+        if state is None or state.term < self._term:
+            return
+        if state.leader:
+            self._follow(state.term, NodeId(state.leader))
+        else:
+            self._has_leader.clear()
+
+    def has_leader(self) -> bool:
+        """Tell whether the node knows a leader. Its replies may tell of a new one before a frame does."""
+        origin = self._client.last_origin(self._node)
+        if origin is not None and origin.leader and origin.term > self._term:
+            self._follow(origin.term, origin.leader)
+        return self._has_leader.is_set()
+
+    async def propose(self, operation: Operation) -> Outcome:
+        """Send a write to one leader."""
+        began = self._now()
+        deadline = began + self._timeout_s
+        if not await self._finds_leader(deadline):  # etcd does not translate this error of Go
+            raise CallError(StatusCode.UNKNOWN, "context deadline exceeded", prefix="")
+        term, sent = self._term, self._now()
+        while isinstance(answer := await self._send(operation, deadline), ClientError):
+            # A leader that has just handed over passes the write on to its successor.
+            is_passed_on = isinstance(answer, DefiniteError) and answer.status is Status.NOT_LEADER
+            is_passed_on = is_passed_on and self._now() < sent + self._election_s
+            await asyncio.sleep(_RETRY_S if is_passed_on else deadline - self._now())
+            if not (is_passed_on and await self._finds_leader(deadline)):
+                raise CallError(StatusCode.UNAVAILABLE, self._timeout_text(term, began))
+        return answer
+
+    async def ask_leader(self, operation: Operation) -> Outcome:
+        """Send a request about a lease, which may be applied twice, until a leader answers."""
+        deadline = self._now() + self._timeout_s
+        while self._now() < deadline and await self._finds_leader(deadline):
+            if not isinstance(answer := await self._send(operation, deadline), ClientError):
+                return answer
+            await asyncio.sleep(_RETRY_S)
+        raise TimeoutError
+
+    async def read(self, reading: Awaitable[T]) -> T:
+        """Return the result of a linearizable read, unless it has needed a new leader."""
+        self.has_leader()
+        term, result = self._term, await reading
+        if self.has_leader() and self._term != term:
+            raise CallError(StatusCode.UNAVAILABLE, "leader changed")
+        return result
+
+    def _follow(self, term: int, leader: NodeId) -> None:
+        self._term, self._leader = term, leader
+        self._has_leader.set()
+
+    async def _finds_leader(self, deadline: float) -> bool:
+        if self.has_leader():
+            return True
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout_at(deadline):
+                return await self._has_leader.wait()
+        return False
+
+    async def _send(self, operation: Operation, deadline: float) -> Outcome | ClientError:
+        """Return the error if the leader is gone or silent, and raise every other one."""
+        try:
+            left_s = max(_RETRY_S, deadline - self._now())
+            outcome: Outcome = await self._client.submit(operation, left_s, self._leader)
+        except ClientError as error:
+            if error.timed_out or error.status in _LEADER_GONE:
+                return error
+            raise
+        return outcome
+
+    def _timeout_text(self, term: int, began: float) -> str:
+        has_leader = self.has_leader()
+        if self._term != term:
+            return "request timed out, possibly due to previous leader failure"
+        if has_leader and not self.peers.has_reached(self._leader, began):
+            return "request timed out, possibly due to connection lost"
+        return "request timed out"

@@ -1,0 +1,43 @@
+"""Since when a member has been connected to each of the others, and the changes of members that etcd allows then."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from cluster.view.frames import ClusterFrame
+
+STEADY_ELECTIONS: Final = 5
+"""A connection counts after so many election timeouts: etcd's `HealthInterval` of 5 s."""
+
+
+class Peers:
+    """Times are seconds of one monotonic clock. The rules are those of etcd's `--strict-reconfig-check`."""
+
+    def __init__(self, node: int, election_s: float) -> None:
+        self._node, self._steady_s = node, STEADY_ELECTIONS * election_s
+        self._voters: set[int] = set()
+        self._since: dict[int, float] = {}
+
+    def see(self, frame: ClusterFrame, now: float) -> None:
+        """Take the newest state of the cluster."""
+        self._voters, present = set(frame.voters()), frame.present()
+        reached = present if self._node in present else ()
+        self._since = {peer: self._since.get(peer, now) for peer in reached}
+
+    def has_reached(self, leader: int, since: float) -> bool:
+        """Tell whether the member has had its leader, or as the leader a quorum, without a break."""
+        steady = self._connected(since)
+        return 2 * len(steady) > len(self._voters) if leader == self._node else leader in steady
+
+    def allows_adding(self, now: float) -> bool:
+        """Tell whether all voters are connected."""
+        return self._connected(now - self._steady_s) == self._voters
+
+    def allows_removing(self, node: int, now: float) -> bool:
+        """Tell whether a member is down already, or a connected quorum remains without it."""
+        if node not in self._connected(now):
+            return True
+        return 2 * (len(self._connected(now - self._steady_s)) - 1) > len(self._voters) - 1
+
+    def _connected(self, since: float) -> set[int]:
+        return self._voters & {self._node, *(x for x, at in self._since.items() if at <= since)}
