@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import io
 from collections import Counter
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 
@@ -15,14 +15,13 @@ from cluster.chaos.traffic import options_of
 from cluster.chaos.workloads import GUEST_WORKLOADS
 from cluster.chaos.workloads.base import Client, Exchange, Pause
 from cluster.chaos.workloads.messages import MessageWorkload
+from cluster.sim.guests.context import Run
 from cluster.sim.guests.outcome import Sent
+from cluster.sim.guests.post import Post
 from node.guest.services import Body
 from node.guest.wire import envelope_of
 from node.raft.types import NodeId
 from wal.common.quantities import SECOND
-
-if TYPE_CHECKING:
-    from cluster.sim.guests.world import GuestWorld
 
 _HOME_EVERY: Final = 5
 """One of so many requests goes to the client's own node, whoever leads."""
@@ -31,9 +30,9 @@ _HOME_EVERY: Final = 5
 class Clients:
     """The clients of one run. See `workloads.messages` for what their routines yield and get."""
 
-    def __init__(self, world: GuestWorld) -> None:
+    def __init__(self, run: Run, post: Post) -> None:
         """Raises `UsageError` for wrong options of the workload."""
-        plan, heap = world.plan, world.heap
+        plan, heap = run.plan, run.heap
         scenario = Scenario("", cluster=ScenarioCluster(plan.nodes), workload=plan.traffic)
         self.evidence = Evidence(scenario, plan.seed)
         self.options = options_of(scenario, plan.seed)
@@ -45,13 +44,12 @@ class Clients:
         self.running = 0
         """Clients that have not finished the current phase."""
         self.requests: list[tuple[int, int]] = []
-        self.kinds: set[str] = set()
-        """The types of the requests so far."""
+        self._post, post.to_client = post, self.receive
         self.answers: set[str] = set()
         """The types of the replies so far."""
         self._homes = [client.node for client in workload.clients]
         self._leaders: list[str] = []
-        self._world, self._heap = world, heap
+        self._run, self._heap = run, heap
         self._timeout_ns = round(workload.timeout_s * SECOND)
         self._skipped = set(plan.skipped)
         self._last_ids = Counter[str]()
@@ -102,13 +100,13 @@ class Clients:
             self._send(client, routine, request)
 
     def _send(self, client: Client, routine: Exchange, request: Body) -> None:
-        world, timeout_ns = self._world, self._timeout_ns
-        node = world.nodes[NodeId(world.numbers[client.node])]
+        run, timeout_ns = self._run, self._timeout_ns
+        node = self._post.nodes[NodeId(run.numbers[client.node])]
         number = self._last_ids[client.name] = self._last_ids[client.name] + 1
         self._aim(client)
         refusal = "" if node.up else f"{node.name} is down"
-        if self._heap.now < world.plan.safety_ns and request["type"] != "topology":
-            timeout_ns = world.plan.timeout_ns or timeout_ns
+        if self._heap.now < run.plan.safety_ns and request["type"] != "topology":
+            timeout_ns = run.plan.timeout_ns or timeout_ns
             if (client.number + 1, number) in self._skipped:
                 refusal = "the schedule leaves this request out"
             elif node.up:
@@ -116,8 +114,8 @@ class Clients:
         if refusal:
             self._resume(client, routine, ConnectionError(refusal))
             return
-        self.kinds.add(request["type"])
+        self._post.requests.add(request["type"])
         self._open[client.name, number] = client, routine
         self._heap.after(timeout_ns, self._end, (client.name, number), None)
         message = envelope_of(client.name, node.name, request | {"msg_id": number})
-        node.receive(world.post.enter(message, request["type"]), "client")
+        node.receive(run.enter(message, request["type"]), "client")

@@ -3,31 +3,38 @@
 from __future__ import annotations
 
 from collections import defaultdict, deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING
 
+from cluster.sim.guests.context import Run
+from cluster.sim.guests.node import GuestNode
 from cluster.sim.guests.plan import GuestFault
+from cluster.sim.world.network import Network
 from cluster.sim.world.outages import Outages, victims_of
 from cluster.sim.world.schedule import DEATHS, FaultKind
 from node.guest.rules import Claim
 from node.raft.types import NodeId
 
-if TYPE_CHECKING:
-    from cluster.sim.guests.world import GuestWorld
-
 
 class GuestFaults:
     """The faults of one run."""
 
-    def __init__(self, world: GuestWorld) -> None:
-        self._world = world
-        self._outages = Outages(world, world.plan.seed, self._boot)
+    def __init__(
+        self,
+        run: Run,
+        network: Network,
+        nodes: Mapping[NodeId, GuestNode],
+        on_life: Callable[[], None],
+    ) -> None:
+        """`on_life` is called after each start and each death of a node."""
+        self.network, self.nodes, self._on_life = network, nodes, on_life
+        self._run = run
+        self._outages = Outages(self, run.plan.seed, self.boot)
         self._waiting: defaultdict[str, deque[GuestFault]] = defaultdict(deque)
         self._spared = self._softened = 0
-        for fault in world.plan.faults:
-            world.heap.at(fault.at_ns, self._arm, fault)
+        for fault in run.plan.faults:
+            run.heap.at(fault.at_ns, self._arm, fault)
 
     def see(self, before: Claim | None, claim: Claim) -> None:
         """Release the oldest fault that waits for each change between two statuses of a node."""
@@ -35,60 +42,74 @@ class GuestFaults:
             if self._waiting[change]:
                 fault = self._waiting[change].popleft()
                 # One ns later, so that the same fault with a fixed time also follows this step.
-                self._world.heap.after(fault.delay_ns + 1, self._strike, fault, claim.node)
+                self._run.heap.after(fault.delay_ns + 1, self._strike, fault, claim.node)
 
     def heal(self) -> None:
         """End all faults, and say which kinds the program was spared."""
-        world = self._world
-        world.note("healed")
+        run = self._run
+        run.note("healed")
         self._outages.heal_links()
-        for node in world.nodes:
+        for node in self.nodes:
             self._outages.heal_node(node)
         if not self._has_stored():
-            world.outcome.spared = self._spared
+            run.outcome.spared = self._spared
         elif self._softened and not self._has_synced():
-            world.warn("power", "power cuts were only kills: the program never asks wal for a sync")
+            run.warn("power", "power cuts were only kills: the program never asks wal for a sync")
+
+    def boot(self, node: NodeId) -> None:
+        """Start a node."""
+        self.nodes[node].boot()
+        self._on_life()
+        if self._outages.paused[node]:
+            self.nodes[node].pause()
+
+    def connection_lost(self, node: NodeId) -> None:
+        """See `StruckWorld`. The protocol tells no program of a broken connection."""
+        self._on_life()
+
+    def leaders(self) -> list[NodeId]:
+        """Return the living nodes that claim to lead, the highest term first."""
+        claims = (self._run.rules.latest.get(node.node) for node in self.nodes.values() if node.up)
+        terms = {NodeId(one.node): one.term for one in claims if one and one.role == "leader"}
+        return sorted(terms, key=lambda node: -terms[node])
 
     def _arm(self, fault: GuestFault) -> None:
         """A program that sends no status gets every fault at its time."""
-        if fault.after and self._world.rules.latest:
+        if fault.after and self._run.rules.latest:
             self._waiting[fault.after].append(fault)
         else:
             self._strike(fault, None)
 
     def _strike(self, fault: GuestFault, cause: NodeId | None) -> None:
-        world, kind, now = self._world, fault.kind, self._world.heap.now
+        run, kind, now = self._run, fault.kind, self._run.heap.now
         if self._outages.is_healed or not (victims := self._victims(fault, cause)):
             return
-        if kind in DEATHS and world.plan.kills == "stored":
+        if kind in DEATHS and run.plan.kills == "stored":
             if not self._has_stored():
                 self._spared += 1
                 return
             if kind is FaultKind.POWER and not self._has_synced():
                 kind, self._softened = FaultKind.CRASH, self._softened + 1
         fault = replace(fault, kind=kind, at_ns=now, after="", delay_ns=0, nodes=victims)
-        world.outcome.struck += (fault,)
-        world.note("fault", *victims, fault=fault)
-        self._outages.begin(fault, victims, partial(world.heap.after, fault.duration_ns))
+        run.outcome.struck += (fault,)
+        run.note("fault", *victims, fault=fault)
+        self._outages.begin(fault, victims, partial(run.heap.after, fault.duration_ns))
 
     def _victims(self, fault: GuestFault, cause: NodeId | None) -> tuple[NodeId, ...]:
-        world = self._world
+        run = self._run
         if fault.nodes:
-            return tuple(NodeId(node) for node in fault.nodes if node in world.nodes)
-        victims = victims_of(fault, world.plan.seed, list(world.nodes), world.leader())
+            return tuple(NodeId(node) for node in fault.nodes if node in self.nodes)
+        victims = victims_of(
+            fault, run.plan.seed, list(self.nodes), next(iter(self.leaders()), None)
+        )
         return victims if cause is None or cause in victims else (cause, *victims[1:])
 
     def _has_stored(self) -> bool:
-        nodes, has_files = self._world.nodes, self._world.processes.has_files
+        nodes, has_files = self.nodes, self._run.processes.has_files
         return any(node.wal.has_stored for node in nodes.values()) or any(map(has_files, nodes))
 
     def _has_synced(self) -> bool:
-        return any(node.wal.has_synced for node in self._world.nodes.values())
-
-    def _boot(self, node: NodeId) -> None:
-        self._world.boot(node)
-        if self._outages.paused[node]:
-            self._world.nodes[node].pause()
+        return any(node.wal.has_synced for node in self.nodes.values())
 
 
 def _changes(before: Claim | None, claim: Claim) -> Iterator[str]:

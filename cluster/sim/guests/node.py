@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import math
 import zlib
+from collections.abc import Callable
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final, NoReturn
+from typing import Final, NoReturn
 
 import msgspec
 
+from cluster.sim.guests.context import Run
 from cluster.sim.guests.outcome import Sent, Step
+from cluster.sim.guests.post import Post
 from cluster.sim.guests.processes import Process
 from cluster.sim.guests.storage import SimWal
 from cluster.supervisor.guests import STDERR_LINES
@@ -18,13 +21,11 @@ from cluster.view.guests import Mistake
 from node.guest.addresses import INIT_CLIENT, INIT_ID, check_dest, check_init_reply, check_src
 from node.guest.flood import FloodWatch
 from node.guest.role import Role
+from node.guest.rules import Claim
 from node.guest.wire import RAFTDECK, WAL, Envelope, Head, MistakeError, envelope_of, guest_name
 from node.raft.types import FOREVER, NodeId
 from wal.common.quantities import MS
 from wal.faults.draws import Stream
-
-if TYPE_CHECKING:
-    from cluster.sim.guests.world import GuestWorld
 
 _LINE: Final = b'{"src":%b,"dest":%b,"body":%b,"id":%d,"now":%d}\n'
 _TICK: Final = Sent(0, 0, 0, RAFTDECK, "", "tick", b'{"type":"tick"}')
@@ -37,16 +38,18 @@ class GuestNode:
     _process: Process
     _role: Role
 
-    def __init__(self, world: GuestWorld, node: NodeId) -> None:
-        self.node, self.name = node, guest_name(node, world.plan.nodes)
+    def __init__(self, run: Run, post: Post, node: NodeId, see: Callable[[Claim], None]) -> None:
+        """`see` gets each status."""
+        self._post, self._see = post, see
+        self.node, self.name = node, guest_name(node, run.plan.nodes)
         self.up = self.paused = False
         self.life = 0
-        self.times = replace(world.plan.disk)
-        stream = Stream(world.plan.seed, "wal", node)
-        self.wal = SimWal(world.heap, self.times, stream, self._from_wal)
-        self._world, self._heap = world, world.heap
+        self.times = replace(run.plan.disk)
+        stream = Stream(run.plan.seed, "wal", node)
+        self.wal = SimWal(run.heap, self.times, stream, self._from_wal)
+        self._run, self._heap = run, run.heap
         self._dest = msgspec.json.encode(self.name)
-        self._flood = FloodWatch(lambda: world.heap.now)
+        self._flood = FloodWatch(lambda: run.heap.now)
         self._closed: set[str] = set()
         """The origins whose messages wait for `init_ok`."""
         self._held: list[tuple[Sent, str]] = []
@@ -60,44 +63,44 @@ class GuestNode:
 
     def boot(self) -> None:
         """Begin a life."""
-        world = self._world
+        run = self._run
         self.up, self.life, self._stderr = True, self.life + 1, b""
-        self._closed, self._role = {"peer", "client"}, Role(self.node, world.numbers)
-        world.note("start", self.node)
+        self._closed, self._role = {"peer", "client"}, Role(self.node, run.numbers)
+        run.note("start", self.node)
         try:
-            self._process = world.processes.begin_life(self.node)
+            self._process = run.processes.begin_life(self.node)
         except MistakeError as mistake:
             self.blame(mistake)
-        seed = Stream(world.plan.seed, "life", self.node, self.life).between(1, (1 << 31) - 1)
+        seed = Stream(run.plan.seed, "life", self.node, self.life).between(1, (1 << 31) - 1)
         body = {"type": "init", "msg_id": INIT_ID, "node_id": self.name}
-        body |= {"node_ids": list(world.numbers), "seed": seed}
-        self._step(world.post.enter(envelope_of(INIT_CLIENT, self.name, body), "init"))
+        body |= {"node_ids": list(run.numbers), "seed": seed}
+        self._step(run.enter(envelope_of(INIT_CLIENT, self.name, body), "init"))
 
     def kill(self) -> None:
         """See `Victim`."""
-        self._world.note("kill", self.node)
+        self._run.note("kill", self.node)
         self._end_life()
 
     def power_loss(self) -> None:
         """See `Victim`."""
-        self._world.note("power", self.node)
+        self._run.note("power", self.node)
         self._end_life()
-        self.wal.power_cut(torn=self._world.plan.torn)
+        self.wal.power_cut(torn=self._run.plan.torn)
 
     def pause(self) -> None:
         """See `Victim`."""
-        self._world.note("pause", self.node)
+        self._run.note("pause", self.node)
         self.paused = True
 
     def resume(self) -> None:
         """See `Victim`."""
-        self._world.note("resume", self.node)
+        self._run.note("resume", self.node)
         self.paused = False
         self._release()
         self._set_timer()
 
     def receive(self, sent: Sent, origin: str) -> None:
-        """Take a message of a "peer", a "client" or a "service"."""
+        """See `Receiver`."""
         if not self.up:
             sent.dropped = f"{self.name} is down"
         elif self.paused or origin in self._closed:
@@ -111,7 +114,7 @@ class GuestNode:
         """End the run with a mistake of this node, in the words of a run on real time."""
         lines = self._stderr.decode(errors="replace").splitlines()[-STDERR_LINES:]
         stderr = tuple(map(printable, lines))
-        self._world.blame(Mistake(self.node, 0, mistake.kind, f"{self.name} {mistake}", stderr))
+        self._run.blame(Mistake(self.node, 0, mistake.kind, f"{self.name} {mistake}", stderr))
 
     def _end_life(self) -> None:
         self.up = self.paused = False
@@ -119,7 +122,7 @@ class GuestNode:
             sent.dropped = f"{self.name} ended before it read the message"
         self._held, self._wake_ns = [], FOREVER
         self.wal.kill()
-        self._world.processes.end_life(self.node)
+        self._run.processes.end_life(self.node)
 
     def _release(self) -> None:
         held, self._held = self._held, []
@@ -141,11 +144,11 @@ class GuestNode:
                 self._step(None)
 
     def _step(self, cause: Sent | None) -> None:
-        world, process, now = self._world, self._process, self._heap.now
-        outcome, given, step = world.outcome, cause or _TICK, None
+        run, process, now = self._run, self._process, self._heap.now
+        outcome, given, step = run.outcome, cause or _TICK, None
         line = _LINE % (msgspec.json.encode(given.src), self._dest, given.body, given.id, now // MS)
         outcome.steps += 1
-        if world.has_journal:
+        if run.has_journal:
             outcome.journal.append(step := Step(now, self.node, self.life, cause, line))
             if cause is not None:
                 cause.arrivals.append(now)
@@ -158,7 +161,7 @@ class GuestNode:
             # A step that fails is left out: how much of its output has arrived depends on real time.
             outcome.digest = zlib.crc32(process.output, zlib.crc32(line, outcome.digest))
             for message, head in messages:
-                self._send(message, head, world.post.enter(message, head.kind, self.node, step))
+                self._send(message, head, run.enter(message, head.kind, self.node, step))
         except MistakeError as mistake:
             self.blame(mistake)
         wake = done.wake
@@ -172,21 +175,21 @@ class GuestNode:
             step.output, step.stderr = bytes(self._process.output), stderr.decode(errors="replace")
 
     def _send(self, message: Envelope, head: Head, sent: Sent) -> None:
-        world, dest = self._world, message.dest
+        run, dest = self._run, message.dest
         self._flood.sent(head, dest)
         if dest == RAFTDECK:
             sent.arrivals.append(sent.at_ns)
             self._role.take(message, sent.at_ns)
-            world.see(self._role.claim(self.life, sent.at_ns // MS))
+            self._see(self._role.claim(self.life, sent.at_ns // MS))
             return
         if self._closed and (dest == INIT_CLIENT or head.type == "init_ok"):
             check_init_reply(message, head)
             sent.arrivals.append(sent.at_ns)
             self._admit("peer", "client")
             return
-        check_src(message, head, world.numbers)
-        if dest in world.numbers:
-            world.post.to_node(self.node, sent)
+        check_src(message, head, run.numbers)
+        if dest in run.numbers:
+            self._post.to_node(self.node, sent)
             if self._closed:
                 self._admit("peer")  # it may need the reply before it can answer `init`
         elif dest == WAL:
@@ -194,18 +197,18 @@ class GuestNode:
             self.wal.take(message, head)
         else:
             try:
-                check_dest(message, head, world.numbers)
+                check_dest(message, head, run.numbers)
             except MistakeError as mistake:
                 if mistake.kind != "reply":
                     raise
                 sent.dropped = "it has no in_reply_to"
-                world.warn(mistake.kind, f"{self.name} {mistake}")
+                run.warn(mistake.kind, f"{self.name} {mistake}")
             else:
-                world.post.to_outside(self, sent)
+                self._post.to_outside(self, sent)
 
     def _admit(self, *origins: str) -> None:
         self._closed.difference_update(origins)
         self._heap.after(0, self._release)
 
     def _from_wal(self, reply: Envelope) -> None:
-        self._world.post.reply(self, self.life, reply, self.times.operation)
+        self._post.reply(self, self.life, reply, self.times.operation)

@@ -64,10 +64,6 @@ class GuestFailure:
     finding: Finding | None = None
 
 
-class RunEndedError(Exception):
-    """A run cannot go on. Its outcome says why."""
-
-
 @dataclass(slots=True)
 class GuestOutcome:
     """The result of one plan."""

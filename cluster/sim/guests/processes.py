@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import contextlib
 import os
-import select
+import selectors
 import shutil
 import signal
 import tempfile
@@ -41,7 +41,7 @@ _READ_BYTES: Final = 64 << 10
 _STDERR_BYTES: Final = 16 << 10
 _OUTPUT_BYTES_MAX: Final = 256 << 20
 """Of one step: the longest line to each of 25 nodes."""
-_LOOK_MS: Final = 50
+_LOOK_S: Final = 0.05
 
 
 class NotOptedInError(UsageError):
@@ -95,9 +95,9 @@ class Process:
             self._child = spawn(command, environment, (stdin, stdout, stderr), self._guard)
             self._ending = ending.pop_all()
         os.set_blocking(self._stdin, False)
-        self._poll = select.poll()
-        self._poll.register(self._stderr, select.POLLIN)
-        self._poll.register(self._stdout, select.POLLIN)
+        self._poll = selectors.PollSelector()
+        self._poll.register(self._stderr, selectors.EVENT_READ)
+        self._poll.register(self._stdout, selectors.EVENT_READ)
 
     def step(self, line: bytes) -> tuple[list[tuple[Envelope, Head]], Done]:
         """Give it a line, and return what it sends. Raises `MistakeError` and `NotOptedInError`."""
@@ -130,16 +130,16 @@ class Process:
             rest = line
         except BrokenPipeError:  # `_check` finds out why
             rest = b""
-        if rest:
-            self._poll.register(self._stdin, select.POLLOUT)
-        elif self._unsent:
+        if rest and not self._unsent:
+            self._poll.register(self._stdin, selectors.EVENT_WRITE)
+        elif self._unsent and not rest:
             self._poll.unregister(self._stdin)
         self._unsent = rest
 
     def _read(self) -> list[bytes]:
         lines = []
-        for fd, _ in self._poll.poll(_LOOK_MS):
-            if fd == self._stdin:
+        for key, _ in self._poll.select(_LOOK_S):
+            if (fd := key.fd) == self._stdin:
                 self._write(self._unsent)
             elif fd == self._stderr:
                 self.stderr = (self.stderr + os.read(fd, _READ_BYTES))[-_STDERR_BYTES:]
@@ -175,7 +175,7 @@ class Process:
             self._read()
             raise ended(code)
         before, self._looked_s = self._looked_s, time.monotonic()
-        self._waited_s += min(self._looked_s - before, 2 * _LOOK_MS / 1000)
+        self._waited_s += min(self._looked_s - before, 2 * _LOOK_S)
         is_endless = messages > SENT_MAX or len(self.output) > _OUTPUT_BYTES_MAX
         if self._waited_s < self._command.init_timeout_s and not is_endless:
             return

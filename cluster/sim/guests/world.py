@@ -11,8 +11,7 @@ import contextlib
 import sys
 from collections.abc import Callable
 from dataclasses import replace
-from functools import partial
-from typing import Final, NoReturn
+from typing import Final
 
 from cluster.chaos.workloads.verdicts import judge_workload
 from cluster.check.budget import Budget
@@ -20,49 +19,41 @@ from cluster.check.formats.detect import read_history
 from cluster.check.history import Status
 from cluster.check.verdict import Verdict
 from cluster.sim.guests.clients import Clients
+from cluster.sim.guests.context import Run, RunEndedError
 from cluster.sim.guests.faults import GuestFaults
 from cluster.sim.guests.node import GuestNode
-from cluster.sim.guests.outcome import GuestFailure, GuestOutcome, Note, RunEndedError
-from cluster.sim.guests.plan import GuestFault, GuestPlan
+from cluster.sim.guests.outcome import GuestFailure, GuestOutcome
+from cluster.sim.guests.plan import GuestPlan
 from cluster.sim.guests.post import Post
 from cluster.sim.guests.processes import Processes
-from cluster.sim.world.heap import EventHeap
-from cluster.view.guests import Mistake
 from node.guest.program import Command, why_silent
-from node.guest.rules import Breach, Claim, Rules, lagging
-from node.guest.wire import LineReader, MistakeError, guest_name, guest_numbers
+from node.guest.rules import Breach, Claim, lagging
+from node.guest.wire import LineReader, MistakeError
 from node.raft.types import NodeId
 from wal.common.quantities import MS, SECOND
 
 LIVENESS_S: Final = 120
 """Virtual time for each demand on a healed cluster. A slow Raft repairs a log by one entry per heartbeat."""
 _LOOK_NS: Final = 50 * MS
-_CHECKS: Final = {"crash": "no crash", "silent": "hang"}
 
 
 class GuestWorld:
     """A user's nodes, their clients and their faults, on one heap."""
 
-    def __init__(self, plan: GuestPlan, processes: Processes, *, journal: bool) -> None:
-        self.plan, self.processes, self.has_journal = plan, processes, journal
-        self.outcome = GuestOutcome()
-        self.heap = EventHeap()
-        self.numbers = guest_numbers(plan.nodes)
-        self._name = partial(guest_name, nodes=plan.nodes)
-        self.rules = Rules(plan.nodes, self._name)
-        self.post = Post(self)
-        self.network = self.post.network
-        self.nodes = {node: GuestNode(self, node) for node in map(NodeId, range(1, plan.nodes + 1))}
-        self.clients = Clients(self)
-        self._faults = GuestFaults(self)
-        self._is_store = self._follows_leaders = plan.traffic.kind == "lin-kv"
-        self._warned: set[str] = set()
+    def __init__(self, run: Run) -> None:
+        self._run, self._name = run, run.name_of
+        self.plan, self.heap, self.rules = run.plan, run.heap, run.rules
+        post, numbers = Post(run), map(NodeId, range(1, run.plan.nodes + 1))
+        post.nodes = self.nodes = {node: GuestNode(run, post, node, self._see) for node in numbers}
+        self.clients = Clients(run, post)
+        self._faults = GuestFaults(run, post.network, self.nodes, self._see_lives)
+        self._is_store = self._follows_leaders = run.plan.traffic.kind == "lin-kv"
 
     def run(self) -> None:
         """Run all phases. Raises `RunEndedError`."""
         clients, scheduler = self.clients, self.clients.scheduler
         for number in self.nodes:
-            self.boot(number)
+            self._faults.boot(number)
         clients.begin(scheduler.work)
         self.heap.run_until(self.plan.safety_ns)
         self._faults.heal()
@@ -113,7 +104,7 @@ class GuestWorld:
                 for one in self.rules.latest.values()
             )
             text = f"no write was acknowledged in the {LIVENESS_S} s after the last fault{states}"
-            self._fail("progress", text)
+            self._run.fail("progress", text)
         # The judges want to see each kind of request succeed.
         self._reaches(lambda: self.clients.answers >= {"read_ok", "write_ok", "cas_ok"}, 10)
 
@@ -125,78 +116,42 @@ class GuestWorld:
 
         self._reaches(lambda: breach() is None)
         if (found := breach()) is not None:
-            self._fail(found.rule, str(found))
+            self._run.fail(found.rule, str(found))
 
-    def _fail(self, kind: str, text: str, *nodes: int) -> NoReturn:
-        self.outcome.failure = GuestFailure(kind, text, self.heap.now, nodes)
-        raise RunEndedError
-
-    # ---- for nodes and faults ----------------------------------------------------------------
-
-    def boot(self, node: NodeId) -> None:
-        """Start a node. Its clients set it up again."""
-        self.nodes[node].boot()
+    def _see_lives(self) -> None:
+        """The clients set a restarted node up again, and leave a dead leader."""
         self.clients.scheduler.see_starts({one.name: one.life for one in self.nodes.values()})
-
-    def connection_lost(self, node: NodeId) -> None:
-        """See `StruckWorld`. The protocol tells no program of a broken connection."""
-        if self._follows_leaders:
-            self._prefer_leaders()
-
-    def leader(self) -> NodeId | None:
-        """Return the living node that claims to lead the highest term."""
-        newest = max(self._leaders(), key=lambda claim: claim.term, default=None)
-        return None if newest is None else NodeId(newest.node)
-
-    def _leaders(self) -> list[Claim]:
-        claims = (self.rules.latest.get(node.node) for node in self.nodes.values() if node.up)
-        return [claim for claim in claims if claim and claim.role == "leader"]
+        self._prefer_leaders()
 
     def _prefer_leaders(self) -> None:
-        self.clients.prefer([self._name(claim.node) for claim in self._leaders()])
+        if self._follows_leaders:
+            self.clients.prefer([self._name(node) for node in self._faults.leaders()])
 
-    def see(self, claim: Claim) -> None:
+    def _see(self, claim: Claim) -> None:
         """Check a status, and release the faults that wait for it."""
         before = self.rules.latest.get(claim.node)
         self.rules.take(claim)
         for breach in self.rules.breaches.values():
             if breach.applies_to(self.plan.traffic.kind):
-                self._fail(breach.rule, str(breach), claim.node)
+                self._run.fail(breach.rule, str(breach), claim.node)
         if claim.role == "candidate" and (before is None or before.term != claim.term):
-            self.outcome.elections += 1
-        if self._follows_leaders and (before is None or before.role != claim.role):
+            self._run.outcome.elections += 1
+        if before is None or before.role != claim.role:
             self._prefer_leaders()
         self._faults.see(before, claim)
-
-    def blame(self, mistake: Mistake) -> NoReturn:
-        """End the run. A flood during faults proves nothing, because correct retries can look like one."""
-        if mistake.kind == "flood" and self.outcome.struck and self.heap.now < self.plan.safety_ns:
-            self.outcome.unknown = mistake.text
-            raise RunEndedError
-        self._fail(_CHECKS.get(mistake.kind, "protocol"), str(mistake), mistake.node)
-
-    def warn(self, kind: str, text: str) -> None:
-        """Keep the first warning of each kind."""
-        if kind not in self._warned:
-            self._warned.add(kind)
-            self.outcome.warnings.append(text)
-
-    def note(self, kind: str, *nodes: int, fault: GuestFault | None = None) -> None:
-        """Add to the journal, if there is one."""
-        if self.has_journal:
-            self.outcome.journal.append(Note(self.heap.now, kind, nodes, fault))
 
 
 def run_guest(plan: GuestPlan, processes: Processes, *, journal: bool = False) -> GuestOutcome:
     """Run a plan and judge it. Raises `NotOptedInError`, and `UsageError` for wrong options."""
-    world, resets = GuestWorld(plan, processes, journal=journal), processes.resets
+    run, resets = Run(plan, processes, journal=journal), processes.resets
+    world = GuestWorld(run)
     try:
         with contextlib.suppress(RunEndedError):
             world.run()
     finally:
         for node in world.nodes:
             processes.end_run(node)
-    outcome = world.outcome
+    outcome = run.outcome
     outcome.virtual_ns, outcome.resets = world.heap.now, processes.resets - resets
     _judge(outcome, world.clients)
     return outcome

@@ -1,0 +1,69 @@
+"""What all parts of one simulated run share: the plan, the time, the statuses, and the outcome so far."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Final, NoReturn
+
+from cluster.sim.guests.outcome import GuestFailure, GuestOutcome, Note, Sent, Step
+from cluster.sim.guests.plan import GuestFault, GuestPlan
+from cluster.sim.guests.processes import Processes
+from cluster.sim.world.heap import EventHeap
+from cluster.view.guests import Mistake
+from node.guest.rules import Rules
+from node.guest.wire import Envelope, guest_name, guest_numbers
+
+_CHECKS: Final = {"crash": "no crash", "silent": "hang"}
+"""The checks that fail for some kinds of mistakes. All others break the protocol."""
+
+
+class RunEndedError(Exception):
+    """A run cannot go on. Its outcome says why."""
+
+
+class Run:
+    """One run of one plan."""
+
+    def __init__(self, plan: GuestPlan, processes: Processes, *, journal: bool) -> None:
+        self.plan, self.processes, self.has_journal = plan, processes, journal
+        self.outcome = GuestOutcome()
+        self.heap = EventHeap()
+        self.numbers = guest_numbers(plan.nodes)
+        self.name_of = partial(guest_name, nodes=plan.nodes)
+        self.rules = Rules(plan.nodes, self.name_of)
+        self._warned: set[str] = set()
+        self._count = 0
+
+    def enter(
+        self, message: Envelope, kind: str, sender: int = 0, step: Step | None = None
+    ) -> Sent:
+        """Give a new message its number."""
+        self._count += 1
+        body = bytes(message.body)
+        sent = Sent(self._count, self.heap.now, sender, message.src, message.dest, kind, body, step)
+        if step is not None:
+            step.sent.append(sent)
+        return sent
+
+    def fail(self, kind: str, text: str, *nodes: int) -> NoReturn:
+        """End the run with a failure."""
+        self.outcome.failure = GuestFailure(kind, text, self.heap.now, nodes)
+        raise RunEndedError
+
+    def blame(self, mistake: Mistake) -> NoReturn:
+        """End the run. A flood during faults proves nothing, because correct retries can look like one."""
+        if mistake.kind == "flood" and self.outcome.struck and self.heap.now < self.plan.safety_ns:
+            self.outcome.unknown = mistake.text
+            raise RunEndedError
+        self.fail(_CHECKS.get(mistake.kind, "protocol"), str(mistake), mistake.node)
+
+    def warn(self, kind: str, text: str) -> None:
+        """Keep the first warning of each kind."""
+        if kind not in self._warned:
+            self._warned.add(kind)
+            self.outcome.warnings.append(text)
+
+    def note(self, kind: str, *nodes: int, fault: GuestFault | None = None) -> None:
+        """Add to the journal, if there is one."""
+        if self.has_journal:
+            self.outcome.journal.append(Note(self.heap.now, kind, nodes, fault))
