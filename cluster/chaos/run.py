@@ -20,7 +20,7 @@ from typing import Final
 import psutil
 
 from cluster.chaos.clients import Clients
-from cluster.chaos.evidence import HISTORY, SAMPLE_S, Evidence
+from cluster.chaos.evidence import HISTORY, Evidence
 from cluster.chaos.guests.overload import ADVICE, KEPT_UP
 from cluster.chaos.guests.settings import Program, command_of, program_for
 from cluster.chaos.inspector import PRELUDE_MS, TICK_S, Inspector
@@ -230,7 +230,7 @@ class Run(Closing):
         with LocalCluster(run_dir) as own, MessageFeed(run_dir) as feed:
             is_over = False
             while not is_over:
-                is_over = self._stopping.wait(SAMPLE_S)
+                is_over = self._stopping.wait(self._inspector.sample_s)
                 try:
                     self._look(own)
                     self._inspector.listen(feed)

@@ -168,4 +168,4 @@ class Scheduler:
     def _wait(self, seconds: float) -> Exchange:
         end = self._now() + seconds
         while (left_s := end - self._now()) > 0 and not self._has_given_up:
-            yield Pause(min(POLL_S, left_s))
+            yield Pause(min(10 * POLL_S, left_s))  # every client has a thread that wakes

@@ -76,6 +76,7 @@ class Observer:
         self._progress = ProgressWatch()
         self.controller = Controller(spec.broker_session_ms)
         self._sequence = 0
+        self._looked_s = 0.0
         self.recording: bool | None = None
         self.faults: Callable[[], tuple[FaultTruth, ...]] = tuple
         """Returns the faults that stand."""
@@ -133,7 +134,8 @@ class Observer:
         A wait passes its beginning. Nodes that have answered since then are asked only every `REPEAT_S`:
         each answer wakes the loop, which would otherwise spin for as long as one node is starting.
         """
-        self.look()
+        if self._looked_s < max(since_s, time.monotonic() - REPEAT_S):
+            self.look()
         since_s = max(since_s, time.monotonic() - REPEAT_S)
         for node in self._processes:
             if not self.answered_since(node, since_s):
@@ -186,6 +188,7 @@ class Observer:
 
     def look(self) -> None:
         """Check every process, and report those that froze or continued."""
+        self._looked_s = time.monotonic()
         for node, process in self._processes.items():
             before, after = self._states[node], process.observe()
             self._states[node] = after
