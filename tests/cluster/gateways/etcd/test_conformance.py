@@ -8,6 +8,7 @@ import shlex
 import subprocess
 from contextlib import ExitStack
 from pathlib import Path
+from queue import SimpleQueue
 from random import Random
 
 import grpc
@@ -310,11 +311,20 @@ def test_watches_and_renewals_get_the_same_answers(both):
                 call = stubs.WatchStub(channel).Watch(iter([request]), timeout=60)
                 yield fields, [without_ids(next(call)) for _ in range(count)]
                 call.cancel()
+            requests = SimpleQueue()
+            call = stubs.WatchStub(channel).Watch(iter(requests.get, None), timeout=60)
+            requests.put(pb.WatchRequest(create_request={"key": b"a", "start_revision": 2}))
+            yield next(call).created, next(call).compact_revision
+            requests.put(pb.WatchRequest(cancel_request={}))
+            requests.put(None)
+            yield without_ids(next(call))
+            call.cancel()
             renewals = (pb.LeaseKeepAliveRequest(ID=id_) for id_ in (1, 2, 0))
             yield [*map(without_ids, leases.LeaseKeepAlive(renewals, timeout=60))]
 
     watches = [
         ({"watch_id": 7}, 1), ({"range_end": b"A"}, 1), ({"start_revision": 99}, 1), ({"start_revision": 2}, 2),
+        ({"start_revision": 3, "prev_kv": True}, 2),
         ({"start_revision": 4, "prev_kv": True}, 2), ({"start_revision": 3, "filters": ["NODELETE"]}, 2),
         ({"start_revision": 3, "filters": ["NOPUT"], "key": b"", "range_end": b"\0", "fragment": True}, 2),
     ]  # fmt: skip

@@ -117,6 +117,12 @@ def test_a_read_only_transaction_sees_one_revision_while_others_write(ask, membe
     assert seen == [response.header.revision] * 2
 
 
+def test_a_question_about_a_lease_without_a_leader_says_so(ask, member):
+    member.has_leader = False
+    with pytest.raises(CallError, match="no leader"):
+        ask("Lease/LeaseTimeToLive", {"ID": 7})
+
+
 def test_a_keep_alive_stream_that_requires_a_leader_ends_without_one(ask, member):
     async def requests():
         yield pb.LeaseKeepAliveRequest(ID=7)

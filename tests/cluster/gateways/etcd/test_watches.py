@@ -14,7 +14,7 @@ from cluster.gateways.etcd import watches
 from cluster.gateways.etcd.watches import Stream, Watches
 from node.kv import commands
 from node.kv.machine import KeyValueMachine
-from node.kv.model import pack, unpack_result
+from node.kv.model import Compact, pack, unpack_result
 from node.lanes.client_wire import ReadRequest
 from node.lanes.waits import Waits
 from node.raft.types import BatchMeta
@@ -40,7 +40,10 @@ class Port:
         self.answer()
 
     def put(self, key):
-        self.apply(commands.encode(commands.put(key, b""), 1, self.index, self.index))
+        self.do(commands.put(key, b""))
+
+    def do(self, operation):
+        self.apply(commands.encode(operation, 1, self.index, self.index))
 
     def answer(self):
         while self.waits.ended:
@@ -69,16 +72,19 @@ class Port:
     async def progress(self):
         await self.stream.take(pb.WatchRequest(progress_request={}))
 
-    async def told(self):
-        """Return (watch, revision, revisions of the events) of the responses, when all is quiet."""
+    async def responses(self):
         found = []
         for _ in range(40):
             await asyncio.sleep(0)
             while not self.stream._queue.empty():
                 found.append(await self.stream.next_response())
+        return found
+
+    async def told(self):
+        """Return (watch, revision, revisions of the events) of the responses, when all is quiet."""
         return [
             (x.watch_id, x.header.revision, [event.kv.mod_revision for event in x.events])
-            for x in found
+            for x in await self.responses()
             if not x.created
         ]
 
@@ -152,3 +158,68 @@ async def test_a_stream_without_room_gets_no_progress_before_its_events(port):
     assert await port.told() == []
     port.stream._send(0, 0, created=True)  # the client reads what has filled the queue
     assert await port.told() == [(0, 2, [2]), (-1, 2, [])]
+
+
+@on_a_port
+async def test_the_event_at_a_compaction_has_no_previous_value(port):
+    port.put(b"first")
+    port.put(b"first")
+    port.do(commands.request(Compact(2)))
+    await port.create(b"first", start_revision=2, prev_kv=True)
+    _, response = await port.responses()
+    assert [event.HasField("prev_kv") for event in response.events] == [False, True]
+
+
+@on_a_port
+async def test_cancelling_a_compacted_watch_is_confirmed_once(port):
+    port.put(b"first")
+    port.do(commands.request(Compact(2)))
+    await port.create(b"first", start_revision=1)
+    for _ in range(2):
+        await port.stream.take(pb.WatchRequest(cancel_request={}))
+    assert [x.compact_revision for x in await port.responses() if x.canceled] == [2, 0]
+
+
+@on_a_port
+async def test_a_realistic_watch_gets_its_backlog_by_thousands_and_then_each_revision_alone(port):
+    port.watches.realistic = True
+    for _ in range(1_001):
+        port.put(b"first")
+    await port.create(b"first", start_revision=1)
+    assert await port.told() == [(0, 1_002, [*range(1, 1_001)]), (0, 1_002, [1_001, 1_002])]
+    for _ in range(3):
+        port.put(b"first")
+    assert await port.told() == [(0, n, [n]) for n in (1_003, 1_004, 1_005)]
+
+
+@on_a_port
+async def test_a_large_realistic_backlog_is_split_only_on_request(port):
+    port.watches.realistic, port.machine.state.history.bytes_max = True, 64 << 20
+    for number in range(7):
+        port.do(commands.put(b"k%d" % number, bytes(10**6)))
+    for fragment, parts in ((False, [(7, False)]), (True, [*[(2, True)] * 3, (1, False)])):
+        await port.create(b"k", range_end=b"l", start_revision=1, fragment=fragment)
+        assert [(len(x.events), x.fragment) for x in await port.responses() if x.events] == parts
+
+
+@on_a_port
+async def test_a_compaction_ends_a_realistic_watch_that_is_behind_at_once(port):
+    port.watches.realistic = True
+    port.put(b"first")
+    await port.create(b"first", start_revision=1)
+    port.do(commands.request(Compact(2)))
+    assert [x.compact_revision for x in await port.responses()] == [0, 2]
+
+
+@on_a_port
+async def test_realistic_progress_is_rare_and_needs_synced_watches(port):
+    port.watches.realistic = True
+    await port.progress()
+    assert await port.told() == []
+    await port.create(b"first", progress_notify=True)
+    for quiet_s, notes in ((watches.PROGRESS_S, []), (watches.ETCD_PROGRESS_S, [(0, 1, [])])):
+        port.watches.open()[0].told_s -= quiet_s
+        port.watches.hurry()
+        assert await port.told() == notes
+    await port.progress()
+    assert await port.told() == [(-1, 1, [])]
