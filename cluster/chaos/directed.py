@@ -27,7 +27,7 @@ from cluster.system.names import NUMBERED, NodeNames
 from cluster.view.frames import ProcessState
 from cluster.view.guests import GuestReport, StatusChange
 from cluster.view.selectors import select
-from node.guest.rules import ONE_LEADER, VOTES_KEPT
+from node.guest.rules import ENTRIES_KEPT, LEADER_COMPLETE, ONE_LEADER, VOTES_KEPT
 from node.guest.services import DEFINITE, ErrorCode
 
 FIRST_KEY: Final = 1_000_000_000
@@ -175,7 +175,10 @@ class DirectedPlayer(Player):
     def _broken(self, step: Step) -> str:
         """Return what the statuses show to be wrong. A crash counts if the step has a hint that may explain it."""
         for breach in self._seen.breaches:
-            if breach.rule not in (ONE_LEADER, VOTES_KEPT):  # the scenario's hint is for these
+            if breach.rule == ENTRIES_KEPT and step.hint:
+                return f"{breach}\nhint: {step.hint}"
+            # These have many causes. The hint of a later read, or of the scenario, names the likely one.
+            if breach.rule not in (ONE_LEADER, VOTES_KEPT, LEADER_COMPLETE):
                 return str(breach)
         crashes = [one for one in self._seen.mistakes if one.kind == "crash"]
         if crashes and step.hint and not self.evidence.scenario.needs_power_loss:

@@ -34,8 +34,8 @@ _HINTS: Final = {
     COMMIT_RISES: "A late message, or a new leader, can bring an older commit index. Keep the higher one.",
     ENTRIES_KEPT: "Remove entries only if one conflicts with the leader's, because a message can be a late copy."
     " Refuse the entries of an older term's leader. Commit by counting only an entry of your own term.",
-    LEADER_COMPLETE: "Vote only for a log that is at least as new as yours. Commit only what a majority has"
-    " stored and confirmed in your own term.",
+    LEADER_COMPLETE: "Vote only for a log that is at least as new as yours. Commit by counting only an entry"
+    " of your own term, which a majority has stored, synced and confirmed.",
     CATCH_UP: "A follower learns the commit index from the leader's messages, also from heartbeats."
     " Send a status whenever it changes.",
 }

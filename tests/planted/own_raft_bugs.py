@@ -107,7 +107,7 @@ MISTAKES = {
     ),
     "a vote for the longer log": Mistake(
         "raft-partitions",
-        LOST + "compare the terms of the last entries",
+        f"({LOST}|cut its log back.*)compare the terms of the last entries",
         {
             '(body["last_term"], body["last_index"]) >= (self.log[-1]["term"], self.last)': (
                 'body["last_index"] >= self.last'
@@ -119,7 +119,7 @@ MISTAKES = {
     ),
     "a commit of an older term's entry": Mistake(
         "raft-partitions",
-        LOST + "an entry of its own term",
+        "an entry of (its|your) own term",
         {'if self.log[index]["term"] == self.term:': "if index > self.commit:"},
     ),
     "a vote that is not stored": Mistake(

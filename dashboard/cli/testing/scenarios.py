@@ -35,6 +35,7 @@ from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import json_option, on_option
 from dashboard.cli.common.output import note, print_json
+from dashboard.cli.testing import grading
 from node.config import ENGINES, GUESTS_MAX
 
 if TYPE_CHECKING:
@@ -47,6 +48,7 @@ if TYPE_CHECKING:
     example="raftdeck test --list\nraftdeck test one-way-leader\n"
     "raftdeck test all --junit results.xml\nraftdeck test random --seconds 900\n"
     "raftdeck test mine.toml --simulated --repeat 100\n"
+    "raftdeck test own-raft --bin ./my_raft.py --junit results.xml\n"
     "raftdeck test --bin ./node.py -w lin-kv --time-limit 20 --nemesis partition,kill",
 )
 @click.argument(
@@ -141,13 +143,20 @@ def test(wanted: tuple[str, ...], *, listing: bool, as_json: bool, **given: Any)
     An option replaces what the scenario's file says. docs/how-to/chaos.md explains how to write one.
 
     With --bin, the nodes are your own program, the flags of `maelstrom test` apply, and no scenario is
-    needed. Arguments after -- go to the program. See docs/how-to/own-node.md.
+    needed. Arguments after -- go to the program. See docs/how-to/own-node.md. The name own-raft runs all
+    stages for your own Raft, and then fixed seeds of the simulator.
 
     Exit codes: 0 pass, 1 fail, 2 a wrong file or option, 3 unknown (a fault had no effect, for example).
     """
     if listing:
         return _list(as_json=as_json)
     given["command"] = guests.command_of(given)
+    given["is_graded"] = any(map(_is_track, wanted))
+    if given["is_graded"] and given["first"] is None:
+        given["first"] = grading.FIRST_SEED
+    wanted = tuple(
+        x for name in wanted for x in (_stages_in_order() if _is_track(name) else [name])
+    )
     _check_options(wanted, given)
     cluster = attach(given["running"]) if given["running"] else None
     if cluster is not None and cluster.spec.kind.runs_program:
@@ -179,7 +188,7 @@ def test(wanted: tuple[str, ...], *, listing: bool, as_json: bool, **given: Any)
         click.echo(f"{counts}; reports: {given['out']}")
     elif verdict is Verdict.PASS:
         click.echo(f"        report: {runs[0]['report']}")
-    if verdict is Verdict.PASS and given["command"] and wanted:
+    if verdict is Verdict.PASS and given["command"] and wanted and not given["is_graded"]:
         _name_next_stage(wanted[-1], given["command"])
     return int(verdict.exit_code)
 
@@ -194,6 +203,8 @@ def _check_options(wanted: Sequence[str], given: dict[str, Any]) -> None:
         if given["kind"] in get_args(GuestKind):
             text = f"the workload {given['kind']} needs your own node; name it with --bin"
         raise CommandError(Exit.USAGE, text)
+    if given["is_graded"] and not given["command"]:
+        raise CommandError(Exit.USAGE, f"{grading.TRACK} needs your own node; name it with --bin")
     real_only = ("running", "kind", "rate", "concurrency", "engine")
     if given["simulated"] and any(given[name] is not None for name in real_only):
         text = "--simulated has its own nodes and clients: no --cluster, --workload, --rate, --concurrency, --engine"
@@ -204,12 +215,16 @@ def _check_options(wanted: Sequence[str], given: dict[str, Any]) -> None:
         raise CommandError(Exit.USAGE, "--on starts real nodes: no --simulated, no --cluster")
 
 
+def _is_track(name: str) -> bool:
+    return name == grading.TRACK and not os.path.isfile(name)
+
+
 def _stages_in_order() -> list[str]:
     return sorted(stages(), key=lambda name: load(name).title)  # each title has the stage's number
 
 
 def _name_next_stage(passed: str, command: Sequence[str]) -> None:
-    if following := dict(pairwise(_stages_in_order())).get(passed):
+    if following := dict(pairwise([*_stages_in_order(), grading.TRACK])).get(passed):
         program, *arguments = command
         words = [following, "--bin", program, *(["--", *arguments] if arguments else [])]
         note(f"the next stage: raftdeck test {shlex.join(words)}")
@@ -226,6 +241,7 @@ def _list(*, as_json: bool) -> int:
         note(f"their files: {SCENARIOS}")
         note(f"for your own Raft, with --bin: {', '.join(_stages_in_order())}")
         note(f"their files: {STAGES}")
+        note(f"all of these, and the simulator: {grading.TRACK}")
     return int(Exit.HELD)
 
 
@@ -320,7 +336,7 @@ def _run_all(
         )
     )
     first = random.SystemRandom().randrange(1_000_000) if given["first"] is None else given["first"]
-    total = len(scenarios) * given["repeat"]
+    total = len(scenarios) * given["repeat"] + given["is_graded"]
     is_told = total == 1 or guests.logged(given)
     runs: list[dict[str, Any]] = []
 
@@ -353,4 +369,8 @@ def _run_all(
             show(str(result))
             runs.append(result.document())
             write_junit()
+    if given["is_graded"]:
+        note(f"[{total}/{total}] {grading.NAME}: {grading.SEEDS} seeds on virtual time")
+        runs.append(grading.simulate(given["command"], first, given["out"], show))
+        write_junit()
     return runs

@@ -4,15 +4,20 @@ from __future__ import annotations
 
 import os
 import re
+import sys
 from pathlib import Path
+from xml.etree import ElementTree
 
 import pytest
 
-from cluster.chaos import scenario
+from cluster.chaos import run, scenario
 from cluster.chaos.directed import Keys
+from cluster.chaos.evidence import Evidence
+from cluster.chaos.judges import Result
 from cluster.chaos.run import run_scenario
-from cluster.check.verdict import Verdict
-from cluster.system.exits import CommandError, Exit
+from cluster.check.verdict import Finding, Verdict
+from cluster.sim.campaigns import grading
+from cluster.system.exits import CommandError, Exit, UsageError
 from dashboard.cli.main import main
 from dashboard.course import lesson, own_raft
 from tests.planted.own_raft_bugs import MISTAKES, edited
@@ -53,10 +58,10 @@ def play(stage: str, program: Path, directory: Path, seed: int = 1):
 def test_each_stage_has_a_lesson_whose_excerpts_and_edit_fit_the_reference_node() -> None:
     assert sorted(STAGES) == scenario.stages()
     for stage, path in zip(STAGES, lesson.find_all("own-raft"), strict=True):
-        _, shown, edit, run = lesson.load(path).step
+        _, shown, edit, last = lesson.load(path).step
         assert all(own_raft.excerpt(x)[0].startswith(f"def {x}(") for x in shown.using["methods"])
         assert own_raft.REFERENCE.read_text().count(edit.using["old"]) == 1
-        assert run.do[0].startswith(f"test {stage} ")
+        assert last.do[0].startswith(f"test {stage} ")
         assert scenario.load(stage).hint
 
 
@@ -82,6 +87,30 @@ def test_a_copy_can_be_run_and_never_replaces_a_file(tmp_path: Path, monkeypatch
     assert main(["lesson", "--copy", "skeleton"]) == Exit.USAGE
     assert "my_raft.py exists already" in capsys.readouterr().err
     assert Path("my_raft.py").read_text() == "a week of work"
+
+
+@pytest.mark.parametrize(
+    ("verdict", "tag"), [("pass", "system-out"), ("fail", "failure"), ("unknown", "error")]
+)
+def test_one_command_grades_the_stages_and_fixed_seeds(tmp_path, monkeypatch, verdict, tag) -> None:
+    def passes(stage, seed, directory, *_, **__):
+        result = Result(directory, Evidence(stage, seed))
+        result.judgement.findings.append(Finding("steps", Verdict.PASS, ""))
+        return result
+
+    def grade(_command, seeds, *_, **__):
+        assert seeds == range(1, 201)
+        if verdict == "unknown":
+            raise UsageError("it does not opt in")
+        return Finding("simulator", Verdict(verdict), "the reason")
+
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(run, "run_scenario", passes)
+    monkeypatch.setattr(grading, "grade", grade)
+    code = main(["test", "own-raft", "--bin", sys.executable, "--junit", "all.xml"])
+    cases = ElementTree.parse("all.xml").getroot()
+    assert [x.get("name") for x in cases] == [f"{x}[seed 1]" for x in (*STAGES, "raft-simulator")]
+    assert (code, cases[-1][0].tag) == (Verdict(verdict).exit_code, tag)
 
 
 def test_a_key_must_stay_once_it_was_acknowledged_or_read() -> None:

@@ -1,0 +1,65 @@
+"""The rules for status messages find each breach, and demand no more than Raft does."""
+
+import pytest
+
+from cluster.system.names import NUMBERED
+from node.guest import rules
+from node.guest.rules import Claim, Rules
+
+
+def says(node, term, role="follower", life=1, **fields):
+    return Claim(node, life, 0, role, term, **fields)
+
+
+def broken(*claims, nodes=3):
+    checker = Rules(nodes, NUMBERED)
+    for claim in claims:
+        checker.take(claim)
+    return list(checker.breaches)
+
+
+COMMITTED = says(1, 3, commit=5, last=7)
+SHORT_LEADER = says(2, 4, "leader", vote=2, last=4)
+CANDIDATE = says(1, 3, "candidate", vote=1)
+ALLOWED = {
+    "a restart loses what was not synced": [COMMITTED, says(1, 2, life=2, commit=0, last=4)],
+    "fields are left out": [COMMITTED, says(1, 3), says(2, 4, "leader", vote=2)],
+    "entries after the commit are removed": [COMMITTED, says(1, 4, commit=5, last=5)],
+    "a node wins an old term late": [COMMITTED, says(2, 2, "leader", vote=2, last=1)],
+    "the leader's first status arrives late": [COMMITTED, says(2, 3, "leader", vote=2, last=1)],
+    "a node stores nothing": [COMMITTED, says(1, 0, life=2, last=0), SHORT_LEADER],
+    "a leader in Paxos fetches entries later": [COMMITTED, says(2, 4, "leader", last=4)],
+    "a pre-vote fails": [CANDIDATE, says(1, 2)],
+    "a follower notes its leader as its vote": [CANDIDATE, says(1, 3, vote=2)],
+}
+
+
+@pytest.mark.parametrize(
+    ("claims", "rule"),
+    [
+        ([COMMITTED, says(1, 2)], rules.TERM_RISES),
+        ([COMMITTED, says(1, 3), says(1, 4, commit=4)], rules.COMMIT_RISES),
+        ([COMMITTED, says(1, 4, commit=5, last=4)], rules.ENTRIES_KEPT),
+        ([COMMITTED, SHORT_LEADER], rules.LEADER_COMPLETE),
+        ([SHORT_LEADER, COMMITTED], rules.LEADER_COMPLETE),
+        ([COMMITTED, says(1, 3, life=2, last=7), SHORT_LEADER], rules.LEADER_COMPLETE),
+        ([SHORT_LEADER, says(1, 4, "leader")], rules.ONE_LEADER),
+        ([CANDIDATE, says(1, 3, "candidate", vote=2)], rules.ONE_VOTE),
+    ],
+)
+def test_a_breach_is_found_with_its_rule(claims, rule):
+    assert broken(*claims) == [rule]
+
+
+@pytest.mark.parametrize("name", ALLOWED)
+def test_what_a_correct_node_may_report_is_no_breach(name):
+    assert broken(*ALLOWED[name]) == []
+
+
+def test_a_single_node_may_report_a_commit_before_its_sync():
+    assert broken(COMMITTED, says(1, 4, "leader", life=2, vote=1, last=4), nodes=1) == []
+
+
+def test_the_rules_of_the_log_hold_only_for_lin_kv():
+    fall = rules.Breach(rules.COMMIT_RISES, "", 0)
+    assert (fall.applies_to("lin-kv"), fall.applies_to("kafka")) == (True, False)
