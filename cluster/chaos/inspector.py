@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from typing import ClassVar, Final
 
 from cluster.chaos.clients import Clients, Transport
-from cluster.chaos.evidence import Evidence
+from cluster.chaos.evidence import SAMPLE_S, Evidence
 from cluster.chaos.player import Player
 from cluster.check.verdict import Verdict
 from cluster.local import LocalCluster
@@ -44,6 +44,11 @@ class Inspector(ABC):
     began_ns: int = field(default=0, init=False)
     resources: contextlib.ExitStack = field(default_factory=contextlib.ExitStack, init=False)
     """The run sets the two fields above, and closes this one before it writes the evidence."""
+
+    @property
+    def sample_s(self) -> float:
+        """The time between two looks at the cluster."""
+        return SAMPLE_S
 
     def now(self) -> float:
         """Return the seconds since the run began."""

@@ -24,9 +24,9 @@ import msgspec
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
+from cluster.chaos.kinds import OF_LINKS, LatencyDist, NemesisKind, WorkloadName
 from cluster.chaos.kinds import SECONDS_MAX as SECONDS_MAX  # noqa: PLC0414
 from cluster.chaos.kinds import GuestKind as GuestKind  # noqa: PLC0414
-from cluster.chaos.kinds import OF_LINKS, LatencyDist, NemesisKind, WorkloadName
 from cluster.chaos.kinds import WorkloadKind as WorkloadKind  # noqa: PLC0414
 from cluster.chaos.nemesis import draw_faults
 from cluster.chaos.workloads import GUEST_WORKLOADS, WORKLOADS

@@ -55,7 +55,7 @@ class Members:
         self._create = create
         self._remove = remove
         self._look_at = 0.0
-        self._settled = False
+        self._settled = not spec.kind.runs_raft  # the members of a program never change
         self._retiring: dict[int, Operation] = {}
         self._hindrances: dict[int, str] = {}
         """Why a node could not leave, as last reported."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from functools import lru_cache
 from typing import Any, Final
 
 import msgspec
@@ -102,6 +103,7 @@ def describe(kind: str, fields: Mapping[str, Any]) -> tuple[str, str]:
     return family, f"{verb} {other}: {kind} {body}".rstrip()
 
 
+@lru_cache(maxsize=1024)  # gossip and heartbeats repeat their bodies
 def _shortened(kind: str, body: str) -> str:
     """Return a body without the quotes of its names, and without its type if that comes first or last.
 

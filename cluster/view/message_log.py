@@ -71,6 +71,7 @@ class MessageLog:
         self._kept: tuple[defaultdict[str, OrderedDict[int, tuple[int, MessageRecord]]], ...]
         self._kept = (defaultdict(OrderedDict), defaultdict(OrderedDict))
         """Rare and routine records by sender and sequence, in the order of their versions."""
+        self._counts = [0, 0]
         self._forgotten = (0, 0)
         """The highest version that is no longer kept, and the time of its record."""
         self._open: OrderedDict[tuple[int, int, int], _Open] = OrderedDict()
@@ -183,9 +184,12 @@ class MessageLog:
             is_known = (
                 self.reported_us.get(note.peer, 0) >= at_us or now_us > at_us + REPORT_TIMEOUT_US
             )
+            if not is_known and now_us <= at_us + LAST_WORDS_US:
+                self._arrivals.append((node, at_us, note))
+                continue
             same = self._left[node].get(_content(note.peer, note), ())
             left = [each for each in same if (each.left_us or 0) <= at_us]
-            if left and (is_known or now_us > at_us + LAST_WORDS_US):
+            if left:
                 self._close(left[-1], "delivered", at_us)
             elif not is_known:
                 self._arrivals.append((node, at_us, note))
@@ -260,11 +264,15 @@ class MessageLog:
 
     def _store(self, record: MessageRecord) -> None:
         self.version += 1
-        for senders in self._kept:
-            senders[record.sender].pop(record.sequence, None)
-        senders = self._kept[bool(record.family) and record.fate != "held"]
+        which, counts = int(bool(record.family) and record.fate != "held"), self._counts
+        for place, senders in enumerate(self._kept):
+            if senders[record.sender].pop(record.sequence, None):
+                counts[place] -= 1
+        senders = self._kept[which]
         senders[record.sender][record.sequence] = self.version, record
-        if sum(map(len, senders.values())) > KEPT_MAX:
+        if counts[which] < KEPT_MAX:
+            counts[which] += 1
+        else:
             version, oldest = max(senders.values(), key=len).popitem(last=False)[1]
             self._forgotten = max(self._forgotten, (version, oldest.at_us))
 

@@ -32,7 +32,7 @@ PAUSE_US: Final = 1_000_000
 """A pause of this length ends a run of appends, so that single writes stay visible."""
 
 
-class MessageRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+class MessageRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
     """A message from `sender` to `receiver`, or without a receiver, something that `sender` did.
 
     Times are Unix time in microseconds.

@@ -13,6 +13,7 @@ from __future__ import annotations
 import argparse
 import gc
 import os
+import selectors
 import signal
 import time
 from collections import Counter
@@ -29,6 +30,7 @@ from node.console import say
 from node.exits import NodeExit, StartError
 from node.fault_rules import read_rules
 from node.faults import DiskFaults, FaultError
+from node.guest.addresses import INIT_CLIENT, INIT_ID, check_init_reply, check_src
 from node.guest.counts import DROPPED
 from node.guest.flood import FloodWatch
 from node.guest.network import Network
@@ -56,8 +58,6 @@ PEERS_WAIT_NS: Final = 20 * SECOND
 """How long `init` waits for the other hosts. 25 of them start within 5 s on two cores."""
 _LOOK_NS: Final = 500 * MS
 _STARTING_LOOK_NS: Final = 20 * MS
-_INIT_CLIENT: Final = "c0"
-_INIT_ID: Final = 1
 _STOP_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
 
 
@@ -119,12 +119,12 @@ class Host:
         admin = self._admin
         self._rules({}, 0)
         gc.freeze()
-        look_ns, is_asked = 0, True
+        look_ns, is_asked, asking = 0, True, (self._admin_fd, selectors.EVENT_READ)
         while not self._is_stopping:
             due_ns = 0 if is_asked else min(look_ns, network.next_ns, admin.next_ns)
             events = streams.wait(max(0, due_ns - time.monotonic_ns()) / 1e9)
             now = time.monotonic_ns()
-            is_asked |= admin.push(now) or any(fd == self._admin_fd for fd, _ in events)
+            is_asked |= admin.push(now) or asking in events
             if is_asked:
                 admin.handle_ready(now)
             streams.dispatch(events)
@@ -155,8 +155,8 @@ class Host:
         if self._init_waited_ns is None:
             if self._network.peers_have_started() or now > self._started_ns + PEERS_WAIT_NS:
                 name, names = self._network.name, list(self._network.numbers)
-                body = {"type": "init", "msg_id": _INIT_ID, "node_id": name, "node_ids": names}
-                self._program.stdin.send(envelope_of(_INIT_CLIENT, name, body).line())
+                body = {"type": "init", "msg_id": INIT_ID, "node_id": name, "node_ids": names}
+                self._program.stdin.send(envelope_of(INIT_CLIENT, name, body).line())
                 self._init_waited_ns = 0
         elif self._early:
             self._init_waited_ns += min(passed_ns, _LOOK_NS)  # a pause does not count
@@ -180,10 +180,10 @@ class Host:
             self._watch_rate(head, message.dest)
             if message.dest == RAFTDECK:
                 self._take_status(message, head)
-            elif self._early and (message.dest == _INIT_CLIENT or head.type == "init_ok"):
+            elif self._early and (message.dest == INIT_CLIENT or head.type == "init_ok"):
                 self._take_init_reply(head, message)
             elif message.dest == WAL:
-                self._network.check_src(message, head)
+                check_src(message, head, self._network.numbers)
                 self._network.note(message, head)
                 if not self._open_wal().take(message, head):
                     raise MistakeError("flood", "floods wal with requests; wait for its replies")
@@ -205,18 +205,7 @@ class Host:
             self._report(mistake)
 
     def _take_init_reply(self, head: Head, message: Envelope) -> None:
-        if message.dest != _INIT_CLIENT:
-            raise MistakeError(
-                "init",
-                f"sent init_ok to {message.dest:.40} instead of {_INIT_CLIENT};"
-                " the dest of a reply is the src of the request, and its src is the node's own name",
-            )
-        if head.type != "init_ok" or head.in_reply_to != _INIT_ID or self._init_waited_ns is None:
-            raise MistakeError(
-                "init",
-                f"answered init with {bytes(message.body)[:200].decode(errors='replace')};"
-                " reply with the type init_ok, and copy the msg_id of init into in_reply_to",
-            )
+        check_init_reply(message, head, was_asked=self._init_waited_ns is not None)
         self._program.guard_children()
         self._admit("peer")
         self._admit("client")

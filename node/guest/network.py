@@ -3,6 +3,8 @@
 A message uses the links of the node that really sends it, whatever its `src` says. So a request that is
 forwarded under a client's name does not cross a partition. As for any node, the sender applies the faults of a
 link (`node.lanes.faulty`). The receiver adds the latency, so a message on its way survives its sender.
+Between hosts, each line begins with the time of its sending, so a busy receiver does not lengthen the latency.
+Waking costs a host more than a message does. So with a long constant latency, it reads its peers only at intervals.
 
 A guest may answer a client whose request went to another node. Clients are therefore connected to all hosts. A
 host that does not know a client's name sends the reply over all its client connections.
@@ -20,12 +22,11 @@ from typing import Final
 
 from node.config import GUESTS_MAX, SLOW_LATENCY_MS, NodeConfig, lane_path
 from node.fault_rules import FaultRules
+from node.guest.addresses import check_dest, check_src
 from node.guest.counts import CLIENTS, DROPPED, PEERS, SERVERS, counts_of, map_counts
-from node.guest.services import SERVICES
 from node.guest.streams import Stream, Streams, services_path
 from node.guest.wire import (
     RAFTDECK,
-    WAL,
     Envelope,
     Head,
     MistakeError,
@@ -36,7 +37,7 @@ from node.guest.wire import (
     is_client,
 )
 from node.lanes.faulty import FaultyLinks
-from node.lanes.ring import GuestMessage, excerpt
+from node.lanes.ring import EXCERPT_BYTES, NO_ROUTE, GuestMessage, excerpt
 from node.raft.messages import Message
 from node.raft.types import FOREVER, Buffer, GroupId, NodeId, Term
 from node.status.metrics import LaneSnapshot, LinkSnapshot, TrafficSnapshot
@@ -45,12 +46,27 @@ from wal.common.quantities import MS
 UNDER_WAY_BYTES_MAX: Final = 64 << 20
 """Messages that wait for their latency. Each counts with `_OVERHEAD_BYTES` more than its line."""
 _OVERHEAD_BYTES: Final = 512
+_INTERVAL_MS_MIN: Final = 20
+_INTERVAL_MS_MAX: Final = 100
+_BACKLOG_BYTES: Final = 64 << 10
+"""After so much in one interval, a socket may have been full, and its sender may have more."""
 _NAMES_MAX: Final = 10_000
 """Clients whose connection is remembered."""
 _SENDERS: Final = GUESTS_MAX + 1
 """The `id` of a message, modulo this, is the node that really sent it."""
+_LINKS_PER_STEP: Final = 50
+"""Large clusters report their notes less often: 9 nodes every 25 ms, and 25 nodes every 300 ms."""
 _NO_GROUP: Final = GroupId(0)
 _NO_TERM: Final = Term(0)
+
+
+def _fields(message: Envelope) -> dict[str, object]:
+    """Return what `node.lanes.ring.fields_of` finds in the line of a message."""
+    return {
+        "src": message.src[:EXCERPT_BYTES],
+        "json": excerpt(bytes(message.body)),
+        "id": message.id,
+    }
 
 
 class Network:
@@ -66,6 +82,7 @@ class Network:
             FaultRules(config.node, time.monotonic_ns), self._leave, can_send=self._can_send
         )
         self.faulty.slow_down(SLOW_LATENCY_MS * MS if config.slow else 0)
+        self.faulty.ring.frequent_ns *= max(1, len(config.voters) ** 2 // _LINKS_PER_STEP)
         self.counts = counts_of(map_counts(config.data_dir.parent), config.node)
         self._config, self._streams, self._deliver = config, streams, deliver
         self._dropped_before = self.counts[DROPPED]
@@ -82,24 +99,40 @@ class Network:
         self._acks = 0
         self._supervisor = streams.connect(services_path(config.run_dir), self._from_service)
         streams.listen(lane_path(config.run_dir, config.node, "client"), self._accept_client)
+        is_patient = config.latency_dist == "constant" and config.latency_ms >= _INTERVAL_MS_MIN
+        self._incoming = Streams() if is_patient else streams
+        self._read_ns = 0 if is_patient else FOREVER
         streams.listen(
             lane_path(config.run_dir, config.node, "data"),
-            lambda fd: Stream(streams, fd, self._from_peer),
+            lambda fd: Stream(self._incoming, fd, self._from_peer),
         )
 
     @property
     def next_ns(self) -> int:
         """When `release` has something to do."""
-        return min(self._under_way[0][0] if self._under_way else FOREVER, self.faulty.next_ns)
+        arrival_ns = self._under_way[0][0] if self._under_way else FOREVER
+        return min(arrival_ns, self._read_ns, self.faulty.next_ns)
 
     def release(self, now: int) -> None:
         """Pass on the messages whose time has come."""
         self.faulty.follow_hold()
         self.faulty.release()
+        if now >= self._read_ns:
+            self._read_peers(now)
         while self._under_way and self._under_way[0][0] <= now:
             _, _, size, arrive = heapq.heappop(self._under_way)
             self._under_way_bytes -= size
             arrive()
+
+    def _read_peers(self, now: int) -> None:
+        """What is sent from now on cannot be due before the next call."""
+        incoming, before = self._incoming, self._under_way_bytes
+        incoming.dispatch(incoming.wait(0))
+        has_more = self._under_way_bytes >= before + _BACKLOG_BYTES or any(
+            stream.reader.rest for stream in incoming.open
+        )
+        pause_ms = 1 if has_more else min(self._config.latency_ms, _INTERVAL_MS_MAX)
+        self._read_ns = now + pause_ms * MS
 
     def peers_have_started(self) -> bool:
         """Tell whether every host has listened once. A message to one that has not would be lost."""
@@ -115,29 +148,11 @@ class Network:
 
     # ---- from the guest ----------------------------------------------------------------------
 
-    def check_src(self, message: Envelope, head: Head) -> None:
-        """Raise `MistakeError` if no reply could reach the `src` of a message."""
-        src = message.src
-        if not (src in self.numbers or is_client(src) or src in SERVICES or src == WAL):
-            text = f"sent {head.kind} with the unknown src {src!r:.40}; use the node_id from init"
-            raise MistakeError("envelope", text)
-
     def send(self, message: Envelope, head: Head) -> None:
         """Send a message of the guest. Raises `MistakeError`."""
-        self.check_src(message, head)
+        check_src(message, head, self.numbers)
+        check_dest(message, head, self.numbers)
         src, dest = message.src, message.dest
-        if not (dest in self.numbers or is_client(dest) or dest in SERVICES):
-            raise MistakeError(
-                "dest",
-                f"sent {head.kind} to the unknown dest {dest!r:.40}; there are the nodes n0 to"
-                f" n{len(self.numbers) - 1}, clients (c1, …), {', '.join(SERVICES)}, {WAL} and {RAFTDECK}",
-            )
-        if is_client(dest) and type(head.in_reply_to) is not int:
-            raise MistakeError(
-                "reply",
-                f"sent {head.kind} to the client {dest:.40} without a number in in_reply_to, so it"
-                " was dropped; if it is a reply, copy the msg_id of the request into it",
-            )
         self.counts[CLIENTS if is_client(src) or is_client(dest) else SERVERS] += 1
         self._route(message, head)
 
@@ -148,7 +163,7 @@ class Network:
             self.note(message, head)
             self._later(len(line), partial(self._deliver, line, "peer"))
         elif (peer := self.numbers.get(dest)) is not None:
-            self._to_peer(peer, head.kind, line)
+            self._to_peer(peer, message, head.kind, line)
         elif is_client(dest):
             self.note(message, head)
             self._acks += head.type != "error"
@@ -157,21 +172,27 @@ class Network:
             self.note(message, head)
             self._later(len(line), partial(self._put, self._supervisor, line, "data"))
 
-    def _to_peer(self, peer: int, kind: str, line: bytes) -> None:
+    def _to_peer(self, peer: int, message: Envelope, kind: str, line: bytes) -> None:
         self.counts[PEERS] |= 1 << peer
-        faulty = self.faulty
-        if faulty.takes_all or faulty.ring.watched or peer in faulty.rules.links:
+        faulty, ring = self.faulty, self.faulty.ring
+        if faulty.takes_all or peer in faulty.rules.links:
             me = NodeId(self._config.node)
             faulty.take(GuestMessage(_NO_GROUP, me, NodeId(peer), _NO_TERM, (line,), kind), (line,))
-        else:
-            self._put(self._peer(peer), line, "data")
+            return
+        faulty.release()  # the messages of a fault that has just ended go first
+        number = ring.passed("sent", kind, peer, _fields(message)) if ring.watched else 0
+        if not self._put_stamped(peer, line):
+            ring.update(number, "lost", NO_ROUTE)
+
+    def _put_stamped(self, peer: int, line: bytes) -> bool:
+        return self._put(self._peer(peer), line, "data", b"%d " % time.monotonic_ns())
 
     def _leave(self, message: Message, parts: Sequence[Buffer]) -> bool:
         """A message that `net corrupt` has damaged is discarded, as by the checksum of a real network."""
         assert isinstance(message, GuestMessage)
         if parts[0] is not message.parts[0]:
             return True
-        return self._put(self._peer(message.to), bytes(parts[0]), "data")
+        return self._put_stamped(message.to, bytes(parts[0]))
 
     def _can_send(self, message: Message) -> bool:
         return self._peer(message.to) is not None
@@ -189,8 +210,8 @@ class Network:
             if stream.is_open:
                 self._put(stream, line, "client")
 
-    def _put(self, stream: Stream | None, line: bytes, lane: str) -> bool:
-        if stream is None or not stream.send(line):
+    def _put(self, stream: Stream | None, line: bytes, lane: str, stamp: bytes = b"") -> bool:
+        if stream is None or not stream.send(stamp + line):
             self.counts[DROPPED] += 1
             return False
         traffic = self._traffic[lane]
@@ -219,17 +240,17 @@ class Network:
         message.id = next(self._ids)
         self._deliver(message.line(), "client")
 
-    def _from_peer(self, _: Stream, line: bytes) -> None:
+    def _from_peer(self, _: Stream, stamped: bytes) -> None:
+        sent_ns, line = stamped.split(b" ", 1)
         self._count_in(line, "data")
-        self._later(len(line), partial(self._arrive, line))
+        self._later(len(line), partial(self._arrive, line), int(sent_ns))
 
     def _arrive(self, line: bytes) -> None:
         sender = int(line[line.rindex(b":") + 1 : -1]) % _SENDERS  # `id` is the last field
         self._heard_ns[sender] = time.monotonic_ns()
         if self.faulty.ring.watched:
-            ends = NodeId(sender), NodeId(self._config.node)
-            kind = decode_line(line)[1].kind
-            self.faulty.ring.received([GuestMessage(_NO_GROUP, *ends, _NO_TERM, (line,), kind)])
+            message, head = decode_line(line)
+            self.faulty.ring.passed("received", head.kind, sender, _fields(message))
         self._deliver(line, "peer")
 
     def _from_service(self, _: Stream, line: bytes) -> None:
@@ -247,7 +268,7 @@ class Network:
         elif message.dest in self.numbers or is_client(message.dest):
             self._route(message, head)
 
-    def _later(self, size: int, arrive: Callable[[], object]) -> None:
+    def _later(self, size: int, arrive: Callable[[], object], sent_ns: int = 0) -> None:
         """Call `arrive` after the latency of one message."""
         delay_ms: float = self._config.latency_ms
         size += _OVERHEAD_BYTES
@@ -260,7 +281,7 @@ class Network:
                 delay_ms = self._draws.uniform(0, 2 * delay_ms)
             elif self._config.latency_dist == "exponential":
                 delay_ms = self._draws.expovariate(1 / delay_ms)
-            at_ns = time.monotonic_ns() + round(delay_ms * MS)
+            at_ns = (sent_ns or time.monotonic_ns()) + round(delay_ms * MS)
             heapq.heappush(self._under_way, (at_ns, next(self._ids), size, arrive))
             self._under_way_bytes += size
 

@@ -6,7 +6,6 @@ Unix socket connects at once or is refused at once, and needs neither a thread n
 
 from __future__ import annotations
 
-import contextlib
 import os
 import selectors
 import socket
@@ -145,8 +144,9 @@ class Stream:
             return False
         is_alive = True
         try:
-            with contextlib.suppress(BlockingIOError):  # the selector tells when there is room
-                del self._queue[: os.write(self.fd, self._queue)]
+            del self._queue[: os.write(self.fd, self._queue)]
+        except BlockingIOError:
+            pass  # the selector tells when there is room
         except OSError:  # the other end is gone, but its last lines may still wait
             self._queue.clear()
             is_alive = False

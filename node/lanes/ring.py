@@ -56,7 +56,7 @@ class GuestMessage(Parcel, frozen=True):
     kind: str
 
 
-class Note(msgspec.Struct, frozen=True, array_like=True):
+class Note(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """One observation of a node. `number` counts its sent messages; in a gap, the missing notes."""
 
     what: Literal["sent", "update", "received", "did", "gap"]
@@ -91,6 +91,7 @@ class MessageRing:
         """Whether frequent messages are noted now."""
         self.next_ns = FOREVER
         """When `report` is due."""
+        self.frequent_ns = FREQUENT_NS
         self._true_ns = true_ns
         self._always = False
         self._watched_until = 0
@@ -169,6 +170,18 @@ class MessageRing:
                 head = kind_of(message), message.sender, _group_of(message)
                 self._notes.append(Note("received", self._true_ns(), 0, *head, fields_of(message)))
 
+    def passed(
+        self, what: Literal["sent", "received"], kind: str, peer: int, fields: dict[str, Any]
+    ) -> int:
+        """Note a guest's message that no fault has hit. Return its number if it is sent and noted, or else 0."""
+        if not self._has_room(rare=False):
+            return 0
+        number = 0
+        if what == "sent":
+            number = self._number = self._number + 1
+        self._notes.append(Note(what, self._true_ns(), number, kind, peer, None, fields))
+        return number
+
     def did(
         self,
         kind: str,
@@ -202,7 +215,9 @@ class MessageRing:
         if rare:
             self.next_ns = min(self.next_ns, self._rested_ns)
         elif self.next_ns == FOREVER:
-            self.next_ns = max(self._rested_ns, self._true_ns() + FREQUENT_NS)
+            self.next_ns = max(self._rested_ns, self._true_ns() + self.frequent_ns)
+        elif len(self._notes) == BATCH_MAX:
+            self.next_ns = min(self.next_ns, self._rested_ns)
         if len(self._notes) < (NOTES_MAX if rare else FREQUENT_MAX):
             return True
         self._note_gap(1)

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from itertools import chain
+from typing import Final
 
 from cluster.chaos.clients import Transport
 from cluster.chaos.directed import DirectedPlayer
@@ -25,6 +26,9 @@ from cluster.system.exits import CommandError
 from cluster.view.frames import ClusterFrame
 from cluster.view.signs import FAULTS
 
+MANY_NODES: Final = 9
+CALM_SAMPLE_S: Final = 1.0
+
 
 @dataclass
 class GuestInspector(Inspector):
@@ -38,6 +42,16 @@ class GuestInspector(Inspector):
         self._stopping = threading.Event()
         self._output = Output(self.cluster.spec, self.tell, self.log)
         self.cluster.messages(watch_s=self.prelude_ms / 1000)
+
+    @property
+    def sample_s(self) -> float:
+        """See `Inspector`. A look wakes every host, so many nodes get few of them unless there are faults."""
+        scenario = self.evidence.scenario
+        has_faults = (
+            scenario.step or scenario.mix or scenario.nemesis.faults or self.evidence.faults
+        )
+        is_calm = scenario.cluster.nodes > MANY_NODES and not (has_faults or self.log)
+        return CALM_SAMPLE_S if is_calm else super().sample_s
 
     def begin(self) -> None:
         """See `Inspector`."""

@@ -74,7 +74,7 @@ class GuestHome(LocalHome):
         if (now := time.monotonic()) >= self._used_at + MEASURE_INTERVAL_S:
             known, self._members, self._used_at = self._members, {}, now
             cpu_percent, rss_bytes = 0.0, 0
-            for pid in self._family.members():
+            for pid in self._family.attached():
                 with contextlib.suppress(psutil.Error):
                     member = self._members[pid] = known.get(pid) or psutil.Process(pid)
                     cpu_percent += member.cpu_percent()

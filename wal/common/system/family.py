@@ -41,23 +41,58 @@ class Family:
         members = self._members - {self._root}
         return {pid for pid in members if not (self._has_watchdog and _is_watchdog(pid))}
 
+    def attached(self) -> set[int]:
+        """Return `members` of a living root that adopts orphans, without listing all processes if possible.
+
+        It can miss a new process while that one changes its parent. The next call finds it.
+        """
+        if self._has_watchdog or not (found := _descendants(self._root)):
+            return self.members()
+        found.update(filter(psutil.pid_exists, self._members - found - {self._root}))
+        self._members = found | {self._root}
+        return found
+
     def groups(self) -> set[int]:
-        """Return the process groups of the descendants."""
-        groups = set()
-        for pid in self.members():
-            with contextlib.suppress(ProcessLookupError):
-                groups.add(os.getpgid(pid))
-        return groups
+        """Return the process groups of the descendants. For the root itself."""
+        return _groups(self.attached())
 
     def signal(self, number: signal.Signals) -> None:
         """Send a signal to every group of the descendants."""
-        for group in self.groups():
+        for group in _groups(self.members()):
             with contextlib.suppress(ProcessLookupError, PermissionError):
                 os.killpg(group, number)
 
 
+def _groups(pids: Iterable[int]) -> set[int]:
+    groups = set()
+    for pid in pids:
+        with contextlib.suppress(ProcessLookupError):
+            groups.add(os.getpgid(pid))
+    return groups
+
+
+def _descendants(root: int) -> set[int]:
+    """Follow Linux's lists of children. Empty on a system without them."""
+    found, waiting = set[int](), [root]
+    while waiting:
+        tasks, children = f"/proc/{waiting.pop()}/task", set[int]()
+        with contextlib.suppress(OSError):  # the process has ended
+            for thread in os.listdir(tasks):
+                with (
+                    contextlib.suppress(OSError),
+                    open(f"{tasks}/{thread}/children", "rb", 0) as file,
+                ):
+                    children.update(map(int, file.read().split()))
+        waiting += children - found
+        found |= children
+    return found
+
+
 def _parent_and_session(pid: int) -> set[int]:
     try:
+        with contextlib.suppress(FileNotFoundError), open(f"/proc/{pid}/stat", "rb", 0) as file:
+            fields = file.read().rpartition(b")")[2].split()  # psutil would read this three times
+            return set(map(int, fields[1:4:2]))
         # macOS lists its kernel as pid 0, which `getsid` takes for the caller.
         return {psutil.Process(pid).ppid(), os.getsid(pid)} if pid else set()
     except (OSError, psutil.Error):  # it has ended
