@@ -168,10 +168,8 @@ class RecordedWorld(NotingWorld):
             ),
             events=tuple(tale.events[-64:]),
         )
-        document = frame.encode()
         messages, tale.messages_to = self.messages.since(tale.messages_to, None)
-        while not tale.recorder.record(document, tale.events[tale.recorded :], messages=messages):
-            time.sleep(_WAIT_S)  # the simulator is faster than the disk
+        write_frame(tale.recorder, frame, tale.events[tale.recorded :], messages)
         tale.recorded = len(tale.events)
 
 
@@ -221,17 +219,25 @@ def messages_of(plan: Plan) -> tuple[WorldResult | SeedFailure, list[MessageReco
     return outcome, merged(found, world.messages.since(version, None)[0])
 
 
+def recorder_in(directory: Path, name: str, groups: int) -> Recorder:
+    """Begin the recording of a simulated run. Raises OSError."""
+    directory.mkdir(parents=True, exist_ok=True)
+    header = RunHeader(CLUSTER_ID.hex(), name, groups, supervisor_pid=0, started_unix_ms=0)
+    return Recorder(directory, header, RECORDING_BYTES)
+
+
+def write_frame(
+    recorder: Recorder, frame: ClusterFrame, events: list[Event], messages: list[MessageRecord]
+) -> None:
+    """Record a frame, with the events and messages that are new."""
+    document = frame.encode()
+    while not recorder.record(document, events, messages=messages):
+        time.sleep(_WAIT_S)  # the simulator is faster than the disk
+
+
 def record_run(plan: Plan, directory: Path) -> WorldResult | SeedFailure:
     """Run a plan and record it in a directory, as a supervisor does. OSError if it cannot begin."""
-    directory.mkdir(parents=True, exist_ok=True)
-    header = RunHeader(
-        cluster_id=CLUSTER_ID.hex(),
-        name=f"{plan.profile or 'schedule'}-{plan.seed}",
-        groups=plan.groups,
-        supervisor_pid=0,
-        started_unix_ms=0,
-    )
-    recorder = Recorder(directory, header, RECORDING_BYTES)
+    recorder = recorder_in(directory, f"{plan.profile or 'schedule'}-{plan.seed}", plan.groups)
     try:
         world = RecordedWorld(plan, recorder)
         outcome = outcome_of(world)

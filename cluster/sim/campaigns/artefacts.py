@@ -8,7 +8,11 @@ from pathlib import Path
 from typing import Final
 
 from cluster.sim.campaigns.campaign import SeedFailure, traced
-from cluster.sim.campaigns.shrink import Shrunk, operations_of
+from cluster.sim.campaigns.programs import GuestProfile
+from cluster.sim.campaigns.shrink import SECONDS_MAX, Shrunk, operations_of
+from cluster.sim.campaigns.shrink_guests import shrink_guest
+from cluster.sim.guests.plan import GuestPlan
+from cluster.sim.guests.story import LOGS, short_story, whole_story
 from cluster.sim.world.plan import Plan
 from cluster.sim.world.plan_file import encode_plan
 from cluster.sim.world.world import World
@@ -22,7 +26,7 @@ exec raftdeck sim replay {schedule}
 """
 
 
-def described(shrunk: Shrunk) -> str:
+def described(shrunk: Shrunk[Plan]) -> str:
     """Return the small schedule for a person: the cluster, the faults, and the failure."""
     plan = shrunk.plan
     counts = (
@@ -41,7 +45,7 @@ def described(shrunk: Shrunk) -> str:
 
 
 def keep_original(
-    directory: Path, plan: Plan, failure: SeedFailure, say: Callable[[str], object]
+    directory: Path, plan: Plan | GuestPlan, failure: SeedFailure, say: Callable[[str], object]
 ) -> None:
     """Write a failing plan into `directory`, so that it exists even if the shrinking is interrupted. Raises OSError."""
     directory.mkdir(parents=True, exist_ok=True)
@@ -50,7 +54,7 @@ def keep_original(
     say(f"seed {failure.seed}: making it smaller")
 
 
-def keep_shrunk(directory: Path, shrunk: Shrunk) -> Shrunk:
+def keep_shrunk(directory: Path, shrunk: Shrunk[Plan]) -> Shrunk[Plan]:
     """Write the small schedule, its trace and its script beside the original. Raises OSError."""
     write_atomically(directory / "schedule.json", encode_plan(shrunk.plan, shrunk.failure.kind))
     write_atomically(directory / "schedule.txt", described(shrunk))
@@ -60,3 +64,31 @@ def keep_shrunk(directory: Path, shrunk: Shrunk) -> Shrunk:
     write_atomically(script, _REPRO.format(schedule=shlex.quote("schedule.json")))
     script.chmod(0o755)
     return shrunk
+
+
+def guest_directory(out: Path, plan: GuestPlan) -> Path:
+    """Return where the files of a program's failure belong."""
+    return out / f"{plan.traffic.kind}-{plan.seed}"
+
+
+def keep_story(
+    directory: Path,
+    profile: GuestProfile,
+    plan: GuestPlan,
+    failure: SeedFailure,
+    seconds: float = SECONDS_MAX,
+) -> list[str]:
+    """Shrink a program's failure, write its files beside the original, and return its story. Raises OSError."""
+    shrunk, run = shrink_guest(profile, plan, failure, seconds)
+    schedule = directory / "schedule.json"
+    again = profile.options(str(schedule))
+    story = [
+        *short_story(shrunk.plan, run),
+        f"see the messages:  raftdeck sim watch {again}",
+        f"see every event:   raftdeck sim replay --log-stderr {again}",
+        *[f"shrink it further: raftdeck sim minimise {again}"] * (not shrunk.complete),
+    ]
+    write_atomically(schedule, encode_plan(shrunk.plan, failure.kind))
+    write_atomically(directory / "schedule.txt", "\n".join(story) + "\n")
+    write_atomically(directory / "trace.txt", "\n".join(whole_story(shrunk.plan, run, LOGS)) + "\n")
+    return story

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 from time import process_time
 from typing import cast
 
+from cluster.check.verdict import Verdict
 from cluster.sim.campaigns.judges import JudgeError, WorldResult, judge_run
 from cluster.sim.checks.coverage import Coverage
 from cluster.sim.checks.onlooker import InvariantError
@@ -63,6 +64,26 @@ class Campaign:
     """Seeds that covered something that no earlier seed had."""
     brought: dict[int, Coverage] = field(default_factory=dict)
     """What each of these seeds was the first to cover."""
+    undecided: int = 0
+    """Seeds of a user's program in which too little happened for a verdict."""
+    why_undecided: str = ""
+    warnings: list[str] = field(default_factory=list)
+
+    @property
+    def verdict(self) -> Verdict:
+        """Unknown if most seeds could not be judged."""
+        if self.failures:
+            return Verdict.FAIL
+        return Verdict.UNKNOWN if 2 * self.undecided > self.seeds else Verdict.PASS
+
+    @property
+    def undecided_text(self) -> str:
+        """How many seeds have no verdict, and why one has none."""
+        return f"{self.undecided} of {self.seeds} seeds did too little for some check; in one, {self.why_undecided}"
+
+    def warn(self, warnings: Iterable[str]) -> None:
+        """Keep the first few different warnings."""
+        self.warnings = list(dict.fromkeys([*self.warnings, *warnings]))[:_WARNINGS_MAX]
 
     @property
     def ms_per_seed(self) -> float:
@@ -74,6 +95,8 @@ class Campaign:
         for name in _SUMS:
             setattr(self, name, getattr(self, name) + getattr(other, name))
         self.failures += other.failures
+        self.why_undecided = self.why_undecided or other.why_undecided
+        self.warn(other.warnings)
         known = Coverage()
         known.merge(self.coverage)
         for seed in other.corpus:
@@ -109,9 +132,10 @@ class Campaign:
         self.virtual_ns += outcome.virtual_ns
 
 
+_WARNINGS_MAX = 5
 _SUMS = (
     "seeds", "operations", "acked", "unknown", "faults", "turns", "elections", "copies",
-    "virtual_ns", "events", "cpu_s",
+    "virtual_ns", "events", "cpu_s", "undecided",
 )  # fmt: skip
 
 

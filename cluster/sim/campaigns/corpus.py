@@ -126,16 +126,18 @@ def grow(
     The file is written each time. Returns the sum over the fresh seeds; its coverage includes that of
     the corpus. Raises OSError.
     """
+    profile = task.profile
+    assert isinstance(profile, str), "a user's program has no coverage"
     known = Coverage()
     for kept in corpus.seeds:
-        if kept.profile == task.profile:
+        if kept.profile == profile:
             known.merge(kept.brought)
-    there = set(corpus.of(task.profile))
+    there = set(corpus.of(profile))
 
     def keep(total: Campaign, failed: list[SeedFailure]) -> None:
         new = [seed for seed in total.corpus if seed not in there]
         there.update(new)
-        corpus.seeds += [Kept(task.profile, seed, total.brought[seed]) for seed in new]
+        corpus.seeds += [Kept(profile, seed, total.brought[seed]) for seed in new]
         if new:
             write_corpus(path, corpus)
         on_part(total, failed)

@@ -24,6 +24,7 @@ from typing import Any, Final, Protocol, TypeVar
 
 from cluster.sim.campaigns.campaign import Campaign, SeedFailure, outcome_of, plan_of
 from cluster.sim.campaigns.conversion import read_document, write_document
+from cluster.sim.campaigns.programs import GuestProfile, run_seeds
 from cluster.sim.checks.coverage import Coverage
 from cluster.sim.world.plan import Profile
 from cluster.sim.world.world import World
@@ -36,6 +37,9 @@ _BEHIND: Final = 16
 """While the oldest chunk is late, each other worker may finish this many. So a lost worker does not stop the rest."""
 _SAVE_S: Final = 1.0
 """A thousand cores finish hundreds of chunks in a second, and each save writes the whole file."""
+_NOT_AMONG_SUMS: Final = (
+    "failures", "coverage", "brought", "undecided", "why_undecided", "warnings"
+)  # fmt: skip
 _T = TypeVar("_T")
 _is_over = c_bool(False)
 """In a worker, it is shared with the campaign. It has no lock, which a killed worker could keep for ever."""
@@ -64,7 +68,7 @@ class Task:
 
     first: int
     seeds: int
-    profile: Profile
+    profile: Profile | GuestProfile
     crash_points: bool = False
 
     def chunks(self) -> Iterator[range]:
@@ -74,10 +78,15 @@ class Task:
             yield range(start, min(end, start + CHUNK))
 
 
-def run_chunk(profile: Profile, seeds: Iterable[int], crash_points: bool = False) -> Campaign:
+def run_chunk(
+    profile: Profile | GuestProfile, seeds: Iterable[int], crash_points: bool = False
+) -> Campaign:
     """Run seeds one after another, with coverage."""
+    seeds = takewhile(lambda _: not _is_over.value, seeds)
+    if isinstance(profile, GuestProfile):
+        return run_seeds(profile, seeds)
     campaign = Campaign()
-    for seed in takewhile(lambda _: not _is_over.value, seeds):
+    for seed in seeds:
         began = process_time()
         if crash_points:
             from cluster.sim.campaigns.crash_points import outcome_at
@@ -137,7 +146,7 @@ def run_task(
 
 
 def spread(
-    chunks: Iterable[tuple[Profile, Sequence[int], bool]],
+    chunks: Iterable[tuple[Profile | GuestProfile, Sequence[int], bool]],
     jobs: Jobs,
     take: Callable[[Sequence[int], Campaign], bool],
 ) -> None:
@@ -183,7 +192,7 @@ def _end_with_campaign(is_over: c_bool) -> None:
 
 
 def _spread(
-    left: Iterator[tuple[Profile, Sequence[int], bool]],
+    left: Iterator[tuple[Profile | GuestProfile, Sequence[int], bool]],
     submit: Callable[..., Future[Campaign]],
     size: int,
     take: Callable[[Sequence[int], Campaign], bool],
@@ -207,7 +216,7 @@ def _write(path: Path, task: Task, total: Campaign, done: set[int]) -> None:
     sums = {
         spec.name: getattr(total, spec.name)
         for spec in fields(Campaign)
-        if spec.name not in ("failures", "coverage", "brought")
+        if spec.name not in _NOT_AMONG_SUMS
     }
     document = {
         "schema": PROGRESS_SCHEMA,

@@ -39,10 +39,9 @@ class Progress:
             left_s = (self._seeds - total.seeds) * since_s / seeds
             pace = f" · {60 * seeds / since_s:,.0f} a minute · about {_duration(left_s)} left"
         goal = f" of {self._seeds:,}" if self._seeds else ""
-        self._say(
-            f"{total.seeds:,}{goal} seeds{pace} · {total.coverage.tuples} combinations covered ·"
-            f" {len(total.corpus)} seeds added one · {len(total.failures)} failed"
-        )
+        if covered := total.coverage.tuples:
+            pace += f" · {covered} combinations covered · {len(total.corpus)} seeds added one"
+        self._say(f"{total.seeds:,}{goal} seeds{pace} · {len(total.failures)} failed")
 
 
 def _duration(seconds: float) -> str:

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from time import monotonic
-from typing import Final, TypeVar
+from typing import Final, Generic, TypeVar
 
 from cluster.sim.campaigns.campaign import SeedFailure, outcome_of
 from cluster.sim.world.network import LinkProfile
@@ -26,14 +26,15 @@ RUNS_MAX: Final = 600
 SECONDS_MAX: Final = 60.0
 _AFTER_NS: Final = MS
 _NEVER: Final = 1 << 50
+_Plan = TypeVar("_Plan")
 _Item = TypeVar("_Item")
 
 
 @dataclass(frozen=True, slots=True)
-class Shrunk:
+class Shrunk(Generic[_Plan]):
     """The smallest plan that fails in the same way."""
 
-    plan: Plan
+    plan: _Plan
     failure: SeedFailure
     runs: int
     """How many worlds were run."""
@@ -77,112 +78,120 @@ class _Exhausted(Exception):
     """No more runs, or no more time."""
 
 
-class _Shrinker:
+class Search(Generic[_Plan]):
     """Holds the smallest plan so far."""
 
-    def __init__(self, plan: Plan, failure: SeedFailure, build: Assemble, limits: _Limits) -> None:
-        self.plan, self.failure = plan, failure
-        self.runs = 0
-        self._build = build
-        self._limits = limits
-        self._end_s = monotonic() + limits.seconds
+    def __init__(
+        self,
+        plan: _Plan,
+        failure: SeedFailure,
+        run: Callable[[_Plan], object],
+        runs: int,
+        seconds: float,
+    ) -> None:
+        """`run` returns a `SeedFailure` if a plan fails."""
+        self.plan: _Plan = plan
+        self.failure, self.runs = failure, 0
+        self._run: Callable[[_Plan], object] = run
+        self._runs_max, self._end_s = runs, monotonic() + seconds
 
-    def tries(self, plan: Plan) -> bool:
+    def tries(self, plan: _Plan) -> bool:
         """Keep a plan if it fails as the first one did."""
         if plan == self.plan:
             return False
-        if self.runs >= self._limits.runs or monotonic() > self._end_s:
+        if self.runs >= self._runs_max or monotonic() > self._end_s:
             raise _Exhausted
         self.runs += 1
-        outcome = outcome_of(World(plan, self._build))
+        outcome = self._run(plan)
         if not isinstance(outcome, SeedFailure) or outcome.kind != self.failure.kind:
             return False
         self.plan, self.failure = plan, outcome
         return True
 
-    def everything(self) -> None:
-        """Shrink all dimensions, until a whole round changes nothing."""
+    def repeat(self, *passes: Callable[[Search[_Plan]], object]) -> Shrunk[_Plan]:
+        """Run the passes, until a whole round changes nothing."""
         before = None
-        while before != self.plan:
-            before = self.plan
-            self._time()
-            self._faults()
-            self._simpler()
-            self._operations()
-            self._nodes()
-            self._durations()
-
-    def _time(self) -> None:
-        """End the time of the faults at the failure, if it is within."""
-        end = self.failure.at_ns + _AFTER_NS
-        if end < self.plan.safety_ns:
-            faults = tuple(fault for fault in self.plan.faults if fault.at_ns <= end)
-            self.tries(replace(self.plan, safety_ns=end, faults=faults))
-        self.tries(replace(self.plan, virtual_ns_min=0, operations_min=0))
-
-    def _faults(self) -> None:
-        def fails(faults: Sequence[ScheduledFault]) -> bool:
-            return self.tries(replace(self.plan, faults=tuple(faults)))
-
-        minimal(self.plan.faults, fails)
-
-    def _operations(self) -> None:
-        """Remove whole clients, the last ones first, then single operations."""
-        while self.plan.clients > 1 and self.tries(
-            replace(self.plan, clients=self.plan.clients - 1)
-        ):
-            pass
-        every = {*operations_of(replace(self.plan, skipped=()))}
-
-        def fails(kept: Sequence[tuple[int, int]]) -> bool:
-            skipped = tuple(sorted(every.difference(kept)))
-            return self.tries(replace(self.plan, skipped=skipped))
-
-        minimal(operations_of(self.plan), fails)
-
-    def _nodes(self) -> None:
-        for nodes in (1, 2, 3, 5):
-            if nodes < self.plan.nodes and self.tries(replace(self.plan, nodes=nodes)):
-                break
-        if self.plan.groups > 1:
-            self.tries(replace(self.plan, groups=1))
-
-    def _simpler(self) -> None:
-        """Remove what is not needed: noise on the links, compaction, encoding, torn writes."""
-        plan = self.plan
-        quiet = LinkProfile(plan.links.delay_min, plan.links.delay_spread, 0, in_order=True)
-        for change in (
-            {"links": quiet},
-            {"links": replace(plan.links, loss=0, duplication=0)},
-            {"links": replace(plan.links, in_order=True)},
-            {"compaction": CompactionPolicy(_NEVER, _NEVER)},
-            {"codec": False},
-            {"torn": False},
-            {"reports_death": True},
-            {"value_bytes": (8,)},
-        ):
-            self.tries(replace(self.plan, **change))
-
-    def _durations(self) -> None:
-        """Halve durations and amounts of the remaining faults, one by one."""
-        for at in range(len(self.plan.faults)):
-            for name, least in (("duration_ns", MS), ("amount", 1)):
-                while True:
-                    fault = self.plan.faults[at]
-                    value = int(getattr(fault, name))
-                    if value <= least or not self._tries_fault(at, {name: max(least, value // 2)}):
-                        break
-
-    def _tries_fault(self, at: int, change: dict[str, int]) -> bool:
-        faults = self.plan.faults
-        changed = replace(faults[at], **change)  # type: ignore[arg-type]  # fields by name
-        return self.tries(replace(self.plan, faults=(*faults[:at], changed, *faults[at + 1 :])))
+        try:
+            while before != self.plan:
+                before = self.plan
+                for each in passes:
+                    each(self)
+        except _Exhausted:
+            return Shrunk(self.plan, self.failure, self.runs, complete=False)
+        return Shrunk(self.plan, self.failure, self.runs, complete=True)
 
 
-@dataclass(frozen=True, slots=True)
-class _Limits:
-    runs: int
-    seconds: float
+def _time(search: Search[Plan]) -> None:
+    """End the time of the faults at the failure, if it is within."""
+    end = search.failure.at_ns + _AFTER_NS
+    if end < search.plan.safety_ns:
+        faults = tuple(fault for fault in search.plan.faults if fault.at_ns <= end)
+        search.tries(replace(search.plan, safety_ns=end, faults=faults))
+    search.tries(replace(search.plan, virtual_ns_min=0, operations_min=0))
+
+
+def _faults(search: Search[Plan]) -> None:
+    def fails(faults: Sequence[ScheduledFault]) -> bool:
+        return search.tries(replace(search.plan, faults=tuple(faults)))
+
+    minimal(search.plan.faults, fails)
+
+
+def _operations(search: Search[Plan]) -> None:
+    """Remove whole clients, the last ones first, then single operations."""
+    while search.plan.clients > 1 and search.tries(
+        replace(search.plan, clients=search.plan.clients - 1)
+    ):
+        pass
+    every = {*operations_of(replace(search.plan, skipped=()))}
+
+    def fails(kept: Sequence[tuple[int, int]]) -> bool:
+        skipped = tuple(sorted(every.difference(kept)))
+        return search.tries(replace(search.plan, skipped=skipped))
+
+    minimal(operations_of(search.plan), fails)
+
+
+def _nodes(search: Search[Plan]) -> None:
+    for nodes in (1, 2, 3, 5):
+        if nodes < search.plan.nodes and search.tries(replace(search.plan, nodes=nodes)):
+            break
+    if search.plan.groups > 1:
+        search.tries(replace(search.plan, groups=1))
+
+
+def _simpler(search: Search[Plan]) -> None:
+    """Remove what is not needed: noise on the links, compaction, encoding, torn writes."""
+    plan = search.plan
+    quiet = LinkProfile(plan.links.delay_min, plan.links.delay_spread, 0, in_order=True)
+    for change in (
+        {"links": quiet},
+        {"links": replace(plan.links, loss=0, duplication=0)},
+        {"links": replace(plan.links, in_order=True)},
+        {"compaction": CompactionPolicy(_NEVER, _NEVER)},
+        {"codec": False},
+        {"torn": False},
+        {"reports_death": True},
+        {"value_bytes": (8,)},
+    ):
+        search.tries(replace(search.plan, **change))
+
+
+def _durations(search: Search[Plan]) -> None:
+    """Halve durations and amounts of the remaining faults, one by one."""
+    for at in range(len(search.plan.faults)):
+        for name, least in (("duration_ns", MS), ("amount", 1)):
+            while True:
+                fault = search.plan.faults[at]
+                value = int(getattr(fault, name))
+                if value <= least or not _tries_fault(search, at, {name: max(least, value // 2)}):
+                    break
+
+
+def _tries_fault(search: Search[Plan], at: int, change: dict[str, int]) -> bool:
+    faults = search.plan.faults
+    changed = replace(faults[at], **change)  # type: ignore[arg-type]  # fields by name
+    return search.tries(replace(search.plan, faults=(*faults[:at], changed, *faults[at + 1 :])))
 
 
 def shrink(
@@ -192,13 +201,7 @@ def shrink(
     *,
     runs: int = RUNS_MAX,
     seconds: float = SECONDS_MAX,
-) -> Shrunk:
+) -> Shrunk[Plan]:
     """Return the smallest plan that fails as `failure` does, within `runs` worlds and `seconds`."""
-    shrinker = _Shrinker(plan, failure, build, _Limits(runs, seconds))
-    try:
-        shrinker.everything()
-    except _Exhausted:
-        complete = False
-    else:
-        complete = True
-    return Shrunk(shrinker.plan, shrinker.failure, shrinker.runs, complete)
+    search = Search(plan, failure, lambda each: outcome_of(World(each, build)), runs, seconds)
+    return search.repeat(_time, _faults, _simpler, _operations, _nodes, _durations)

@@ -11,25 +11,30 @@ from concurrent.futures import BrokenExecutor
 from dataclasses import asdict, replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import click
 
 from cluster.sim.world.plan import DEFAULT_PROFILE, PROFILES, Plan, Profile, draw_plan
 from cluster.system.exits import CommandError, Exit
 from dashboard.cli.common.commands import Verb, verb, verb_group
+from dashboard.cli.common.guests import logged
 from dashboard.cli.common.options import json_option, on_option
 from dashboard.cli.common.output import file_errors, note, print_json
 from dashboard.cli.common.screens import look_of, require_terminal, show_recording
+from dashboard.cli.testing import sim_guests
 from dashboard.compat import run_sim, sim_options
 
 if TYPE_CHECKING:
     from cluster.sim.campaigns.campaign import Campaign, SeedFailure
     from cluster.sim.campaigns.corpus import OnPart
     from cluster.sim.campaigns.parallel import Jobs, Task
+    from cluster.sim.campaigns.programs import GuestProfile
     from cluster.sim.campaigns.shrink import Shrunk
+    from cluster.sim.guests.plan import GuestPlan
     from cluster.sim.world.world import World
 
+_Plan = TypeVar("_Plan", Plan, "GuestPlan")
 SEEDS: Final = 100
 KEPT_MAX: Final = 3
 """Failing seeds that are made smaller and kept; the others are only reported."""
@@ -46,6 +51,10 @@ _JOBS: Final = click.option(
 _CRASH_POINTS: Final = click.option(
     "--crash-points", is_flag=True, help="Instead: stop one node at one operation of its disk."
 )
+_OUT: Final = click.option(
+    "--out", type=click.Path(file_okay=False, path_type=Path), metavar="DIR",
+    default=Path("raftdeck-sim"), help="Where failing seeds are kept, made smaller. [raftdeck-sim]",
+)  # fmt: skip
 _STORY: Final = click.argument("story", metavar="SEED|FILE")
 
 
@@ -61,6 +70,7 @@ def sim() -> None:
 @verb(
     "run",
     example="raftdeck sim run --seeds 1000 --jobs 2\n"
+    "raftdeck sim run --bin ./my_raft.py -w lin-kv --seeds 1000\n"
     "raftdeck sim run --corpus corpus.json --seeds 1000\n"
     "raftdeck sim run --seeds 1000000 --on ray --resume night.json",
 )
@@ -71,10 +81,7 @@ def sim() -> None:
 @_PROFILE
 @_JOBS
 @_CRASH_POINTS
-@click.option(
-    "--out", type=click.Path(file_okay=False, path_type=Path), metavar="DIR",
-    default=Path("raftdeck-sim"), help="Where failing seeds are kept, made smaller. [raftdeck-sim]",
-)  # fmt: skip
+@_OUT
 @click.option("--no-shrink", is_flag=True, help="Only report failing seeds; keep nothing.")
 @click.option("--fail-fast", is_flag=True, help="Stop soon after the first seed that fails.")
 @click.option(
@@ -85,17 +92,21 @@ def sim() -> None:
     "--corpus", type=click.Path(path_type=Path), metavar="FILE",
     help="Run the seeds in FILE first. Save new seeds that increase coverage.",
 )  # fmt: skip
+@sim_guests.program_options
 @on_option("the seeds")
 @json_option
 def run_command(seeds: int, first: int, profile: Profile, jobs: int | None, **options: Any) -> None:
     """Run many seeds, and report those that fail.
 
     Exits with 1 if a seed fails. A failing seed is made smaller: raftdeck removes faults,
-    operations and nodes as long as it still fails in the same way.
+    operations and nodes as long as it still fails in the same way. With --bin, the first
+    failure ends the campaign, unless you give --no-shrink.
     """
     from cluster.sim.campaigns.parallel import Task, run_task
     from cluster.supervisor.hosts.connection import pool_on
 
+    if guest := sim_guests.profile_of(options):
+        sys.exit(_run_guest(guest, first, seeds, jobs, options))
     task = Task(first, seeds, profile, options["crash_points"])
     corpus, resume = options["corpus"], options["resume"]
     if corpus is not None and (resume or task.crash_points):
@@ -126,14 +137,58 @@ def run_command(seeds: int, first: int, profile: Profile, jobs: int | None, **op
     sys.exit(Exit.FAILED if total.failures else Exit.HELD)
 
 
-@verb("minimise", example="raftdeck sim minimise corpus.json")
+def _run_guest(
+    guest: GuestProfile, first: int, seeds: int, jobs: int | None, options: dict[str, Any]
+) -> int:
+    from cluster.sim.campaigns.parallel import Task, run_task
+    from cluster.sim.campaigns.programs import checked
+    from cluster.sim.campaigns.shrink import SECONDS_MAX
+    from cluster.supervisor.hosts.connection import pool_on
+
+    fail_fast = options["fail_fast"] or not options["no_shrink"]
+    guest = checked(replace(guest, fail_fast=fail_fast), first, note)
+    task = Task(first, seeds, guest)
+    with pool_on(options["on"], jobs) as pool:
+        run = partial(run_task, task, pool or jobs or _cores(), fail_fast=fail_fast)
+        total, _, kept = _campaign(
+            lambda on_chunk: (run(on_chunk), {}), seeds, None, None, worded=sim_guests.headline
+        )
+    for warning in total.warnings:
+        note(f"warning: {warning}")
+    story: list[str] = []
+    if total.failures and not options["no_shrink"]:
+        failure = total.failures[0]
+        plan = guest.plan(failure.seed)
+        kept, story = sim_guests.keep(options["out"], guest, plan, failure, SECONDS_MAX)
+    if options["as_json"]:
+        print_json(_document(total, first, kept) | {"coverage": None, "story": story})
+    else:
+        click.echo("\n".join([*story, f"{total.verdict}: {_summary(total, first)}"]))
+        if total.undecided and not total.failures:
+            click.echo(total.undecided_text)
+        _tell({}, kept)
+    return total.verdict.exit_code
+
+
+@verb(
+    "minimise",
+    example="raftdeck sim minimise corpus.json\nraftdeck sim minimise 196 --bin ./my_raft.py",
+)
 @click.argument("corpus", type=click.Path(path_type=Path), metavar="FILE")
 @_JOBS
+@sim_guests.program_options
+@_OUT
 @json_option
-def minimise_command(corpus: Path, jobs: int | None, *, as_json: bool) -> None:
-    """Keep only the seeds of a corpus that its coverage needs."""
+def minimise_command(corpus: Path, jobs: int | None, *, as_json: bool, **options: Any) -> None:
+    """Keep only the seeds of a corpus that its coverage needs.
+
+    With --bin: make a failing seed or schedule smaller, for up to five minutes, and tell its story.
+    """
     from cluster.sim.campaigns.corpus import minimise, read_corpus
 
+    if guest := sim_guests.profile_of(options):
+        plan, named = _guest_plan(str(corpus), guest), {"replayed": str(corpus)}
+        sys.exit(sim_guests.minimise(guest, plan, options["out"], named if as_json else None))
     if not corpus.exists():
         raise CommandError(
             Exit.USAGE, f"{corpus}: no such file; raftdeck sim run --corpus makes one"
@@ -162,13 +217,18 @@ def minimise_command(corpus: Path, jobs: int | None, *, as_json: bool) -> None:
 @_PROFILE
 @_CRASH_POINTS
 @click.option("--without", default="", metavar="N,…", help="Leave out these faults, by number.")
+@sim_guests.program_options
+@sim_guests.log_options
 @json_option
 def replay_command(
-    story: str, profile: Profile, *, crash_points: bool, without: str, as_json: bool
+    story: str, profile: Profile, *, crash_points: bool, without: str, as_json: bool, **options: Any
 ) -> None:
     """Run one seed or schedule again, and print every change of state."""
     from cluster.sim.campaigns.campaign import SeedFailure, traced
 
+    if guest := sim_guests.profile_of(options):
+        plan, named = _without(_guest_plan(story, guest), _numbers(without)), {"replayed": story}
+        sys.exit(sim_guests.replay(guest, plan, logged(options), named if as_json else None))
     outcome, text = traced(_world(story, profile, _numbers(without), crash_points=crash_points))
     failed = isinstance(outcome, SeedFailure)
     if as_json:
@@ -188,17 +248,21 @@ def replay_command(
     "--record", type=click.Path(file_okay=False, path_type=Path), metavar="DIR",
     help="Only write the recording to DIR; open it with: raftdeck dash --replay DIR.",
 )  # fmt: skip
-def watch_command(story: str, profile: Profile, *, record: Path | None) -> None:
+@sim_guests.program_options
+def watch_command(story: str, profile: Profile, *, record: Path | None, **options: Any) -> None:
     """Show one seed or schedule on the dashboard."""
-    plan = plan_of(story, profile)
+    if guest := sim_guests.profile_of(options):
+        write = partial(sim_guests.record, guest, _guest_plan(story, guest))
+    else:
+        write = partial(_record, plan_of(story, profile), story=story)
     if record is not None:
         _require_new(record)
-        code = _record(plan, record, story)
+        code = write(record)
         click.echo(f"recorded; see: raftdeck dash --replay {record}")
         sys.exit(code)
     require_terminal("raftdeck sim replay SEED|FILE")
     with tempfile.TemporaryDirectory(prefix="raftdeck-sim-") as name:
-        code = _record(plan, Path(name), story)
+        code = write(Path(name))
         show_recording(name, look_of())
     sys.exit(code)
 
@@ -231,7 +295,8 @@ def real_command(story: str, directory: Path, profile: Profile, *, as_json: bool
 
 for _command in (run_command, replay_command, watch_command, real_command, minimise_command):
     sim.add_command(_command)
-sim.default = Verb("sim", params=sim_options(sim), callback=partial(run_sim, sim))
+_OLD_OPTIONS: Final = [x for x in sim_options(sim) if not isinstance(x, sim_guests.GuestOption)]
+sim.default = Verb("sim", params=_OLD_OPTIONS, callback=partial(run_sim, sim))
 
 
 def _cores() -> int:
@@ -244,6 +309,8 @@ def _campaign(
     out: Path | None,
     place: Path | None,
     jobs: Jobs = 1,
+    *,
+    worded: Callable[[SeedFailure], str] = str,
 ) -> tuple[Campaign, dict[str, Any], list[str]]:
     """Run a campaign, report its failures as they come, and keep the first few in `out`."""
     from cluster.sim.campaigns.corpus import CorpusError
@@ -255,7 +322,7 @@ def _campaign(
 
     def on_chunk(total: Campaign, failed: list[SeedFailure]) -> None:
         for failure in failed:
-            note(str(failure))
+            note(worded(failure))
             if out is not None and len(kept) < KEPT_MAX:
                 kept.append(_keep(out, failure, jobs))
         progress.tell(total)
@@ -323,7 +390,7 @@ def _keep(out: Path, failure: SeedFailure, jobs: Jobs) -> Callable[[], str]:
             text = f"{directory}: {error.strerror}; give --out DIR"
             raise CommandError(Exit.UNFIT, text) from None
 
-    def finish(shrunk: Shrunk) -> str:
+    def finish(shrunk: Shrunk[Plan]) -> str:
         note(described(write(keep_shrunk, shrunk)).rstrip())
         return str(directory)
 
@@ -337,7 +404,6 @@ def _keep(out: Path, failure: SeedFailure, jobs: Jobs) -> Callable[[], str]:
 
 def _world(story: str, profile: Profile, without: list[int], *, crash_points: bool) -> World:
     """Return the world of a seed or schedule, with its trace on; say which faults it will have."""
-    from cluster.sim.campaigns.campaign import without_faults
     from cluster.sim.world.world import World
 
     if crash_points:
@@ -347,11 +413,16 @@ def _world(story: str, profile: Profile, without: list[int], *, crash_points: bo
         note(str(point))
         return CrashPointWorld(point, tracing=True)
     plan = plan_of(story, profile)
-    if unknown := set(without) - {fault.number for fault in plan.faults}:
-        raise CommandError(Exit.USAGE, f"--without: there is no fault {min(unknown)}")
+    world = World(_without(plan, without), tracing=True)
     for fault in plan.faults:
         note(f"{'without ' if fault.number in without else ''}{fault}")
-    return World(without_faults(plan, without), tracing=True)
+    return world
+
+
+def _without(plan: _Plan, without: list[int]) -> _Plan:
+    if unknown := set(without) - {fault.number for fault in plan.faults}:
+        raise CommandError(Exit.USAGE, f"--without: there is no fault {min(unknown)}")
+    return replace(plan, faults=tuple(each for each in plan.faults if each.number not in without))
 
 
 def _seed(story: str) -> int:
@@ -362,18 +433,36 @@ def _seed(story: str) -> int:
 
 def plan_of(story: str, profile: Profile) -> Plan:
     """Draw the plan of a seed, or read a schedule. CommandError if it is neither."""
-    from cluster.sim.world.plan_file import ScheduleError, decode_plan
-    from cluster.system.text import parse_json, read_text
-
     if story.lstrip("-").isdecimal():
         return draw_plan(int(story), profile)
+    return _schedule(story, Plan)
+
+
+def _guest_plan(story: str, guest: GuestProfile) -> GuestPlan:
+    from cluster.sim.guests.plan import GuestPlan
+
+    if story.removeprefix("-").isdecimal():
+        return guest.plan(int(story))
+    plan = _schedule(story, GuestPlan)
+    if guest.flags not in ((), ("--workload", plan.traffic.kind)):
+        text = (
+            f"{story} has its own nodes, workload and faults; leave out {shlex.join(guest.flags)}"
+        )
+        raise CommandError(Exit.USAGE, text)
+    return plan
+
+
+def _schedule(story: str, kind: type[_Plan]) -> _Plan:
+    from cluster.sim.world.plan_file import ScheduleError, decode_as
+    from cluster.system.text import parse_json, read_text
+
     schedule = Path(story)
     if not schedule.is_file():
         raise CommandError(Exit.USAGE, f"{story}: neither a seed (a number) nor a schedule's file")
     try:
         text = read_text(schedule)
         parse_json(text, schedule)  # names the line of an error, and limits the nesting
-        return decode_plan(text)
+        return decode_as(kind, text)
     except ScheduleError as error:
         raise CommandError(Exit.USAGE, f"{schedule}: {error}") from None
     except OSError as error:
@@ -436,5 +525,5 @@ def _document(campaign: Campaign, first: int, kept: list[str]) -> dict[str, Any]
         "marks": {mark.value: coverage.marks[mark] for mark in sorted(coverage.marks, key=str)},
         "missing": [mark.value for mark in coverage.missing()],
     }
-    verdict = "fail" if campaign.failures else "pass"
+    verdict = campaign.verdict.value
     return {"schema": "raftdeck.sim/1", "verdict": verdict, "first": first, "kept": kept, **values}

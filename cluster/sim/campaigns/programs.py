@@ -1,0 +1,153 @@
+"""Runs the seeds of a user's program, and confirms each failure in fresh processes."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import socket
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, field, replace
+from itertools import zip_longest
+from typing import Any, Final
+
+import msgspec
+
+from cluster.sim.campaigns.campaign import Campaign, SeedFailure
+from cluster.sim.campaigns.judges import WorldResult
+from cluster.sim.guests.outcome import GuestOutcome, Step
+from cluster.sim.guests.plan import GuestPlan, draw_guest_plan
+from cluster.sim.guests.processes import Processes
+from cluster.sim.guests.world import reset_leak, run_guest
+from cluster.system.exits import UsageError
+from cluster.system.names import NodeNames
+from node.guest.program import Command
+from node.guest.wire import quoted
+
+NOT_DETERMINISTIC: Final = "not deterministic"
+_CAUSES: Final = (
+    "The usual causes: the real clock instead of `now`; random numbers or UUIDs that do not come from `seed`;"
+    " the order of a set or a hash map; threads; a file outside $RAFTDECK_NODE_DIR."
+)
+_LEAK: Final = (
+    "a seed ran differently in fresh processes, which count; a program that offers reset must forget"
+    " everything at each init"
+)
+_SPARED: Final = (
+    "kills and power cuts were left out while the program had stored nothing; --nemesis forces them"
+)
+_CONTEXT_BYTES: Final = 70
+
+
+@dataclass(frozen=True, slots=True)
+class GuestProfile:
+    """A program, and what the user has fixed of its plans. A seed draws the rest."""
+
+    command: Command
+    words: tuple[str, ...]
+    """The program and its arguments, as the user wrote them."""
+    workload: str = "lin-kv"
+    traffic: Mapping[str, Any] = field(default_factory=dict)
+    """Fields of `Traffic`."""
+    nodes: int | None = None
+    nemesis: tuple[str, ...] | None = None
+    flags: tuple[str, ...] = ()
+    """The options that stand for the four fields above."""
+    reuse: bool = True
+    """Whether the program's offer to reset itself is taken."""
+    fail_fast: bool = True
+
+    def plan(self, seed: int) -> GuestPlan:
+        """Draw the plan of a seed. Raises `UsageError`."""
+        plan = draw_guest_plan(seed, self.workload, nodes=self.nodes, nemesis=self.nemesis)
+        if not self.traffic:
+            return plan
+        traffic = msgspec.structs.replace(plan.traffic, **self.traffic)
+        return draw_guest_plan(seed, traffic, nodes=self.nodes, nemesis=self.nemesis)
+
+    def options(self, *first: str) -> str:
+        """Return the end of a command line that names the program."""
+        name, *arguments = self.words
+        return shlex.join([*first, "--bin", name, *["--"] * bool(arguments), *arguments])
+
+    def run_fresh(self, plan: GuestPlan) -> GuestOutcome:
+        """Run a plan with a journal, and with a new process for each life of a node."""
+        with Processes(self.command, reuse=False) as processes:
+            return run_guest(plan, processes, journal=True)
+
+    def result(self, seed: int, run: GuestOutcome) -> WorldResult | SeedFailure:
+        """Return a run as a campaign counts it."""
+        if (failure := run.failure) is not None:
+            option = f" {self.options(*self.flags)}"
+            return SeedFailure(seed, failure.kind, failure.text, failure.at_ns, option)
+        return WorldResult(
+            run.operations, run.acked, run.indefinite, len(run.struck), run.steps, run.steps,
+            run.elections, virtual_ns=run.virtual_ns,
+        )  # fmt: skip
+
+
+def checked(profile: GuestProfile, seed: int, say: Callable[[str], object]) -> GuestProfile:
+    """Try the program's reset, because memory that survives a kill hides bugs. Raises `UsageError`."""
+    if not (leak := reset_leak(profile.plan(seed), profile.command)):
+        return profile
+    say(f"warning: {leak}. Each life gets a new process instead, which is slower")
+    return replace(profile, reuse=False)
+
+
+def run_seeds(profile: GuestProfile, seeds: Iterable[int]) -> Campaign:
+    """Run seeds on one set of processes. Their CPU time counts too."""
+    for path in (profile.command.arguments[0], profile.command.directory):
+        if not os.path.exists(path):
+            raise UsageError(f"{socket.gethostname()} has no {path}; copy it to every host")
+    campaign, began_s = Campaign(), sum(os.times()[:4])
+    with Processes(profile.command, reuse=profile.reuse) as processes:
+        for seed in seeds:
+            plan = profile.plan(seed)
+            run = run_guest(plan, processes)
+            if run.failure is not None:
+                run = confirmed(profile, plan, run)
+            campaign.add(profile.result(seed, run))
+            campaign.warn([*run.warnings, *[_SPARED] * bool(run.spared and not run.failure)])
+            if run.unknown and not run.failure:
+                campaign.undecided += 1
+                campaign.why_undecided = run.unknown
+            if campaign.failures and profile.fail_fast:
+                break
+    campaign.cpu_s = sum(os.times()[:4]) - began_s
+    return campaign
+
+
+def confirmed(profile: GuestProfile, plan: GuestPlan, run: GuestOutcome) -> GuestOutcome:
+    """Run a failed plan again in fresh processes, and return the run that counts."""
+    assert run.failure is not None
+    second = profile.run_fresh(plan)
+    if second.digest == run.digest:
+        return second
+    parted = parting(plan, second, profile.run_fresh(plan))
+    if not parted and run.resets:
+        return replace(second, warnings=[*second.warnings, _LEAK])
+    parted = parted or f"the program is {NOT_DETERMINISTIC}: one run of three differed.\n{_CAUSES}"
+    text = f"{run.failure.text}\nThis cannot be repeated, because {parted}"
+    return replace(run, failure=replace(run.failure, kind=NOT_DETERMINISTIC, text=text))
+
+
+def parting(plan: GuestPlan, first: GuestOutcome, second: GuestOutcome) -> str:
+    """Say where two runs of one plan part; empty if they do not."""
+    steps = ([each for each in run.journal if isinstance(each, Step)] for run in (first, second))
+    for one, other in zip(*steps, strict=False):
+        for lines in zip_longest(one.output.splitlines(), other.output.splitlines(), fillvalue=b""):
+            if lines[0] == lines[1]:
+                continue
+            start = max(0, len(os.path.commonprefix(lines)) - _CONTEXT_BYTES)
+            shown = ["…" * bool(start) + quoted(line[start:]) for line in lines]
+            cause = f"{one.cause.kind} from {one.cause.src}" if one.cause else "a tick"
+            return (
+                f"the program is {NOT_DETERMINISTIC}. Two runs of seed {plan.seed} part at"
+                f" {one.at_ns / 1e9:.3f} s, when {NodeNames(plan.nodes)(one.node)} gets {cause}:\n"
+                f"  one run writes    {shown[0]}\n  the other writes  {shown[1]}\n{_CAUSES}"
+            )
+    return ""
+
+
+def can_shrink(failure: SeedFailure) -> bool:
+    """Tell whether more runs are worth their time. Each run of a hang waits for the whole timeout."""
+    return failure.kind not in (NOT_DETERMINISTIC, "hang")

@@ -1,0 +1,338 @@
+"""Turns the journal of a run into sentences, without knowing what a program's messages mean.
+
+The verbs come from the changes of each node's status. The message that caused a change is quoted in the
+program's own words. A change is *odd* if it undoes something, or if its message is from an older term. That is
+where most mistakes in a Raft first show.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, field
+from enum import IntEnum
+from typing import Final
+
+import msgspec
+
+from cluster.sim.guests.outcome import GuestOutcome, Note, Sent, Step
+from cluster.sim.guests.plan import GuestPlan
+from cluster.sim.world.schedule import FaultKind
+from cluster.system.names import NodeNames
+from cluster.view.guests import describe
+from node.guest.addresses import INIT_CLIENT
+from node.guest.wire import RAFTDECK, WAL, is_client
+from wal.common.quantities import MS
+
+LATE_NS: Final = 50 * MS
+"""Without a fault, no message takes so long."""
+_QUOTE_MAX: Final = 100
+_FAULTS: Final = {
+    FaultKind.CRASH: "{who} {are} killed",
+    FaultKind.POWER: "The power of {who} fails",
+    FaultKind.PAUSE: "{who} {are} frozen {until}",
+    FaultKind.CUT: "{who} {are} cut off {until}",
+    FaultKind.CUT_IN: "No message of the others reaches {who} {until}",
+    FaultKind.CUT_OUT: "No message of {who} reaches the others {until}",
+    FaultKind.BRIDGE: "The network is split, and one node reaches both halves, {until}",
+    FaultKind.RING: "Each node reaches only two neighbours {until}",
+    FaultKind.SLOW_DISK: "The syncs of {who} are slow {until}",
+    FaultKind.LOSS: "Some messages are lost {until}",
+    FaultKind.LATE: "Some messages are delayed {until}",
+    FaultKind.DUPLICATE: "Some messages arrive twice {until}",
+}
+
+
+class Weight(IntEnum):
+    """How much a story needs a sentence."""
+
+    DETAIL = 0
+    ROUTINE = 1
+    NOTABLE = 2
+    ODD = 3
+
+
+@dataclass(slots=True, eq=False)
+class Sentence:
+    """`text` is about the nodes in `who`, and begins with a regular verb. Without any, it is complete."""
+
+    at_ns: int
+    weight: Weight
+    topic: str
+    who: list[str]
+    text: str
+    step: Step | None = None
+    quoted: list[Sent] = field(default_factory=list)
+
+    def __str__(self) -> str:
+        verb, _, rest = self.text.partition(" ")
+        verb = verb.removesuffix("s") if len(self.who) > 1 else verb
+        return f"{_listed(self.who)} {verb} {rest}".strip() + "."
+
+
+class _Status(msgspec.Struct):
+    role: str = "follower"
+    term: int = 0
+    vote: str | None = None
+    leader: str | None = None
+    last: int | None = None
+    commit: int | None = None
+
+
+@dataclass(slots=True)
+class _Node:
+    status: _Status = field(default_factory=_Status)
+    life: int = 1
+    inherited: int = 0
+    """The last entry that it had when it won its term."""
+    heard: list[Step] = field(default_factory=list)
+    """Messages of peers since it took its role, or last committed as the leader."""
+    unsynced: list[Step] = field(default_factory=list)
+    """Steps that wrote to wal. The first `syncing` of them are covered by the sync under way."""
+    syncing: int = 0
+
+
+class Narrator:
+    """Reads one journal."""
+
+    def __init__(self, plan: GuestPlan, run: GuestOutcome) -> None:
+        self.sentences: list[Sentence] = []
+        self._plan, self._names = plan, NodeNames(plan.nodes)
+        self._nodes: defaultdict[int, _Node] = defaultdict(_Node)
+        self._terms: dict[Step | None, int] = {}
+        """The term of the node after each step."""
+        self._requests: dict[tuple[str, str], Step] = {}
+        for entry in run.journal:
+            if isinstance(entry, Step):
+                self._step(entry)
+            else:
+                self._note(entry)
+
+    def _note(self, note: Note) -> None:
+        if (fault := note.fault) is None:
+            return
+        end_ns = min(self._plan.safety_ns, note.at_ns + fault.duration_ns)
+        text = _FAULTS[fault.kind].format(
+            who=_listed(map(self._names, note.nodes)),
+            are="are" if len(note.nodes) > 1 else "is",
+            until=f"until {end_ns / 1e9:.3f}",
+        )
+        if fault.kind is FaultKind.POWER and (
+            hasty := [self._names(node) for node in note.nodes if self._nodes[node].unsynced]
+        ):
+            text += f", before the last writes of {_listed(hasty)} are synced"
+        text += f" (fault {fault.number})"
+        is_quoted = fault.kind in (FaultKind.LATE, FaultKind.DUPLICATE)  # where it matters
+        weight = Weight.DETAIL if is_quoted else Weight.NOTABLE
+        self.sentences.append(Sentence(note.at_ns, weight, "fault", [], text))
+
+    def _step(self, step: Step) -> None:
+        node, cause = self._nodes[step.node], step.cause
+        synced: list[Step] = []
+        if cause and cause.sender:
+            node.heard.append(step)
+        elif cause and cause.src == INIT_CLIENT:
+            node.unsynced, node.syncing = [], 0
+        elif cause and is_client(cause.src):
+            self._requests[cause.src, str(fields_of(cause).get("msg_id"))] = step
+        elif cause and (cause.src, cause.kind) == (WAL, "sync_ok"):
+            synced, node.unsynced = node.unsynced[: node.syncing], node.unsynced[node.syncing :]
+            node.syncing = 0
+        statuses = list(_statuses(step))
+        # A status may wait for a sync. Its cause is then the step that wrote, if there is no doubt which.
+        origins: list[Step | None] = [None if cause and cause.src == WAL else step] * len(statuses)
+        writers = [each for each in synced if not any(_statuses(each))]
+        for status, origin in zip(
+            statuses, writers if len(writers) == len(statuses) else origins, strict=True
+        ):
+            self._change(step, status, origin)
+        self._terms[step] = node.status.term
+        for sent in step.sent:
+            if sent.dest == WAL and sent.kind == "sync":
+                node.syncing = len(node.unsynced)
+            elif sent.dest == WAL and sent.kind != "read" and step not in node.unsynced[-1:]:
+                node.unsynced.append(step)
+            elif is_client(sent.dest):
+                self._answer(step, sent)
+            elif sent.dropped and not sent.arrivals and node.status == _Status():
+                self._say(
+                    step,
+                    Weight.ROUTINE,
+                    "loss",
+                    f"sends {quote(sent)} to {sent.dest}, but {sent.dropped}",
+                    sent,
+                )
+
+    def _answer(self, step: Step, reply: Sent) -> None:
+        fields = fields_of(reply)
+        asked = self._requests.get((reply.dest, str(fields.get("in_reply_to"))))
+        if (
+            asked
+            and (request := asked.cause)
+            and request.kind != "topology"
+            and fields.get("code") != 11
+        ):
+            text = f"answers {request.src}'s {quote(request)} with {quote(reply)}"
+            if asked is step and self._nodes[step.node].status.term:
+                text += ", without asking another node"
+            self._say(step, Weight.ROUTINE, "answer", text, request, reply)
+
+    def _change(self, step: Step, new: _Status, origin: Step | None) -> None:
+        node = self._nodes[step.node]
+        old, node.status = node.status, new
+        if node.life != step.life:
+            node.life, node.heard = step.life, []
+            weight, text = _restart(old, new)
+            self._say(step, weight, "start", text)
+            return
+        changes = [*_of_role(old, new), *_of_log(old, new, node.inherited)]
+        cause = origin.cause if origin else None
+        for weight, topic, text in changes:
+            reasons = [origin] if origin and cause and cause.sender else []
+            if new.role == "leader" and topic in ("win", "commit"):
+                reasons, node.heard = self._counted(node, topic, cause), []
+            elif topic == "append" and cause and is_client(cause.src):
+                self._say(step, weight, topic, f"{text} for {cause.src}'s {quote(cause)}", cause)
+                continue
+            is_odd = any(self._is_stale(each, new.term) for each in reasons)
+            if is_odd or weight > Weight.ROUTINE:
+                got = "".join(
+                    f"\n{'and' if at else 'after'} {self._got(each, new.term)}"
+                    for at, each in enumerate(reasons)
+                )
+                causes = [each.cause for each in reasons if each.cause]
+                self._say(step, Weight.ODD if is_odd else weight, topic, text + got, *causes)
+            else:
+                self._say(step, weight, topic, text)
+        if (old.role, old.term) != (new.role, new.term):
+            since_ns = (origin or step).at_ns
+            node.heard = [each for each in node.heard if each.at_ns > since_ns]
+            node.inherited = old.last or 0
+
+    def _counted(self, node: _Node, topic: str, cause: Sent | None) -> list[Step]:
+        """Return the replies that may have made a majority: those of the same type as the last one."""
+        last = cause if cause and cause.sender else node.heard[-1].cause if node.heard else None
+        alike = [
+            each for each in node.heard if each.cause and last and each.cause.kind == last.kind
+        ]
+        if topic == "commit":
+            term = node.status.term
+            alike = [each for each in alike if each.cause is cause or self._is_stale(each, term)]
+        return alike[-self._plan.nodes :]
+
+    def _term_of(self, sent: Sent) -> int:
+        term = fields_of(sent).get("term")
+        return term if type(term) is int else self._terms.get(sent.step, 0)
+
+    def _is_stale(self, step: Step, term: int) -> bool:
+        assert step.cause is not None
+        return self._term_of(step.cause) < term
+
+    def _got(self, step: Step, term: int) -> str:
+        sent = step.cause
+        assert sent is not None
+        words = "a second copy of " * (step.at_ns > sent.arrivals[0])
+        words += f"{self._names(sent.sender)}'s {quote(sent)}"
+        if self._is_stale(step, term):
+            words += f", which is from term {self._term_of(sent)}"
+        if step.at_ns - sent.at_ns > LATE_NS:
+            words += f", sent at {sent.at_ns / 1e9:.3f}"
+        return words
+
+    def _say(self, step: Step, weight: Weight, topic: str, text: str, *quoted: Sent) -> None:
+        who = [self._names(step.node)]
+        self.sentences.append(Sentence(step.at_ns, weight, topic, who, text, step, list(quoted)))
+
+
+def _of_role(old: _Status, new: _Status) -> Iterator[tuple[Weight, str, str]]:
+    is_new, term = (old.role, old.term) != (new.role, new.term), f"term {new.term}"
+    if new.term < old.term:
+        yield Weight.ODD, "term", f"falls back from term {old.term} to {term}"
+    elif is_new and new.role == "leader":
+        yield Weight.NOTABLE, "win", f"becomes the leader of {term}"
+    elif is_new and new.role == "candidate":
+        yield Weight.ROUTINE, "campaign", f"asks for votes in {term}{_with_log(new)}"
+    elif new.leader and old.leader not in (None, new.leader) and old.term == new.term:
+        yield Weight.ODD, "follow", f"follows {new.leader} instead of {old.leader} in {term}"
+    elif new.vote and old.vote not in (None, new.vote) and old.term == new.term:
+        yield Weight.ODD, "vote", f"changes its vote in {term} from {old.vote} to {new.vote}"
+    elif new.vote and (old.vote, old.term) != (new.vote, new.term):
+        yield Weight.ROUTINE, "vote", f"votes for {new.vote} in {term}{_with_log(new)}"
+    elif old.vote and not new.vote and old.term == new.term:
+        yield Weight.ODD, "vote", f"drops its vote for {old.vote} in {term}"
+    elif new.leader and (old.leader, old.term) != (new.leader, new.term):
+        yield Weight.DETAIL, "follow", f"follows {new.leader} in {term}"
+    elif is_new and old.role == "leader":
+        yield Weight.ROUTINE, "follow", f"steps down in {term}"
+
+
+def _of_log(old: _Status, new: _Status, inherited: int) -> Iterator[tuple[Weight, str, str]]:
+    last, commit, leads = old.last or 0, old.commit or 0, new.role == "leader"
+    if new.last is not None and new.last < last:
+        yield Weight.ODD, "cut", f"cuts its log back from entry {last} to {new.last}"
+    elif new.last and new.last > last and leads:
+        yield Weight.ROUTINE, "append", f"appends entry {new.last}"
+    elif new.last and new.last > last:
+        yield Weight.ROUTINE, "store", f"stores entries up to {new.last}"
+    if new.commit is not None and new.commit < commit:
+        yield Weight.ODD, "undo", f"lowers its commit index from {commit} to {new.commit}"
+    elif new.commit and commit < new.commit <= inherited and leads:
+        yield (
+            Weight.ODD,
+            "commit",
+            f"commits entry {new.commit}, which it had before it won term {new.term}",
+        )
+    elif new.commit and new.commit > commit:
+        yield (
+            Weight.ROUTINE if leads else Weight.DETAIL,
+            "commit",
+            f"commits up to entry {new.commit}",
+        )
+
+
+def _restart(old: _Status, new: _Status) -> tuple[Weight, str]:
+    lost = [f"term {old.term}"] * (new.term < old.term)
+    if old.vote and not new.vote and new.term <= old.term:
+        lost.append(f"the vote for {old.vote}")
+    if new.last is not None and new.last < (old.last or 0):
+        lost.append(f"the entries up to {old.last}")
+    text = f"starts again in term {new.term}{_with_log(new)}"
+    return (Weight.ODD, f"{text}. Lost: {', '.join(lost)}") if lost else (Weight.ROUTINE, text)
+
+
+def _with_log(status: _Status) -> str:
+    return f", with entries up to {status.last}" if status.last else ""
+
+
+def _statuses(step: Step) -> Iterator[_Status]:
+    for sent in step.sent:
+        if sent.dest == RAFTDECK:
+            try:
+                yield msgspec.json.decode(sent.body, type=_Status)
+            except msgspec.DecodeError:
+                return  # the run has failed with it
+
+
+def fields_of(sent: Sent) -> dict[str, object]:
+    """Return a body; empty if it has a number that is too large."""
+    try:
+        return msgspec.json.decode(sent.body, type=dict[str, object])
+    except msgspec.DecodeError:
+        return {}
+
+
+def quote(sent: Sent) -> str:
+    """Return the type and the fields of a message. Of a long list, only its length remains."""
+    fields = {
+        name: f"[{len(value)} items]" if isinstance(value, list) and len(str(value)) > 40 else value
+        for name, value in fields_of(sent).items()
+        if name not in ("type", "msg_id", "in_reply_to")
+    }
+    text = describe("", {"json": msgspec.json.encode(fields).decode()})[1].replace('"', "")
+    text = text.replace("[1 items]", "[1 item]")
+    return f"{sent.kind} {text[:_QUOTE_MAX]}{'…' * (len(text) > _QUOTE_MAX)}".removesuffix(" {}")
+
+
+def _listed(names: Iterable[str]) -> str:
+    *first, last = sorted(names, key=lambda name: (len(name), name)) or [""]
+    return f"{', '.join(first)} and {last}" if first else last

@@ -1,0 +1,153 @@
+"""Tells a run of a user's program: whole, or only the sentences that lead to its failure."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterator
+from typing import Any, Final
+
+from cluster.sim.guests.narrator import LATE_NS, Narrator, Sentence, Weight, fields_of
+from cluster.sim.guests.outcome import GuestOutcome, Sent, Step
+from cluster.sim.guests.plan import GuestPlan
+from cluster.system.names import NodeNames
+from cluster.system.text import printable
+from node.guest.rules import ONE_LEADER, TERM_RISES, VOTES_KEPT
+
+LOGS: Final = ("stderr", "net-send", "net-recv")
+SENTENCES_MAX: Final = 14
+_LAST: Final = 5
+"""So many sentences before a failure are always told."""
+_ALIKE_MAX: Final = 3
+"""Of the odd changes of one kind, only the last ones come before other sentences."""
+_OF_LOG: Final = ("append", "store", "commit", "cut")
+_INDENT: Final = " " * 12
+
+
+def short_story(plan: GuestPlan, run: GuestOutcome) -> list[str]:
+    """Return the lines of a story that fits a screen."""
+    sentences = _merged(_relevant(Narrator(plan, run).sentences, run))
+    alike = Counter[str]()
+    for each in reversed(sentences):
+        if each.weight is Weight.ODD:
+            alike[each.topic] += 1
+            each.weight = Weight.DETAIL if alike[each.topic] > _ALIKE_MAX else each.weight
+    earlier = sorted(sentences[:-_LAST], key=lambda each: (each.weight, each.at_ns))
+    kept = {*earlier[_LAST - SENTENCES_MAX :], *sentences[-_LAST:]}
+    told = [(each.at_ns, str(each)) for each in sentences if each in kept]
+    told += sorted({delay for each in kept for delay in _delays(each, NodeNames(plan.nodes))})
+    rows = [_row(*each) for each in sorted(told, key=lambda each: each[0])]
+    verdict, *evidence = ending(run).splitlines()
+    if run.failure and run.failure.kind == "linearizable":  # the story has the operations
+        evidence = [line for line in evidence if line.startswith("hint:")]
+    return "\n".join([f"{_title(plan)}; the main events:", *rows, verdict, *evidence]).splitlines()
+
+
+def _delays(sentence: Sentence, names: NodeNames) -> Iterator[tuple[int, str]]:
+    for sent in sentence.quoted if sentence.weight is Weight.ODD else ():
+        if sent.sender and sent.arrivals and sent.arrivals[0] - sent.at_ns > LATE_NS:
+            yield sent.at_ns, f"{names(sent.sender)}'s {sent.kind} to {sent.dest} is delayed."
+
+
+def whole_story(plan: GuestPlan, run: GuestOutcome, logs: Collection[str] = ()) -> list[str]:
+    """Return the lines of all sentences, and between them what `logs` names of `LOGS`."""
+    told: defaultdict[Step | None, list[Sentence]] = defaultdict(list)
+    for sentence in Narrator(plan, run).sentences:
+        told[sentence.step].append(sentence)
+    rows, faults = [_title(plan)], iter(told[None])
+    for entry in run.journal:
+        if isinstance(entry, Step):
+            name = NodeNames(plan.nodes)(entry.node)
+            rows += (_row(entry.at_ns, f"  {name} {printable(x)}") for x in _logged(entry, logs))
+            rows += (_row(entry.at_ns, str(each)) for each in told[entry])
+        elif entry.fault:
+            rows.append(_row(entry.at_ns, str(next(faults))))
+    return "\n".join([*rows, ending(run)]).splitlines()
+
+
+def ending(run: GuestOutcome) -> str:
+    """Return the verdict of a run, with its reason."""
+    if run.failure:
+        return f"FAILED ({run.failure.kind}): {run.failure.text}"
+    return f"unknown: {run.unknown}" if run.unknown else "every check held"
+
+
+def _title(plan: GuestPlan) -> str:
+    nodes = f"{plan.nodes} node{'s' * (plan.nodes > 1)}"
+    return f"{plan.traffic.kind} on {nodes}, seed {plan.seed}, in virtual seconds"
+
+
+def _row(at_ns: int, text: str) -> str:
+    return f"{at_ns / 1e9:8.3f}  " + text.replace("\n", f"\n{_INDENT}")
+
+
+def _logged(step: Step, logs: Collection[str]) -> Iterator[str]:
+    def body(sent: Sent) -> str:
+        return sent.body.decode(errors="replace")
+
+    if "net-recv" in logs:
+        yield f"← {step.cause.src} {body(step.cause)}" if step.cause else "← tick"
+    if "stderr" in logs:
+        yield from (f"stderr: {line}" for line in step.stderr.splitlines())
+    if "net-send" in logs:
+        for sent in step.sent:
+            yield f"→ {sent.dest} {body(sent)}" + f" [{sent.dropped}]" * bool(sent.dropped)
+
+
+def _relevant(sentences: list[Sentence], run: GuestOutcome) -> list[Sentence]:
+    """Leave out what the kind of failure does not depend on."""
+    if (failure := run.failure) is None:
+        return sentences
+    if failure.finding:
+        return _until_wrong_answer(sentences, failure.finding.facts.get("culprits", []))
+    is_election = failure.kind in (ONE_LEADER, VOTES_KEPT, TERM_RISES)
+    named = re.findall(r"\bn\d+", failure.text)
+    return [
+        each
+        for each in sentences
+        if each.topic not in ("answer", *_OF_LOG * is_election)
+        and (each.weight > Weight.DETAIL or (each.topic == "commit" and each.who[0] in named))
+    ]
+
+
+def _until_wrong_answer(
+    sentences: list[Sentence], culprits: list[dict[str, Any]]
+) -> list[Sentence]:
+    sentences = [each for each in sentences if each.weight > Weight.DETAIL]
+    calls = {each["call_ns"] for each in culprits}
+    blamed = [each for each in sentences if any(_is_call(sent, calls) for sent in each.quoted)]
+    for each in blamed:
+        each.weight = Weight.ODD
+    if not blamed:
+        return sentences
+    keys = [fields_of(each.quoted[0]).get("key") for each in blamed]
+    return [
+        each
+        for each in sentences[: sentences.index(blamed[-1]) + 1]
+        if each.topic != "answer" or fields_of(each.quoted[0]).get("key") in keys
+    ]
+
+
+def _is_call(sent: Sent, times_ns: Collection[int]) -> bool:
+    return not sent.sender and sent.at_ns in times_ns
+
+
+def _merged(sentences: list[Sentence]) -> list[Sentence]:
+    """In a calm stretch, keep each node's last step of a kind. Then join the nodes that do the same."""
+    latest: dict[tuple[str, ...], Sentence] = {}
+    replaced = set()
+    for each in sentences:
+        if each.weight > Weight.ROUTINE:
+            latest.clear()
+        elif each.topic in ("append", "store", "commit"):
+            replaced.add(latest.get((each.topic, *each.who)))
+            latest[each.topic, *each.who] = each
+    merged: list[Sentence] = []
+    for each in sentences:
+        if each in replaced:
+            continue
+        if merged and each.who and merged[-1].text == each.text and " its " not in each.text:
+            merged[-1].who = list({*merged[-1].who, *each.who})
+        else:
+            merged.append(each)
+    return merged

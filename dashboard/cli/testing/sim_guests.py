@@ -1,0 +1,228 @@
+"""What the verbs of `raftdeck sim` do with `--bin`."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import asdict, replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final, get_args
+
+import click
+from click.core import ParameterSource
+
+from cluster.chaos.kinds import GuestKind
+from cluster.check.verdict import Verdict
+from cluster.system.exits import UsageError
+from dashboard.cli.common.guests import CLIENTS_MAX
+from dashboard.cli.common.options import all_of
+from dashboard.cli.common.output import file_errors, note, print_json
+from dashboard.cli.common.spellings import NODE_ARGUMENTS
+from node.config import GUESTS_MAX
+
+if TYPE_CHECKING:
+    from cluster.sim.campaigns.campaign import SeedFailure
+    from cluster.sim.campaigns.programs import GuestProfile
+    from cluster.sim.guests.outcome import GuestOutcome
+    from cluster.sim.guests.plan import GuestPlan
+
+_MINIMISE_S: Final = 300.0
+_TRAFFIC: Final = (
+    "rate", "concurrency", "topology", "consistency_models", "key_count", "max_txn_length", "max_writes_per_key",
+)  # fmt: skip
+_OF_PLAN: Final = ("workload", "nodes", "nemesis", *_TRAFFIC)
+_OF_OWN_NODE: Final = {
+    "profile": "choose the cluster with --workload, --nodes and --nemesis",
+    "crash_points": "seeds have kills and power cuts anyway",
+    "corpus": "raftdeck cannot measure the coverage of your program",
+    "resume": "continue a campaign with --seed FIRST",
+}
+_OF_REAL_TIME: Final = {
+    "--time-limit": "each seed has its own length, so give more --seeds",
+    "--test-count": "give --seeds",
+    "--latency": "each seed draws its own latencies",
+    "--latency-dist": "each seed draws its own latencies",
+    "--nemesis-interval": "each seed draws the times of its faults",
+    "--availability": "the faults of a seed may stop every request",
+    "--settle": "the simulator chooses that time",
+}
+
+
+class GuestOption(click.Option):
+    """An option that needs `--bin`."""
+
+
+def _option(*names: str, **settings: Any) -> Any:
+    return click.option(*names, cls=GuestOption, **settings)
+
+
+def _refuse(_: click.Context, option: click.Parameter, value: str | None) -> None:
+    if value is not None:
+        flag = option.opts[0]
+        raise click.UsageError(f"{flag} is for raftdeck test; {_OF_REAL_TIME[flag]}")
+
+
+program_options: Final = all_of(
+    _option("--bin", "program", type=click.Path(), metavar="FILE", help="Run this program as each node. Arguments after -- go to it. [raftdeck's own node]"),
+    _option("--workload", "-w", type=click.Choice(get_args(GuestKind)), metavar="NAME", help="With --bin: what the clients do. Its options are those of raftdeck test, such as --rate. [lin-kv]"),
+    _option("--nodes", "--node-count", "-n", type=click.IntRange(1, GUESTS_MAX), metavar="N", help="With --bin: the number of nodes. [3 or 5]"),
+    _option("--nemesis", metavar="LIST", help="With --bin: only these faults, by commas, or none. [all that fit the workload]"),
+    _option("--rate", type=click.FloatRange(0, 1000, min_open=True), hidden=True),
+    *(_option(flag, hidden=True) for flag in ("--concurrency", "--topology", "--consistency-models")),
+    *(_option(flag, type=click.IntRange(1), hidden=True) for flag in ("--key-count", "--max-txn-length", "--max-writes-per-key")),
+    *(_option(flag, hidden=True, expose_value=False, callback=_refuse) for flag in _OF_REAL_TIME),
+)  # fmt: skip
+log_options: Final = all_of(
+    _option("--log-stderr", is_flag=True, help="With --bin: also show what the nodes print on stderr."),
+    _option("--log-net-send", is_flag=True, help="With --bin: also show messages as they are sent."),
+    _option("--log-net-recv", is_flag=True, help="With --bin: also show messages as they arrive."),
+)  # fmt: skip
+
+
+def profile_of(options: Mapping[str, Any]) -> GuestProfile | None:
+    """Return what `program_options` say; None without `--bin`. Raises `UsageError`."""
+    context = click.get_current_context()
+    flags: list[str] = []
+    for option in context.command.params:
+        name, flag = option.name or "", option.opts[0]
+        if context.get_parameter_source(name) is not ParameterSource.COMMANDLINE:
+            continue
+        if options["program"] is None:
+            if isinstance(option, GuestOption):
+                raise UsageError(f"{flag} is for your own node; name it with --bin")
+        elif name in _OF_OWN_NODE and isinstance(option, click.Option):
+            raise UsageError(f"{flag} does not go with --bin; {_OF_OWN_NODE[name]}")
+        elif name in _OF_PLAN:
+            flags += [flag, str(options[name])]
+    if options["program"] is None:
+        return None
+    from cluster.sim.campaigns.programs import GuestProfile
+    from cluster.sim.guests.processes import command_for
+
+    words = (options["program"], *context.meta.get(NODE_ARGUMENTS, ()))
+    nemesis = options["nemesis"]
+    return GuestProfile(
+        command_for(words),
+        words,
+        options["workload"] or "lin-kv",
+        _traffic(options),
+        options["nodes"],
+        None if nemesis is None else tuple(word for word in _words(nemesis) if word != "none"),
+        tuple(flags),
+    )
+
+
+def _words(text: str) -> tuple[str, ...]:
+    return tuple(text.replace(",", " ").split())
+
+
+def _traffic(options: Mapping[str, Any]) -> dict[str, Any]:
+    from cluster.chaos.scenario import Scenario, Traffic, check
+
+    traffic = {name: options[name] for name in _TRAFFIC if options[name] is not None}
+    if "consistency_models" in traffic:
+        traffic["consistency_models"] = _words(traffic["consistency_models"])
+    if (text := traffic.get("concurrency")) is not None:
+        count, each = text.removesuffix("n"), (options["nodes"] or 0) if text.endswith("n") else 1
+        if not (count.isdecimal() and 1 <= int(count[:9]) * each <= CLIENTS_MAX):
+            raise UsageError(
+                f"--concurrency {text}: give 1 to {CLIENTS_MAX} clients; a number per node, as 2n, needs --nodes"
+            )
+        traffic["concurrency"] = int(count) * each
+    workload = Traffic(kind=options["workload"] or "lin-kv", **traffic)
+    check(Scenario(title="sim", seconds=1, workload=workload))
+    return traffic
+
+
+def headline(failure: SeedFailure) -> str:
+    """Return a failure without its evidence, if a story or a replay can give that."""
+    from cluster.sim.campaigns.programs import can_shrink
+
+    first = failure.text.partition("\n")[0]
+    return str(replace(failure, text=first) if can_shrink(failure) else failure)
+
+
+def keep(
+    out: Path, profile: GuestProfile, plan: GuestPlan, failure: SeedFailure, seconds: float
+) -> tuple[list[str], list[str]]:
+    """Shrink a failing seed, if that can be done. Return its directory in a list, and its story."""
+    from cluster.sim.campaigns.artefacts import guest_directory, keep_original, keep_story
+    from cluster.sim.campaigns.programs import can_shrink
+
+    if not can_shrink(failure):
+        return [], []
+    with file_errors(directory := guest_directory(out, plan)):
+        keep_original(directory, plan, failure, note)
+        return [str(directory)], keep_story(directory, profile, plan, failure, seconds)
+
+
+def run_once(profile: GuestProfile, plan: GuestPlan) -> GuestOutcome:
+    """Run a plan in fresh processes, and a second time if it fails."""
+    from cluster.sim.campaigns.programs import confirmed
+
+    run = profile.run_fresh(plan)
+    run = confirmed(profile, plan, run) if run.failure else run
+    for warning in run.warnings:
+        note(f"warning: {warning}")
+    return run
+
+
+def verdict_of(run: GuestOutcome) -> Verdict:
+    """Return the verdict of one run."""
+    return Verdict.FAIL if run.failure else Verdict.UNKNOWN if run.unknown else Verdict.PASS
+
+
+def tell(
+    profile: GuestProfile,
+    plan: GuestPlan,
+    run: GuestOutcome,
+    story: list[str],
+    document: dict[str, Any] | None,
+) -> int:
+    """Print a story, or with further fields the JSON of its run. Return the exit code."""
+    if document is None:
+        click.echo("\n".join(story))
+    else:
+        head = {"schema": "raftdeck.sim-run/1", "verdict": verdict_of(run).value}
+        outcome = asdict(profile.result(plan.seed, run))
+        print_json(head | document | {"outcome": outcome, "story": story})
+    return verdict_of(run).exit_code
+
+
+def replay(
+    profile: GuestProfile, plan: GuestPlan, logs: list[str], document: dict[str, Any] | None
+) -> int:
+    """Run `sim replay`."""
+    from cluster.sim.guests.story import whole_story
+
+    run = run_once(profile, plan)
+    return tell(profile, plan, run, whole_story(plan, run, logs), document)
+
+
+def minimise(
+    profile: GuestProfile, plan: GuestPlan, out: Path, document: dict[str, Any] | None
+) -> int:
+    """Run `sim minimise`."""
+    from cluster.sim.campaigns.campaign import SeedFailure
+    from cluster.sim.guests.story import ending
+
+    run = run_once(profile, plan)
+    failure = profile.result(plan.seed, run)
+    kept, story = (
+        keep(out, profile, plan, failure, _MINIMISE_S)
+        if isinstance(failure, SeedFailure)
+        else ([], [])
+    )
+    story = story or [ending(run), "there is nothing to make smaller"]
+    return tell(profile, plan, run, story, document and document | {"kept": kept})
+
+
+def record(profile: GuestProfile, plan: GuestPlan, directory: Path) -> int:
+    """Run a plan and record it."""
+    from cluster.sim.guests.story import ending
+    from cluster.sim.record_guests import record_guest_run
+
+    run = run_once(profile, plan)
+    with file_errors(directory):
+        record_guest_run(plan, run, directory)
+    note(ending(run))
+    return verdict_of(run).exit_code
