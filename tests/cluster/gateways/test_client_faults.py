@@ -258,7 +258,7 @@ def test_a_lost_reply_repeats_a_record_without_idempotence(cluster, key, is_idem
     ],
 )
 def test_an_error_after_the_append_repeats_a_record_of_the_chosen_topic(
-    cluster, key, verb, error, is_idempotent, records
+    cluster, key, *, verb, error, is_idempotent, records
 ):
     inject, topic = getattr(cluster.client, verb), key.decode()
     fault = inject("all", "Produce", topic=topic, error=error, times=1, seconds=WAIT_S)
