@@ -23,12 +23,12 @@ from kafka.protocol import producer as p
 from cluster.dlog.admin import Admin
 from cluster.faults.kafka_codes import KAFKA_ERRORS
 from cluster.gateways.door import Door, has_hung_up
-from cluster.gateways.kafka.audit import check_answer
+from cluster.gateways.kafka.audit import check_answer, codes_in
 from cluster.gateways.kafka.backlog import Backlogs
 from cluster.gateways.kafka.leaders import Leaders
 from cluster.gateways.kafka.records import EARLY, NEWEST_VERSION, Records
 from cluster.gateways.kafka.requests import Broker, Connection
-from cluster.gateways.kafka.wire import Fields, framed, has_error
+from cluster.gateways.kafka.wire import Fields, framed
 from cluster.gateways.ports import Port
 from cluster.system.early_acks import EarlyAcks
 from cluster.view.frames import ClusterFrame
@@ -112,7 +112,7 @@ class _Produced:
                         taken.slot.acknowledge(taken.total)
                 number = request.header.correlation_id
                 self._writer.write(framed(p.ProduceResponse, request.version, number, fields))
-            elif has_error(fields):
+            elif any(codes_in(fields)):
                 self._writer.close()  # with acks=0, Kafka reports an error by hanging up
         except Exception:
             self._writer.close()  # `wait` raises it
@@ -173,7 +173,7 @@ class KafkaServer:
         after = None if code else rule
 
         def is_hit(fields: Fields) -> bool:
-            return after is not None and not has_error(fields) and faults.strike(after)
+            return after is not None and not any(codes_in(fields)) and faults.strike(after)
 
         if frame.startswith(_PRODUCE):
             request, outcome = await in_thread(produced.begin, frame, code)

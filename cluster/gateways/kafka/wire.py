@@ -51,16 +51,6 @@ def built(kind: Any, fields: Mapping[str, Any]) -> Any:
     return kind(**{name: value(name, given) for name, given in fields.items()})
 
 
-def has_error(fields: Fields) -> bool:
-    """Tell whether a response has an error code, for itself or for any of its parts."""
-    return any(
-        any(isinstance(x, dict) and has_error(x) for x in value)
-        if isinstance(value, list)
-        else name.endswith("error_code") and bool(value)
-        for name, value in fields.items()
-    )
-
-
 def framed(kind: Any, version: int, correlation_id: int, fields: Fields) -> bytes:
     """Encode a response, with its size in front."""
     response = built(kind, fields)
