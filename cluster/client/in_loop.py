@@ -7,7 +7,7 @@ A write that is submitted with a `node` goes only to that node, and fails unless
 
 gRPC hands its calls over one by one, even if a thousand wait, and the nodes answer before the fourth has come. But a
 request costs the nodes as much as dozens of operations. So while calls overlap, the client gathers them until they
-stop coming. A lone call never waits.
+stop coming. The calls of a lone client do not wait.
 """
 
 from __future__ import annotations
@@ -26,8 +26,10 @@ from node.raft.types import NodeId
 CROWD: Final = 4
 """With so many open calls, further ones are gathered."""
 PAUSE_S: Final = 0.001
-"""Gathering ends when no call has come for this time, which is the shortest timer of the loop."""
-GATHER_S_MAX: Final = 0.03
+"""Gathering ends when the loop was idle for this time, which is its shortest timer."""
+PAUSE_S_PER_CALL: Final = 0.000_04
+"""A large crowd is worth a longer pause. This is a tenth of what gRPC needs for a call."""
+GATHER_S_MAX: Final = 0.05
 
 
 class _LoopEngine(Engine):
@@ -36,7 +38,9 @@ class _LoopEngine(Engine):
     _aims_writes = True
 
     def _start(self) -> None:
-        self._is_gathering = self._was_crowded = False
+        self._is_gathering = False
+        self._crowd = 0
+        """How many calls were gathered lately."""
         self._loop = asyncio.get_running_loop()
         self._soon: asyncio.Handle | None = None
         self._timer: asyncio.TimerHandle | None = None
@@ -46,19 +50,19 @@ class _LoopEngine(Engine):
 
     def submit(self, call: Call) -> None:
         """See `Engine`."""
-        if not self._is_gathering and (self._was_crowded or len(self._calls) >= CROWD):
-            self._is_gathering = True
-            self._loop.call_later(
-                PAUSE_S, self._gather, len(self._inbox) + 1, self._loop.time() + GATHER_S_MAX
-            )
         super().submit(call)
+        if not self._is_gathering and max(self._crowd, len(self._calls)) >= CROWD:
+            self._is_gathering, now = True, self._loop.time()
+            self._gather(0, now, now + GATHER_S_MAX)
 
-    def _gather(self, before: int, until: float) -> None:
-        gathered = len(self._inbox)
-        if gathered > before and self._loop.time() < until:
-            self._loop.call_later(PAUSE_S, self._gather, gathered, until)
+    def _gather(self, before: int, due: float, until: float) -> None:
+        gathered, now = len(self._inbox), self._loop.time()
+        was_busy = gathered > before or now > due + 2 * PAUSE_S
+        if was_busy and now < until:
+            due = min(until, now + max(PAUSE_S, PAUSE_S_PER_CALL * max(gathered, self._crowd)))
+            self._loop.call_at(due, self._gather, gathered, due, until)
         else:
-            self._is_gathering, self._was_crowded = False, gathered >= CROWD
+            self._is_gathering, self._crowd = False, max(gathered, self._crowd // 2)
             self._step()
 
     def _admit(self, now: int) -> None:
