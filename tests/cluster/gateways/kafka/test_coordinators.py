@@ -16,6 +16,7 @@ from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.long("kafka")]
 ALL = [1, 2, 3]
+SILENCES = b"/dlog/tenures/silences/x"
 REALISTIC = {"kafka": True, "kafka_port": 0, "realistic": True, "failover_ms": 1_500}
 CONCURRENT = KAFKA_ERRORS["CONCURRENT_TRANSACTIONS"]
 
@@ -46,6 +47,17 @@ def holder_at(broker, timeout_ms=600_000):
     }
 
 
+def expires_in_a_short_tenure(broker, admin):
+    """The tenure lasts until the coordinator has stored the member's silence once."""
+
+    def is_empty():
+        return broker(a.DescribeGroupsRequest, 5, groups=["x"]).groups[0].group_state == "Empty"
+
+    before = admin.map.get(SILENCES).item
+    until(lambda: is_empty() or admin.map.get(SILENCES).item != before)
+    return is_empty()
+
+
 def test_a_dead_member_and_its_transaction_expire_while_the_coordinator_keeps_moving(home):
     with launched(home, kafka=True, kafka_port=0) as (cluster, admin):
         first = coordinator_of(cluster, "x", ALL)
@@ -57,13 +69,12 @@ def test_a_dead_member_and_its_transaction_expire_while_the_coordinator_keeps_mo
         for move, working in 10 * (away, (cluster.node.resume, ALL)):
             move(first)
             broker = partial(ask, cluster, coordinator_of(cluster, "x", working))
-            if broker(a.DescribeGroupsRequest, 5, groups=["x"]).groups[0].group_state == "Empty":
+            if expires_in_a_short_tenure(broker, admin):
                 break
-            time.sleep(1.2)  # each tenure is shorter than the session
         else:
             pytest.fail("the member is still in its group")
         assert admin.session.run(admin.transactions.state, "x").outcome == "abort"
-        assert admin.map.get(b"/dlog/tenures/silences/x").item is None
+        until(lambda: admin.map.get(SILENCES).item is None)
         cluster.node.heal()
 
 
