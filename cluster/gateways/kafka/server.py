@@ -181,6 +181,7 @@ class KafkaServer:
                 produced.add(request, outcome)
                 return True
             await produced.wait()
+            response = b""  # the fault replaces it
         else:
             fields, response = await in_thread(connection.answer, frame, code)
             was_hit = is_hit(fields)
