@@ -30,7 +30,6 @@ from cluster.system.closing import Closing
 from cluster.system.exits import CommandError
 from cluster.view.frames import Event, FaultTruth
 from cluster.view.messages import MessageRecord
-from node.dlog.catalog import CATALOG_KEY
 from node.kv.model import (
     Alarm,
     Compact,
@@ -190,14 +189,10 @@ def _empty(cluster: LocalCluster) -> str:
             for log in logs:
                 admin.remove(log.name)
             await_all(cluster)  # a node must read the removals before the catalog is deleted
-        catalogs = store.do(Select(CATALOG_KEY)).items
         _empty_map(store, client)
         await_all(cluster)
         if client.range(Range(limit=1)).items or store.do(ReadSummary(leases=True)).leases:
             return "a client of an earlier test was still writing"
-        if catalogs and cluster.spec.apis == ["kafka"]:
-            # A node that joins replays the old logs, and needs their removal. Kafka's clients see no keys.
-            store.do(Put(CATALOG_KEY, catalogs[0].value))
     return ""
 
 
