@@ -2,7 +2,8 @@
 
 The port of the leader keeps each batch in the *backlog* of its partition until the batch has its write quorum. It
 answers as soon as the sequencer has given the batch an offset. If no sequencer does, because the broker is cut off,
-the port counts the offsets itself. They hold unless a marker or a client of raftdeck's own API comes in between.
+the port counts the offsets itself. They hold unless another write is stored first: one that was in flight, a
+marker, or one of raftdeck's own API.
 
 A backlog writes with a producer id of its own. So it can repeat its batches after a change of the sequencer, in
 their order and without duplicates. It gives up only when the broker no longer leads. The sequence of that id in the
@@ -37,8 +38,8 @@ BYTES_MAX: Final = 64 * MIB
 """In all backlogs of a port. Beyond that, a batch waits for room."""
 _BATCH_BYTES: Final = 1_024
 """What a batch counts beside its payload."""
-_STALL_NS: Final = SECOND
-"""After so long without an offset from a sequencer, the port counts by itself."""
+_STALL_NS, _CUT_OFF_NS = SECOND, 250 * MS
+"""After so long without an offset from a sequencer, the port counts by itself; sooner if it is cut off."""
 _TICK_NS: Final = 20 * MS
 _FINAL: Final = (
     Problem.NOT_SEQUENCER, Problem.REMOVED, Problem.CLOSED, Problem.BAD_REQUEST, Problem.DISK_FULL,
@@ -165,7 +166,7 @@ class _Backlog:
     def _is_stalled(self) -> bool:
         brokers, waited = self._port.brokers, self._loop.now - self._progress_at
         is_cut_off = brokers.sessions is not None and brokers.node in brokers.sessions.silent
-        return waited >= (_TICK_NS if is_cut_off else _STALL_NS)
+        return waited >= (_CUT_OFF_NS if is_cut_off else _STALL_NS)
 
     async def _count_offsets(self) -> None:
         """Give all batches offsets. The node's checkpoint has the records of earlier leaders."""

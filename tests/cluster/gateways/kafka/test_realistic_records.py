@@ -43,7 +43,7 @@ def test_the_report_of_a_failed_test_counts_the_records_that_died_with_their_lea
             assert produce(cluster, leader, plain(keys=[b"a", b"b"])) == 3
             cluster.wait_for(lambda frame: leader in frame.brokers.silent, WAIT_S)
             assert produce(cluster, leader, plain()) == 5
-            cluster.kill(leader)
+            cluster.node.kill(leader)
             assert admin.offsets("orders") == {0: range(3)}
             raise LookupError("records are missing")
 
@@ -69,7 +69,7 @@ def test_records_and_their_codecs_survive_a_clean_restart_of_all_brokers(tmp_pat
         cluster.net.isolate(leader, seconds=600)
         for codec in range(1, 5):
             assert produce(cluster, leader, plain(bytes(500), codec=codec)) == codec
-        cluster.heal()
-        cluster.restart("all")
+        cluster.net.heal("all")
+        cluster.node.restart("all")
         assert admin.offsets("orders") == {0: range(5)}
         cluster.wait_for(lambda _: [0, 1, 2, 3, 4] in map(codecs_at, (1, 2, 3)), WAIT_S)
