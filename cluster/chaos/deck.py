@@ -116,6 +116,8 @@ class Deck:
                     run.finish()
             except BaseException as error:  # `pytest.fail` raises no Exception
                 self.results.append(conclude(directory))
+                for note in self.results[-1].notes:
+                    error.add_note(f"raftdeck: {note}")
                 error.add_note(f"raftdeck: seed {self.seed}, report: {directory / REPORT}")
                 raise
             if pool is None:
