@@ -3,6 +3,7 @@
     start    from the launch of five nodes to the first answer
     echo     clients keep four requests open at each node; a request and its answer are two messages
     gossip   each node starts four rumours, which then travel from node to node without end
+    steps    a Raft runs in the simulator, and then gets the same lines over a bare pipe
 
 Every message is recorded, as in `raftdeck test`.
 """
@@ -21,6 +22,7 @@ from typing import Final
 
 from cluster.bench.clusters import launched
 from cluster.bench.guests import relay
+from cluster.bench.guests.lockstep import steps_per_s
 from cluster.bench.harness import Bench, Results, Row, Say, by_turns
 from cluster.bench.page import Section
 from cluster.bench.report import BenchReport, judge, limit, median
@@ -30,6 +32,8 @@ from cluster.supervisor.children.processes import NodeProgram
 
 MESSAGES_PER_S_GOAL: Final = 5_000
 FIRST_ANSWER_S_MAX: Final = 2.0
+SHARE_OF_PIPE_GOAL: Final = 0.5
+SEEDS_PER_S: Final = 3
 OPEN_PER_NODE: Final = 4
 TIMEOUT_S: Final = 60.0
 _ECHO: Final = {"type": "echo", "echo": "hello"}
@@ -44,6 +48,8 @@ class GuestsBench(Bench):
     nodes: int = 25
     seconds: float = 3.0
     rounds: int = 5
+    raft: Path | None = None
+    """A Python program for lin-kv that offers `reset`. Without it, the simulator is not measured."""
 
     def measure(self, say: Say) -> Results:
         """Each round has new clusters."""
@@ -55,6 +61,11 @@ class GuestsBench(Bench):
         for part in ("echo", "gossip"):
             rate = median(row[f"{part}_per_s"] for row in rows)
             ratios.append(judge(f"{part}: messages per second", rate, goal))
+        if self.raft is not None:
+            rate = median(row["simulated_per_s"] for row in rows)
+            share = median(row["simulated_per_s"] / row["piped_per_s"] for row in rows)
+            ratios.append(judge("simulator: steps per second", rate, None))
+            ratios.append(judge("simulator / bare pipe", share, SHARE_OF_PIPE_GOAL))
         return Results(rows, ratios)
 
 
@@ -66,6 +77,9 @@ def _round(bench: GuestsBench) -> Row:
     with _cluster(bench.directory, bench.nodes) as (cluster, client):
         row["echo_per_s"] = _messages_per_s(cluster, client, bench, _echo)
         row["gossip_per_s"] = _messages_per_s(cluster, client, bench, _gossip)
+    if bench.raft is not None:
+        seeds = max(1, round(SEEDS_PER_S * bench.seconds))
+        row["simulated_per_s"], row["piped_per_s"] = steps_per_s(bench.raft, seeds)
     return row
 
 
@@ -74,8 +88,9 @@ def sections(report: BenchReport) -> list[Section]:
     columns = {
         "round": "ROUND", "first_answer_s": "FIRST ANSWER S", "nodes": "NODES",
         "echo_per_s": "ECHO MESSAGES/S", "gossip_per_s": "GOSSIP MESSAGES/S",
+        "simulated_per_s": "SIMULATED STEPS/S", "piped_per_s": "BARE PIPE STEPS/S",
     }  # fmt: skip
-    rows = [[row[name] for name in columns] for row in report.rows]
+    rows = [[row.get(name, "-") for name in columns] for row in report.rows]
     return [Section("A program as the node", (), tuple(columns.values()), rows)]
 
 

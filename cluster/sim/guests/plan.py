@@ -2,7 +2,12 @@
 
 Each seed uses only some kinds of faults, because together they hide each other's findings. Faults at random
 times seldom meet the few milliseconds in which a leader is new or a vote is fresh. So many faults wait for such
-a change in a node's status, and then hit that node.
+a change in a node's status, and then hit that node. A seed has one of four styles:
+
+    mixed        any faults, which often overlap
+    succession   every new leader is soon removed, so logs diverge and nodes lead twice, as in Figure 8 of the paper
+    stale        most messages are late, so elections overlap and meet the replies of earlier terms
+    backlog      many requests and a few long faults, so a node falls behind by more than one message holds
 """
 
 from __future__ import annotations
@@ -111,12 +116,16 @@ def draw_guest_plan(
     drawn_nodes = stream.pick((3, 3, 3, 3, 3, 4, 5, 5))
     nodes = drawn_nodes if nodes is None else nodes
     stretch = stream.pick((1,) * 11 + (4,))  # for programs whose timeouts take seconds
-    rate = stream.pick((3, 6, 6, 12, 12, 40)) / stretch
+    style = stream.pick(("mixed",) * 6 + ("succession",) * 6 + ("stale",) * 3 + ("backlog",))
+    rate = (60 if style == "backlog" else stream.pick((4, 8, 8, 16))) / stretch
+    keys = stream.pick((2, 6, 12))
     if isinstance(workload, str):
-        workload = Traffic(kind=workload, rate=rate, concurrency=nodes)
+        # With more keys, a wrong value lives longer before a write hides it.
+        count = keys if workload == "lin-kv" else None
+        workload = Traffic(kind=workload, rate=rate, concurrency=nodes, key_count=count)
     kinds = _kinds_for(workload.kind, nemesis)
     safety_ns = 10 * SECOND * stretch
-    faults = [*_noise(seed, kinds, safety_ns), *_blows(seed, kinds, safety_ns, stretch)]
+    faults = _faults(seed, style, kinds, safety_ns, stretch)
     faults.sort(key=lambda fault: fault.at_ns)
     is_hasty = workload.kind == "lin-kv" and workload.timeout_s is None and stream.chance(500)
     try:
@@ -145,6 +154,22 @@ def _kinds_for(workload: str, nemesis: Collection[str] | None) -> list[FaultKind
     return [kind for name, kinds in NEMESES.items() if name in nemesis for kind in kinds]
 
 
+def _faults(
+    seed: int, style: str, kinds: Sequence[FaultKind], until_ns: int, stretch: int
+) -> list[GuestFault]:
+    """Return the faults of a style. If `kinds` has none for it, they are mixed."""
+    stream = Stream(seed, "style")
+    if style == "stale" and FaultKind.LATE in kinds:
+        late = GuestFault(0, 0, FaultKind.LATE, "all", until_ns, stream.between(600, 1000))
+        return [late, *(_successions(seed, kinds, until_ns, stretch) if stream.chance(500) else ())]
+    faults = list(_successions(seed, kinds, until_ns, stretch)) if style == "succession" else []
+    if not faults:
+        faults += _blows(seed, kinds, until_ns, stretch * (3 if style == "backlog" else 1))
+    if not faults or stream.chance(700 if style == "mixed" else 300):
+        faults += _noise(seed, kinds, until_ns)
+    return faults
+
+
 def _noise(seed: int, kinds: Sequence[FaultKind], until_ns: int) -> Iterator[GuestFault]:
     """Yield loss, late messages and duplicates, each for most of the run."""
     for kind in kinds:
@@ -153,6 +178,21 @@ def _noise(seed: int, kinds: Sequence[FaultKind], until_ns: int) -> Iterator[Gue
         if kind in NOISE and (stream.chance(700 if is_late else 400) or len(kinds) == 1):
             at_ns, amount = stream.below(until_ns // 8), stream.between(20, 700 if is_late else 400)
             yield GuestFault(0, at_ns, kind, "all", until_ns - at_ns, amount)
+
+
+def _successions(
+    seed: int, kinds: Sequence[FaultKind], until_ns: int, stretch: int
+) -> Iterator[GuestFault]:
+    """Yield a fault for each new leader. Some strike before its first message arrives."""
+    stream = Stream(seed, "successions")
+    wanted = (*[FaultKind.CUT] * 6, FaultKind.CUT_OUT, *DEATHS[: stream.pick((0, 2))])
+    able = [kind for kind in wanted if kind in kinds]
+    longest_ns = stream.pick((700, 1000, 1400)) * MS * stretch
+    for at_ns in range(MS * 100, until_ns if able else 0, 500 * MS * stretch):
+        kind, victims = stream.pick(able), stream.pick(("leader", "minority"))
+        delay_ns = stream.below(stream.pick((1, 1, 100, 100, 600)) * MS * stretch)
+        duration_ns = stream.between(longest_ns // 2, longest_ns)
+        yield GuestFault(0, at_ns, kind, victims, duration_ns, 0, "leader", delay_ns)
 
 
 def _blows(
@@ -164,13 +204,17 @@ def _blows(
     chosen = [kind for kind in able if stream.chance(600)] or able
     weighted = [kind for kind in chosen for _ in range(_WEIGHTS.get(kind, 1))]
     changes = ["", *(change for change in (*CHANGES, "leader", "commit") if stream.chance(500))]
-    gap_ns, at_ns = stream.pick((600, 1000, 2000)) * MS * stretch, 0
+    gap_ns, at_ns = stream.pick((800, 1500, 2500)) * MS * stretch, 0
     while weighted and (at_ns := at_ns + stream.below(gap_ns)) < until_ns:
         kind, after = stream.pick(weighted), stream.pick(changes)
         victims = stream.pick(("leader", "leader", "leader", "one", "minority", "minority"))
         longest_ms = stream.pick((700, 1500, 1500, 3000)) * stretch
         if kind in DEATHS and stream.chance(500):
             victims, longest_ms = stream.pick((victims, victims, "majority", "all")), 10
+        if kind is FaultKind.POWER and stream.chance(400):
+            # An answer that does not wait for its sync shows only if the disks are slower than the network.
+            yield GuestFault(0, at_ns, FaultKind.SLOW_DISK, "all", SECOND * stretch, 150)
+            victims, after = stream.pick(("majority", "all")), stream.pick(("commit", "leader"))
         amount = stream.between(20, 500) if kind is FaultKind.SLOW_DISK else 0
         delay_ns = stream.below(stream.pick((1, 1, 20, 150)) * MS) if after else 0
         duration_ns = stream.between(longest_ms * MS // 4, longest_ms * MS)

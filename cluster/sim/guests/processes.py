@@ -13,6 +13,7 @@ from __future__ import annotations
 import contextlib
 import os
 import selectors
+import shlex
 import shutil
 import signal
 import tempfile
@@ -182,7 +183,7 @@ class Process:
         is_cut_off = self._reader.rest or not self._is_open
         if messages and not self.has_stepped and not is_cut_off:
             raise NotOptedInError(
-                f"{self._command.arguments[0]} does not run on virtual time: it sent no done"
+                f"{shlex.join(self._command.arguments)} does not run on virtual time: it sent no done"
                 f" after init.\n{HOW_TO_OPT_IN}"
             )
         advice = why_silent(self._reader if self._is_open else None, "init_ok")

@@ -90,15 +90,17 @@ class GuestWorld:
 
     def _demand_progress(self) -> None:
         """Followers may refuse all requests, so this needs a busy client at every node."""
-        scheduler, traffic, healed_s = (
-            self.clients.scheduler,
-            self.plan.traffic,
-            self.heap.now / SECOND,
-        )
+        scheduler, traffic, healed_ns = self.clients.scheduler, self.plan.traffic, self.heap.now
         if traffic.concurrency < self.plan.nodes or not traffic.rate:
             return
-        scheduler.writes_min = sys.maxsize  # no client waits for its turn
-        if not self._reaches(lambda: scheduler.newest_write >= healed_s):
+
+        def has_written() -> bool:
+            # Bursts find the leader at any rate, and leave a slow one time for its backlog.
+            is_burst = (self.heap.now - healed_ns) % (10 * SECOND) < SECOND
+            scheduler.writes_min = sys.maxsize if is_burst else 0
+            return scheduler.newest_write >= healed_ns / SECOND
+
+        if not self._reaches(has_written):
             states = "".join(
                 f"; {self._name(one.node)} is {one.role} in term {one.term}"
                 for one in self.rules.latest.values()
@@ -106,6 +108,7 @@ class GuestWorld:
             text = f"no write was acknowledged in the {LIVENESS_S} s after the last fault{states}"
             self._run.fail("progress", text)
         # The judges want to see each kind of request succeed.
+        scheduler.writes_min = sys.maxsize
         self._reaches(lambda: self.clients.answers >= {"read_ok", "write_ok", "cas_ok"}, 10)
 
     def _demand_catching_up(self) -> None:

@@ -251,11 +251,13 @@ def kafka_command(**options: Any) -> int:
 def guests_command(**options: Any) -> int:
     """Measure the nodes of `test --bin`: messages per second, and the time to the first answer.
 
-    The nodes run a small Python program that echoes or gossips. It takes about two minutes.
+    The nodes run a small Python program that echoes or gossips. Then the reference Raft runs in the
+    simulator, and over a bare pipe. It takes about two minutes.
     """
     from cluster.bench.guests.run import GuestsBench, sections
+    from dashboard.course.own_raft import REFERENCE
 
-    return execute(GuestsBench, sections, options, quick={"rounds": 1})
+    return execute(GuestsBench, sections, options | {"raft": REFERENCE}, quick={"rounds": 1})
 
 
 @_bench("dlog", "Measure the distributed log.", "--quick", "--only failover")

@@ -184,6 +184,7 @@ def test_the_bench_counts_messages(capsys, tmp_path):
     assert main(line.split()) in (0, 1)
     (row,) = json.loads(capsys.readouterr().out)["rows"]
     assert min(row["echo_per_s"], row["gossip_per_s"], row["first_answer_s"]) > 0
+    assert min(row["simulated_per_s"], row["piped_per_s"]) > 0
 
 
 STORE = """
