@@ -69,6 +69,11 @@ def _fields(message: Envelope) -> dict[str, object]:
     }
 
 
+def _noted(line: bytes) -> tuple[str, dict[str, object]]:
+    message, head = decode_line(line)
+    return head.kind, _fields(message)
+
+
 class Network:
     """The connections of one host."""
 
@@ -97,6 +102,7 @@ class Network:
         self._traffic = {"data": [0, 0, 0, 0], "client": [0, 0, 0, 0]}
         """Bytes in and out, and messages in and out."""
         self._acks = 0
+        self._awaited = [lane_path(config.run_dir, node, "data") for node in config.voters]
         self._supervisor = streams.connect(services_path(config.run_dir), self._from_service)
         streams.listen(lane_path(config.run_dir, config.node, "client"), self._accept_client)
         is_patient = config.latency_dist == "constant" and config.latency_ms >= _INTERVAL_MS_MIN
@@ -115,8 +121,9 @@ class Network:
 
     def release(self, now: int) -> None:
         """Pass on the messages whose time has come."""
-        self.faulty.follow_hold()
-        self.faulty.release()
+        if now >= self.faulty.next_ns:
+            self.faulty.follow_hold()
+            self.faulty.release()
         if now >= self._read_ns:
             self._read_peers(now)
         while self._under_way and self._under_way[0][0] <= now:
@@ -136,8 +143,9 @@ class Network:
 
     def peers_have_started(self) -> bool:
         """Tell whether every host has listened once. A message to one that has not would be lost."""
-        run_dir = self._config.run_dir
-        return all(lane_path(run_dir, node, "data").exists() for node in self._config.voters)
+        while self._awaited and self._awaited[-1].exists():
+            self._awaited.pop()
+        return not self._awaited
 
     def tell_supervisor(self, kind: str, **fields: object) -> None:
         """Send a report at once, so that it survives a kill of this process."""
@@ -243,14 +251,17 @@ class Network:
     def _from_peer(self, _: Stream, stamped: bytes) -> None:
         sent_ns, line = stamped.split(b" ", 1)
         self._count_in(line, "data")
-        self._later(len(line), partial(self._arrive, line), int(sent_ns))
-
-    def _arrive(self, line: bytes) -> None:
         sender = int(line[line.rindex(b":") + 1 : -1]) % _SENDERS  # `id` is the last field
+        noted = _noted(line) if self.faulty.ring.watched else None  # cheaper for many at once
+        self._later(len(line), partial(self._arrive, sender, line, noted), int(sent_ns))
+
+    def _arrive(
+        self, sender: int, line: bytes, noted: tuple[str, dict[str, object]] | None
+    ) -> None:
         self._heard_ns[sender] = time.monotonic_ns()
-        if self.faulty.ring.watched:
-            message, head = decode_line(line)
-            self.faulty.ring.passed("received", head.kind, sender, _fields(message))
+        if (ring := self.faulty.ring).watched:
+            kind, fields = noted or _noted(line)
+            ring.passed("received", kind, sender, fields)
         self._deliver(line, "peer")
 
     def _from_service(self, _: Stream, line: bytes) -> None:

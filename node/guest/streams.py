@@ -145,11 +145,10 @@ class Stream:
         is_alive = True
         try:
             del self._queue[: os.write(self.fd, self._queue)]
-        except BlockingIOError:
-            pass  # the selector tells when there is room
-        except OSError:  # the other end is gone, but its last lines may still wait
-            self._queue.clear()
-            is_alive = False
+        except OSError as error:
+            is_alive = isinstance(error, BlockingIOError)  # the selector tells when there is room
+            if not is_alive:  # the other end is gone, but its last lines may still wait
+                self._queue.clear()
         if self.awaits_room != bool(self._queue):
             self.awaits_room = bool(self._queue)
             mask = selectors.EVENT_READ | (selectors.EVENT_WRITE if self._queue else 0)

@@ -91,6 +91,8 @@ def test_guests_talk_to_each_other_to_clients_and_to_services(tmp_path, monkeypa
         for term in (1, 1, 2):
             tell(client, 1, "raftdeck", type="status", role="leader", term=term, commit=7)
         assert cluster.frame().node(1).group().commit == 7
+        for commit in (8, 9, 8, 10):
+            tell(client, 1, "raftdeck", type="status", role="leader", term=2, commit=commit)
         with pytest.raises(UsageError, match="machine's clock"):
             cluster.clock.jump("leader")
         assert cluster.node.kill("leader").nodes == (1,)
@@ -98,6 +100,7 @@ def test_guests_talk_to_each_other_to_clients_and_to_services(tmp_path, monkeypa
             client.call(1, ECHO)
         report = cluster.guest_report()
         assert [(one.node, one.term) for one in report.statuses] == [(1, 1), (1, 2)]
+        assert [one.text for one in report.breaches] == ["the commit index of n1 fell from 9 to 8"]
         assert not report.mistakes
     assert not any(b"puppet" in p.read_bytes() for p in (tmp_path / "data").glob("*.json"))
 
@@ -109,6 +112,7 @@ def test_messages_are_held_delivered_dropped_and_recorded(tmp_path):
         ask(client, 1, "n0", type="echo")
         ask(client, 1, "lin-tso", type="ts")
         assert time.monotonic() - began >= 0.2
+        ask(client, 1, "n0", type="echo", more_than_a_socket_holds="x" * (4 << 20))
         cluster.messages(watch_s=60)
         assert "timers" in cluster.net.hold("all").notes[-1]
         for note in "abc":
