@@ -6,6 +6,7 @@ The sentences of the story stand between the messages, and the messages that the
 from __future__ import annotations
 
 import contextlib
+import math
 from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import replace
@@ -27,9 +28,9 @@ from cluster.view.frames import ClusterFrame, Event, NodeFrame, ProcessState, Pr
 from cluster.view.guests import describe
 from cluster.view.messages import MessageRecord
 from node.guest.role import Role
-from node.guest.wire import RAFTDECK, Envelope, MistakeError, guest_numbers
+from node.guest.wire import RAFTDECK, WAL, Envelope, MistakeError, guest_numbers
 from node.lanes.ring import excerpt
-from node.status.metrics import NodeSnapshot
+from node.status.metrics import NodeSnapshot, WalSnapshot
 from wal.common.quantities import MS
 
 _FRAME_MS: Final = 20
@@ -50,10 +51,10 @@ def record_guest_run(plan: GuestPlan, run: GuestOutcome, directory: Path) -> Non
     recorded = 0
     with contextlib.closing(recorder_in(directory, name, 1)) as recorder:
         journal = [*run.journal, Note(run.virtual_ns, "end")]
-        for slot, entries in groupby(journal, lambda each: each.at_ns // MS // _FRAME_MS):
+        for slot, entries in groupby(journal, lambda each: math.ceil(each.at_ns / MS / _FRAME_MS)):
             messages = [record for entry in entries for record in film.take(entry)]
-            at_ms = (slot + 1) * _FRAME_MS
-            events = [event for event in film.events if event.unix_ms < at_ms]
+            at_ms = slot * _FRAME_MS
+            events = [event for event in film.events if event.unix_ms <= at_ms]
             frame = replace(frame, sequence=frame.sequence + 1, unix_ms=at_ms)
             frame = replace(frame, nodes=tuple(film.nodes(at_ms)), events=tuple(events[-64:]))
             write_frame(recorder, frame, events[recorded:], messages)
@@ -68,6 +69,7 @@ class _Film:
         self._roles = {node: Role(node, self._numbers) for node in range(1, plan.nodes + 1)}
         self._truths = dict.fromkeys(self._roles, ProcessTruth(ProcessState.KILLED, "system", 0, 0))
         self._told: defaultdict[Step | None, list[Sentence]] = defaultdict(list)
+        self._with_wal: set[int] = set()
         self._quoted: set[Sent] = set()
         self._ending = ending(run).partition("\n")[0]
         self.events: list[Event] = []
@@ -88,9 +90,10 @@ class _Film:
             if truth.state is ProcessState.KILLED:
                 yield NodeFrame(node, truth, last_groups=groups)
             else:
-                uptime_ns = (at_ms - truth.since_ms) * MS
+                wal = WalSnapshot(segments=int(node in self._with_wal))
+                uptime_ns = (at_ms - truth.since_unix_ms) * MS
                 yield NodeFrame(
-                    node, truth, NodeSnapshot(node, truth.starts, 0, uptime_ns, groups), 0
+                    node, truth, NodeSnapshot(node, truth.starts, 0, uptime_ns, groups, wal), 0
                 )
 
     def take(self, entry: Step | Note) -> Iterator[MessageRecord]:
@@ -122,8 +125,10 @@ class _Film:
                     step.at_ns, step.node, "status", summary=each.text.replace("\n", " ")
                 )
         for sent in step.sent:
+            if sent.dest == WAL:
+                self._with_wal.add(step.node)
             if sent.dest == RAFTDECK:
-                uptime_ns = step.at_ns - self._truths[step.node].since_ms * MS
+                uptime_ns = step.at_ns - self._truths[step.node].since_unix_ms * MS
                 with contextlib.suppress(MistakeError):  # the run has failed with it
                     self._roles[step.node].take(Envelope("", "", msgspec.Raw(sent.body)), uptime_ns)
             elif self._numbers.get(sent.dest, step.node) == step.node:

@@ -137,7 +137,8 @@ def parting(plan: GuestPlan, first: GuestOutcome, second: GuestOutcome) -> str:
         for lines in zip_longest(one.output.splitlines(), other.output.splitlines(), fillvalue=b""):
             if lines[0] == lines[1]:
                 continue
-            start = max(0, len(os.path.commonprefix(lines)) - _CONTEXT_BYTES)
+            same = next(at for at, (a, b) in enumerate(zip_longest(*lines)) if a != b)
+            start = max(0, same - _CONTEXT_BYTES)
             shown = ["…" * bool(start) + quoted(line[start:]) for line in lines]
             cause = f"{one.cause.kind} from {one.cause.src}" if one.cause else "a tick"
             return (

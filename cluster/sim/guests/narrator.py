@@ -115,13 +115,16 @@ class Narrator:
         text = _FAULTS[fault.kind].format(
             who=_listed(map(self._names, note.nodes)),
             are="are" if len(note.nodes) > 1 else "is",
-            until=f"until {end_ns / 1e9:.3f}",
+            until=f"until {clock(end_ns)}",
         )
-        if fault.kind is FaultKind.POWER and (
-            hasty := [self._names(node) for node in note.nodes if self._nodes[node].unsynced]
-        ):
-            text += f", before the last writes of {_listed(hasty)} are synced"
         text += f" (fault {fault.number})"
+        for node in note.nodes if fault.kind is FaultKind.POWER else ():
+            unsynced = self._nodes[node].unsynced
+            early = [x for step in unsynced for x in step.sent if x.dest not in (WAL, RAFTDECK)]
+            for sent in early[-1:]:
+                text += (
+                    f".\n{self._names(node)} has sent {quote(sent)} to {sent.dest} before its sync"
+                )
         is_quoted = fault.kind in (FaultKind.LATE, FaultKind.DUPLICATE)  # where it matters
         weight = Weight.DETAIL if is_quoted else Weight.NOTABLE
         self.sentences.append(Sentence(note.at_ns, weight, "fault", [], text))
@@ -236,7 +239,7 @@ class Narrator:
         if self._is_stale(step, term):
             words += f", which is from term {self._term_of(sent)}"
         if step.at_ns - sent.at_ns > LATE_NS:
-            words += f", sent at {sent.at_ns / 1e9:.3f}"
+            words += f" (sent at {clock(sent.at_ns)})"
         return words
 
     def _say(self, step: Step, weight: Weight, topic: str, text: str, *quoted: Sent) -> None:
@@ -292,10 +295,10 @@ def _of_log(old: _Status, new: _Status, inherited: int) -> Iterator[tuple[Weight
 
 def _restart(old: _Status, new: _Status) -> tuple[Weight, str]:
     lost = [f"term {old.term}"] * (new.term < old.term)
-    if old.vote and not new.vote and new.term <= old.term:
+    if old.vote and (lost or (not new.vote and new.term == old.term)):
         lost.append(f"the vote for {old.vote}")
     if new.last is not None and new.last < (old.last or 0):
-        lost.append(f"the entries up to {old.last}")
+        lost.append(f"the entries from {new.last + 1} on")
     text = f"starts again in term {new.term}{_with_log(new)}"
     return (Weight.ODD, f"{text}. Lost: {', '.join(lost)}") if lost else (Weight.ROUTINE, text)
 
@@ -311,6 +314,11 @@ def _statuses(step: Step) -> Iterator[_Status]:
                 yield msgspec.json.decode(sent.body, type=_Status)
             except msgspec.DecodeError:
                 return  # the run has failed with it
+
+
+def clock(at_ns: int) -> str:
+    """Return seconds, rounded down as in the program's `now` and on the dashboard."""
+    return f"{at_ns // MS / 1000:.3f}"
 
 
 def fields_of(sent: Sent) -> dict[str, object]:

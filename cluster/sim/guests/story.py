@@ -7,7 +7,7 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator
 from typing import Any, Final
 
-from cluster.sim.guests.narrator import LATE_NS, Narrator, Sentence, Weight, fields_of
+from cluster.sim.guests.narrator import LATE_NS, Narrator, Sentence, Weight, clock, fields_of
 from cluster.sim.guests.outcome import GuestOutcome, Sent, Step
 from cluster.sim.guests.plan import GuestPlan
 from cluster.system.names import NodeNames
@@ -38,8 +38,8 @@ def short_story(plan: GuestPlan, run: GuestOutcome) -> list[str]:
     told += sorted({delay for each in kept for delay in _delays(each, NodeNames(plan.nodes))})
     rows = [_row(*each) for each in sorted(told, key=lambda each: each[0])]
     verdict, *evidence = ending(run).splitlines()
-    if run.failure and run.failure.kind == "linearizable":  # the story has the operations
-        evidence = [line for line in evidence if line.startswith("hint:")]
+    if any(each.topic == "answer" and each.weight is Weight.ODD for each in kept):
+        evidence = [line for line in evidence if line.startswith("hint:")]  # the rest is told
     return "\n".join([f"{_title(plan)}; the main events:", *rows, verdict, *evidence]).splitlines()
 
 
@@ -68,7 +68,7 @@ def whole_story(plan: GuestPlan, run: GuestOutcome, logs: Collection[str] = ()) 
 def ending(run: GuestOutcome) -> str:
     """Return the verdict of a run, with its reason."""
     if run.failure:
-        return f"FAILED ({run.failure.kind}): {run.failure.text}"
+        return printable(f"FAILED ({run.failure.kind}): {run.failure.text}", keep="\n")
     return f"unknown: {run.unknown}" if run.unknown else "every check held"
 
 
@@ -78,7 +78,7 @@ def _title(plan: GuestPlan) -> str:
 
 
 def _row(at_ns: int, text: str) -> str:
-    return f"{at_ns / 1e9:8.3f}  " + text.replace("\n", f"\n{_INDENT}")
+    return f"{clock(at_ns):>8}  " + text.replace("\n", f"\n{_INDENT}")
 
 
 def _logged(step: Step, logs: Collection[str]) -> Iterator[str]:
@@ -146,7 +146,12 @@ def _merged(sentences: list[Sentence]) -> list[Sentence]:
     for each in sentences:
         if each in replaced:
             continue
-        if merged and each.who and merged[-1].text == each.text and " its " not in each.text:
+        is_alike = merged and each.who and merged[-1].text == each.text
+        if (
+            is_alike
+            and each.at_ns - merged[-1].at_ns < LATE_NS
+            and not re.search(r" its? ", each.text)
+        ):
             merged[-1].who = list({*merged[-1].who, *each.who})
         else:
             merged.append(each)

@@ -163,7 +163,8 @@ def _run_guest(
     if options["as_json"]:
         print_json(_document(total, first, kept) | {"coverage": None, "story": story})
     else:
-        click.echo("\n".join([*story, f"{total.verdict}: {_summary(total, first)}"]))
+        summary = f"{total.verdict}: {_summary(total, first)}"  # its sums lack the failed seeds
+        click.echo("\n".join([*story, summary.partition(";")[0] if total.failures else summary]))
         if total.undecided and not total.failures:
             click.echo(total.undecided_text)
         _tell({}, kept)
@@ -348,6 +349,7 @@ def _with_corpus(
     from cluster.sim.campaigns.campaign import Campaign
     from cluster.sim.campaigns.corpus import grow, in_order, read_corpus, replay, write_corpus
 
+    assert isinstance(task.profile, str)
     corpus = read_corpus(path)
     before = len(corpus.seeds)
     replayed, reached = replay(task.profile, corpus.of(task.profile), jobs, on_chunk)

@@ -1,0 +1,204 @@
+"""`raftdeck sim` with `--bin`: campaigns, stories, replays and refusals."""
+
+import json
+import os
+import shlex
+import shutil
+import signal
+import subprocess
+import sys
+from concurrent.futures import ProcessPoolExecutor
+from dataclasses import replace
+from multiprocessing import get_context
+from pathlib import Path
+
+import msgspec
+import psutil
+import pytest
+
+from cluster.recording.reader import Recording
+from cluster.sim.campaigns.grading import grade
+from cluster.sim.campaigns.parallel import Task, run_task
+from cluster.sim.campaigns.programs import GuestProfile, run_seeds
+from cluster.sim.guests.plan import GuestFault, GuestPlan, draw_guest_plan
+from cluster.sim.guests.processes import Processes, command_for
+from cluster.sim.guests.world import run_guest
+from cluster.sim.world.plan import draw_plan
+from cluster.sim.world.plan_file import decode_as, encode_plan
+from cluster.sim.world.schedule import FaultKind
+from cluster.system.exits import Exit, UsageError
+from tests.planted.own_raft_bugs import edited
+from tests.support.commands import call_raftdeck
+from tests.support.waiting import until
+from wal.common.quantities import SECOND
+
+pytestmark = pytest.mark.process
+NODES = Path(__file__).parents[1] / "guest" / "nodes"
+LIGHT = ("-w", "echo", "--rate", "1", "--nemesis", "delay", "--nodes", "3")
+slow = pytest.mark.long("simulator")
+
+
+@pytest.fixture(autouse=True)
+def _in_own_directory(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def voter(flaw):
+    return sys.executable, "-S", str(NODES / "voter.py"), flaw
+
+
+def sim(flaw, *words):
+    name, *arguments = voter(flaw)
+    return call_raftdeck("sim", *words, "--bin", name, "--", *arguments)
+
+
+def test_a_failure_becomes_a_story_whose_commands_repeat_it():
+    answer = sim("old votes", "run", *LIGHT, "--jobs=1", "--json")
+    document = json.loads(answer.stdout)
+    assert (answer.returncode, len(document["failures"])) == (Exit.FAILED, 1)
+    story = "\n".join(document["story"])
+    for words in ("asks for votes in term", "'s nod to n", "is delayed", "which is from term"):
+        assert words in story
+    assert len(document["story"]) < 35
+    assert "voter" not in Path(document["kept"][0], "schedule.json").read_text()
+
+    watch, replay = (shlex.split(x.partition(" raftdeck ")[2]) for x in document["story"][-2:])
+    again = call_raftdeck(*replay)
+    verdict = again.stdout.splitlines()[-1]
+    assert again.returncode == Exit.FAILED
+    assert verdict in document["story"]
+    assert r"n0 stderr: hello from \x1bn0" in again.stdout
+
+    assert call_raftdeck(*watch[:2], "--record=film", *watch[2:]).returncode == Exit.FAILED
+    with Recording.open(Path("film")) as recording:
+        frames, messages = list(recording.frames_since(0)), recording.messages()
+    assert frames[0].unix_ms == 0, "the dashboard's clock must be that of the story"
+    assert frames[-1].leader() is not None
+    assert any(each.kind == "nod" and each.delayed and not each.family for each in messages)
+    assert messages[-1].summary == verdict
+
+
+def test_a_failure_that_cannot_be_repeated_says_where_two_runs_part():
+    answer = sim("random", "run", *LIGHT, "--jobs=1")
+    assert answer.returncode == Exit.FAILED
+    for words in ("not deterministic", "gets echo from c", "the other writes", "the real clock"):
+        assert words in answer.stderr
+    assert not Path("raftdeck-sim").exists()
+
+
+@slow
+def test_a_failure_that_needs_a_leaky_reset_is_only_a_warning():
+    profile = GuestProfile(command_for(voter("leak")), voter("leak"), "echo", nemesis=())
+    total = run_seeds(profile, [1, 2])
+    assert not total.failures
+    assert "must forget everything" in total.warnings[0]
+    answer = sim("leak", "run", *LIGHT, "--seeds=2", "--jobs=1")
+    assert answer.returncode == Exit.HELD
+    assert "gets a new process" in answer.stderr
+
+
+@slow
+def test_a_pool_runs_the_seeds_and_names_a_host_without_the_program():
+    profile = GuestProfile(command_for(voter("")), voter(""), "echo", nemesis=())
+    absent = replace(profile, command=msgspec.structs.replace(profile.command, arguments=("/no",)))
+    with ProcessPoolExecutor(1, get_context("spawn")) as pool:
+        pool.size = 1
+        assert run_task(Task(1, 2, profile), pool, lambda *_: None).acked > 0
+        with pytest.raises(UsageError, match="has no /no; copy it"):
+            run_task(Task(1, 2, absent), pool, lambda *_: None)
+
+
+@slow
+def test_without_shrinking_every_failing_seed_is_reported_with_its_options():
+    answer = sim("wrong", "run", *LIGHT, "--seeds=2", "--no-shrink", "--json")
+    _, second = json.loads(answer.stdout)["failures"]
+    assert second["text"] in call_raftdeck(*shlex.split(second["command"])[1:]).stdout
+
+
+@slow
+def test_minimise_leaves_one_request_of_a_program_without_statuses():
+    cut = GuestFault(7, 0, FaultKind.CUT, "one", 10 * SECOND, nodes=(1,))
+    plan = replace(draw_guest_plan(1, "broadcast", nodes=3), faults=(cut,))
+    Path("cut.json").write_text(encode_plan(plan))
+    story = sim("no retry", "minimise", "cut.json").stdout
+    assert story.count("with broadcast_ok") == 1
+    assert "but the link is cut" in story
+    assert sim("no retry", "replay", "cut.json", "--without=7").returncode == Exit.HELD
+
+
+@pytest.mark.parametrize(
+    ("line", "words"),
+    [
+        ("run -w echo", "name it with --bin"),
+        ("replay 1 --log-stderr", "name it with --bin"),
+        ("replay guest.json", "with --bin"),
+        ("real guest.json out", "with --bin"),
+        ("replay own.json BIN", "leave out --bin"),
+        ("watch guest.json --nodes 3 BIN", "leave out --nodes 3"),
+        ("replay guest.json --without 999 BIN", "no fault 999"),
+        ("run --profile swarm BIN", "--profile does not go with --bin"),
+        ("run --resume x BIN", "--seed FIRST"),
+        ("run --time-limit 5 BIN", "more --seeds"),
+        ("run --nemesis kil BIN", "there is no 'kil'"),
+        ("run --concurrency 2n BIN", "needs --nodes"),
+        ("run -w broadcast --topology star BIN", "star"),
+        ("run --bin ./missing", "no such file"),
+    ],
+)
+def test_a_wrong_command_line_is_refused_with_a_remedy(line, words):
+    Path("guest.json").write_text(encode_plan(draw_guest_plan(1)))
+    Path("own.json").write_text(encode_plan(draw_plan(1)))
+    answer = call_raftdeck("sim", *line.replace("BIN", "--bin false").split())
+    assert answer.returncode == Exit.USAGE
+    assert words in answer.stderr
+
+
+def test_a_schedule_keeps_the_whole_plan():
+    plan = replace(draw_guest_plan(5), skipped=((1, 2),))
+    assert decode_as(GuestPlan, encode_plan(plan)) == plan
+
+
+@slow
+@pytest.mark.skipif(not shutil.which("node"), reason="needs Node.js")
+def test_the_javascript_raft_holds_and_a_seed_gives_the_same_history_twice():
+    profile = GuestProfile(command_for([NODES / "raft.js"]), ("raft.js",))
+    with Processes(profile.command) as processes:
+        runs = [run_guest(profile.plan(seed), processes) for seed in range(8)]
+    assert [run.failure for run in runs] == [None] * 8
+    assert len({run.history for run in runs}) == 8
+    again = profile.run_fresh(profile.plan(7))
+    assert (again.history, again.digest) == (runs[7].history, runs[7].digest)
+
+
+@slow
+def test_a_grade_has_the_story_of_a_log_that_is_cut_without_a_conflict(tmp_path):
+    check = 'if index > self.last or self.log[index]["term"] != entry["term"]:'
+    finding = grade([str(edited({check: "if True:"}, tmp_path))], range(1, 100), tmp_path)
+    assert finding.verdict == "fail"
+    assert any("cuts its log back" in line for line in finding.lines)
+
+
+@slow
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL])
+def test_an_interrupted_campaign_leaves_no_process(number, tmp_path):
+    name, *arguments = voter(str(tmp_path))
+    main = "from dashboard.cli.main import main; raise SystemExit(main())"
+    words = ["sim", "run", *LIGHT, "--seeds=1000000", "--jobs=2", "--bin", name, "--", *arguments]
+
+    def running():
+        found = psutil.process_iter(["cmdline", "ppid"])
+        return [each.info for each in found if str(tmp_path) in (each.info["cmdline"] or ())]
+
+    with subprocess.Popen(
+        [sys.executable, "-c", main, *words],
+        stderr=subprocess.PIPE,
+        env=os.environ | {"TMPDIR": str(tmp_path)},
+        start_new_session=True,
+    ) as campaign:
+        try:
+            until(lambda: len({x["ppid"] for x in running()} - {os.getpid(), campaign.pid}) >= 2)
+            os.killpg(campaign.pid, number)
+            until(lambda: not running())
+            assert b"Traceback" not in campaign.communicate()[1]
+        finally:
+            campaign.kill()
