@@ -139,7 +139,7 @@ class Network:
             stream.reader.rest for stream in incoming.open
         )
         pause_ms = 1 if has_more else min(self._config.latency_ms, _INTERVAL_MS_MAX)
-        self._read_ns = now + pause_ms * MS
+        self._read_ns = now + int(pause_ms * MS)
 
     def peers_have_started(self) -> bool:
         """Tell whether every host has listened once. A message to one that has not would be lost."""
