@@ -1,4 +1,21 @@
-"""Reads the steps of the README and of the pages in docs/. docs/contributing/contribute.md has the rules."""
+"""Reads the steps of the README and of the pages in docs/.
+
+    On the page                                   The suite `manual`
+    an indented block of commands, an `sh` block  runs each line and expects exit code 0
+    a `console` block                             runs each line after `$`, and compares any output shown
+    a `python` block                              runs it, with pytest if it contains a test
+    a block after a file name and a colon         saves it as that file, or applies it if it is a `diff`
+    a command that opens the dashboard            waits for the screen and presses `q`
+    a comment that ends in `exit code 6`          expects that exit code
+    a comment with `Ctrl-C`                       interrupts the command after its first line of output
+    the comment `not tested: REASON`              skips it; use this if no small example is possible
+
+test_docs.py parses the skipped commands too. In sentences and tables, it checks that verbs and options exist.
+
+In expected output, a number matches any number, `…` matches any text within a line, and a line with only `…`
+matches any lines. A benchmark may miss its goals on a slow machine, and may exit with 3 if it prints that a
+figure was not measured. `git clone`, `scripts/demo` and `scripts/test` are skipped, because CI runs them itself.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """The README and the pages in docs/, followed word for word, each in a copy of the checkout.
 
 They are the long suite `manual`. CI follows the README and the pages in `CORE`.
-docs/contributing/contribute.md says what counts as a step, and when an output matches.
+tests/repo/pages.py says what counts as a step, and when an output matches.
 """
 
 from __future__ import annotations
@@ -35,7 +35,14 @@ def has_work(page: Path) -> bool:
 def test_every_command_does_what_the_readme_says(person: Person) -> None:
     assert has_work(PAGES[0])
     person.follows(PAGES[0].read_text(encoding="utf-8"))
-    person.runs(Command("python test_example.py"))  # the example in Python works a second time
+
+
+@pytest.mark.long("manual", "extended")
+def test_the_example_that_launches_a_cluster_works_twice(person: Person) -> None:
+    page = (ROOT / "docs" / "how-to" / "operate.md").read_text(encoding="utf-8")
+    (example,) = [step for step in steps_of(page) if isinstance(step, Block)]
+    person.uses(example)
+    person.uses(example)
 
 
 @pytest.mark.long("manual")
