@@ -455,7 +455,7 @@ _NODES_AND_DISKS: Final = (
     ),
     _disk(
         "lie",
-        "Make syncs report success and store nothing. If the process ends before a true sync, even by a clean stop, its data is lost for good.",
+        "Make syncs report success and store nothing. A kill or power cut before a true sync loses the data for good.",
         " --for 2s",
         asks=True,
         sim=Simulation(impossible="simulated disks never lie"),
