@@ -6,7 +6,8 @@ joined the cluster later. All routes remember it. Without a hint, the route trie
 A guess is *confirmed* by the first answer that only a leader gives. Until then the lane has only one
 request in flight, so that it does not send a full window to every node during the search.
 
-Each consecutive failure doubles the wait, up to a maximum. A hint is followed at once, but only
+Consecutive failures double the wait, up to a maximum. In the search, several attempts count as one
+failure, so that the wait stays short compared with the election. A hint is followed at once, but only
 three times in a row, since two nodes could name each other. There are no random numbers: the same
 events lead to the same choices.
 """
@@ -34,6 +35,7 @@ class Route:
         "_failures",
         "_guess",
         "_leader",
+        "_misses",
         "_nodes",
         "_pinned",
         "_silent",
@@ -60,6 +62,8 @@ class Route:
         continues, it answers the request that it has.
         """
         self._failures = 0
+        self._misses = 0
+        """Attempts of the search since the last success."""
         self.confirmed = pinned != NO_NODE
         """Whether the target has answered as a leader since it was chosen."""
         self.heard_at = -1
@@ -86,7 +90,7 @@ class Route:
             self._leader = self._pinned or node
             self.confirmed = True
             self.resume_at = 0
-        self._failures = 0
+        self._failures = self._misses = 0
         self.heard_at = now
 
     def busy(self, node: NodeId, origin: ReplyOrigin, now: int) -> None:
@@ -133,7 +137,9 @@ class Route:
             return  # the route already uses another node
         if not self._pinned:
             self._try_next(node, now)
-        self._back_off(now, f"node {node}: {reason}")
+        self._misses += 1
+        failures = 0 if self._misses % self._config.attempts_per_backoff else 1
+        self._back_off(now, f"node {node}: {reason}", failures)
 
     def _try_next(self, node: NodeId, now: int) -> None:
         place = self._nodes.index(node) + 1 if node in self._nodes else 0
@@ -142,10 +148,10 @@ class Route:
         self._guess = next((each for each in order if not self._avoids(each, now)), order[0])
         self.confirmed = False
 
-    def _back_off(self, now: int, trouble: str) -> None:
+    def _back_off(self, now: int, trouble: str, failures: int = 1) -> None:
         wait = self._config.backoff_ns_min << min(self._failures, 32)
         self.resume_at = now + min(wait, self._config.backoff_ns_max)
-        self._failures += 1
+        self._failures += failures
         self.trouble = trouble
 
 
@@ -166,7 +172,7 @@ class FollowerRoute(Route):
         So a leader keeps these reads if no follower answers.
         """
         self._silent.pop(node, None)
-        self._failures = self.resume_at = 0
+        self._failures = self._misses = self.resume_at = 0
         self.confirmed = True
         self.heard_at = now
         if node == origin.leader == self.target and origin.term > self._left_in:

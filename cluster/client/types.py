@@ -106,6 +106,12 @@ class ClientConfig:
     """Maximum wait between two attempts. A new leader is found after this time at the latest."""
     pending_operations_max: int = 1 << 16
     pending_bytes_max: int = 256 << 20
+    attempts_per_backoff: int = 4
+    """In the search for a leader, the wait doubles after so many attempts.
+
+    Each attempt asks one node, and some ask the dead one. With 1, a leader that is elected after 7 ms may be
+    found only after 30 or 62 ms.
+    """
 
     def __post_init__(self) -> None:
         """Check that the node's limits allow these windows."""
@@ -115,6 +121,7 @@ class ClientConfig:
         assert 0 < self.request_bytes <= REQUEST_BYTES_MAX
         assert 0 < self.request_queries <= QUERIES_PER_REQUEST_MAX
         assert 0 < self.request_timeout_ns <= self.request_timeout_ns_max
+        assert self.attempts_per_backoff > 0
         assert 0 < self.backoff_ns_min <= self.backoff_ns_max
 
 

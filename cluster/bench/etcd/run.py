@@ -13,10 +13,22 @@ from typing import Final
 from cluster.bench.children import Child
 from cluster.bench.clusters import launched, restart_seconds
 from cluster.bench.engines.worker import key_of
-from cluster.bench.harness import Bench, Needs, Results, Row, Say, by_turns, medians_of, timed
+from cluster.bench.harness import (
+    LEAST_S,
+    Bench,
+    Needs,
+    Results,
+    Row,
+    Say,
+    by_turns,
+    mean_seconds,
+    medians_of,
+    timed,
+    with_rounds,
+)
 from cluster.bench.page import Section
 from cluster.bench.peers.speed import EtcdSide, check_perf, require_etcd
-from cluster.bench.report import BenchReport, Ratio, judge, limit, median, quotient
+from cluster.bench.report import BenchReport, Ratio, judge, limit, median, quotient, spread_percent
 from cluster.client.api import Client
 from cluster.client.store import Store, with_prefix
 from cluster.local import LocalCluster
@@ -60,6 +72,7 @@ class EtcdBench(Bench):
     seconds: float = 5.0
     in_order: bool = False
     """Whether the keys are written in their order. Then neighbours also lie together in memory."""
+    least_s: float = LEAST_S
 
     def needs(self) -> Needs:
         """See `Bench`."""
@@ -73,9 +86,11 @@ class EtcdBench(Bench):
         rows: list[Row] = []
         ratios: list[Ratio] = []
         if "gateway" in self.parts:
-            rates = _gateway(self, say)
+            taken = _gateway(self, say)
+            rates = {who: median(own) for who, own in taken.items()}
             rows += [
-                {"section": "gateway", "who": who, "puts_per_s": x} for who, x in rates.items()
+                {"section": "gateway", "who": who, **with_rounds("puts_per_s", own)}
+                for who, own in taken.items()
             ]
             ratios.append(judge("gateway_vs_echo", quotient(rates["raftdeck"], rates["echo"]), 0.6))
             ratios.append(
@@ -104,8 +119,8 @@ class EtcdBench(Bench):
 def sections(report: BenchReport) -> Iterator[Section]:
     """Yield the tables of a report."""
     if rows := report.section("gateway"):
-        cells = [(row["who"], row["puts_per_s"]) for row in rows]
-        yield Section("etcdctl check perf --load=xl", (), ("WHO", "PUTS/s"), cells)
+        cells = [(x["who"], x["puts_per_s"], spread_percent(x["puts_per_s_rounds"])) for x in rows]
+        yield Section("etcdctl check perf --load=xl", (), ("WHO", "PUTS/s", "± %"), cells)
     if rows := report.section("calls"):
         text = (
             "Medians of one Python client that takes the three members in turn. ECHO is one gRPC server"
@@ -152,7 +167,7 @@ def _calls(bench: EtcdBench, say: Say) -> dict[str, dict[str, float | None]]:
     return {who: medians_of(own) for who, own in taken.items()}
 
 
-def _gateway(bench: EtcdBench, say: Say) -> dict[str, float | None]:
+def _gateway(bench: EtcdBench, say: Say) -> dict[str, list[float]]:
     seconds = bench.seconds
     with _servers(bench.directory) as (cluster, store, real, echo):
         ours, bare = cluster.etcd_endpoints()[1], f"{HOST}:{echo.hear()['port']}"
@@ -161,11 +176,10 @@ def _gateway(bench: EtcdBench, say: Say) -> dict[str, float | None]:
             "echo": lambda: check_perf(bare, lambda: echo.ask("")["puts"], seconds),
             "etcd": lambda: real.measure(seconds).ops_per_s,
         }
-        rates = by_turns(sides, bench.rounds, say, "{:,.0f} puts/s".format)
-    return {who: median(each) for who, each in rates.items()}
+        return by_turns(sides, bench.rounds, say, "{:,.0f} puts/s".format)
 
 
-def _many_keys(engine: str, bench: EtcdBench) -> dict[str, float | None]:
+def _many_keys(engine: str, bench: EtcdBench) -> Row:
     keys, value = bench.keys, bytes(VALUE_BYTES)
     names = sorted(map(key_of, range(keys))) if bench.in_order else list(map(key_of, range(keys)))
     with (
@@ -178,14 +192,16 @@ def _many_keys(engine: str, bench: EtcdBench) -> dict[str, float | None]:
         filled_s = time.monotonic() - began
         restarts = [_restart_s(cluster, client) for _ in range(bench.rounds)]
         rebuild_s = _restart_s(cluster, client, lost="engine")
-        scans = [keys / _scan_s(store, keys) for _ in range(bench.rounds + 1)]
+        scan = partial(_scan_s, store, keys)
+        first_scan_s = scan()
+        scans = [keys / mean_seconds(scan, bench.least_s) for _ in range(bench.rounds)]
         waits = _waits_of_a_compaction(store)
     return {
         "puts_per_s": keys / filled_s,
         "restart_s": median(restarts),
         "rebuild_s": rebuild_s,
-        "first_scan_per_s": scans[0],
-        "scan_per_s": median(scans[1:]),
+        "first_scan_per_s": keys / first_scan_s,
+        **with_rounds("scan_per_s", scans),
         "compaction_p99_ms": quantile((1e3 * seconds for seconds in waits), 0.99),
         "compaction_max_ms": 1e3 * max(waits),
     }

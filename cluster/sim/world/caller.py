@@ -61,7 +61,9 @@ class Caller(ABC):
         self._world = world
         self._heap = world.heap
         nodes = [NodeId(node) for node in plan.node_ids]
-        config = ClientConfig(request_timeout_ns=timeout_ns, request_timeout_ns_max=1200 * MS)
+        config = ClientConfig(  # what a seed does depends on these
+            request_timeout_ns=timeout_ns, request_timeout_ns_max=1200 * MS, attempts_per_backoff=1
+        )
         nonce = Stream(plan.seed, "session", number).bits() or 1
         self._core = ClientCore(CLUSTER_ID, nodes, plan.groups, config, first=number, nonce=nonce)
         self._open: dict[Ticket, Op] = {}

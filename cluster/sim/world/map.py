@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from cluster.client.core import ClientCore
-from cluster.client.types import Ticket
+from cluster.client.types import ClientConfig, Ticket
 from cluster.dlog.map import Map, Subject
 from cluster.sim.world.node import CLUSTER_ID, NodeWorld, SimNode
 from node.dlog.ids import EPOCH_MS
@@ -27,7 +27,7 @@ class MapClient:
     ) -> None:
         """`run` continues the coroutines that have got an answer."""
         self._heap, self._network, self._nodes, self._run = world.heap, world.network, nodes, run
-        self._core = ClientCore(CLUSTER_ID, list(nodes), 1)
+        self._core = ClientCore(CLUSTER_ID, list(nodes), 1, ClientConfig(attempts_per_backoff=1))
         self._waiting: dict[Ticket, Later[Any]] = {}
         self._known = list(nodes)
         self._timer_at = FOREVER

@@ -27,6 +27,7 @@ from dashboard.cli.measure.options import (
     read_policies,
     report_options,
     rounds_option,
+    seconds_option,
 )
 from node.config import ENGINES, GUESTS_MAX, NODES_MAX
 from node.dlog.copysets import RULES
@@ -97,7 +98,7 @@ def replication_command(*, peers: bool, **options: Any) -> int:
 
 @_bench("start", "Measure how long clusters, nodes and commands take to start.", "--quick")
 @flag("--quick", "Three rounds: half a minute.")
-@rounds_option()
+@rounds_option("15; --quick: 3")
 @report_options
 def start_command(**options: Any) -> int:
     """Measure what tests and scripts wait for: `up`, `up --etcd`, a restart, `kv put` and `status`.
@@ -120,7 +121,7 @@ def start_command(**options: Any) -> int:
 @flag("--programs", "Only run the paper's two programs: a second.")
 @numbers_option("--nodes", NODES_MAX, "Cluster sizes; verdicts need 3 and 11. [3,5,7,9,11]")
 @rounds_option()
-@amount_option("--seconds", 0.1, 30, "Length of a turn. [0.4]")
+@amount_option("--seconds", 0.1, 30, "Length of a turn. [1; --quick: 0.4]")
 @html_report_options
 def paper_command(*, dash: bool, programs: bool, **options: Any) -> int:
     """Measure what the throughput paper claims (docs/reference/sources.md).
@@ -128,7 +129,7 @@ def paper_command(*, dash: bool, programs: bool, **options: Any) -> int:
     It says that write-ahead logs (WAL) scale better than state machine replication (SMR). This measures
     independent logs, replication with a sync per entry, and replication with group commit. It prints the
     paper's nine tables beside the results, and a verdict on each sentence of its conclusion. It takes
-    about 5 minutes, and needs 30 GB of free disk space.
+    about 8 minutes, and needs 30 GB of free disk space.
     """
     from cluster.bench.claims.page import paper_sections
     from cluster.bench.paper.run import PaperBench
@@ -142,7 +143,7 @@ def paper_command(*, dash: bool, programs: bool, **options: Any) -> int:
 
         require_terminal("leave out --dash")
         run = PaperApp(look_of(ascii_only=False, light=False, hz=None, data_dir=None)).show
-    quick = {"nodes": (3, 5), "rounds": 3}
+    quick = {"nodes": (3, 5), "rounds": 3, "seconds": 0.4}
     return execute(PaperBench, paper_sections, options, quick=quick, run=run)
 
 
@@ -177,6 +178,8 @@ def engines_command(*, peers: bool, **options: Any) -> int:
 @choices_option("--engine", "engines", ENGINES, "In `keys`: only this one.")
 @flag("--in-order", "In `keys`: write them in order, not at random.")
 @rounds_option()
+@count_option("--keys", least=1_000, text="In `keys`: their number. [1000000]")
+@seconds_option("5; --quick: 2")
 @report_options
 def etcd_command(**options: Any) -> int:
     """Measure etcd's API and model. It takes about 15 minutes.
@@ -188,7 +191,8 @@ def etcd_command(**options: Any) -> int:
     """  # noqa: D301 - click needs the character
     from cluster.bench.etcd.run import EtcdBench, sections
 
-    return execute(EtcdBench, sections, options, quick={"keys": 50_000, "rounds": 3, "seconds": 2})
+    quick = {"keys": 50_000, "rounds": 3, "seconds": 2, "least_s": 0}
+    return execute(EtcdBench, sections, options, quick=quick)
 
 
 @_bench(
@@ -220,6 +224,7 @@ def kubernetes_command(**options: Any) -> int:
 @flag("--quick", "Fewer records, three rounds: one minute.")
 @parts_option("records", "idle", "metadata")
 @rounds_option("5")
+@seconds_option("5; --quick: 2")
 @report_options
 def kafka_command(**options: Any) -> int:
     """Measure the Kafka brokers with confluent-kafka. It takes about three minutes.
@@ -233,7 +238,7 @@ def kafka_command(**options: Any) -> int:
     """  # noqa: D301 - click needs the character
     from cluster.bench.kafka.run import KafkaBench, sections
 
-    quick = {"rounds": 3, "records": 100_000, "seconds": 2.0}
+    quick = {"rounds": 3, "records": 100_000, "seconds": 2.0, "least_s": 0}
     return execute(KafkaBench, sections, options, quick=quick)
 
 
@@ -264,6 +269,7 @@ def guests_command(**options: Any) -> int:
 @flag("--quick", "Two short rounds: one minute.")
 @parts_option("speed", "failover", "leader", "quorums")
 @rounds_option()
+@seconds_option("2; --quick: 0.5")
 @on_option("the nodes")
 @html_report_options
 def dlog_command(**options: Any) -> int:
@@ -279,7 +285,7 @@ def dlog_command(**options: Any) -> int:
 
     if options["on"] and not options["parts"]:
         options["parts"] = ("speed", "leader", "quorums")
-    return execute(DlogBench, sections, options, quick={"rounds": 2, "seconds": 0.5})
+    return execute(DlogBench, sections, options, quick={"rounds": 2, "seconds": 0.5, "least_s": 0})
 
 
 @_bench("exactly-once", "Measure what idempotence and transactions cost.", "")
@@ -377,6 +383,7 @@ def scale_command(path: Path, nodes: tuple[int, ...], **options: Any) -> int:
     "--policy io=direct,driver=pipeline --peers --svg wal.svg",
 )
 @flag("--quick", "Fewer sizes and rounds, no 4 GiB: under 2 minutes.")
+@flag("--core", "Without other record sizes, strace and 4 GiB: 5 minutes, not 8.")
 @rounds_option()
 @click.option(
     "--policy",
@@ -470,6 +477,7 @@ def peers_command(out: Path, first: int, *, chaos: bool, **options: Any) -> int:
 @_bench("sim", "Count simulated clusters per minute and core.", "--quick")
 @flag("--quick", "100 seeds a round, 3 rounds: about three minutes.")
 @rounds_option()
+@count_option("--seeds", text="Seeds of each profile in a round. [200]")
 @on_option("the seeds")
 @json_option
 def sim_command(**options: Any) -> int:
@@ -522,7 +530,8 @@ def compression_command(**options: Any) -> int:
     """
     from cluster.bench.wal.compression import CompressionBench, sections
 
-    return execute(CompressionBench, sections, options, quick={"rounds": 3, "megabytes": 8})
+    quick = {"rounds": 3, "megabytes": 8, "least_s": 0}
+    return execute(CompressionBench, sections, options, quick=quick)
 
 
 @_bench("cwal", "Write and read CWal files as CWal's own benchmark does.", "--quick")
@@ -536,7 +545,8 @@ def cwal_command(**options: Any) -> int:
     """
     from cluster.bench.wal.cwal import CwalBench, sections
 
-    return execute(CwalBench, sections, options, quick={"rounds": 3, "read_megabytes": 16})
+    quick = {"rounds": 3, "read_megabytes": 16, "least_s": 0}
+    return execute(CwalBench, sections, options, quick=quick)
 
 
 @verb("lab", example="raftdeck dlog lab\nraftdeck dlog lab --copysets record --kill 4 --rounds 1")

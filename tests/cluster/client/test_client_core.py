@@ -319,7 +319,7 @@ def test_without_hints_the_nodes_are_tried_in_turn_ever_more_slowly():
     s = script()
     s.put(timeout_ns=60 * SECOND)
     nodes, waits = [], []
-    for _ in range(9):
+    for _ in range(27):
         sent = s.poll_one()
         nodes.append(sent.node)
         s.refuse(sent, Status.NOT_LEADER)
@@ -327,8 +327,21 @@ def test_without_hints_the_nodes_are_tried_in_turn_ever_more_slowly():
         assert s.poll() == []
         s.sleep()
         waits.append((s.now - before) // MS)
-    assert nodes == [1, 2, 3] * 3
-    assert waits == [2, 4, 8, 16, 32, 50, 50, 50, 50]
+    assert nodes == [1, 2, 3] * 9
+    assert waits == sorted(4 * [2, 4, 8, 16, 32]) + 7 * [50]
+
+
+@pytest.mark.parametrize("successor", [2, 3])
+@pytest.mark.parametrize("elected_ms", [3, 7, 15, 31])
+def test_the_successor_of_a_dead_leader_is_found_soon_after_its_election(elected_ms, successor):
+    s = opened()
+    s.put()
+    elected = s.now + elected_ms * MS
+    while (sent := s.poll_one()).node != successor or s.now < elected:
+        hint = successor if s.now >= elected and sent.node != 1 else 0
+        s.refuse(sent, Status.NOT_LEADER, leader=hint, term=2)
+        s.now = s.core._lanes[GroupId(0), NodeId(0), LINEARIZABLE].route.resume_at
+    assert (s.now - elected) // MS <= 2 + elected_ms // 2
 
 
 def test_a_node_that_did_not_answer_is_not_asked_again_while_others_answer():
