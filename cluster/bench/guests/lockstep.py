@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import subprocess
 import sys
 import time
@@ -15,13 +16,16 @@ from cluster.sim.guests.processes import Processes, command_for
 from cluster.sim.guests.world import run_guest
 
 
-def steps_per_s(raft: Path, seeds: int) -> tuple[int, int]:
-    """Return the rates of the simulator, with its judges, and of the pipe. They take turns, seed by seed."""
+def steps_per_s(raft: Path, seconds: float) -> tuple[int, int]:
+    """Return the rates of the simulator, with its judges, and of the pipe. They take turns, seed by seed.
+
+    Each is measured for at least `seconds`.
+    """
     command = command_for([sys.executable, "-I", "-S", raft])
     count, simulated_s, piped_s = 0, 0.0, 0.0
     with Processes(command) as processes, contextlib.ExitStack() as stack:
         children: dict[int, subprocess.Popen[bytes]] = {}
-        for plan in map(draw_guest_plan, range(1, seeds + 1)):
+        for plan in map(draw_guest_plan, itertools.count(1)):
             journal = run_guest(plan, processes, journal=True).journal
             steps = [step for step in journal if isinstance(step, Step)]
             for step in steps:
@@ -36,6 +40,8 @@ def steps_per_s(raft: Path, seeds: int) -> tuple[int, int]:
             _pipe(steps, children)
             simulated_s += between - began
             piped_s += time.perf_counter() - between
+            if min(simulated_s, piped_s) >= seconds:
+                break
     return round(count / simulated_s), round(count / piped_s)
 
 

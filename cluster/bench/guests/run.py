@@ -23,7 +23,7 @@ from typing import Final
 from cluster.bench.clusters import launched
 from cluster.bench.guests import relay
 from cluster.bench.guests.lockstep import steps_per_s
-from cluster.bench.harness import Bench, Results, Row, Say, by_turns
+from cluster.bench.harness import LEAST_S, Bench, Results, Row, Say, by_turns
 from cluster.bench.page import Section
 from cluster.bench.report import BenchReport, judge, limit, median
 from cluster.guest.client import GuestClient
@@ -33,7 +33,6 @@ from cluster.supervisor.children.processes import NodeProgram
 MESSAGES_PER_S_GOAL: Final = 5_000
 FIRST_ANSWER_S_MAX: Final = 2.0
 SHARE_OF_PIPE_GOAL: Final = 0.5
-SEEDS_PER_S: Final = 3
 OPEN_PER_NODE: Final = 4
 TIMEOUT_S: Final = 60.0
 _ECHO: Final = {"type": "echo", "echo": "hello"}
@@ -78,8 +77,8 @@ def _round(bench: GuestsBench) -> Row:
         row["echo_per_s"] = _messages_per_s(cluster, client, bench, _echo)
         row["gossip_per_s"] = _messages_per_s(cluster, client, bench, _gossip)
     if bench.raft is not None:
-        seeds = max(1, round(SEEDS_PER_S * bench.seconds))
-        row["simulated_per_s"], row["piped_per_s"] = steps_per_s(bench.raft, seeds)
+        seconds = min(LEAST_S, bench.seconds)
+        row["simulated_per_s"], row["piped_per_s"] = steps_per_s(bench.raft, seconds)
     return row
 
 
