@@ -6,21 +6,23 @@ tests/repo/test_performance.py fails if a page differs from what this would writ
 
 from __future__ import annotations
 
+import os
 import re
 import sys
 from collections.abc import Iterator, Mapping, Sequence
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 from typing import Any
 
 import click
 import msgspec
+import psutil
 
 from cluster.bench.claims import claims
 from cluster.bench.claims import page as claims_page
 from cluster.bench.claims.claims import Measurement, Run
 from cluster.bench.page import figure
-from cluster.bench.report import commit
+from cluster.bench.report import commit, median, spread_percent
 from cluster.system.exits import CommandError, Exit
 from dashboard.cli.common.output import note
 from dashboard.cli.measure.claims_run import Runner, measure_all, write_whole
@@ -31,6 +33,16 @@ from scripts.reference import table as markdown_table
 ROOT = Path(__file__).resolve().parents[1]
 COMMAND = ".venv/bin/python -m scripts.performance"
 IN_README = re.compile(r"(?<=<!-- headline: begin -->\n).*?(?=<!-- headline: end -->)", re.S)
+WRITTEN = (
+    "README.md",
+    "docs/reference/performance.md",
+    "docs/reference/claims.md",
+    "cluster/bench/claims/claims.json",
+)
+BUSY = "busy_cores_before"
+BUSY_CORES_MAX = 0.2
+LOOK_S = 2
+WAIT_S_MAX = 600
 
 
 class Table(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -63,6 +75,7 @@ class Page(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The content of performance.toml."""
 
     introduction: str
+    provisional: str
     renewal: str
     run: dict[str, Run]
     headline: list[Headline]
@@ -77,63 +90,118 @@ def page() -> Page:
 
 def runs_named(names: Sequence[str]) -> dict[str, Run]:
     """Return the runs with these names; `headline`, `claims` and `all` stand for several. Raises `CommandError`."""
-    known = {one.run: (claims.table().run | page().run)[one.run] for one in page().section}
-    sets = {"headline": [one.run for one in page().headline], "all": list(known)}
-    sets["claims"] = list(claims.table().run)
-    known |= claims.table().run
+    known = page().run | {
+        name: x for name, x in claims.table().run.items() if name not in page().run
+    }
+    sets = {"headline": [one.run for one in page().headline], "all": list(page().run)}
+    sets["claims"] = [name for name in known if name not in page().run]
     if unknown := [name for name in names if name not in known | sets]:
         text = f"there is no run {unknown[0]!r}; there are: {', '.join([*sets, *known])}"
         raise CommandError(Exit.USAGE, text)
     return {one: known[one] for name in names for one in sets.get(name, [name])}
 
 
-def _value(expression: str, row: Mapping[str, Any]) -> Any:
+def is_provisional(name: str, run: Measurement) -> bool:
+    """Tell whether a run had other options than the page asks for, or did not wait for a quiet machine."""
+    wanted = page().run[name]
+    commands = wanted.command, f"{wanted.command} {wanted.optional}"
+    return run.command not in commands or BUSY not in run.machine
+
+
+def _rate(
+    row: Mapping[str, Any], source: str | Sequence[float], digits: int | None = None
+) -> str | None:
+    """Return a median with its spread. `source` is the rounds, or the path of a field of the row."""
+    if isinstance(source, str):
+        side, _, name = source.rpartition(".")
+        row = row[side] if side else row
+        value, rounds = row[name], row.get(f"{name}_rounds", ())
+    else:
+        value, rounds = median(source), source
+    if value is None:
+        return None
+    text, spread = figure(value if digits is None else round(value, digits)), spread_percent(rounds)
+    return text if spread is None else f"{text} ±{spread}%"
+
+
+def _span(rounds: Sequence[float]) -> str | None:
+    return f"{figure(min(rounds))} to {figure(max(rounds))}" if rounds else None
+
+
+def _value(expression: str, row: Mapping[str, Any], stored: Mapping[str, Measurement]) -> Any:
     """Compute an expression from the fields of a row; None if the row lacks one, or has null there."""
+
+    def each(name: str, where: str, value: str) -> list[Any]:
+        return [_value(value, x, stored) for x in stored[name].rows if _value(where, x, stored)]
+
+    names = {**row, "rate": partial(_rate, row), "span": _span, "each": each}
     try:
-        return eval(expression, dict(row))  # noqa: S307 - only performance.toml has expressions
-    except (NameError, KeyError, TypeError):
+        return eval(expression, names)  # noqa: S307 - only performance.toml has expressions
+    except (NameError, LookupError, TypeError):
         return None
 
 
-def _cells(where: str, columns: Sequence[str], run: Measurement) -> list[list[str]]:
-    rows = [[_value(one, row) for one in columns] for row in run.rows if _value(where, row)]
-    for number, column in enumerate(columns):
-        if all(row[number] is None for row in rows):
-            text = f"`{run.command}` has no {column} where {where}; mend scripts/performance.toml"
+def _columns(table: Table, name: str, stored: Mapping[str, Measurement]) -> dict[str, list[str]]:
+    """Return the cells by heading. Only a provisional run may lack a column."""
+    run, found = stored[name], {}
+    rows = [row for row in run.rows if _value(table.where, row, stored)]
+    for heading, column in table.columns.items():
+        values = [_value(column, row, stored) for row in rows]
+        if any(value is not None for value in values):
+            found[heading] = ["0" if value == 0 else figure(value) for value in values]
+        elif not is_provisional(name, run):
+            text = f"`{run.command}` has no {column} where {table.where}; mend scripts/performance.toml"
             raise CommandError(Exit.FAILED, text)
-    return [["0" if value == 0 else figure(value) for value in row] for row in rows]
+    return found
 
 
 def headline(stored: Mapping[str, Measurement]) -> str:
     """Return the table of the headline figures."""
-    rows = [
-        (one.what, f"{_cells(one.where, [one.value], stored[one.run])[0][0]} {one.unit}")
-        for one in page().headline
-        if one.run in stored
-    ]
+    rows = []
+    for one in page().headline:
+        if one.run in stored:
+            value = _columns(Table(one.where, {"": one.value}), one.run, stored)[""][0]
+            mark = " (provisional)" if is_provisional(one.run, stored[one.run]) else ""
+            rows.append((one.what, f"{value} {one.unit}{mark}"))
     return markdown_table(["what", "measured"], rows)
 
 
-def _section(section: Section, run: Measurement | None) -> Iterator[str]:
+def _section(section: Section, stored: Mapping[str, Measurement]) -> Iterator[str]:
     yield f"## {section.title}"
-    for table in section.table:
-        if table.text:
-            yield table.text.strip()
-        if run:
-            rows = _cells(table.where, list(table.columns.values()), run)
-            yield markdown_table(list(table.columns), rows)
-    if run:
-        yield f"Run `{section.run}`: `{run.command}`, {claims_page.origin(run)}."
-    else:
+    if (run := stored.get(section.run)) is None:
         yield f"The run `{section.run}` has no stored measurement."
+        return
+    for table in section.table:
+        if columns := _columns(table, section.run, stored):
+            if table.text:
+                yield table.text
+            yield markdown_table(list(columns), list(zip(*columns.values(), strict=True)))
+    mark = (
+        f" Provisional; load average {run.load[0]:.1f}." if is_provisional(section.run, run) else ""
+    )
+    yield f"Run `{section.run}`: `{run.command}`.{mark}"
+
+
+def _origin(stored: Mapping[str, Measurement]) -> Iterator[str]:
+    """Name each machine once. If there are several, the one with the most runs comes first."""
+    machines: dict[str, list[str]] = {}
+    shown = {name: stored[name] for name in page().run if name in stored}
+    for name, run in shown.items():
+        machines.setdefault(claims_page.machine_text(run), []).append(name)
+    for place, (machine, names) in enumerate(sorted(machines.items(), key=lambda x: -len(x[1]))):
+        times = {f"{shown[x].date} at commit {claims_page.commit_text(shown[x])}" for x in names}
+        which = f"Another machine ran `{'`, `'.join(names)}`" if place else "The machine"
+        yield f"{which}: {machine}. Measured on {', '.join(sorted(times))}."
+    if any(is_provisional(name, run) for name, run in shown.items()):
+        yield page().provisional
 
 
 def pages(stored: Mapping[str, Measurement]) -> dict[Path, str]:
     """Return the text of each file that shows measurements."""
     parts = [f"<!-- Made from scripts/performance.toml by: {COMMAND} -->", page().introduction]
-    parts.append(headline(stored))
+    parts += [*_origin(stored), headline(stored)]
     for section in page().section:
-        parts += _section(section, stored.get(section.run))
+        parts += _section(section, stored)
     parts.append(page().renewal)
     readme = (ROOT / "README.md").read_text("utf-8")
     return {
@@ -145,30 +213,65 @@ def pages(stored: Mapping[str, Measurement]) -> dict[Path, str]:
     }
 
 
+def wait_for_quiet() -> float:
+    """Wait until the processors neither work nor wait for the disk. Return the busy cores.
+
+    The load average would not do: it needs minutes to forget the bench before.
+    """
+    os.sync()
+    for waited_s in range(0, WAIT_S_MAX, LOOK_S):
+        cores = psutil.cpu_times_percent(LOOK_S, percpu=True)
+        busy = round(sum(1 - core.idle / 100 for core in cores), 2)
+        if busy <= BUSY_CORES_MAX:
+            return busy
+        if waited_s % 30 == 0:
+            note(f"waiting for a quiet machine: {busy} cores are busy, {BUSY_CORES_MAX} may be")
+    raise CommandError(Exit.UNFIT, f"the machine was busy for {WAIT_S_MAX} s; stop its other work")
+
+
+def _write_pages(stored: Mapping[str, Measurement]) -> None:
+    for path, text in pages(stored).items():
+        write_whole(path, text.encode())
+        note(f"wrote {path.relative_to(ROOT)}")
+
+
 @click.command()
 @click.argument("names", nargs=-1, metavar="[RUN]...")
-@click.option("--quick", is_flag=True, help="Less data and fewer rounds.")
+@click.option("--quick", is_flag=True, help="Less data and fewer rounds; not for headline figures.")
 @data_option
 def main(names: tuple[str, ...], data: Path | None, *, quick: bool) -> None:
     """Measure each RUN (or `headline`, `claims`, or `all` of the page), store the results, and write the pages.
 
-    Exit code 3 means that a run failed; its earlier result stays.
+    Each run waits for a quiet machine, and is stored when it ends. Exit code 3 means that a run failed; its earlier
+    result stays.
     """
-    failures: dict[str, str] = {}
+    left: list[str] = []
     try:
-        stored = claims.read_results(claims.SHIPPED)
-        if wanted := runs_named(names):
+        wanted, known = runs_named(names), runs_named(["all", "claims"])
+        if quick and (refused := [name for name in runs_named(["headline"]) if name in wanted]):
+            text = f"headline figures need full runs; measure without --quick: {' '.join(refused)}"
+            raise CommandError(Exit.USAGE, text)
+        stored = {
+            name: x for name, x in claims.read_results(claims.SHIPPED).items() if name in known
+        }
+        left += wanted
+        for name, run in wanted.items():
+            facts, before = {BUSY: wait_for_quiet()}, stored.get(name)
             with scratch(data) as directory:
-                runner = Runner(directory, commit(), quick, note)
-                _, failures = measure_all(runner, wanted, stored, claims.SHIPPED)
-        for path, text in pages(stored).items():
-            write_whole(path, text.encode())
-            note(f"wrote {path.relative_to(ROOT)}")
+                runner = Runner(directory, commit(*WRITTEN), quick, note, facts=facts)
+                measure_all(runner, {name: run}, stored, claims.SHIPPED)
+            if stored.get(name) is not before:
+                left.remove(name)
+                _write_pages(stored)
+        if not wanted:
+            _write_pages(stored)
     except CommandError as error:
         note(str(error))
         sys.exit(error.exit_code)
-    if failures:
-        note(f"not measured: {', '.join(failures)}")
+    finally:
+        if left:
+            note(f"not renewed: {' '.join(left)}")
+    if left:
         sys.exit(Exit.UNKNOWN)
 
 

@@ -5,12 +5,13 @@ from __future__ import annotations
 import contextlib
 import math
 import shutil
+import statistics
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, ClassVar, TypeVar
+from typing import Any, ClassVar, Final, TypeVar
 
 import psutil
 
@@ -22,6 +23,8 @@ from cluster.system.exits import UnfitEnvironmentError, is_of_output
 Row = dict[str, Any]
 Say = Callable[[str], None]
 """Takes a line of progress."""
+LEAST_S: Final = 1.0
+"""In a full run, a rate is measured for so long in each round."""
 _Side = TypeVar("_Side")
 _Sample = TypeVar("_Sample")
 
@@ -47,7 +50,8 @@ class Bench(ABC):
     """The cases of a bench, and how they are measured.
 
     A subclass is a dataclass, and each option of its command sets the field of the same name. These mean the same
-    everywhere: `parts` to run, the number of `rounds`, and the `seconds` of one turn.
+    everywhere: `parts` to run, the number of `rounds`, and the `seconds` of one turn. A turn with a
+    fixed amount of work repeats it for `least_s`, which is 0 with `--quick`.
     """
 
     name: ClassVar[str]
@@ -107,6 +111,8 @@ class Turns:
 
     rounds: int
     seconds: float = math.inf
+    least_s: float = 0.0
+    """For how long each turn repeats its work: see `repeated`."""
 
     def __iter__(self) -> Iterator[int]:
         deadline = time.monotonic() + self.seconds
@@ -138,9 +144,35 @@ def by_turns(
     return samples
 
 
+def repeated(
+    work: Callable[[], _Sample], least_s: float, seconds_of: Callable[[_Sample], float]
+) -> list[_Sample]:
+    """Do some work once, and then again until the times that it reports add up to `least_s`."""
+    samples = [work()]
+    left_s = least_s - seconds_of(samples[0])
+    while left_s > 0:
+        samples.append(work())
+        left_s -= seconds_of(samples[-1])
+    return samples
+
+
+def mean_seconds(work: Callable[[], float], least_s: float) -> float:
+    """Return the mean time of `repeated` work that returns its own seconds."""
+    return statistics.fmean(repeated(work, least_s, float))
+
+
+def with_rounds(name: str, values: Sequence[float]) -> Row:
+    """Return the median as the field `name`, and all values as `name_rounds`, which gives the spread."""
+    return {name: median(values), f"{name}_rounds": [round(value, 4) for value in values]}
+
+
 def medians_of(samples: Sequence[Mapping[str, float | None]]) -> Row:
-    """Return the median of each figure."""
-    return {name: median(sample[name] for sample in samples) for name in samples[0]}
+    """Return the median of each figure. A rate, whose name ends with `per_s`, also keeps its rounds."""
+    row: Row = {}
+    for name in samples[0]:
+        values = [value for sample in samples if (value := sample[name]) is not None]
+        row |= with_rounds(name, values) if name.endswith("per_s") else {name: median(values)}
+    return row
 
 
 def timed(work: Callable[..., _Sample], *arguments: object) -> tuple[float, _Sample]:

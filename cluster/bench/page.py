@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from itertools import takewhile
 from typing import Any, Final
 
-from cluster.bench.report import BenchReport
+from cluster.bench.report import BenchReport, spread_percent
 from cluster.view.page import Element, element, render
 from cluster.view.signs import UNKNOWN
 from cluster.view.tables import aligned
@@ -98,6 +98,11 @@ def table(
 def _field(row: Mapping[str, Any], path: str) -> Any:
     name, _, rest = path.partition(".")
     return _field(row[name], rest) if rest else row.get(name)
+
+
+def spread_of(path: str) -> Callable[[Mapping[str, Any]], int | None]:
+    """Return a column with the spread of the rounds in a field."""
+    return lambda row: spread_percent(_field(row, path) or ())
 
 
 def bar(share: float) -> str:

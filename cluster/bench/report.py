@@ -102,6 +102,13 @@ def median(values: Iterable[float | None]) -> float | None:
     return statistics.median(known) if known else None
 
 
+def spread_percent(rounds: Sequence[float]) -> int | None:
+    """Return half the distance between the extremes, in percent of the median; None without two rounds."""
+    if len(rounds) < 2 or not (middle := median(rounds)):
+        return None
+    return round(50 * (max(rounds) - min(rounds)) / middle)
+
+
 def rounded(value: float | None, digits: int = 4) -> float | None:
     """Round a value that may be unknown."""
     return None if value is None else round(value, digits)
@@ -206,8 +213,8 @@ def file_system(directory: Path) -> str:
     return found.fstype if found else "unknown"
 
 
-def commit() -> str | None:
-    """Return the measured commit, or the version outside of a checkout."""
+def commit(*ignored: str) -> str | None:
+    """Return the measured commit, or the version outside of a checkout. The files `ignored` may differ."""
     root = Path(__file__).resolve().parents[2]
     head = _git(root, "rev-parse", "HEAD") if (root / ".git").exists() else None
     if head is None:
@@ -215,7 +222,8 @@ def commit() -> str | None:
             return f"version {version('raftdeck')}"
         except PackageNotFoundError:
             return None
-    changed = _git(root, "status", "--porcelain", "--untracked-files=no")
+    others = (f":(exclude){path}" for path in ignored)
+    changed = _git(root, "status", "--porcelain", "--untracked-files=no", "--", *others)
     return head + ("-dirty" if changed else "")
 
 

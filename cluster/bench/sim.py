@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from cluster.bench.harness import Bench, Results, Row, Say, by_turns, medians_of
-from cluster.bench.page import Section, table
+from cluster.bench.page import Columns, Section, spread_of, table
 from cluster.bench.report import BenchReport, judge, limit, required
 from cluster.sim.campaigns.campaign import run_campaign, run_seed
 from cluster.sim.campaigns.parallel import Task, run_task
@@ -25,9 +25,10 @@ from cluster.supervisor.hosts.connection import RayPool, pool_on
 LITE_GOAL: Final = 300.0
 PROFILES: Final[tuple[Profile, ...]] = ("lite", "swarm")
 _WARM_SEEDS: Final = 10
-_COLUMNS: Final = {
+_COLUMNS: Final[Columns] = {
     "PROFILE": "profile",
     "SEEDS/MIN": "seeds_per_cpu_minute",
+    "± %": spread_of("every_round"),
     "WALL": "seeds_per_wall_minute",
     "EVENTS/SEED": "events_per_seed",
     "EVENTS/S": "events_per_s",
@@ -94,7 +95,7 @@ def _round(profile: Profile, firsts: Iterator[int], seeds: int, pool: RayPool | 
 
 def _row(profile: Profile, taken: Sequence[dict[str, float]]) -> dict[str, Any]:
     row: dict[str, Any] = {"profile": profile, "rounds": len(taken)}
-    row |= {name: round(value, 2) for name, value in medians_of(taken).items()}
+    row |= {name: round(value, 2) for name, value in medians_of(taken).items() if name in taken[0]}
     row["failed"] = sum(int(each["failed"]) for each in taken)
     row["every_round"] = [round(each["seeds_per_cpu_minute"], 1) for each in taken]
     return row

@@ -24,7 +24,7 @@ from typing import Final
 from cluster.bench.children import ANSWER_TIMEOUT_S, run_python, wait_until
 from cluster.bench.clusters import restart_seconds
 from cluster.bench.harness import Bench, Needs, Results, Say, by_turns, temporary, timed
-from cluster.bench.page import Section
+from cluster.bench.page import Columns, Section, spread_of, table
 from cluster.bench.peers.etcd import etcd_command, find_etcd
 from cluster.bench.peers.members import Members
 from cluster.bench.report import BenchReport, Ratio, median, quotient
@@ -57,7 +57,7 @@ class StartBench(Bench):
 
     name = "start"
     directory: Path
-    rounds: int = 5
+    rounds: int = 15
 
     def needs(self) -> Needs:
         """See `Bench`."""
@@ -80,7 +80,7 @@ class StartBench(Bench):
                 {
                     "section": "start", "case": name, "what": title, "seconds": seconds,
                     "beside": beside and REFERENCES[reference], "beside_seconds": beside,
-                    "seconds_rounds": taken[name],
+                    "seconds_rounds": taken[name], "beside_seconds_rounds": taken.get(reference, []),
                 }
             )  # fmt: skip
             if ratio := quotient(seconds, beside):
@@ -90,10 +90,19 @@ class StartBench(Bench):
 
 def sections(report: BenchReport) -> list[Section]:
     """Return the results for people."""
-    rows = [[x["what"], x["seconds"], x["beside"], x["beside_seconds"]] for x in report.rows]
-    text = "Times are medians in seconds. In the ratios, lower is better."
-    columns = ("CASE", "TIME", "COMPARED WITH", "ITS TIME")
-    return [Section("What a script waits for", [text], columns, rows)]
+    text = (
+        "Times are medians in seconds. etcd waits for a random election timeout, so it needs many rounds."
+        " In the ratios, lower is better."
+    )
+    columns: Columns = {
+        "CASE": "what",
+        "TIME": "seconds",
+        "± %": spread_of("seconds_rounds"),
+        "COMPARED WITH": "beside",
+        "ITS TIME": "beside_seconds",
+        "ITS ± %": spread_of("beside_seconds_rounds"),
+    }
+    return table("What a script waits for", report.rows, columns, text)
 
 
 def _round(directory: Path, etcd: Path | None) -> dict[str, float]:

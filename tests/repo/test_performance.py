@@ -1,5 +1,7 @@
 """scripts/performance.py: the page of measured figures, and the command that renews it."""
 
+from types import SimpleNamespace
+
 import pytest
 from click.testing import CliRunner
 from msgspec.structs import replace
@@ -10,6 +12,11 @@ from cluster.system.exits import CommandError
 from dashboard.cli.measure.claims_run import Runner
 from scripts import performance
 from tests.repo.command_lines import parse
+
+
+def renewed(name, rows):
+    old, command = read_results(SHIPPED)[name], performance.page().run[name].command
+    return replace(old, command=command, machine=old.machine | {performance.BUSY: 0}, rows=rows)
 
 
 def test_the_pages_show_the_stored_measurements():
@@ -32,18 +39,24 @@ def test_every_command_accepts_the_arguments_that_the_runner_gives_it(tmp_path, 
 
 def test_a_figure_that_a_bench_no_longer_prints_is_an_error():
     stored = read_results(SHIPPED)
-    stored["cwal"] = replace(stored["cwal"], rows=[{"what": "no sync", "syncs": 0}])
-    with pytest.raises(CommandError, match="has no us_per_entry"):
+    stored["cwal"] = renewed("cwal", [{"what": "no sync", "syncs": 0}])
+    with pytest.raises(CommandError, match=r"has no .*us_per_entry"):
         performance.pages(stored)
 
 
-def test_a_renewal_replaces_the_good_run_and_keeps_the_failed_one(tmp_path, monkeypatch):
+@pytest.mark.parametrize(
+    ("trouble", "code"),
+    [(CommandError(performance.Exit.UNFIT, "no disk"), 3), (KeyboardInterrupt, 1)],
+)
+def test_a_renewal_replaces_the_good_run_and_keeps_the_failed_one(
+    trouble, code, tmp_path, monkeypatch
+):
     before = read_results(SHIPPED)
     row = {"what": "a made-up method", "seconds": 12.5}
 
     def measure(_runner, run):
         if "cwal" in run.command:
-            raise CommandError(performance.Exit.UNFIT, "no disk")
+            raise trouble
         return replace(before["cwal"], command=run.command, rows=[row])
 
     (tmp_path / "docs/reference").mkdir(parents=True)
@@ -54,13 +67,42 @@ def test_a_renewal_replaces_the_good_run_and_keeps_the_failed_one(tmp_path, monk
     monkeypatch.setattr(claims, "SHIPPED", tmp_path / "results.json")
     monkeypatch.setattr(performance, "ROOT", tmp_path)
     monkeypatch.setattr(Runner, "measure", measure)
+    waits = [0.0, 0.0]
+    monkeypatch.setattr(performance, "wait_for_quiet", waits.pop)
     words = ["check", "cwal", "--data", str(tmp_path)]
-    assert CliRunner().invoke(performance.main, words).exit_code == 3
+    result = CliRunner().invoke(performance.main, words)
+    assert (result.exit_code, waits) == (code, [])
+    assert "not renewed: cwal\n" in result.stderr
     after = read_results(tmp_path / "results.json")
     assert (after["check"].rows, after["cwal"]) == ([row], before["cwal"])
     page = (tmp_path / "docs/reference/performance.md").read_text("utf-8")
     assert "| a made-up method | 12.5 |" in page
     assert (tmp_path / "README.md").read_text("utf-8").splitlines()[2] == "| what | measured |"
+
+
+def test_a_headline_has_its_spread_and_is_provisional_after_a_short_or_unchecked_run():
+    run = renewed("sim", [{"profile": "lite", "every_round": [180, 200, 260]}])
+    assert "| 200 ±20% per minute and core |" in performance.headline({"sim": run})
+    for poorer in replace(run, command=f"{run.command} --quick"), replace(run, machine={}):
+        assert "core (provisional) |" in performance.headline({"sim": poorer})
+
+
+def test_quick_is_refused_for_a_headline_figure(monkeypatch):
+    monkeypatch.setattr(performance, "wait_for_quiet", lambda: pytest.fail("it has started"))
+    result = CliRunner().invoke(performance.main, ["--quick", "check", "wal"])
+    assert result.exit_code == 2
+    assert "without --quick: wal" in result.stderr
+
+
+def test_a_run_waits_for_idle_cores_but_not_forever(monkeypatch):
+    idle = iter([0, 70, 95])
+    monkeypatch.setattr("os.sync", lambda: None)
+    monkeypatch.setattr(
+        "psutil.cpu_times_percent", lambda *_, **__: 2 * [SimpleNamespace(idle=next(idle, 0))]
+    )
+    assert performance.wait_for_quiet() == 0.1
+    with pytest.raises(CommandError, match="stop its other work"):
+        performance.wait_for_quiet()
 
 
 def test_an_unknown_run_is_refused_before_any_work():

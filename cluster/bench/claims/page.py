@@ -110,7 +110,9 @@ def as_text(found: Sequence[Finding], width: int) -> str:
                 lines += textwrap.wrap(text, width, initial_indent=head, subsequent_indent=indent)
             lines += [f"{indent}$ {measurement.command}", ""] if measurement else [""]
     runs = _runs(found).values()
-    for origin in dict.fromkeys(f"{x.date}, commit {_commit(x)}, {_machine(x)}" for x in runs):
+    for origin in dict.fromkeys(
+        f"{x.date}, commit {commit_text(x)}, {machine_text(x)}" for x in runs
+    ):
         lines += textwrap.wrap(f"Measured on {origin}.", width)
     if runs:
         loads = [load for run in runs for load in run.load if load is not None]
@@ -132,7 +134,7 @@ def as_markdown(found: Sequence[Finding]) -> str:
     lines += _head("command", "date", "commit", "machine", "load", "seconds")
     for run in _runs(found).values():
         load = ", ".join(f"{load:.1f}" for load in run.load if load is not None)
-        cells = run.date, _commit(run), _machine(run), load, f"{run.seconds:.0f}"
+        cells = run.date, commit_text(run), machine_text(run), load, f"{run.seconds:.0f}"
         lines.append(_line(f"`{run.command}`", *cells))
     return "\n".join(lines) + "\n"
 
@@ -150,16 +152,11 @@ def as_document(found: Sequence[Finding]) -> dict[str, Any]:
     return {"schema": "raftdeck.claims/2", "claims": claims}
 
 
-def origin(run: Measurement) -> str:
-    """Return when and where a command ran, as part of a sentence."""
-    return f"on {run.date} at commit {_commit(run)}, with {_machine(run)}; load average {run.load[0]:.1f} at the start"
-
-
 def _row(finding: Finding) -> str:
     claim, run = finding.claim, finding.measurement
     proof = [f"{verdict} if `{rule}`" for verdict, rule in _rules(claim).items()]
     if run:
-        proof.append(f"`{run.command}` ([{run.date}, {_commit(run)}](#the-runs))")
+        proof.append(f"`{run.command}` ([{run.date}, {commit_text(run)}](#the-runs))")
     return _line(
         f"**{claim.place}**<br>{claim.sentence}",
         f"**{finding.verdict}**",
@@ -186,12 +183,14 @@ def _runs(found: Sequence[Finding]) -> dict[str, Measurement]:
     return {x.claim.run: x.measurement for x in found if x.measurement}
 
 
-def _commit(run: Measurement) -> str:
+def commit_text(run: Measurement) -> str:
+    """Return the short name of the measured commit."""
     commit = run.commit or "unknown"
     return commit if commit.startswith("version") else commit[:7] + commit[40:]
 
 
-def _machine(run: Measurement) -> str:
+def machine_text(run: Measurement) -> str:
+    """Return where a command ran."""
     facts = {"cores": " cores", "cpu": "", "memory_gib": " GiB", "file_system": "", "kernel": "", "python": ""}  # fmt: skip
     return ", ".join(f"{run.machine.get(name, '–')}{unit}" for name, unit in facts.items())
 

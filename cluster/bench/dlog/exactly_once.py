@@ -12,9 +12,19 @@ from typing import Final
 
 from cluster.bench.dlog.run import write_for
 from cluster.bench.dlog.stage import TIMEOUT_S, VALUE, staged
-from cluster.bench.harness import Bench, Needs, Results, Row, Say, by_turns, timed
-from cluster.bench.page import Section, table
-from cluster.bench.report import BenchReport, Ratio, median, quotient
+from cluster.bench.harness import (
+    LEAST_S,
+    Bench,
+    Needs,
+    Results,
+    Row,
+    Say,
+    by_turns,
+    timed,
+    with_rounds,
+)
+from cluster.bench.page import Columns, Section, spread_of, table
+from cluster.bench.report import BenchReport, Ratio, quotient
 from cluster.dlog.admin import Admin
 from cluster.dlog.group_consumer import GroupConsumer
 from cluster.dlog.percolator.client import Percolator
@@ -23,7 +33,7 @@ from cluster.dlog.transactional import TransactionalProducer
 from node.limits import MIB
 from wal.common.quantiles import quantile
 
-SAMPLES: Final = 200
+SAMPLES: Final = 60
 """Of each kind of write, in each round."""
 PLAIN, IDEMPOTENT, TRANSACTION = "plain", "idempotent", "transaction, 1 partition"
 
@@ -49,8 +59,8 @@ class ExactlyOnceBench(Bench):
             for _ in range(SAMPLES):
                 for who in random.sample(list(writes), len(writes)):
                     times[who].append(1e3 * timed(writes[who])[0])
-            for who in (PLAIN, IDEMPOTENT, IDEMPOTENT, PLAIN):
-                rates[who].append(write_for(producers[who], 0.5))
+            for who in random.sample(list(producers), len(producers)):
+                rates[who].append(write_for(producers[who], LEAST_S))
 
         with staged(self.directory, 3, self.on) as (_, admin), contextlib.ExitStack() as stack:
             admin.create("bench", retain_bytes=64 * MIB)
@@ -69,7 +79,7 @@ class ExactlyOnceBench(Bench):
                 "who": who,
                 "p50_ms": quantile(times[who], 0.5),
                 "p99_ms": quantile(times[who], 0.99),
-                "per_s": median(rates[who]),
+                **with_rounds("per_s", rates[who]),
             }
             for who in writes
         ]
@@ -121,5 +131,11 @@ def sections(report: BenchReport) -> Iterator[Section]:
         "The times are for one write at a time, by turns. The rates are for 1,000 outstanding records. The"
         " document claims less than 5 % more latency for idempotence, and 10 to 20 ms more for a transaction."
     )
-    columns = {"WHO": "who", "P50 ms": "p50_ms", "P99 ms": "p99_ms", "RECORDS/s": "per_s"}
+    columns: Columns = {
+        "WHO": "who",
+        "P50 ms": "p50_ms",
+        "P99 ms": "p99_ms",
+        "RECORDS/s": "per_s",
+        "± %": spread_of("per_s_rounds"),
+    }
     yield from table("3 nodes, records of 1 KiB", report.rows, columns, text)

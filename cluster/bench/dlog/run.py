@@ -16,8 +16,18 @@ from typing import Any, Final
 
 from cluster.bench.dlog import jetstream
 from cluster.bench.dlog.stage import TIMEOUT_S, VALUE, staged
-from cluster.bench.harness import Bench, Needs, Results, Row, Say, by_turns, medians_of
-from cluster.bench.page import Columns, Section, table
+from cluster.bench.harness import (
+    LEAST_S,
+    Bench,
+    Needs,
+    Results,
+    Row,
+    Say,
+    by_turns,
+    medians_of,
+    repeated,
+)
+from cluster.bench.page import Columns, Section, spread_of, table
 from cluster.bench.replication.contestants import BareSide, Case
 from cluster.bench.report import BenchReport, judge, limit, median, quotient
 from cluster.client.types import ClientError
@@ -51,6 +61,7 @@ class DlogBench(Bench):
     rounds: int = 5
     seconds: float = 2.0
     on: str = ""
+    least_s: float = LEAST_S
 
     def needs(self) -> Needs:
         """See `Bench`."""
@@ -92,12 +103,16 @@ def _speed(bench: DlogBench, say: Say) -> list[Row]:
         return rate
 
     def consume() -> float:
+        taken = repeated(read, bench.least_s, lambda sample: sample[0])
+        return sum(count for _, count in taken) / sum(seconds for seconds, _ in taken)
+
+    def read() -> tuple[float, int]:
         with Consumer(admin.endpoints, "bench", follow=False) as consumer:
             began, count = time.monotonic(), 0
             while not consumer.has_ended:
                 with contextlib.suppress(TrimmedError):
                     count += len(consumer.poll())
-            return count / (time.monotonic() - began)
+            return time.monotonic() - began, count
 
     with (
         staged(bench.directory, 3, bench.on) as (cluster, admin),
@@ -228,6 +243,7 @@ def sections(report: BenchReport) -> Iterator[Section]:
     columns: Columns = {
         "WHO": "who",
         "RECORDS/s": "per_s",
+        "± %": spread_of("rounds"),
         "MB/s": lambda row: row["per_s"] * KIB / 1e6,
     }
     yield from table("3 nodes, 1 KiB records, 1,000 outstanding", report.section("speed"), columns)

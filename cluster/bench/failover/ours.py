@@ -14,7 +14,7 @@ import zmq
 
 from cluster.bench.children import ChildError, Resources, wait_until
 from cluster.bench.clusters import launched
-from cluster.bench.failover.outage import Outage
+from cluster.bench.failover.outage import WARM_S, Outage
 from cluster.client.types import ClientError
 from cluster.load.probe import Probe
 from cluster.local import READY_TIMEOUT_S
@@ -26,6 +26,8 @@ NODES: Final = 3
 STALL_MS: Final = 3_000
 """How long a disk hangs. The leader must give up its leadership long before that."""
 ANSWER_S: Final = 0.5
+UNDISTURBED_S: Final = 0.1
+"""After an event, nobody asks the nodes for their status, because the answer would delay the election."""
 
 
 class OurSide(Resources):
@@ -42,8 +44,6 @@ class OurSide(Resources):
             self._pool = AdminPool(context, endpoints)
             stack.callback(self._pool.close)
             self._client = stack.enter_context(self._cluster.client())
-            self._probe = Probe(self._put)
-            stack.callback(self._probe.close)
             self._stack = stack.pop_all()
 
     def _put(self, number: int) -> bool:
@@ -58,8 +58,11 @@ class OurSide(Resources):
         self._cluster.wait_for(
             lambda frame: len(frame.healthy()) == NODES, READY_TIMEOUT_S, "the nodes do not recover"
         )
-        self._probe.forget()
-        self._probe.first_after(time.monotonic())
+        with Probe(self._put) as probe:
+            return self._strike(case, probe)
+
+    def _strike(self, case: str, probe: Probe) -> Outage:
+        probe.first_after(time.monotonic() + WARM_S)
         frame = self._cluster.frame()
         leader = frame.leader()
         if leader is None:
@@ -71,7 +74,7 @@ class OurSide(Resources):
         began_s = time.monotonic()
         begin()
         try:
-            return self._follow(began_s, leader, state.term)
+            return self._follow(probe, began_s, leader, state.term)
         finally:
             end()
 
@@ -100,11 +103,12 @@ class OurSide(Resources):
             ),
         }[case]
 
-    def _follow(self, began_s: float, old: int, term: int) -> Outage:
+    def _follow(self, probe: Probe, began_s: float, old: int, term: int) -> Outage:
         """Wait for a leader of a later term and its first acknowledged write. Return the parts."""
+        time.sleep(UNDISTURBED_S)
         noticed_s, led_s = wait_until(lambda: self._election(old, term), "no new leader is elected")
-        acked_s = self._probe.first_after(led_s)
-        gap = self._probe.longest_gap(began_s, acked_s)
+        acked_s = probe.first_after(led_s)
+        gap = probe.longest_gap(began_s, acked_s)
         return Outage(
             total_ms=(acked_s - began_s) * 1e3,
             gap_ms=(gap[1] - gap[0]) * 1e3,

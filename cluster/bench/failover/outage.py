@@ -3,6 +3,10 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import Final
+
+WARM_S: Final = 0.05
+"""A side writes for so long before its event. It is idle while the other side is measured."""
 
 
 @dataclass(frozen=True, slots=True)

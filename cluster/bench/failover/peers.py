@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from cluster.bench.children import wait_until
-from cluster.bench.failover.outage import Outage
+from cluster.bench.failover.outage import WARM_S, Outage
 from cluster.bench.peers.etcd import etcd_command
 from cluster.bench.peers.members import PeerSide
 from cluster.chaos.etcd_client import post
@@ -33,7 +33,6 @@ class EtcdSide(PeerSide):
         for link in self._links:
             self._stack.callback(link.close)
         self._target = 0
-        self._probe = self._stack.enter_context(Probe(self._put))
 
     def _put(self, number: int) -> bool:
         """Write on a persistent connection. After a failure, the next write goes to another member."""
@@ -50,8 +49,12 @@ class EtcdSide(PeerSide):
         wait_until(
             lambda: len(members.frame().following()) == len(members.ports), "etcd does not recover"
         )
-        self._probe.forget()
-        self._probe.first_after(time.monotonic())
+        with Probe(self._put) as probe:
+            return self._strike(case, probe)
+
+    def _strike(self, case: str, probe: Probe) -> Outage:
+        members = self.members
+        probe.first_after(time.monotonic() + WARM_S)
         leader, term = wait_until(self._leader_and_term, "etcd has no leader")
         begin, end = {
             "kill": (members.kill, members.start),
@@ -63,10 +66,10 @@ class EtcdSide(PeerSide):
         try:
             wait_until(lambda: self._leader_and_term(after=term), "etcd elects no new leader")
             # etcd does not say when its leader was elected. So the end of the longest gap counts.
-            last_s = self._probe.first_after(time.monotonic())
+            last_s = probe.first_after(time.monotonic())
         finally:
             end(leader)
-        lost_s, resumed_s = self._probe.longest_gap(began_s, last_s)
+        lost_s, resumed_s = probe.longest_gap(began_s, last_s)
         return Outage(total_ms=(resumed_s - began_s) * 1e3, gap_ms=(resumed_s - lost_s) * 1e3)
 
     def _leader_and_term(self, after: int = 0) -> tuple[int, int] | None:

@@ -1,6 +1,6 @@
 """`bench failover`: how long no write is acknowledged when a leader fails, or hands over.
 
-Theory of operation. A thread writes without a pause, one put at a time. In every round the bench does each of
+Theory of operation. Around each event, a thread writes one put at a time. In every round the bench does each of
 these to the leader, one after the other:
 
     kill       SIGKILL

@@ -15,8 +15,18 @@ from typing import Final
 from cluster.bench.children import run_python
 from cluster.bench.clusters import cores_used, family_cpu_seconds
 from cluster.bench.dlog.stage import TIMEOUT_S, staged
-from cluster.bench.harness import Bench, Needs, Results, Row, Say, by_turns, medians_of
-from cluster.bench.page import Section, table
+from cluster.bench.harness import (
+    LEAST_S,
+    Bench,
+    Needs,
+    Results,
+    Row,
+    Say,
+    by_turns,
+    mean_seconds,
+    medians_of,
+)
+from cluster.bench.page import Columns, Section, spread_of, table
 from cluster.bench.report import BenchReport, judge, quotient
 from cluster.dlog.admin import Admin
 from cluster.dlog.consumer import Consumer
@@ -43,6 +53,7 @@ class KafkaBench(Bench):
     records: int = 200_000
     seconds: float = 5.0
     partitions: int = 1_000
+    least_s: float = LEAST_S
 
     def needs(self) -> Needs:
         """See `Bench`."""
@@ -70,10 +81,12 @@ def sections(report: BenchReport) -> Iterator[Section]:
     """Yield the tables of a report."""
     title = "Records of 1 KiB, one partition on three nodes"
     text = "CPU: the time of all nodes and brokers for each record that is produced."
-    columns = {
+    columns: Columns = {
         "PRODUCE/s": "produce_per_s",
+        "PRODUCE ± %": spread_of("produce_per_s_rounds"),
         "CPU µs": "produce_cpu_us",
         "CONSUME/s": "consume_per_s",
+        "CONSUME ± %": spread_of("consume_per_s_rounds"),
     }
     yield from table(title, report.section("records"), {"WHO": "who", **columns}, text)
     text = "The share of a core that the nodes, the brokers and the supervisor use together."
@@ -102,6 +115,11 @@ def _records(
     def turn(
         produce: Callable[[str], float], consume: Callable[[str], tuple[int, int, float]]
     ) -> Row:
+        def read() -> float:
+            *found, seconds = consume(name)
+            _check("the number and size of the records", found, [count, count * KIB])
+            return seconds
+
         name = admin.create(f"bench-{secrets.token_hex(4)}").name
         admin.offsets(name)  # it waits for the sequencer
         before = family_cpu_seconds(cluster.supervisor_pid)
@@ -109,8 +127,7 @@ def _records(
         cpu_s = family_cpu_seconds(cluster.supervisor_pid) - before
         _check("the end of the log", admin.offsets(name)[0].stop, count)
         cluster.wait_for(view.is_repaired, TIMEOUT_S)
-        *found, consume_s = consume(name)
-        _check("the number and size of the records", found, [count, count * KIB])
+        consume_s = mean_seconds(read, bench.least_s)
         admin.remove(name)
         return {
             "produce_per_s": count / max(produce_s, 1e-3),

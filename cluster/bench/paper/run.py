@@ -15,7 +15,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from cluster.bench.harness import Bench, Needs, Results, Row, Say, run_bench
+from cluster.bench.harness import LEAST_S, Bench, Needs, Results, Row, Say, run_bench
 from cluster.bench.paper import programs
 from cluster.bench.paper.logs import Logs
 from cluster.bench.paper.tables import FEWEST, GROUPED, LOGS, NODES, PER_ENTRY, ratios
@@ -50,7 +50,7 @@ class PaperBench(Bench):
     directory: Path
     nodes: tuple[int, ...] = NODES
     rounds: int = 5
-    seconds: float = 0.4
+    seconds: float = LEAST_S
     watch: Watch = lambda _: None
 
     def needs(self) -> Needs:

@@ -6,18 +6,18 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, Final
 
-from cluster.bench.page import Chart, Columns, Section, table
+from cluster.bench.page import Chart, Columns, Section, spread_of, table
 from cluster.bench.replication.run import BARE, OURS, READS
-from cluster.bench.report import BenchReport, quotient
+from cluster.bench.report import BenchReport, quotient, spread_percent
 
 _TITLES: Final = {
     "goals": "Beside the bare pipe: the same work without Raft",
-    "peers": "Beside other products, with one future per put",
+    "peers": "Beside other products: raftdeck's own client, with one future per put",
     "written": "What a new cluster with 400 keys writes",
     "state": "A state of 1 GiB, and one of 64 MiB",
 }
 _FIGURES: Final = {
-    "OPS/S": "ops_per_s", "MB/S": "mb_per_s", "P50 MS": "p50_ms", "P99 MS": "p99_ms",
+    "MB/S": "mb_per_s", "P50 MS": "p50_ms", "P99 MS": "p99_ms",
     "ENT/FSYNC": "entries_per_fsync", "WRITTEN/B": "written_per_user_byte",
     "CPU% LEADER": "cpu_leader", "FOLLOWER": "cpu_follower", "CLIENT": "cpu_client",
 }  # fmt: skip
@@ -32,7 +32,14 @@ def sections(report: BenchReport) -> list[Section]:
     for part, title in _TITLES.items():
         if rows := report.section(part):
             lines = [line for row in rows for line in _lines(row)]
-            found.append(Section(title, notes_of(rows), ("NODES", "CASE", "WHO", *_FIGURES), lines))
+            found.append(
+                Section(
+                    title,
+                    notes_of(rows),
+                    ("NODES", "CASE", "WHO", "OPS/S", "± %", *_FIGURES),
+                    lines,
+                )
+            )
     return found
 
 
@@ -46,7 +53,8 @@ def _lines(row: Mapping[str, Any]) -> Iterator[list[Any]]:
     for name, side in row.items():
         if isinstance(side, dict) and "ops_per_s" in side:
             who = f"{name.replace('_', ' ')} {row.get('versions', {}).get(name, '')}".strip()
-            yield [*head, who, *(side[figure] for figure in _FIGURES.values())]
+            rate = side["ops_per_s"], spread_percent(side.get("ops_per_s_rounds", ()))
+            yield [*head, who, *rate, *(side[figure] for figure in _FIGURES.values())]
             head = ["", ""]
 
 
@@ -55,6 +63,7 @@ def _matrix(rows: Rows) -> Section:
         "NODES": "nodes",
         "CASE": "case",
         "WRITES/S": "ours.ops_per_s",
+        "± %": spread_of("ours.ops_per_s_rounds"),
         "BARE PIPE": "bare_pipe.ops_per_s",
         "RATIO": lambda row: quotient(row[OURS]["ops_per_s"], row[BARE]["ops_per_s"]),
         "MB/S": "ours.mb_per_s",

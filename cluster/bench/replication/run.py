@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from cluster.bench.clusters import READY_TIMEOUT_S, bench_spec
-from cluster.bench.harness import Bench, Needs, Results, Row, Say, temporary
+from cluster.bench.harness import LEAST_S, Bench, Needs, Results, Row, Say, temporary
 from cluster.bench.peers.speed import EtcdSide, SyncObjSide, require_peers
 from cluster.bench.replication.contestants import STATE_BYTES, BareSide, Case, OurSide, take_turns
 from cluster.bench.report import Ratio, judge, limit, median, quotient
@@ -135,7 +135,8 @@ def _beside_bare_pipe(bench: ReplicationBench, nodes: int, say: Say) -> Iterator
                 ours.write(case, period * 3 // 2)
                 sides[OURS] = partial(ours.write, case, period)
             if part == "matrix" or case == SMALL:
-                sides[READS] = partial(ours.measure, case, seconds / 2, reads=True)
+                reading_s = max(seconds / 2, LEAST_S if seconds >= LEAST_S else 0)
+                sides[READS] = partial(ours.measure, case, reading_s, reads=True)
             yield take_turns(head_of(part, nodes, case), sides, bench.rounds, say)
 
 

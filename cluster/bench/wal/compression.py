@@ -13,7 +13,7 @@ import shutil
 import sysconfig
 import time
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
 from itertools import product
@@ -21,9 +21,9 @@ from pathlib import Path
 from struct import pack
 from typing import Any, Final
 
-from cluster.bench.harness import Bench, Results, Row, Say, by_turns, medians_of
-from cluster.bench.page import Columns, Section, table
-from cluster.bench.report import BenchReport, Ratio, judge, limit
+from cluster.bench.harness import LEAST_S, Bench, Results, Row, Say, by_turns, medians_of, repeated
+from cluster.bench.page import Columns, Section, spread_of, table
+from cluster.bench.report import BenchReport, Ratio, judge, limit, median
 from cluster.system.exits import UsageError
 from node.compression import BatchCompression
 from node.kv.commands import encode, put
@@ -52,6 +52,7 @@ class CompressionBench(Bench):
     rounds: int = 5
     megabytes: int = 16
     """Uncompressed bytes per measurement."""
+    least_s: float = LEAST_S
 
     def measure(self, say: Say) -> Results:
         """Measure every codec with every input."""
@@ -63,9 +64,15 @@ class CompressionBench(Bench):
             say(f"{name}, batches of {kib} KiB: {self.rounds} rounds")
             sides = {x.name.lower(): partial(_measure, place, x, bodies) for x in codecs}
             by_turns(sides, 1)  # fills the caches
-            for codec, own in by_turns(sides, self.rounds).items():
+            turns = {codec: partial(_turn, self, work) for codec, work in sides.items()}
+            for codec, own in by_turns(turns, self.rounds).items():
                 rows.append({"input": name, "batch_kib": kib, "codec": codec, **medians_of(own)})
         return Results(rows, _ratios(rows, _name(self.input)))
+
+
+def _turn(bench: CompressionBench, work: Callable[[], Row]) -> Row:
+    taken = repeated(work, bench.least_s, lambda row: bench.megabytes / row["mb_per_s"])
+    return {name: median(row[name] for row in taken) for name in taken[0]}
 
 
 def _installed(say: Say) -> Iterator[Codec]:
@@ -155,7 +162,7 @@ def _measure(place: Path, codec: Codec, bodies: Sequence[tuple[int, bytes]]) -> 
         "compress_ms_per_mb": round(ours.compress_ns / plain, 3),  # ms per MB is ns per byte
         "restore_ms_per_mb": round(ours.decompress_ns / plain, 3),
         "cpu_ms_per_mb": round(cpu * 1e9 / plain, 3),
-        "mb_per_s": round(plain / 1e6 / wall, 1),
+        "mb_per_s": round(plain / 1e6 / wall, 3),
     }
 
 
@@ -191,5 +198,6 @@ def sections(report: BenchReport) -> list[Section]:
         "RESTORE MS/MB": "restore_ms_per_mb",
         "CPU MS/MB": "cpu_ms_per_mb",
         "MB/S": "mb_per_s",
+        "± %": spread_of("mb_per_s_rounds"),
     }
     return table("Size and time, relative to the uncompressed bytes", report.rows, columns)

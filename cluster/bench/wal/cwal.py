@@ -13,15 +13,27 @@ variant.
 from __future__ import annotations
 
 import random
+import statistics
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.bench.harness import Bench, Results, Row, Say, by_turns, temporary, timed
-from cluster.bench.page import Section
-from cluster.bench.report import BenchReport, Ratio, judge, median, quotient, rounded
+from cluster.bench.harness import (
+    LEAST_S,
+    Bench,
+    Results,
+    Row,
+    Say,
+    by_turns,
+    repeated,
+    temporary,
+    timed,
+    with_rounds,
+)
+from cluster.bench.page import Columns, Section, spread_of, table
+from cluster.bench.report import BenchReport, Ratio, judge, median, quotient
 from cluster.bench.wal.claims import ARTICLE
 from wal import OsFilesystem
 from wal.cwal.format import CwalStop
@@ -67,17 +79,20 @@ class CwalBench(Bench):
     directory: Path
     rounds: int = 5
     read_megabytes: int = 64
+    least_s: float = LEAST_S
 
     def measure(self, say: Say) -> Results:
         """Measure every variant of writing and reading."""
         say("writing")
         stream = random.Random(1)
         entries = [stream.randbytes(ENTRY_BYTES) for _ in range(ENTRIES)]
-        sides = {name: partial(_writing, self.directory, name, entries) for name in VARIANTS}
+        sides = {
+            name: partial(_turn, self, _writing, self.directory, name, entries) for name in VARIANTS
+        }
         rows: list[Row] = [
             {
                 "what": name,
-                "us_per_entry": rounded(median(1e6 * seconds / ENTRIES for seconds, _ in own), 1),
+                **with_rounds("us_per_entry", [round(1e6 * x / ENTRIES, 1) for x, _ in own]),
                 "syncs": own[-1][1],
                 "seed4_us_per_entry": _CLAIMED_US.get(name),
             }
@@ -85,6 +100,14 @@ class CwalBench(Bench):
         ]
         rows += _reading(self, entries, say)
         return Results(rows, _ratios(rows))
+
+
+def _turn(
+    bench: CwalBench, work: Callable[..., tuple[float, int]], *arguments: object
+) -> tuple[float, int]:
+    """Repeat work that returns its seconds and a count. Return the mean seconds, and the first count."""
+    taken = repeated(partial(work, *arguments), bench.least_s, lambda sample: sample[0])
+    return statistics.fmean(seconds for seconds, _ in taken), taken[0][1]
 
 
 def _writing(directory: Path, name: str, entries: Sequence[bytes]) -> tuple[float, int]:
@@ -102,9 +125,9 @@ def _reading(bench: CwalBench, entries: Sequence[bytes], say: Say) -> Iterator[R
             writer.append_all(entries)
         writer.close()
         sides = {
-            "read in chunks": partial(timed, _chunks, paths[0]),
-            "read mapped": partial(timed, _mapped, paths[0]),
-            "read two copies": partial(timed, _mirrored, paths),
+            "read in chunks": partial(_turn, bench, timed, _chunks, paths[0]),
+            "read mapped": partial(_turn, bench, timed, _mapped, paths[0]),
+            "read two copies": partial(_turn, bench, timed, _mirrored, paths),
         }
         taken = by_turns(sides, bench.rounds, say)
     for name, own in taken.items():
@@ -112,7 +135,7 @@ def _reading(bench: CwalBench, entries: Sequence[bytes], say: Say) -> Iterator[R
         us = median(1e6 * seconds for seconds, _ in own) or 1.0
         yield {
             "what": name,
-            "us_per_entry": round(us / writer.entries, 2),
+            **with_rounds("us_per_entry", [round(1e6 * x / writer.entries, 2) for x, _ in own]),
             "mb_per_s": round(writer.bytes_written / us),
         }
 
@@ -147,7 +170,12 @@ def _ratios(rows: Sequence[dict[str, Any]]) -> list[Ratio]:
 
 def sections(report: BenchReport) -> list[Section]:
     """Return the results for people."""
-    columns = ("CASE", "µs/ENTRY", "SYNCS", "MB/S", "CLAIMED µs/ENTRY")
-    keys = ("what", "us_per_entry", "syncs", "mb_per_s", "seed4_us_per_entry")
-    rows = [[row.get(key) for key in keys] for row in report.rows]
-    return [Section("Writing and reading CWal files", (), columns, rows)]
+    columns: Columns = {
+        "CASE": "what",
+        "µs/ENTRY": "us_per_entry",
+        "± %": spread_of("us_per_entry_rounds"),
+        "SYNCS": "syncs",
+        "MB/S": "mb_per_s",
+        "CLAIMED µs/ENTRY": "seed4_us_per_entry",
+    }
+    return table("Writing and reading CWal files", report.rows, columns)

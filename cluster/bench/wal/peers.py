@@ -16,8 +16,7 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.bench.harness import Say, Turns, by_turns, temporary
-from cluster.bench.report import median
+from cluster.bench.harness import Say, Turns, by_turns, mean_seconds, temporary, with_rounds
 from cluster.bench.wal.variants import WriteCase
 
 Peer = Callable[[Path, Sequence[bytes], int], float]
@@ -96,15 +95,16 @@ def peers(
             return runs[name](place, payloads, batch)
 
     for batch in (1, shape.batch):
-        for name, seconds in by_turns({x: partial(turn, x, batch) for x in runs}, turns).items():
-            per_s = round(shape.records / (median(seconds) or 1e-9), 1)
+        sides = {x: partial(mean_seconds, partial(turn, x, batch), turns.least_s) for x in runs}
+        for name, seconds in by_turns(sides, turns).items():
+            rate = with_rounds("ops_per_s", [round(shape.records / x, 1) for x in seconds])
             rows.append(
                 {
                     "section": "peers", "case": name, "batch": batch, "record_bytes": shape.record_bytes,
-                    "rounds": len(seconds), "ops_per_s": per_s,
+                    "rounds": len(seconds), **rate,
                 }
             )  # fmt: skip
-            say(f"peers, {batch} per commit: {name} {per_s:,.0f}/s")
+            say(f"peers, {batch} per commit: {name} {rate['ops_per_s']:,.0f}/s")
     absent = [
         f"{name} (pip install {module})"
         for name, (module, _) in PEERS.items()

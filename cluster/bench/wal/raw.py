@@ -7,19 +7,30 @@ does. So the benchmark measures the time from `append` to the acknowledgement, a
 from __future__ import annotations
 
 import os
+import statistics
 import subprocess
 import sys
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from functools import partial
+from itertools import chain
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.bench.harness import Say, Turns, by_turns, timed
+from cluster.bench.harness import (
+    Row,
+    Say,
+    Turns,
+    by_turns,
+    mean_seconds,
+    repeated,
+    timed,
+    with_rounds,
+)
 from cluster.bench.report import median
 from cluster.bench.wal import bare as wal_bare
-from cluster.bench.wal.variants import IDENTITY, WriteCase, fresh_log
+from cluster.bench.wal.variants import IDENTITY, WriteCase, fresh_log, sustained
 from wal import Log, OsFilesystem, Record, RecordHeader, SyncPolicy, batch_record, recover
 from wal.frame import FramePrefix, frame_head, padding_for
 from wal.policy import Prepare
@@ -75,8 +86,8 @@ class Feed:
 def raw_limit(directory: Path, turns: Turns, bytes_each: int, say: Say) -> list[dict[str, Any]]:
     """Write blocks one by one, each with a sync: our log inline, and `pwritev` with `fdatasync`.
 
-    Both take turns every few blocks, so that other programs that write to the disk delay them alike. The
-    rates are those of the median slice. A segment begins once in 64 MiB, so this is in few slices, and
+    Both take turns every few blocks, so that other programs that write to the disk delay them alike. A
+    round has the rates of its median slice. A segment begins once in 64 MiB, so this is in few slices, and
     in no median.
     """
     rows = []
@@ -92,17 +103,18 @@ def raw_limit(directory: Path, turns: Turns, bytes_each: int, say: Say) -> list[
             count = max(128, min(1_024, bytes_each // size)) // blocks * blocks
             ours, bare, totals = [], [], []
             for _ in turns:
-                _stock_up(log, feed)
-                slices = _by_slices(log, ring, feed, count, blocks)
-                ours += [seconds for seconds, _ in slices]
-                bare += [seconds for _, seconds in slices]
-                totals.append(sum(seconds for _, seconds in slices))
+                work = partial(_by_slices, log, ring, feed, count, blocks)
+                taken = repeated(work, turns.least_s, lambda slices: sum(map(min, slices)))
+                our_slices, bare_slices = zip(*chain(*taken), strict=True)
+                ours.append(statistics.median(our_slices))
+                bare.append(statistics.median(bare_slices))
+                totals.append(statistics.fmean(bare_slices))
             rows.append(
                 {
                     "section": "raw", "case": name, "bytes": size, "count": count, "rounds": len(totals),
-                    "ours_per_s": _per_s(blocks, ours), "bare_per_s": _per_s(blocks, bare),
-                    "ours_mb_per_s": _per_s(blocks * size / 1e6, ours),
-                    "bare_mb_per_s": _per_s(blocks * size / 1e6, bare), "spread": spread(totals),
+                    **_rate("ours_per_s", blocks, ours), **_rate("bare_per_s", blocks, bare),
+                    **_rate("ours_mb_per_s", blocks * size / 1e6, ours),
+                    **_rate("bare_mb_per_s", blocks * size / 1e6, bare), "spread": spread(totals),
                 }
             )  # fmt: skip
             row = rows[-1]
@@ -114,6 +126,7 @@ def _by_slices(
     log: Log, ring: wal_bare.Ring, feed: Feed, count: int, blocks: int
 ) -> list[tuple[float, float]]:
     """Write `count` blocks on each side, `blocks` at a time in turns. Return the seconds of both."""
+    _stock_up(log, feed)
     records, buffers = feed.records(count), feed.buffers()
     slices = []
     for start in range(0, count, blocks):
@@ -149,17 +162,26 @@ def preparations(directory: Path, turns: Turns, count: int, say: Say) -> list[di
     def turn(prepare: Prepare, size: int, blocks: int) -> float:
         policy = SyncPolicy(segment_bytes=16 << 20, prepare=prepare, driver="inline")
         with fresh_log(directory / "prepared", policy) as (log, _, index):
-            return _write(log, Feed(size, index).records(blocks))
+            feed, shape = Feed(size, index), WriteCase(blocks, size, 1)
+            return sustained(
+                log, index, shape, lambda _: _write(log, feed.records(blocks)), turns.least_s
+            )
 
     rows = []
     for name in ("4KiB", "64KiB"):
         size = BLOCKS[name]
         blocks = min(count, (8 << 20) // size)
         taken = by_turns({str(x): partial(turn, x, size, blocks) for x in PREPARATIONS}, turns)
-        per_s = {prepare: _per_s(blocks, seconds) for prepare, seconds in taken.items()}
-        rounds = len(taken["append"])
-        rows.append({"section": "prepare", "case": name, "bytes": size, "rounds": rounds, **per_s})
-        told = ", ".join(f"{prepare} {value:,.0f}/s" for prepare, value in per_s.items())
+        row: Row = {
+            "section": "prepare",
+            "case": name,
+            "bytes": size,
+            "rounds": len(taken["append"]),
+        }
+        for prepare, seconds in taken.items():
+            row |= _rate(prepare, blocks, seconds)
+        rows.append(row)
+        told = ", ".join(f"{prepare} {row[prepare]:,.0f}/s" for prepare in taken)
         say(f"prepared blocks, {name}: {told}")
     return rows
 
@@ -220,19 +242,19 @@ def recovery(directory: Path, turns: Turns, total_bytes: int, say: Say) -> list[
         ("1 KiB batches", 1, total_bytes // 8),
     ):  # fmt: skip
         with written(directory, size, entries) as place:
-            ours, bare, frames, read = [], [], 0, 0
-            for _ in turns:
-                seconds, found = timed(recover, OsFilesystem(), str(place), IDENTITY)
-                ours.append(seconds)
-                frames = found.frames
-                paths = [place / segment_name(number) for number in sorted(found.segments)]
-                seconds, read = wal_bare.read_and_checksum(paths)
-                bare.append(seconds)
+            found = recover(OsFilesystem(), str(place), IDENTITY)
+            paths = [place / segment_name(number) for number in sorted(found.segments)]
+            read = sum(path.stat().st_size for path in paths)
+            sides = {
+                "ours": partial(mean_seconds, partial(_recovery_s, place), turns.least_s),
+                "bare": partial(mean_seconds, partial(_reading_s, paths), turns.least_s),
+            }
+            ours, bare = by_turns(sides, turns).values()
             rows.append(
                 {
                     "section": "recovery", "case": case, "rounds": len(ours), "bytes": read,
-                    "frames": frames, "ours_mb_per_s": _per_s(read / 1e6, ours),
-                    "bare_mb_per_s": _per_s(read / 1e6, bare), "spread": spread(bare),
+                    "frames": found.frames, **_rate("ours_mb_per_s", read / 1e6, ours),
+                    **_rate("bare_mb_per_s", read / 1e6, bare), "spread": spread(bare),
                 }
             )  # fmt: skip
             say(
@@ -240,6 +262,14 @@ def recovery(directory: Path, turns: Turns, total_bytes: int, say: Say) -> list[
                 f" checksumming {rows[-1]['bare_mb_per_s']:,.0f} MB/s"
             )
     return rows
+
+
+def _recovery_s(place: Path) -> float:
+    return timed(recover, OsFilesystem(), str(place), IDENTITY)[0]
+
+
+def _reading_s(paths: Sequence[Path]) -> float:
+    return wal_bare.read_and_checksum(paths)[0]
 
 
 _VERIFY: Final = """\
@@ -270,8 +300,8 @@ def scan(directory: Path, total_bytes: int, say: Say) -> dict[str, Any]:
     return row
 
 
-def _per_s(amount: float, seconds: Sequence[float]) -> float:
-    return round(amount / (median(seconds) or 1e-9), 1)
+def _rate(name: str, amount: float, seconds: Sequence[float]) -> Row:
+    return with_rounds(name, [round(amount / each, 1) for each in seconds])
 
 
 def spread(seconds: Sequence[float]) -> float:

@@ -12,6 +12,7 @@ together), `shapes` (record and batch sizes), `raw`, `prepare` and `recovery` (`
 from __future__ import annotations
 
 import os
+import statistics
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -21,7 +22,17 @@ from typing import Any, Final
 
 import psutil
 
-from cluster.bench.harness import Bench, Needs, Results, Row, Say, Turns, by_turns
+from cluster.bench.harness import (
+    LEAST_S,
+    Bench,
+    Needs,
+    Results,
+    Row,
+    Say,
+    Turns,
+    by_turns,
+    repeated,
+)
 from cluster.bench.report import Ratio, judge, limit, median, quotient, required, rounded
 from cluster.bench.wal import bare as wal_bare
 from cluster.bench.wal import raw
@@ -62,10 +73,17 @@ class WalBench(Bench):
     policies: tuple[str, ...] = ()
     """Additional policies to measure, as on the command line."""
     with_peers: bool = False
+    core: bool = False
+    """Leave out `shapes`, `strace` and `scan`, which neither the performance page nor a claim shows."""
+
+    @property
+    def least_s(self) -> float:
+        """See `Bench`."""
+        return 0.0 if self.quick else LEAST_S
 
     def turns(self, seconds: float) -> Turns:
         """Return the rounds of one part. With `quick`, no round begins after `seconds`."""
-        return Turns(self.rounds, seconds if self.quick else seconds * 20)
+        return Turns(self.rounds, seconds) if self.quick else Turns(self.rounds, least_s=LEAST_S)
 
     @property
     def shapes(self) -> tuple[WriteCase, ...]:
@@ -83,7 +101,7 @@ class WalBench(Bench):
     @property
     def scanned_bytes(self) -> int:
         """Size of the log whose scan is measured for its memory; 0: none."""
-        return 0 if self.quick else 4 << 30
+        return 0 if self.quick or self.core else 4 << 30
 
     def needs(self) -> Needs:
         """See `Bench`."""
@@ -95,13 +113,13 @@ class WalBench(Bench):
         directory, company = self.directory, Company()
         rows = _workshop(self, say)
         rows += _policies(self, say)
-        rows += _shapes(self, say)
+        rows += () if self.core else _shapes(self, say)
         rows += raw.raw_limit(directory, self.turns(4), 8 << 20 if self.quick else 64 << 20, say)
         rows += raw.preparations(directory, self.turns(4), 200 if self.quick else 1_000, say)
         rows += _article(self, say)
         rows.append(raw.append_cost(directory, self.turns(3)))
         rows += raw.recovery(directory, self.turns(3), self.recovered_bytes, say)
-        rows += cross_check(directory)
+        rows += () if self.core else cross_check(directory)
         if self.scanned_bytes:
             rows.append(raw.scan(directory, self.scanned_bytes, say))
         if self.with_peers:
@@ -141,23 +159,27 @@ def _workshop(bench: WalBench, say: Say) -> list[dict[str, Any]]:
     """Measure the naive log and all optimisations together, with the bare loops."""
     payloads, path = CASE.payloads(), bench.directory / "bare"
     sides = _sides(bench, [BY_NAME[NAIVE], BY_NAME[ALL_TOGETHER]], CASE)
-    sides[BARE_NAIVE] = lambda: _bare(wal_bare.naive(path, payloads))
-    sides[BARE_GROUPED] = lambda: _bare(wal_bare.grouped(path, payloads, CASE.batch))
+    sides[BARE_NAIVE] = partial(_bare, bench, lambda: wal_bare.naive(path, payloads))
+    sides[BARE_GROUPED] = partial(
+        _bare, bench, lambda: wal_bare.grouped(path, payloads, CASE.batch)
+    )
     say("the workshop's case")
     taken = by_turns(sides, bench.turns(12), say, lambda sample: f"{sample.per_s:,.0f}/s")
     rows = [_row("case", name, CASE, samples) for name, samples in taken.items()]
     return rows + workshop_rows({"naive": rows[0], "optimised": rows[1]})
 
 
-def _bare(timing: wal_bare.Timing) -> Sample:
-    return Sample(timing.seconds, CASE.records, timing.writes, timing.syncs, 0, 0.0)
+def _bare(bench: WalBench, loop: Callable[[], wal_bare.Timing]) -> Sample:
+    taken = repeated(loop, bench.least_s, lambda timing: timing.seconds)
+    seconds = statistics.fmean(timing.seconds for timing in taken)
+    return Sample(seconds, CASE.records, taken[0].writes, taken[0].syncs, 0, 0.0)
 
 
 def _sides(
     bench: WalBench, variants: Sequence[Variant], shape: WriteCase
 ) -> dict[str, Callable[[], Sample]]:
     place, payloads = bench.directory / "log", shape.payloads()
-    return {variant.name: partial(run, place, variant, shape, payloads) for variant in variants}
+    return {x.name: partial(run, place, x, shape, payloads, bench.least_s) for x in variants}
 
 
 def _policies(bench: WalBench, say: Say) -> list[Row]:

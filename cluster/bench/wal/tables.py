@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from cluster.bench.page import Chart, Columns, Section, bar, table
+from cluster.bench.page import Chart, Columns, Section, bar, spread_of, table
 from cluster.bench.report import BenchReport, quotient
 from cluster.bench.wal.raw import PREPARATIONS
 
@@ -26,11 +26,22 @@ def sections(report: BenchReport) -> Iterator[Section]:
     yield from _speeds("Record and batch sizes", part("shapes"))
     yield from _beside_bare("Beside the raw disk: blocks, each synced", part("raw"), "per_s")
     rows: _Rows = [
-        {"case": f"{row['case']}, {name}", "per_s": row[name], "gain": row[name] / row["append"]}
+        {
+            "case": f"{row['case']}, {name}",
+            "per_s": row[name],
+            "gain": row[name] / row["append"],
+            "rounds": row.get(f"{name}_rounds"),
+        }
         for row in part("prepare")
         for name in PREPARATIONS
     ]
-    columns = {"CASE": "case", "PER SECOND": "per_s", "× APPEND": "gain", **_bars(rows, "per_s")}
+    columns = {
+        "CASE": "case",
+        "PER SECOND": "per_s",
+        "± %": spread_of("rounds"),
+        "× APPEND": "gain",
+        **_bars(rows, "per_s"),
+    }
     yield from table("Blocks prepared in four ways, writes and syncs per second", rows, columns)
     title = 'CWal\'s table: ms for 1,000 records of 1,000 B, and over its line "flush, no sync"'
     text = "Its text says that fsync costs 35 % more; its own lines 2 and 3 say 30 times as much."
@@ -48,6 +59,7 @@ def sections(report: BenchReport) -> Iterator[Section]:
     columns = {
         "CASE": _name,
         "RECORDS/s": "ops_per_s",
+        "± %": spread_of("ops_per_s_rounds"),
         "OURS OVER IT": lambda row: quotient(ours[row["batch"]], row["ops_per_s"]),
         **_bars(part("peers"), "ops_per_s"),
     }
@@ -70,6 +82,7 @@ def _speeds(title: str, rows: _Rows) -> list[Section]:
     columns: Columns = {
         "CASE": _name,
         "RECORDS/s": "ops_per_s",
+        "± %": spread_of("ops_per_s_rounds"),
         **_bars(rows, "ops_per_s"),
         "× FIRST ROW": lambda row: row["ops_per_s"] / rows[0]["ops_per_s"],
         "WRITES": "writes",
@@ -83,5 +96,11 @@ def _beside_bare(title: str, rows: _Rows, figure: str) -> list[Section]:
     def ratio(row: Mapping[str, Any]) -> float:
         return quotient(row[f"ours_{figure}"], row[f"bare_{figure}"]) or 0
 
-    columns = {"CASE": "case", "OURS": f"ours_{figure}", "BARE": f"bare_{figure}"}
+    columns: Columns = {
+        "CASE": "case",
+        "OURS": f"ours_{figure}",
+        "± %": spread_of(f"ours_{figure}_rounds"),
+        "BARE": f"bare_{figure}",
+        "BARE ± %": spread_of(f"bare_{figure}_rounds"),
+    }
     return table(title, rows, {**columns, "RATIO": ratio, "": lambda row: bar(ratio(row))})

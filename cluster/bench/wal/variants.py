@@ -9,12 +9,13 @@ from __future__ import annotations
 import os
 import shutil
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Literal
 
+from cluster.bench.harness import mean_seconds, timed
 from wal import Log, LogIdentity, OpenOptions, OsFilesystem, batch_record
 from wal.common.quantiles import quantile
 from wal.frame import frame_size
@@ -99,7 +100,7 @@ CASE: Final = WriteCase(1_000, 1 << 10, 100)
 
 @dataclass(frozen=True, slots=True)
 class Sample:
-    """One run."""
+    """One turn. If it wrote its records several times, `seconds` is the mean, and the counts are of the first."""
 
     seconds: float
     records: int
@@ -146,18 +147,54 @@ def fresh_log(directory: Path, policy: SyncPolicy) -> Iterator[tuple[Log, OsFile
         shutil.rmtree(directory, ignore_errors=True)
 
 
-def run(directory: Path, variant: Variant, shape: WriteCase, payloads: Sequence[bytes]) -> Sample:
-    """Write the payloads once, in a new log in `directory`."""
-    policy = variant.policy_for(shape)
-    with fresh_log(directory, policy) as (log, fs, index):
-        before = fs.calls.writes, fs.calls.syncs, fs.calls.others
-        started = time.perf_counter()
-        waits = write_all(log, variant, shape, payloads, index)
-        seconds = time.perf_counter() - started
-        calls = fs.calls
-        after = calls.writes, calls.syncs, calls.others
-        writes, syncs, others = (b - a for a, b in zip(before, after, strict=True))
+def sustained(
+    log: Log, index: int, shape: WriteCase, write: Callable[[int], float], least_s: float
+) -> float:
+    """Repeat `write`, which gets its first index and returns its seconds. Return their mean.
+
+    Old records are released as in a node, so that the log can reuse segments. That counts in the time.
+    """
+    released = index
+
+    def once() -> float:
+        nonlocal index, released
+        seconds = 0.0
+        if (index - released) * shape.record_bytes >= SEGMENT_BYTES // 2:
+            began, released = time.perf_counter(), index
+            log.release(0, index - 1, 1)
+            log.flush().wait(_TIMEOUT_S)
+            seconds = time.perf_counter() - began
+        seconds += write(index)
+        index += shape.records
+        return seconds
+
+    return mean_seconds(once, least_s)
+
+
+def run(
+    directory: Path,
+    variant: Variant,
+    shape: WriteCase,
+    payloads: Sequence[bytes],
+    least_s: float = 0.0,
+) -> Sample:
+    """Write the payloads to a new log in `directory`: once, and then again for `least_s`."""
+    waits: list[float] = []
+
+    def calls() -> tuple[int, int, int]:
+        return fs.calls.writes, fs.calls.syncs, fs.calls.others
+
+    def write(first: int) -> float:
+        seconds, own = timed(write_all, log, variant, shape, payloads, first)
+        waits.extend(own)
+        counts.append(calls())
+        return seconds
+
+    with fresh_log(directory, variant.policy_for(shape)) as (log, fs, index):
+        counts = [calls()]
+        seconds = sustained(log, index, shape, write, least_s)
         missing = tuple(each.capability for each in log.stats().missing)
+    writes, syncs, others = (b - a for a, b in zip(counts[0], counts[1], strict=True))
     middle = (quantile(waits, 0.5) or 0.0) * 1e6
     return Sample(seconds, shape.records, writes, syncs, others, middle, missing)
 

@@ -11,7 +11,7 @@ import tempfile
 import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
@@ -47,6 +47,8 @@ class Runner:
     quick: bool
     say: Callable[[str], None]
     program: Sequence[str] = PROGRAM
+    facts: Mapping[str, float] = field(default_factory=dict)
+    """They are stored with those of the machine."""
 
     def measure(self, run: Run) -> Measurement:
         """Run a command, without its optional flags if the machine lacks something. Raises `CommandError`."""
@@ -62,7 +64,7 @@ class Runner:
     def _measure(self, words: list[str]) -> Measurement:
         command = " ".join(("raftdeck", *words))
         self.say(f"  $ {command}")
-        facts, began = machine(self.directory), time.monotonic()
+        facts, began = {**machine(self.directory), **self.facts}, time.monotonic()
         has_data = words[0] != "test" and words[1] not in _WITHOUT_FILES
         where = ["--data", str(self.directory)] if has_data else []
         code, output, last_line = self._call([*words, *where, "--json"])

@@ -65,6 +65,11 @@ def amount_option(name: str, least: float, most: float, text: str) -> Decorator:
     return click.option(name, type=float, callback=check, metavar="X", help=text)
 
 
+def seconds_option(default: str) -> Decorator:
+    """Return `--seconds`. `default` is for its help."""
+    return amount_option("--seconds", 0.1, 60, f"Length of a turn. [{default}]")
+
+
 def read_policies(
     _ctx: click.Context, _param: click.Parameter, values: tuple[str, ...]
 ) -> tuple[str, ...]:

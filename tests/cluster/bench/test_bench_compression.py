@@ -17,7 +17,9 @@ def run(tmp_path, source=None, **changes):
     data = tmp_path / "data"
     data.mkdir()
     said: list[str] = []
-    settings = CompressionBench(data, source, batch_kib=(64,), rounds=2, megabytes=1, **changes)
+    settings = CompressionBench(
+        data, source, batch_kib=(64,), rounds=2, megabytes=1, least_s=0, **changes
+    )
     return run_bench(settings, said.append), said, data
 
 

@@ -12,7 +12,9 @@ ENTRIES = 60
 
 def test_every_variant_is_measured_and_nothing_is_left_behind(tmp_path, monkeypatch):
     monkeypatch.setattr("cluster.bench.wal.cwal.ENTRIES", ENTRIES)
-    report = run_bench(CwalBench(tmp_path, rounds=1, read_megabytes=2), lambda text: None)
+    report = run_bench(
+        CwalBench(tmp_path, rounds=1, read_megabytes=2, least_s=0), lambda text: None
+    )
     rows = {row["what"]: row for row in report.rows}
     assert len(rows) == len(VARIANTS) + 3
     assert rows["no sync"]["syncs"] == 0

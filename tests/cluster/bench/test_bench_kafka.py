@@ -14,7 +14,7 @@ pytestmark = pytest.mark.long("scale")
 
 def test_every_part_has_figures_and_none_has_a_goal(home, tmp_path):
     report = run_bench(
-        KafkaBench(tmp_path, rounds=1, records=2_000, seconds=0.2, partitions=20), print
+        KafkaBench(tmp_path, rounds=1, records=2_000, seconds=0.2, partitions=20, least_s=0), print
     )
     assert [row["section"] for row in report.rows] == 2 * ["records"] + 2 * ["idle"] + ["metadata"]
     assert report.section("metadata")[0]["partitions"] == 20

@@ -95,7 +95,7 @@ def test_a_wrong_result_also_fails_on_other_hosts():
 
 @pytest.mark.parametrize(("failed", "code"), [(0, Exit.HELD), (1, Exit.FAILED)])
 def test_a_slow_simulator_is_reported_and_a_failed_seed_fails(failed, code, monkeypatch):
-    figures = dict.fromkeys(sim._COLUMNS.values(), 1.0) | {"failed": failed}
+    figures = {x: 1.0 for x in sim._COLUMNS.values() if isinstance(x, str)} | {"failed": failed}
     monkeypatch.setattr(sim, "_round", lambda *_: figures)
     done = CliRunner().invoke(sim_command, ["--rounds", "1"], standalone_mode=False)
     assert done.return_value == code

@@ -62,6 +62,13 @@ def test_a_variant_makes_the_system_calls_that_it_is_there_to_show(
     assert not list(tmp_path.iterdir()), "nothing is left behind"
 
 
+def test_a_repeated_turn_has_the_counts_and_the_time_of_one_pass(tmp_path, monkeypatch) -> None:
+    times = iter([0.25, 0.5, 0.75])
+    monkeypatch.setattr("cluster.bench.wal.variants.timed", lambda f, *x: (next(times), f(*x)))
+    sample = run(tmp_path / "log", BY_NAME["one append per batch"], SMALL, SMALL.payloads(), 1.0)
+    assert (sample.writes, sample.syncs, sample.per_s) == (4, 4, 80)
+
+
 def test_o_dsync_needs_no_call_of_its_own(tmp_path: Path) -> None:
     sample = run(tmp_path / "log", BY_NAME["o_dsync"], SMALL, SMALL.payloads())
     assert sample.missing or (sample.writes, sample.syncs) == (40, 0)

@@ -6,7 +6,7 @@ import inspect
 import click
 import pytest
 
-from cluster.bench.harness import by_turns
+from cluster.bench.harness import by_turns, mean_seconds, medians_of
 from cluster.system.exits import Exit
 from dashboard.cli.main import main
 from dashboard.cli.measure import bench as commands
@@ -36,6 +36,22 @@ def test_sides_alternate_and_each_round_has_a_line_of_progress():
     samples = by_turns(dict.fromkeys("ab", numbers.__next__), 2, said.append, str)
     assert samples == {"a": [0, 2], "b": [1, 3]}
     assert said == ["round 1 of 2: a 0, b 1", "round 2 of 2: a 2, b 3"]
+
+
+@pytest.mark.parametrize(("least_s", "mean"), [(0, 0.25), (0.25, 0.25), (1, 0.5)])
+def test_short_work_is_repeated_until_its_times_add_up(least_s, mean):
+    assert mean_seconds(iter([0.25, 0.5, 0.75, 9]).__next__, least_s) == mean
+
+
+def test_a_rate_keeps_its_rounds():
+    row = medians_of([{"ms": x, "per_s": x} for x in (3, 1, 2)])
+    assert row == {"ms": 2, "per_s": 2, "per_s_rounds": [3, 1, 2]}
+
+
+@pytest.mark.parametrize("name", ["wal", "cwal", "compression", "dlog", "kafka", "etcd"])
+def test_only_a_full_run_repeats_short_work(name, bench_of):
+    full, quick = bench_of(f"bench {name}"), bench_of(f"bench {name} --quick")
+    assert (full.rounds, full.least_s, quick.least_s) == (5, 1, 0)
 
 
 @pytest.mark.parametrize(
