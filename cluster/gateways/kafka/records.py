@@ -305,7 +305,7 @@ def _code_for(request: Any, code: int) -> int:
     if code == errors.KafkaStorageError.errno and request.version < _STORAGE_ERROR_SINCE:
         return int(_NOT_LEADER.errno)
     if code == errors.NotEnoughReplicasError.errno and request.acks != -1:
-        return int(_NOT_LEADER.errno)
+        return int(errors.RequestTimedOutError.errno)
     if code == errors.InvalidTxnStateError.errno and request.version >= _ABORTABLE_SINCE:
         return int(errors.TransactionAbortableError.errno)
     return code

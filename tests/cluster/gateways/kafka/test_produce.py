@@ -200,4 +200,4 @@ def test_an_old_client_gets_no_code_that_it_does_not_know(desk, version, code):
 def test_only_acks_all_is_told_of_too_few_replicas(desk):
     desk.refusal = Problem.NO_QUORUM
     codes = [desk.send(plain(), acks=acks)["error_code"] for acks in (-1, 1)]
-    assert codes == [errors.NotEnoughReplicasError.errno, NOT_LEADER]
+    assert codes == [errors.NotEnoughReplicasError.errno, TIMED_OUT]
