@@ -14,7 +14,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from itertools import islice
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, Protocol
 
 import msgspec
 
@@ -46,6 +46,9 @@ class _Request(msgspec.Struct):
     first: int | None = msgspec.field(default=None, name="from")
 
 
+_REQUESTS: Final = msgspec.json.Decoder(_Request)
+
+
 class _Progress(NamedTuple):
     """A number of changes, and whether they are durable or only written."""
 
@@ -53,18 +56,32 @@ class _Progress(NamedTuple):
     is_synced: bool
 
 
+class Appender(Protocol):
+    """The part of `wal.Log` to which a `WalList` writes."""
+
+    @property
+    def waits_for_space(self) -> bool:
+        """See `Log.waits_for_space`."""
+
+    def append(self, records: Sequence[Record], context: object) -> object:
+        """See `Log.append`."""
+
+    def flush(self, context: object) -> object:
+        """See `Log.flush`."""
+
+
+def recovered_entries(log: Log, recovered: Recovered) -> list[bytes]:
+    """Return the entries of a log that was just opened."""
+    found = recovered.groups.get(_GROUP)
+    refs = found.batches if found else ()
+    return [bytes(split_batch_body(1, log.read(_GROUP, ref).body)[0]) for ref in refs]
+
+
 class WalList:
     """The entries and the waiting replies, over an open log. Its owner decides when a sync begins."""
 
-    def __init__(self, log: Log, recovered: Recovered) -> None:
-        self.log = log
-        self.done: deque[AppendHandle] = deque()
-        """The owner adds the handles that the log has completed, on any thread."""
-        found = recovered.groups.get(_GROUP)
-        self._entries = [
-            bytes(split_batch_body(1, self.log.read(_GROUP, ref).body)[0])
-            for ref in (found.batches if found else ())
-        ]
+    def __init__(self, log: Appender, entries: list[bytes]) -> None:
+        self._log, self._entries = log, entries
         self._bytes = _size(self._entries)
         self._waiting: deque[tuple[_Progress, Envelope]] = deque()
         self._waiting_bytes = self._changes = self._written = 0
@@ -87,14 +104,14 @@ class WalList:
     @property
     def wants_sync(self) -> bool:
         """Whether a request waits for a sync, and none runs."""
-        return self._syncing == self._synced < self._wanted and not self.log.waits_for_space
+        return self._syncing == self._synced < self._wanted and not self._log.waits_for_space
 
     def take(self, request: Envelope, head: Head) -> bool:
         """Take a request; `replies` returns its reply later. False: too many wait, and it was dropped."""
         if len(self._waiting) >= WAITING_MAX or self._waiting_bytes >= QUEUE_BYTES_MAX:
             return False
         try:
-            body = self._run(head.type, msgspec.json.decode(request.body, type=_Request))
+            body = self._run(head.type, _REQUESTS.decode(request.body))
         except (ValueError, msgspec.DecodeError) as error:
             body = error_body(ErrorCode.MALFORMED_REQUEST, f"{head.kind}: {error}")
         except DiskFullError as error:
@@ -143,7 +160,7 @@ class WalList:
 
     def _write(self, records: Sequence[Record]) -> None:
         if records:
-            self.log.append(records, _Progress(self._changes + 1, is_synced=False))
+            self._log.append(records, _Progress(self._changes + 1, is_synced=False))
             self._changes += 1
 
     def _page(self, first: int) -> list[msgspec.Raw]:
@@ -158,22 +175,21 @@ class WalList:
 
     def sync(self) -> None:
         """Begin a sync of all changes so far."""
-        self.log.flush(_Progress(self._changes, is_synced=True))
+        self._log.flush(_Progress(self._changes, is_synced=True))
         self._syncing = self._changes
         bucket, self._unsynced_entries = self._unsynced_entries.bit_length(), 0
         self.sync_entries += [0] * (bucket + 1 - len(self.sync_entries))
         self.sync_entries[bucket] += 1
 
+    def completed(self, context: object) -> None:
+        """Learn that the log has completed the append or flush with this context."""
+        assert isinstance(context, _Progress)
+        self._written = max(self._written, context.changes)
+        if context.is_synced:
+            self._synced = context.changes
+
     def replies(self) -> list[Envelope]:
-        """Return the replies that are due. Raises the error of a failed log."""
-        while self.done:
-            handle = self.done.popleft()
-            if handle.error is not None:
-                raise handle.error
-            assert isinstance(handle.context, _Progress)
-            self._written = max(self._written, handle.context.changes)
-            if handle.context.is_synced:
-                self._synced = handle.context.changes
+        """Return the replies that are due."""
         due = []
         while self._waiting:
             needed = self._waiting[0][0]
@@ -205,7 +221,8 @@ class WalService:
             )
         except LostLogError as error:
             raise StartError(NodeExit.CORRUPT_LOG, str(error)) from None
-        self._list = WalList(self.log, self.recovered)
+        self._list = WalList(self.log, recovered_entries(self.log, self.recovered))
+        self._done: deque[AppendHandle] = deque()
         self.log.on_complete = self._completed
         self.recovery_ns = time.monotonic_ns() - began_ns
         self.sync_entries = self._list.sync_entries
@@ -235,13 +252,16 @@ class WalService:
     def _completed(self, handles: Sequence[AppendHandle]) -> None:
         """Runs on the thread of the log."""
         self._guard.reached(self.log.durable)
-        self._list.done.extend(handles)
+        self._done.extend(handles)
         self._wake()
 
     def replies(self, now: int) -> list[Envelope]:
         """Start the next fsync, and return the replies that are due. Raises the error of a failed log."""
-        if self._list.done:
-            self._moved_ns = now
+        while self._done:
+            handle, self._moved_ns = self._done.popleft(), now
+            if handle.error is not None:
+                raise handle.error
+            self._list.completed(handle.context)
         due = self._list.replies()
         self._guard.look(self.log, now)
         if self._list.wants_sync:

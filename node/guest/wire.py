@@ -150,6 +150,8 @@ class LineReader:
         if self.is_overrun:
             return []
         *lines, last = chunk.split(b"\n")
+        if not (last or self.rest) and len(chunk) <= self._limit:  # whole lines, as nearly always
+            return list(filter(bytes.strip, lines))
         if lines and self.rest:
             lines[0] = bytes(self.rest) + lines[0]
             self.rest.clear()

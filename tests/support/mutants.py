@@ -1,7 +1,8 @@
 """Breaks the course's reference Raft mechanically, in one place at a time.
 
 In every method of the five stages, it drops each statement, each part of an assignment and each part of a
-condition, makes each condition true, and weakens each comparison, each min or max, and each majority.
+condition, makes each condition true, and weakens each comparison, each min or max, and each majority. One
+more mutant keeps the match indexes of an earlier term.
 """
 
 from __future__ import annotations
@@ -76,5 +77,7 @@ def _weaker(old: ast.AST) -> Iterator[ast.AST]:
                 )
         case ast.Call(func=ast.Name(id="min" | "max"), args=arguments):
             yield from arguments
+        case ast.Call(func=ast.Attribute(attr="fromkeys"), args=[_, ast.Constant()]):
+            yield ast.parse("{peer: self.match.get(peer, 0) for peer in self.peers}")
         case ast.Attribute(attr="majority"):
             yield ast.BinOp(old, ast.Sub(), ast.Constant(1))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import itertools
+import gc
 import subprocess
 import sys
 import time
@@ -34,6 +35,7 @@ def steps_per_s(raft: Path, seconds: float) -> tuple[int, int]:
                     child = subprocess.Popen(command.arguments, stdin=pipe, stdout=pipe)
                     children[step.node] = stack.enter_context(child)
                     _pipe([step], children)  # neither side pays for a start
+            gc.collect()  # the previous journal, which a campaign does not have
             began = time.perf_counter()
             count += run_guest(plan, processes).steps
             between = time.perf_counter()

@@ -46,7 +46,7 @@ class Clients:
         self.requests: list[tuple[int, int]] = []
         self._post, post.to_client = post, self.receive
         self.answers: set[str] = set()
-        """The types of the replies so far."""
+        """The types of the replies that came in time."""
         self._homes = [client.node for client in workload.clients]
         self._leaders: list[str] = []
         self._run, self._heap = run, heap
@@ -80,8 +80,8 @@ class Clients:
             sent.dropped = f"the reply cannot be read: {error}"
             return
         sent.arrivals.append(self._heap.now)
-        self.answers.add(sent.kind)
-        if type(number := body.get("in_reply_to")) is int:
+        if type(number := body.get("in_reply_to")) is int and (sent.dest, number) in self._open:
+            self.answers.add(sent.kind)
             self._end((sent.dest, number), body)
 
     def _end(self, key: tuple[str, int], reply: Body | None) -> None:

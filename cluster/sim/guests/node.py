@@ -187,7 +187,8 @@ class GuestNode:
             sent.arrivals.append(sent.at_ns)
             self._admit("peer", "client")
             return
-        check_src(message, head, run.numbers)
+        if message.src != self.name:
+            check_src(message, head, run.numbers)
         if dest in run.numbers:
             self._post.to_node(self.node, sent)
             if self._closed:

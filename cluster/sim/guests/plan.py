@@ -6,7 +6,7 @@ a change in a node's status, and then hit that node. A seed has one of four styl
 
     mixed        any faults, which often overlap
     succession   every new leader is soon removed, so logs diverge and nodes lead twice, as in Figure 8 of the paper
-    stale        most messages are late, so elections overlap and meet the replies of earlier terms
+    stale        a node's requests leave in time, and then all its messages are late, so replies come terms later
     backlog      many requests and a few long faults, so a node falls behind by more than one message holds
 """
 
@@ -160,8 +160,7 @@ def _faults(
     """Return the faults of a style. If `kinds` has none for it, they are mixed."""
     stream = Stream(seed, "style")
     if style == "stale" and FaultKind.LATE in kinds:
-        late = GuestFault(0, 0, FaultKind.LATE, "all", until_ns, stream.between(600, 1000))
-        return [late, *(_successions(seed, kinds, until_ns, stretch) if stream.chance(500) else ())]
+        return list(_late_replies(seed, until_ns, stretch))
     faults = list(_successions(seed, kinds, until_ns, stretch)) if style == "succession" else []
     if not faults:
         faults += _blows(seed, kinds, until_ns, stretch * (3 if style == "backlog" else 1))
@@ -178,6 +177,15 @@ def _noise(seed: int, kinds: Sequence[FaultKind], until_ns: int) -> Iterator[Gue
         if kind in NOISE and (stream.chance(700 if is_late else 400) or len(kinds) == 1):
             at_ns, amount = stream.below(until_ns // 8), stream.between(20, 700 if is_late else 400)
             yield GuestFault(0, at_ns, kind, "all", until_ns - at_ns, amount)
+
+
+def _late_replies(seed: int, until_ns: int, stretch: int) -> Iterator[GuestFault]:
+    """Yield delays for candidates and for leaders, in turn."""
+    stream = Stream(seed, "late replies")
+    for turn, at_ns in enumerate(range(100 * MS, until_ns, 900 * MS * stretch)):
+        after = stream.pick(("commit", "append")) if turn % 2 else "candidate"
+        duration_ns = stream.between(600, 1800) * MS * stretch
+        yield GuestFault(0, at_ns, FaultKind.LATE, "one", duration_ns, 1000, after)
 
 
 def _successions(

@@ -6,19 +6,54 @@ durable in the middle of it. So a power cut can strike before the data is safe, 
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from cluster.sim.world.disk import SimDisk
 from cluster.sim.world.driver import DiskTimes
 from cluster.sim.world.heap import EventHeap
-from node.guest.wal_service import WalList
+from node.guest.wal_service import WalList, recovered_entries
 from node.guest.wire import Envelope, Head, MistakeError
 from wal import Log, LogIdentity, OpenOptions, SyncPolicy
 from wal.faults.draws import Stream, draw
+from wal.frame import Record
+from wal.recovery import Recovered
 
 _POLICY: Final = SyncPolicy(commit="buffered", driver="inline", prepare="append")
 _IDENTITY: Final = LogIdentity(bytes(16), 1)
+
+
+class _Life:
+    """An `Appender` that writes only when the life ends, because only the next life reads the disk.
+
+    A write and a sync for each request would cost a fifth of the simulator's time.
+    """
+
+    waits_for_space = False
+
+    def __init__(self, log: Log, recovered: Recovered) -> None:
+        self.entries = WalList(self, recovered_entries(log, recovered))
+        self._log = log
+        self._records: list[Record] = []
+        self._synced: int | None = None
+
+    def append(self, records: Sequence[Record], context: object) -> None:
+        self._records += records
+        self.entries.completed(context)
+
+    def flush(self, context: object) -> None:
+        self._synced = len(self._records)
+        self.entries.completed(context)
+
+    def end(self) -> None:
+        if self._synced is not None:
+            self._write(self._records[: self._synced])
+            self._log.flush()
+        self._write(self._records[self._synced :])
+
+    def _write(self, records: Sequence[Record]) -> None:
+        if records:
+            self._log.append(records)
 
 
 class SimWal:
@@ -31,44 +66,45 @@ class SimWal:
         self._heap, self._times, self._stream, self._reply = heap, times, stream, reply
         self._seed = stream.bits()
         self._disk = SimDisk()
-        self._list: WalList | None = None
+        self._life: _Life | None = None
         self._is_syncing = False
 
     def take(self, request: Envelope, head: Head) -> None:
         """Take a request. Raises `MistakeError`."""
-        if self._list is None:
+        if self._life is None:
             options = OpenOptions(_POLICY, draw_uid=self._stream.bits)
-            self._list = WalList(*Log.open(self._disk, "/wal", _IDENTITY, options))
-            self._list.log.on_complete = self._list.done.extend
+            self._life = _Life(*Log.open(self._disk, "/wal", _IDENTITY, options))
         self.has_stored |= head.type == "append"
         self.has_synced |= head.type == "sync"
-        if not self._list.take(request, head):
+        if not self._life.entries.take(request, head):
             raise MistakeError("flood", "floods wal with requests; wait for its replies")
         if not self._is_syncing:
-            self._answer(self._list)
+            self._answer(self._life)
 
     def kill(self) -> None:
         """End with the process."""
-        self._list, self._is_syncing = None, False
+        if self._life is not None:
+            self._life.end()
+        self._life, self._is_syncing = None, False
         self._disk.kill()
 
     def power_cut(self, *, torn: bool) -> None:
         """Lose what was not synced, or a part of it."""
         self._disk.power_cut(self._stream if torn else None)
 
-    def _answer(self, entries: WalList) -> None:
-        if entries is not self._list:
+    def _answer(self, life: _Life) -> None:
+        if life is not self._life:
             return
-        for reply in entries.replies():
+        for reply in life.entries.replies():
             self._reply(reply)
-        self._is_syncing = entries.wants_sync
+        self._is_syncing = life.entries.wants_sync
         if self._is_syncing:
             times = self._times
             spread = draw(self._seed, 0, self._heap.now >> 24) % (times.sync_spread + 1)
             half_ns = (times.sync_min + spread + times.slow) // 2
-            self._heap.after(half_ns, self._sync, entries, half_ns)
+            self._heap.after(half_ns, self._sync, life, half_ns)
 
-    def _sync(self, entries: WalList, half_ns: int) -> None:
-        if entries is self._list:
-            entries.sync()
-            self._heap.after(half_ns, self._answer, entries)
+    def _sync(self, life: _Life, half_ns: int) -> None:
+        if life is self._life:
+            life.entries.sync()
+            self._heap.after(half_ns, self._answer, life)

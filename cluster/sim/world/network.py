@@ -23,7 +23,8 @@ Deliver = Callable[[int, int, object], None]
 """Called with (source, target, frame)."""
 
 LATE_NS_MAX = 4 * SECOND
-"""Several terms of a usual Raft. Most late frames take less than a quarter of it."""
+"""Several terms of a usual Raft. Most late frames take one or two election timeouts, and none is only a little
+late: then the news of a later term would always overtake a stale reply."""
 _SLOW_ONE_IN = 64
 """One frame in so many waits in a queue and takes `delay_tail` longer."""
 _QUEUE_NS = SECOND
@@ -180,7 +181,8 @@ class Network:
         if link.extra_delay:
             delay += (bits >> 26 & 0xFFFF) * link.extra_delay // 0xFFFF
         if link.late and link.stream.chance(link.late):
-            delay += link.stream.below(LATE_NS_MAX >> link.stream.below(4))
+            longest = LATE_NS_MAX // link.stream.pick((1, 2, 4, 4, 4, 6))
+            delay += link.stream.between(longest // 2, longest)
         arrival = self._heap.now + delay
         if link.in_order:
             if arrival < link.last_arrival[bulk]:

@@ -152,9 +152,7 @@ def test_a_mistake_ends_the_run_with_advice(code, kind, words, monkeypatch):
 
 
 def test_lines_and_stderr_may_be_larger_than_a_pipe():
-    code = (
-        "do=sys.stderr.write('x' * 99_000); node.send('n0', {'in_reply_to': 0, 'type': 'x' * 200_000})"
-    )
+    code = "do=sys.stderr.write('x' * 99_000); node.send('n0', {'in_reply_to': 0, 'type': 'x' * 200_000})"
     outcome = run(
         replace(short("echo", nodes=1), safety_ns=SECOND // 4), python(VIRTUAL, "echo", code)
     )

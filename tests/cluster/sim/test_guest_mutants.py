@@ -1,0 +1,136 @@
+"""The simulator and the stages together catch the mechanical mutants of the reference Raft.
+
+With `-rP`, each test says what caught its mutant, and how soon. The two tables list the survivors.
+"""
+
+from __future__ import annotations
+
+import sys
+import time
+
+import pytest
+
+from cluster.chaos import scenario
+from cluster.chaos.run import run_scenario
+from cluster.check.verdict import Verdict
+from cluster.sim.guests.plan import draw_guest_plan
+from cluster.sim.guests.processes import Processes, command_for
+from cluster.sim.guests.world import run_guest
+from tests.support.mutants import mutants
+
+SEEDS = 400
+"""Less than two minutes on one core."""
+MUTANTS = mutants()
+
+HARMLESS = {
+    "see_term has run, so no message or entry has a newer term": (
+        "on_vote_request: body['term'] == term → body['term'] >= term",
+        "on_vote_reply: body['term'] == term → body['term'] >= term",
+        "on_append_request: body['term'] == term → body['term'] >= term",
+        "on_append_reply: body['term'] != term → body['term'] < term",
+        "advance_commit: log[index]['term'] == term → log[index]['term'] >= term",
+        "commit_until: entry['term'] == term → entry['term'] >= term",
+    ),
+    "only the status shows the leader's name": (
+        "on_timeout: without leader = None",
+        "see_term: without leader = None",
+        "count_vote: without leader = name",
+        "on_append_request: without leader = peer",
+    ),
+    "an election begins earlier or later, or needs another round": (
+        "see_term: role == 'leader' → True",
+        "see_term: without reset_election_timer()",
+        "on_vote_request: without reset_election_timer()",
+        "on_vote_request: without the condition is_new",
+    ),
+    "the vote is stored and sent as the only one of the current term, and the log was compared": (
+        "on_vote_request: without the condition body['term'] == term",
+        "on_vote_request: body['term'] == term → body['term'] <= term",
+    ),
+    "only the winner of a term can collect a majority of its votes, also a second time": (
+        "on_vote_reply: without the condition role == 'candidate'",
+    ),
+    "the next heartbeat sends the same": (
+        "count_vote: without replicate()",
+        "on_request: without replicate()",
+        "on_append_reply: without send_entries(peer)",
+    ),
+    "it only sends more": (
+        "replicate: without deadline = clock.now() + HEARTBEAT_S",
+        "on_append_request: min(prev - 1, last) → prev - 1",
+        "on_append_request: max(0, min(prev - 1, last)) → 0",
+        "flush: syncing == synced < stored → True",
+        "flush: without syncing = stored",
+    ),
+    "the client times out instead of being refused": (
+        "on_request: without answer(client, request, error(11, 'this node is not the",
+    ),
+    "it replaces the last entry with itself": ("on_append_request: index > last → index >= last",),
+    "a lower match index is still true, and the next reply raises it": (
+        "on_append_reply: max(match[peer], body['index']) → body['index']",
+    ),
+    "the result of a committed entry is right, whoever sends it": (
+        "commit_until: role == 'leader' and entry['term'] == term → True",
+        "commit_until: without the condition role == 'leader'",
+        "commit_until: without the condition entry['term'] == term",
+        "commit_until: entry['term'] == term → entry['term'] <= term",
+    ),
+}
+"""Mutants that are still a correct Raft, by the reason."""
+
+ESCAPING = {
+    "it is wrong only in a cluster of one node, which no seed draws": (
+        "on_request: without advance_commit()",
+    ),
+}
+"""Mutants that are wrong, but pass `SEEDS` seeds and the stages, by the reason."""
+
+FOR_STAGES = {}
+"""Mutants that the simulator seldom or never catches, with the stage that does."""
+
+
+def names(table):
+    return [name for group in table.values() for name in group]
+
+
+WRONG = [name for name in MUTANTS if name not in names(HARMLESS)]
+
+
+def program(name, directory):
+    (directory / "mutant.py").write_text(MUTANTS[name], encoding="utf-8")
+    return sys.executable, "-I", "-S", str(directory / "mutant.py")
+
+
+def failing_seed(words, seeds):
+    with Processes(command_for(words)) as processes:
+        for seed in range(1, seeds + 1):
+            if failure := run_guest(draw_guest_plan(seed), processes).failure:
+                return f"seed {seed}: {failure.kind}"
+    return None
+
+
+def test_the_tables_name_real_mutants_and_at_most_one_wrong_mutant_in_twenty_escapes():
+    assert {*names(HARMLESS), *names(ESCAPING), *FOR_STAGES} <= MUTANTS.keys()
+    assert len(WRONG) >= max(100, 20 * len(names(ESCAPING)))
+
+
+@pytest.mark.process
+@pytest.mark.long("simulator")
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("name", [name for name in WRONG if name not in names(ESCAPING)])
+def test_a_wrong_mutant_is_caught(name, tmp_path):
+    words, began = program(name, tmp_path), time.monotonic()
+    if found := FOR_STAGES.get(name):
+        result = run_scenario(scenario.load(found), 1, tmp_path, bin=words)
+        assert result.verdict is Verdict.FAIL, str(result)
+    else:
+        found = failing_seed(words, SEEDS)
+        assert found, f"it passes {SEEDS} seeds"
+    print(f"caught after {time.monotonic() - began:.0f} s by {found}")
+
+
+@pytest.mark.process
+@pytest.mark.long("simulator")
+@pytest.mark.parametrize("name", names(HARMLESS))
+def test_a_harmless_mutant_passes(name, tmp_path):
+    assert failing_seed(program(name, tmp_path), 3) is None
