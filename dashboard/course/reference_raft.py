@@ -309,6 +309,7 @@ def main() -> None:
     line = sys.stdin.readline()
     if line and "now" not in json.loads(line):
         threading.Thread(target=read_lines, args=(lines,), daemon=True).start()
+    init, node, is_loaded = {}, Node("", []), False  # until the first message, which is init
     while line:
         message = json.loads(line)
         body, clock.virtual_ms = message["body"], message.get("now")

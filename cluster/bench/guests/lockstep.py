@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import contextlib
-import itertools
 import gc
+import itertools
 import subprocess
 import sys
 import time

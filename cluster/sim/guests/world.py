@@ -162,6 +162,9 @@ def run_guest(plan: GuestPlan, processes: Processes, *, journal: bool = False) -
 
 def _judge(outcome: GuestOutcome, clients: Clients) -> None:
     outcome.history, outcome.requests = clients.history.getvalue(), tuple(clients.requests)
+    if outcome.history.count("\n") == 1:  # only its header
+        outcome.unknown = outcome.unknown or ("" if outcome.failure else "no request was sent")
+        return
     history, evidence = read_history(outcome.history.encode()), clients.evidence
     outcome.operations = len(history.operations)
     outcome.acked, outcome.indefinite = history.count(Status.OK), history.count(Status.INFO)

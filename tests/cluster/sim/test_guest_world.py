@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 import sys
 from dataclasses import replace
@@ -14,16 +15,21 @@ from cluster.chaos.workloads import GUEST_WORKLOADS
 from cluster.sim.guests.outcome import Step
 from cluster.sim.guests.plan import NEMESES, GuestFault, GuestPlan, draw_guest_plan
 from cluster.sim.guests.processes import NotOptedInError, Processes, command_for
+from cluster.sim.guests.storage import SimWal
 from cluster.sim.guests.world import reset_leak, run_guest
+from cluster.sim.world.driver import DiskTimes
+from cluster.sim.world.heap import EventHeap
 from cluster.sim.world.plan import draw_plan
 from cluster.sim.world.plan_file import ScheduleError, decode_plan, encode_plan
 from cluster.sim.world.schedule import FaultKind, ScheduledFault
 from cluster.system.exits import UsageError
 from dashboard.course.own_raft import REFERENCE, copy
+from node.guest.wire import decode_line, envelope_of
 from tests.planted.own_raft_bugs import SEND, edited
 from tests.support.paths import ROOT
 from tests.support.waiting import has_ended, until
 from wal.common.quantities import MS, SECOND
+from wal.faults.draws import Stream
 
 pytestmark = pytest.mark.process
 slow = pytest.mark.long("simulator")
@@ -110,6 +116,7 @@ def test_own_files_survive_a_real_kill_but_not_the_run():
     assert second.digest == first.digest
 
 
+@slow
 def test_a_raft_that_never_syncs_gets_power_cuts_only_on_request(tmp_path):
     edits = {SEND: "emit(self.name, dest, body)", "node.flush()": "pass"}
     plan = short("lin-kv", POWER_CUT)
@@ -149,6 +156,41 @@ def test_a_mistake_ends_the_run_with_advice(code, kind, words, monkeypatch):
     failure = run(short("echo", nodes=1), command).failure
     assert failure.kind == kind
     assert re.search(words, failure.text, re.DOTALL)
+
+
+def test_a_run_without_a_request_has_a_verdict(reference):
+    plan = short("lin-kv", nodes=1)
+    assert "n0 exited with code 3" in run(plan, command_for(["sh", "-c", "exit 3"])).failure.text
+    idle = run_guest(replace(plan, traffic=Traffic(kind="lin-kv", rate=0)), reference)
+    assert (idle.failure, idle.unknown) == (None, "no request was sent")
+
+
+def test_a_power_cut_keeps_exactly_the_synced_changes_and_a_kill_keeps_all():
+    heap, replies = EventHeap(), []
+    wal = SimWal(heap, DiskTimes(), Stream(1), replies.append)
+
+    def ask(kind, **fields):
+        wal.take(
+            *decode_line(envelope_of("n0", "wal", {"type": kind, "msg_id": 1, **fields}).line())
+        )
+        heap.run_until(heap.now + SECOND)
+        return json.loads(bytes(replies.pop().body))
+
+    ask("append", entries=[1, 2])
+    ask("truncate", **{"from": 2})
+    ask("append", entries=[3])
+    ask("sync")
+    ask("append", entries=[4])
+    wal.kill()
+    wal.power_cut(torn=False)
+    assert ask("read")["entries"] == [1, 3]
+    ask("append", entries=[5])
+    wal.kill()
+    assert ask("read")["entries"] == [1, 3, 5]
+    ask("sync")
+    wal.kill()
+    wal.power_cut(torn=False)
+    assert ask("read")["entries"] == [1, 3, 5]
 
 
 def test_lines_and_stderr_may_be_larger_than_a_pipe():
