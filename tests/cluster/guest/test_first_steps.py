@@ -44,7 +44,7 @@ def test_the_stages_are_listed_in_the_order_of_the_track(capsys):
     [
         ("raft-election", Verdict.PASS, [f"raft-replication --bin {sys.executable} -- my.py"]),
         ("raft-election", Verdict.FAIL, []),
-        ("raft-power-cuts", Verdict.PASS, []),
+        ("raft-power-cuts", Verdict.PASS, [f"own-raft --bin {sys.executable} -- my.py"]),
     ],
 )
 def test_a_passed_stage_names_the_next(stage, verdict, following, *, capsys, tmp_path, monkeypatch):
