@@ -26,7 +26,7 @@ def grade(
 
     Raises `UsageError` if the program does not opt in, and OSError.
     """
-    began_s, progress = monotonic(), Progress(len(seeds), say)
+    began_s, progress = monotonic(), Progress(len(seeds), say, has_coverage=False)
     profile = checked(GuestProfile(command_for(command), tuple(command)), seeds.start, say)
     task = Task(seeds.start, len(seeds), profile)
     total = run_task(task, jobs, lambda so_far, _: progress.tell(so_far), fail_fast=True)

@@ -151,4 +151,4 @@ def parting(plan: GuestPlan, first: GuestOutcome, second: GuestOutcome) -> str:
 
 def can_shrink(failure: SeedFailure) -> bool:
     """Tell whether more runs are worth their time. Each run of a hang waits for the whole timeout."""
-    return failure.kind not in (NOT_DETERMINISTIC, "hang")
+    return failure.at_ns > 0 and failure.kind not in (NOT_DETERMINISTIC, "hang")

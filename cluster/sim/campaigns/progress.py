@@ -19,9 +19,12 @@ class Progress:
         seeds: int,
         say: Callable[[str], object],
         clock: Callable[[], float] = monotonic,
+        *,
+        has_coverage: bool = True,
     ) -> None:
         """Count towards `seeds`; 0 if their number is unknown. The rate is measured from the first call of `tell`."""
         self._seeds, self._say, self._clock = seeds, say, clock
+        self._has_coverage = has_coverage
         self._told_s = clock()
         self._base: tuple[float, int] | None = None
 
@@ -39,8 +42,8 @@ class Progress:
             left_s = (self._seeds - total.seeds) * since_s / seeds
             pace = f" · {60 * seeds / since_s:,.0f} a minute · about {_duration(left_s)} left"
         goal = f" of {self._seeds:,}" if self._seeds else ""
-        if covered := total.coverage.tuples:
-            pace += f" · {covered} combinations covered · {len(total.corpus)} seeds added one"
+        if self._has_coverage:
+            pace += f" · {total.coverage.tuples} combinations covered · {len(total.corpus)} seeds added one"
         self._say(f"{total.seeds:,}{goal} seeds{pace} · {len(total.failures)} failed")
 
 

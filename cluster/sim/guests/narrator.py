@@ -27,6 +27,7 @@ from wal.common.quantities import MS
 LATE_NS: Final = 50 * MS
 """Without a fault, no message takes so long."""
 _QUOTE_MAX: Final = 100
+_OF_ONE_STEP: Final = ("no crash", "hang", "protocol")
 _FAULTS: Final = {
     FaultKind.CRASH: "{who} {are} killed",
     FaultKind.POWER: "The power of {who} fails",
@@ -63,6 +64,7 @@ class Sentence:
     text: str
     step: Step | None = None
     quoted: list[Sent] = field(default_factory=list)
+    term: int = 0
 
     def __str__(self) -> str:
         verb, _, rest = self.text.partition(" ")
@@ -77,12 +79,15 @@ class _Status(msgspec.Struct):
     leader: str | None = None
     last: int | None = None
     commit: int | None = None
+    grown_in: int = 0
+    """Ours: the term in which `last` rose to its value; 0 if it fell to it."""
 
 
 @dataclass(slots=True)
 class _Node:
     status: _Status = field(default_factory=_Status)
     life: int = 1
+    heard_ns: int = 0
     inherited: int = 0
     """The last entry that it had when it won its term."""
     heard: list[Step] = field(default_factory=list)
@@ -107,6 +112,13 @@ class Narrator:
                 self._step(entry)
             else:
                 self._note(entry)
+        if (
+            run.failure
+            and run.failure.kind in _OF_ONE_STEP
+            and isinstance(last := run.journal[-1], Step)
+        ):
+            cause = f"{last.cause.src}'s {quote(last.cause)}" if last.cause else "a tick"
+            self._say(last, Weight.ODD, "end", f"gets {cause}", *filter(None, [last.cause]))
 
     def _note(self, note: Note) -> None:
         if (fault := note.fault) is None:
@@ -134,6 +146,7 @@ class Narrator:
         synced: list[Step] = []
         if cause and cause.sender:
             node.heard.append(step)
+            node.heard_ns = step.at_ns
         elif cause and cause.src == INIT_CLIENT:
             node.unsynced, node.syncing = [], 0
         elif cause and is_client(cause.src):
@@ -176,13 +189,16 @@ class Narrator:
             and fields.get("code") != 11
         ):
             text = f"answers {request.src}'s {quote(request)} with {quote(reply)}"
-            if asked is step and self._nodes[step.node].status.term:
-                text += ", without asking another node"
+            node = self._nodes[step.node]
+            if node.status.term and (asked is step or node.heard_ns < asked.at_ns):
+                text += ", without waiting for another node"
             self._say(step, Weight.ROUTINE, "answer", text, request, reply)
 
     def _change(self, step: Step, new: _Status, origin: Step | None) -> None:
         node = self._nodes[step.node]
         old, node.status = node.status, new
+        has_grown = (new.last or 0) > (old.last or 0) and node.life == step.life
+        new.grown_in = old.grown_in if new.last == old.last else new.term * has_grown
         if node.life != step.life:
             node.life, node.heard = step.life, []
             weight, text = _restart(old, new)
@@ -197,10 +213,10 @@ class Narrator:
             elif topic == "append" and cause and is_client(cause.src):
                 self._say(step, weight, topic, f"{text} for {cause.src}'s {quote(cause)}", cause)
                 continue
-            is_odd = any(self._is_stale(each, new.term) for each in reasons)
+            is_odd = any(self._is_stale(each, old.term) for each in reasons)
             if is_odd or weight > Weight.ROUTINE:
                 got = "".join(
-                    f"\n{'and' if at else 'after'} {self._got(each, new.term)}"
+                    f"\n{'and' if at else 'after'} {self._got(each, old.term)}"
                     for at, each in enumerate(reasons)
                 )
                 causes = [each.cause for each in reasons if each.cause]
@@ -218,6 +234,8 @@ class Narrator:
         alike = [
             each for each in node.heard if each.cause and last and each.cause.kind == last.kind
         ]
+        if last and not _says_no(last):
+            alike = [each for each in alike if each.cause and not _says_no(each.cause)]
         if topic == "commit":
             term = node.status.term
             alike = [each for each in alike if each.cause is cause or self._is_stale(each, term)]
@@ -243,8 +261,10 @@ class Narrator:
         return words
 
     def _say(self, step: Step, weight: Weight, topic: str, text: str, *quoted: Sent) -> None:
-        who = [self._names(step.node)]
-        self.sentences.append(Sentence(step.at_ns, weight, topic, who, text, step, list(quoted)))
+        who, term = [self._names(step.node)], self._nodes[step.node].status.term
+        self.sentences.append(
+            Sentence(step.at_ns, weight, topic, who, text, step, list(quoted), term)
+        )
 
 
 def _of_role(old: _Status, new: _Status) -> Iterator[tuple[Weight, str, str]]:
@@ -303,8 +323,13 @@ def _restart(old: _Status, new: _Status) -> tuple[Weight, str]:
     return (Weight.ODD, f"{text}. Lost: {', '.join(lost)}") if lost else (Weight.ROUTINE, text)
 
 
+def _says_no(reply: Sent) -> bool:
+    return any(value is False for value in fields_of(reply).values())
+
+
 def _with_log(status: _Status) -> str:
-    return f", with entries up to {status.last}" if status.last else ""
+    since = f" (stored in term {status.grown_in})" if status.grown_in else ""
+    return f", with last entry {status.last}{since}" if status.last else ""
 
 
 def _statuses(step: Step) -> Iterator[_Status]:

@@ -12,26 +12,21 @@ from cluster.sim.guests.outcome import GuestOutcome, Sent, Step
 from cluster.sim.guests.plan import GuestPlan
 from cluster.system.names import NodeNames
 from cluster.system.text import printable
-from node.guest.rules import ONE_LEADER, TERM_RISES, VOTES_KEPT
+from node.guest.rules import ONE_LEADER, ONE_VOTE, TERM_RISES, VOTES_KEPT
 
 LOGS: Final = ("stderr", "net-send", "net-recv")
 SENTENCES_MAX: Final = 14
-_LAST: Final = 5
+_LAST: Final = 3
 """So many sentences before a failure are always told."""
-_ALIKE_MAX: Final = 3
-"""Of the odd changes of one kind, only the last ones come before other sentences."""
+_ALIKE_MAX: Final = 4
+"""Figure 8 of the Raft paper has so many leaders."""
 _OF_LOG: Final = ("append", "store", "commit", "cut")
 _INDENT: Final = " " * 12
 
 
 def short_story(plan: GuestPlan, run: GuestOutcome) -> list[str]:
     """Return the lines of a story that fits a screen."""
-    sentences = _merged(_relevant(Narrator(plan, run).sentences, run))
-    alike = Counter[str]()
-    for each in reversed(sentences):
-        if each.weight is Weight.ODD:
-            alike[each.topic] += 1
-            each.weight = Weight.DETAIL if alike[each.topic] > _ALIKE_MAX else each.weight
+    sentences = _focused(_merged(_relevant(Narrator(plan, run).sentences, run)))
     earlier = sorted(sentences[:-_LAST], key=lambda each: (each.weight, each.at_ns))
     kept = {*earlier[_LAST - SENTENCES_MAX :], *sentences[-_LAST:]}
     told = [(each.at_ns, str(each)) for each in sentences if each in kept]
@@ -41,6 +36,29 @@ def short_story(plan: GuestPlan, run: GuestOutcome) -> list[str]:
     if any(each.topic == "answer" and each.weight is Weight.ODD for each in kept):
         evidence = [line for line in evidence if line.startswith("hint:")]  # the rest is told
     return "\n".join([f"{_title(plan)}; the main events:", *rows, verdict, *evidence]).splitlines()
+
+
+def _focused(sentences: list[Sentence]) -> list[Sentence]:
+    """Keep the last few leaders and odd changes, the last election, and those that left an odd message."""
+    terms = [each.term for each in sentences if each.topic == "win"][-1:]
+    last_won, alike = max(terms, default=0), Counter[tuple[str, Weight]]()
+    origins: set[Step | None] = set()
+    kept = []
+    for each in reversed(sentences):
+        if each.topic == "win" or each.weight is Weight.ODD:
+            alike[each.topic, each.weight] += 1
+            if alike[each.topic, each.weight] > _ALIKE_MAX:
+                continue
+        if each.weight is Weight.ODD:
+            origins.update(sent.step for sent in each.quoted)
+        elif each.topic in ("campaign", "vote"):
+            terms += [each.term] * (each.step in origins)
+            if each.term in terms:
+                each.weight = Weight.NOTABLE
+            elif each.term < last_won:
+                continue
+        kept.append(each)
+    return kept[::-1]
 
 
 def _delays(sentence: Sentence, names: NodeNames) -> Iterator[tuple[int, str]]:
@@ -100,7 +118,7 @@ def _relevant(sentences: list[Sentence], run: GuestOutcome) -> list[Sentence]:
         return sentences
     if failure.finding:
         return _until_wrong_answer(sentences, failure.finding.facts.get("culprits", []))
-    is_election = failure.kind in (ONE_LEADER, VOTES_KEPT, TERM_RISES)
+    is_election = failure.kind in (ONE_LEADER, ONE_VOTE, VOTES_KEPT, TERM_RISES)
     named = re.findall(r"\bn\d+", failure.text)
     return [
         each
@@ -114,8 +132,8 @@ def _until_wrong_answer(
     sentences: list[Sentence], culprits: list[dict[str, Any]]
 ) -> list[Sentence]:
     sentences = [each for each in sentences if each.weight > Weight.DETAIL]
-    calls = {each["call_ns"] for each in culprits}
-    blamed = [each for each in sentences if any(_is_call(sent, calls) for sent in each.quoted)]
+    calls = {(each["process"].partition("@")[0], each["call_ns"]) for each in culprits}
+    blamed = [each for each in sentences if any((x.src, x.at_ns) in calls for x in each.quoted)]
     for each in blamed:
         each.weight = Weight.ODD
     if not blamed:
@@ -126,10 +144,6 @@ def _until_wrong_answer(
         for each in sentences[: sentences.index(blamed[-1]) + 1]
         if each.topic != "answer" or fields_of(each.quoted[0]).get("key") in keys
     ]
-
-
-def _is_call(sent: Sent, times_ns: Collection[int]) -> bool:
-    return not sent.sender and sent.at_ns in times_ns
 
 
 def _merged(sentences: list[Sentence]) -> list[Sentence]:

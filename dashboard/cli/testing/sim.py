@@ -151,7 +151,7 @@ def _run_guest(
     with pool_on(options["on"], jobs) as pool:
         run = partial(run_task, task, pool or jobs or _cores(), fail_fast=fail_fast)
         total, _, kept = _campaign(
-            lambda on_chunk: (run(on_chunk), {}), seeds, None, None, worded=sim_guests.headline
+            lambda on_chunk: (run(on_chunk), {}), seeds, None, None, guest=guest
         )
     for warning in total.warnings:
         note(f"warning: {warning}")
@@ -311,7 +311,7 @@ def _campaign(
     place: Path | None,
     jobs: Jobs = 1,
     *,
-    worded: Callable[[SeedFailure], str] = str,
+    guest: GuestProfile | None = None,
 ) -> tuple[Campaign, dict[str, Any], list[str]]:
     """Run a campaign, report its failures as they come, and keep the first few in `out`."""
     from cluster.sim.campaigns.corpus import CorpusError
@@ -319,11 +319,11 @@ def _campaign(
     from cluster.sim.campaigns.progress import Progress
 
     kept: list[Callable[[], str]] = []
-    progress = Progress(seeds, note)
+    progress = Progress(seeds, note, has_coverage=guest is None)
 
     def on_chunk(total: Campaign, failed: list[SeedFailure]) -> None:
         for failure in failed:
-            note(worded(failure))
+            note(sim_guests.headline(failure) if guest else str(failure))
             if out is not None and len(kept) < KEPT_MAX:
                 kept.append(_keep(out, failure, jobs))
         progress.tell(total)

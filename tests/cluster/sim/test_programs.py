@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shlex
 import shutil
 import signal
@@ -57,8 +58,10 @@ def test_a_failure_becomes_a_story_whose_commands_repeat_it():
     document = json.loads(answer.stdout)
     assert (answer.returncode, len(document["failures"])) == (Exit.FAILED, 1)
     story = "\n".join(document["story"])
-    for words in ("asks for votes in term", "'s nod to n", "is delayed", "which is from term"):
+    for words in ("'s nod to n", "is delayed", "which is from term"):
         assert words in story
+    old_term = re.findall(r"which is from term (\d+)", story)[-1]
+    assert re.search(rf"asks? for votes in term {old_term}\.", story)
     assert len(document["story"]) < 35
     assert "voter" not in Path(document["kept"][0], "schedule.json").read_text()
 
@@ -106,6 +109,21 @@ def test_a_pool_runs_the_seeds_and_names_a_host_without_the_program():
         assert run_task(Task(1, 2, profile), pool, lambda *_: None).acked > 0
         with pytest.raises(UsageError, match="has no /no; copy it"):
             run_task(Task(1, 2, absent), pool, lambda *_: None)
+
+
+@slow
+def test_the_story_of_a_crash_ends_with_its_message_and_stderr():
+    story, _, verdict = sim("crash", "run", *LIGHT, "--jobs=1").stdout.partition("FAILED")
+    assert story.endswith("'s beg {era: 1}.\n")
+    assert "no begging" in verdict
+
+
+@slow
+def test_a_program_that_ends_at_once_is_reported_without_a_story():
+    answer = call_raftdeck("sim", "run", "--jobs=1", "--bin", "false")
+    assert answer.returncode == Exit.FAILED
+    assert "exited with code 1" in answer.stderr
+    assert not Path("raftdeck-sim").exists()
 
 
 @slow

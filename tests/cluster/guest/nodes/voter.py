@@ -29,6 +29,7 @@ for line in sys.stdin:
         for peer in peers:
             send(peer, "beg", era=era)
     elif kind == "beg" and body["era"] > era:
+        assert FLAW != "crash", "no begging"
         era, role, vote = body["era"], "follower", src
         send(src, "nod", era=era)
     elif kind == "nod" and (body["era"] == era or FLAW == "old votes") and role == "candidate":
