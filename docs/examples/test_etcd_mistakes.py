@@ -87,8 +87,8 @@ async def test_timeout_taken_for_not_written(cluster, mended):
 async def test_watch_skips_a_compaction(cluster, mended):
     """The events before a compaction are gone, so a cache must read the keys again."""
 
-    async def menus(etcd):
-        menu, revision = set(), 1
+    async def menus(etcd, revision):
+        menu = set()
         while True:
             try:
                 async for event in await etcd.watch_prefix(b"menu/", start_revision=revision):
@@ -102,8 +102,8 @@ async def test_watch_skips_a_compaction(cluster, mended):
                     yield menu
 
     async with connect(cluster) as etcd, asyncio.timeout(60):
-        cache = menus(etcd)
-        await etcd.put(b"menu/pizza", b"")
+        first = await etcd.put(b"menu/pizza", b"")
+        cache = menus(etcd, first.header.revision)
         await anext(cache)
         cluster.client.compact("all", seconds=60)  # the watch falls behind
         await etcd.delete(b"menu/pizza")
