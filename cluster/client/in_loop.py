@@ -62,7 +62,7 @@ class _LoopEngine(Engine):
             due = min(until, now + max(PAUSE_S, PAUSE_S_PER_CALL * max(gathered, self._crowd)))
             self._loop.call_at(due, self._gather, gathered, due, until)
         else:
-            self._is_gathering, self._crowd = False, max(gathered, self._crowd // 2)
+            self._is_gathering, self._crowd = False, max(gathered, self._crowd * 7 // 8)
             self._step()
 
     def _admit(self, now: int) -> None:
