@@ -12,7 +12,7 @@ GUARDS = {
 OTHERS = {
     "seeds": "simulator seeds and examples of Hypothesis that are new in every run",
     "guests": "other programs as nodes: their hosts, each workload, and each stage of the Raft track once",
-    "programs": "real programs under faults: kube-apiserver, Patroni, Quix Streams and aiokafka",
+    "programs": "real programs under faults: kube-apiserver, Patroni, Quix Streams, aiokafka and the classic mistakes",
     "simulator": "large campaigns, planted bugs, crash points, models of Raft and of the log",
     "scenarios": "every story, scenario and engine; a fault at each step of a transaction or the archiver; wrong guests, 20 seeds of each stage",
     "dashboard": "refusals of commands, recordings, the screen on terminals and in a browser, the exporter",

@@ -18,6 +18,7 @@ from typing import Final, NamedTuple
 
 import psutil
 
+from cluster.system.names import NUMBERED
 from node.dlog.producers import ProducerState
 from node.dlog.records import SEQUENCES
 from wal.common.quantities import MS
@@ -109,7 +110,7 @@ def records_written(states: Iterable[ProducerState], producer: int, at_least: in
 
 
 def _path(run_dir: Path, node: int) -> Path:
-    return run_dir / f"n{node}.acks"
+    return run_dir / f"{NUMBERED(node)}.acks"
 
 
 def _read(path: Path) -> list[Counts]:

@@ -77,7 +77,7 @@ class Conditions:
 
     def _log_problems(self, frame: ClusterFrame) -> list[str]:
         is_asked = any(term.needs_logs(frame) for term in self.terms)
-        late = [f"the broker n{node} waits for its session" for node in frame.late_brokers()]
+        late = [f"the broker {frame.names(x)} waits for its session" for x in frame.late_brokers()]
         return stopped(frame) + missing_records(frame) + late if is_asked else []
 
     def missing(self, frame: ClusterFrame) -> str:
