@@ -13,7 +13,6 @@ import time
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Final
 
 from cluster.chaos.built_in.inspector import await_all
 from cluster.chaos.evidence import Evidence
@@ -24,6 +23,7 @@ from cluster.client.types import ClientError, Range
 from cluster.dlog.admin import Admin
 from cluster.dlog.groups import TENURES
 from cluster.faults.actions import ACTIONS_BY_NAME
+from cluster.faults.client_rules import MARKER_KEY
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec, load_spec
 from cluster.system.closing import Closing
@@ -41,9 +41,6 @@ from node.kv.model import (
     Revoke,
     Select,
 )
-
-_MARKER_KEY: Final = b"\0raftdeck/emptied"
-"""A compaction keeps the events of its own revision. So that revision deletes only this key, and none of a test."""
 
 
 def can_share(spec: ClusterSpec) -> bool:
@@ -209,5 +206,6 @@ def _empty_map(store: Store, client: Client) -> None:
         deletion.result()
     summary = store.do(ReadSummary())
     if summary.revision > summary.oldest:
-        store.do(Put(_MARKER_KEY))
-        store.do(Compact(store.do(Delete(_MARKER_KEY)).revision))
+        # A compaction keeps the events of its own revision, so that must not delete a key of the test.
+        store.do(Put(MARKER_KEY))
+        store.do(Compact(store.do(Delete(MARKER_KEY)).revision))

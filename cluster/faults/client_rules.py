@@ -11,6 +11,10 @@ from __future__ import annotations
 import os
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Final
+
+MARKER_KEY: Final = b"\0raftdeck/compact"
+"""Written and deleted before a compaction, because a watch must miss a revision to be compacted."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -14,8 +14,17 @@ from typing import Final
 
 HOSTS_FILE: Final = Path("/etc/hosts")
 WRONG_HOST: Final = f"wrong Host: use 127.0.0.1 or localhost, or add the name to {HOSTS_FILE}"
-_PRIVATE_DOMAINS: Final = (".localhost", ".localdomain", ".internal", ".test")
+_PRIVATE_DOMAINS: Final = (
+    ".localhost",
+    ".localdomain",
+    ".internal",
+    ".test",
+    ".local",
+    ".home.arpa",
+)
 """Public DNS has none of them."""
+_LOOPBACK_DOMAINS: Final = (".127.0.0.1.nip.io", ".127.0.0.1.sslip.io", ".localtest.me")
+"""Public services that give all these names the loopback address."""
 _HEADER: Final = re.compile(r"(?:\[([0-9a-f:.]+)\]|([\w.-]+?)\.?)(?::[0-9]*)?")
 
 
@@ -24,7 +33,11 @@ def is_own_host(header: str, hosts_file: Path = HOSTS_FILE) -> bool:
     if (match := _HEADER.fullmatch(header.lower())) is None:
         return False
     name = match[1] or match[2]
-    if "." not in name or name.endswith(_PRIVATE_DOMAINS) or _is_address(name):
+    if (
+        "." not in name
+        or f".{name}".endswith(_PRIVATE_DOMAINS + _LOOPBACK_DOMAINS)
+        or _is_address(name)
+    ):
         return True
     return name == socket.gethostname().lower() or name in _names_in(hosts_file)
 

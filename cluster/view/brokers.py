@@ -11,7 +11,7 @@ NO_LEADER: Final = -1
 
 @dataclass(frozen=True, slots=True)
 class Absence:
-    """The last time that a broker had no session. The numbers only order the changes of sessions."""
+    """A time in which a broker had no session. The numbers only order the changes of sessions."""
 
     node: int
     began: int
@@ -37,6 +37,7 @@ class BrokerSessions:
     dead: tuple[int, ...] = ()
     """Those whose session belongs to a process that has ended. A new process must wait for its end."""
     absences: tuple[Absence, ...] = ()
+    """Those of one broker are in order."""
     moved: tuple[tuple[int, int], ...] = ()
     """The id of a partition, and the leader that a fault has given it."""
 
@@ -48,15 +49,24 @@ class BrokerSessions:
 
     def roles(self, partition: int, replicas: Sequence[int]) -> Roles:
         """Elect the first replica that is in sync. The last one stays in sync when it is fenced."""
-        away = [x for x in self.absences if x.node in replicas]
-        if fenced := [x for x in away if x.ended is None]:
-            last = max(fenced, key=lambda x: x.began)
-            stale = [x for x in away if x.began < last.began < (x.ended or 0)]
-            if len(fenced) + len(stale) == len(replicas):  # there is no unclean election
-                return Roles(NO_LEADER, tuple(replicas), (last.node,))
+        if (last := self._awaited(replicas)) is not None:  # there is no unclean election
+            return Roles(NO_LEADER, tuple(replicas), (last,))
         in_sync = tuple(node for node in replicas if node in self.registered)
         chosen = [node for its, node in self.moved if its == partition and node in in_sync]
         return Roles([*chosen, *self.seniors(in_sync), NO_LEADER][0], tuple(replicas), in_sync)
+
+    def _awaited(self, replicas: Sequence[int]) -> int | None:
+        """Return the last replica in sync, if it is fenced. No other can catch up before it returns."""
+        away = [x for x in self.absences if x.node in replicas]
+        changes = [(at, x.node) for x in away for at in (x.began, x.ended) if at is not None]
+        registered, last = set(replicas), None
+        for _, node in sorted(changes):
+            registered ^= {node}
+            if node == last:
+                last = None
+            elif last is None and not registered:
+                last = node
+        return last
 
 
 def coordinator(name: str, able: Sequence[int], sessions: BrokerSessions | None) -> int:

@@ -53,6 +53,7 @@ async def test_no_retry(cluster, mended):
         while not kill.done():
             saved.append(await save(etcd))
         await kill
+        saved.append(await save(etcd))
         assert all(saved), "a write was dropped"
 
 

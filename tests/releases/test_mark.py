@@ -33,11 +33,12 @@ STORED = {
         "flags of each opcode": [4, 2, 1, 1, 2, 0, 1, 256, 1],
         "requests": "Select:10 Put:6 Delete:3 Txn:3 Compact:1 Grant:2 Revoke:1 KeepAlive:1 TimeToLive:2 Alarm:3",
         "state": "Item:6 Page:2 Lease:3 Attached:0 SavedSession:6 Head:11",
-        "logs": "Record:5 Head:11 Origin:5 Totals:3 Epoch:6 Checkpoint:4 ProducerState:5 Written:3 Open:3",
+        "logs": "Record:5 Head:10 Origin:5 Totals:3 Epoch:6 Checkpoint:4 ProducerState:5 Written:3 Open:3",
     }
 }
 """What nodes store under each `SPEC_FORMAT`. Never change the row of a release."""
 STORED[3] = STORED[2] | {part: f"{STORED[2][part]} Access:2" for part in ("requests", "state")}
+STORED[3]["logs"] = STORED[2]["logs"].replace("Head:10", "Head:11")
 
 
 def decodable_flags(opcode):

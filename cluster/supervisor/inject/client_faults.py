@@ -15,7 +15,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from cluster.faults.apis import ERRORS, apis_for, realistic_error
-from cluster.faults.client_rules import ClientRule, Tally
+from cluster.faults.client_rules import MARKER_KEY, ClientRule, Tally
 from cluster.supervisor.inject.faults import Faults, Procedure, Running
 from cluster.supervisor.operations import LEAD_TIMEOUT_S, Operation, together
 from cluster.system.exits import OperationFailedError, UsageError
@@ -26,8 +26,6 @@ if TYPE_CHECKING:
     from cluster.view.brokers import BrokerSessions
     from node.dlog.status import PartitionSnapshot
 
-MARKER_KEY: Final = b"\0raftdeck/compact"
-"""`client compact` writes and deletes it, because a watch must miss a revision to be compacted."""
 _AFTER_APPEND: Final = "NOT_ENOUGH_REPLICAS_AFTER_APPEND"
 """This error says that the batch is in the log, so `client fail` applies the request too."""
 _NOTES_MAX: Final = 4

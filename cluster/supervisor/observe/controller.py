@@ -14,6 +14,8 @@ from cluster.view.frames import ClusterFrame, ProcessState
 
 REBALANCE_S: Final = 300.0
 """Kafka's `leader.imbalance.check.interval.seconds`. After so long with all brokers, each gets its roles back."""
+EARLIER_MAX: Final = 16
+"""Past absences of one broker in a frame."""
 
 
 @dataclass(slots=True)
@@ -23,6 +25,11 @@ class _Broker:
     is_dead: bool = False
     expires_at: float | None = None
     absence: Absence | None = None
+    earlier: tuple[Absence, ...] = ()
+
+    @property
+    def absences(self) -> tuple[Absence, ...]:
+        return (*self.earlier, self.absence) if self.absence else ()
 
     @property
     def is_fenced(self) -> bool:
@@ -73,7 +80,7 @@ class Controller:
             registered=tuple(node for node, x in brokers.items() if not x.is_fenced),
             silent=tuple(node for node, x in brokers.items() if x.expires_at is not None),
             dead=tuple(node for node, x in brokers.items() if x.is_dead),
-            absences=tuple(x.absence for x in brokers.values() if x.absence),
+            absences=tuple(one for x in brokers.values() for one in x.absences),
             moved=tuple(x for moves in reversed(self.moved.values()) for x in moves.items()),
         )
         return replace(frame, brokers=sessions)
@@ -88,7 +95,8 @@ class Controller:
         return heard
 
     def _fence(self, node: int) -> None:
-        self._brokers[node] = _Broker(is_new=False, absence=Absence(node, self._changes))
+        absence, earlier = Absence(node, self._changes), self._brokers[node].absences[-EARLIER_MAX:]
+        self._brokers[node] = _Broker(is_new=False, absence=absence, earlier=earlier)
 
     def _register(self, heard: set[int], now: float) -> None:
         brokers = self._brokers.values()

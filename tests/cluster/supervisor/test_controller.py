@@ -62,3 +62,16 @@ def test_a_clean_stop_hands_over_at_once_and_only_the_last_replica_can_lead_agai
 def test_other_clusters_have_no_sessions():
     frame = frame_at(Controller(0), 0, n2="killed")
     assert (frame.brokers, frame.able_brokers()) == (None, (1, 3))
+
+
+@pytest.mark.parametrize(("still_down", "leader"), [("n2", 3), ("n3", -1)])
+def test_a_stale_replica_does_not_become_the_last_one_in_sync_by_restarting(still_down, leader):
+    controller, both = Controller(9_000), {"n2": "stopped", "n3": "stopped"}
+    frame_at(controller, 0)
+    for node in (2, 3):
+        controller.ended(node, ProcessState.STOPPED, 1)
+    frame_at(controller, 2, **both)
+    frame_at(controller, 3, n3="stopped")
+    controller.ended(2, ProcessState.STOPPED, 4)
+    frame_at(controller, 4, **both)
+    assert roles_at(controller, 5, **{still_down: "stopped"}) == (leader, (3,))

@@ -16,7 +16,7 @@ from cluster.bench.peers.speed import EtcdSide
 
 pytestmark = [
     pytest.mark.process,
-    pytest.mark.long("etcd"),
+    pytest.mark.long("programs"),
     pytest.mark.skipif(find_etcd() is None, reason="not installed: etcd"),
 ]
 WAIT_S = 60

@@ -33,7 +33,7 @@ def test_selectors_find_leaders_and_coordinators(home, realistic):
         for topic, count in (("Orders", 1), ("a.b", 3), ("7", 2)):
             admin.create_topics([NewTopic(topic, count, 3)])[topic].result(WAIT_S)
             until(partial(agrees, topic))  # a new partition may still move to its preferred node
-        assert selected("leader:Orders") == selected("LEADER:Orders/0")
+        until(lambda: selected("leader:Orders") == selected("LEADER:Orders/0"))
         with pytest.raises(CommandError, match=r"several partitions.*leader:a\.b/0"):
             selected("leader:a.b")
         with pytest.raises(CommandError, match=r"no partition orders/0 .did you mean 'Orders/0'"):
