@@ -21,6 +21,7 @@ from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from cluster.system.exits import CommandError, Exit
 from cluster.view.frames import ProcessState
+from dashboard.course import own_raft
 from node.exits import NodeExit
 from node.lanes.admin import encode_request
 from node.lanes.tcp import Addresses
@@ -228,6 +229,12 @@ def test_a_campaign_that_loses_a_host_gives_the_report_of_a_local_one(raylets, t
             child.kill()
     assert campaign(output) == here
     assert (tmp_path / "corpus.json").read_text() == corpus
+
+
+def test_the_seeds_of_a_users_program_give_the_report_of_a_local_campaign(raylets, tmp_path):
+    program = own_raft.copy("reference", tmp_path)
+    words = ["sim", "run", "--bin", program, "--seeds", 8, "--json"]
+    assert campaign(run(*words, "--on", "ray")) == campaign(run(*words))
 
 
 def test_the_client_server_of_ray_works_too(raylets) -> None:

@@ -17,7 +17,7 @@ from tests.support.waiting import until
 pytestmark = [pytest.mark.process, pytest.mark.long("kafka")]
 ALL = [1, 2, 3]
 SILENCES = b"/dlog/tenures/silences/x"
-REALISTIC = {"kafka": True, "kafka_port": 0, "realistic": True, "failover_ms": 1_500}
+REALISTIC = {"kafka": True, "kafka_port": 0, "realistic": True, "failover_ms": 3_000}
 CONCURRENT = KAFKA_ERRORS["CONCURRENT_TRANSACTIONS"]
 
 
@@ -84,7 +84,7 @@ def test_a_realistic_coordinator_delays_a_new_group_and_times_out_with_kafkas_co
         node = coordinator_of(cluster, "x", ALL)
         broker, began = partial(ask, cluster, node), time.monotonic()
         member = member_at(broker, 600_000)
-        assert time.monotonic() - began >= 0.5
+        assert time.monotonic() - began >= 1
         holder = holder_at(broker)
         own = (x for x in map(str, range(99)) if coordinator_of(cluster, x, ALL) == node)
         loading = [member | {"group_id": next(own)} for _ in range(3)]
