@@ -38,7 +38,7 @@ DIFFERENCES = {
     r"^alarm list: .out.header": "etcd 3.4 sends no header here",
     r"\.Status\.version$": "ours always says 3.5.13",
 }
-"""Fields that may differ, as "COMMAND: .PATH", with the reason. docs/how-to/etcd.md has the same list."""
+"""Fields that may differ, as "COMMAND: .PATH", with the reason."""
 
 
 class Side:
