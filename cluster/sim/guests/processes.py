@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import selectors
 import shlex
 import shutil
 import signal
@@ -30,6 +29,7 @@ from node.guest.flood import SENT_MAX
 from node.guest.program import Command, ended, environment_of, overrun, spawn, why_silent
 from node.guest.wire import RAFTDECK, Envelope, Head, LineReader, MistakeError, decode_line, quoted
 from wal.common.system.orphans import GroupGuard
+from wal.common.system.waiting import READABLE, WRITABLE, poller
 
 HOW_TO_OPT_IN: Final = """\
 In the simulator, every message has the field "now" beside "body": the time in ms. If it is there:
@@ -42,7 +42,7 @@ _READ_BYTES: Final = 64 << 10
 _STDERR_BYTES: Final = 16 << 10
 _OUTPUT_BYTES_MAX: Final = 256 << 20
 """Of one step: the longest line to each of 25 nodes."""
-_LOOK_S: Final = 0.05
+_LOOK_MS: Final = 50
 
 
 class NotOptedInError(UsageError):
@@ -96,9 +96,9 @@ class Process:
             self._child = spawn(command, environment, (stdin, stdout, stderr), self._guard)
             self._ending = ending.pop_all()
         os.set_blocking(self._stdin, False)
-        self._poll = selectors.PollSelector()
-        self._poll.register(self._stderr, selectors.EVENT_READ)
-        self._poll.register(self._stdout, selectors.EVENT_READ)
+        self._poll = poller()
+        self._poll.register(self._stderr, READABLE)
+        self._poll.register(self._stdout, READABLE)
 
     def step(self, line: bytes) -> tuple[list[tuple[Envelope, Head]], Done]:
         """Give it a line, and return what it sends. Raises `MistakeError` and `NotOptedInError`."""
@@ -132,15 +132,15 @@ class Process:
         except BrokenPipeError:  # `_check` finds out why
             rest = b""
         if rest and not self._unsent:
-            self._poll.register(self._stdin, selectors.EVENT_WRITE)
+            self._poll.register(self._stdin, WRITABLE)
         elif self._unsent and not rest:
             self._poll.unregister(self._stdin)
         self._unsent = rest
 
     def _read(self) -> list[bytes]:
         lines = []
-        for key, _ in self._poll.select(_LOOK_S):
-            if (fd := key.fd) == self._stdin:
+        for fd, _ in self._poll.poll(_LOOK_MS):
+            if fd == self._stdin:
                 self._write(self._unsent)
             elif fd == self._stderr:
                 self.stderr = (self.stderr + os.read(fd, _READ_BYTES))[-_STDERR_BYTES:]
@@ -153,7 +153,7 @@ class Process:
         return lines
 
     def _done(self, message: Envelope, later: bytes | bytearray) -> Done:
-        if later.strip():
+        if later and later.strip():
             text = f"wrote {quoted(bytes(later))} after done; end each step with exactly one done"
             raise MistakeError("envelope", text)
         try:
@@ -176,7 +176,7 @@ class Process:
             self._read()
             raise ended(code)
         before, self._looked_s = self._looked_s, time.monotonic()
-        self._waited_s += min(self._looked_s - before, 2 * _LOOK_S)
+        self._waited_s += min(self._looked_s - before, 2 * _LOOK_MS / 1000)
         is_endless = messages > SENT_MAX or len(self.output) > _OUTPUT_BYTES_MAX
         if self._waited_s < self._command.init_timeout_s and not is_endless:
             return

@@ -34,6 +34,8 @@ from wal.common.quantities import MS, SECOND
 
 LIVENESS_S: Final = 120
 """Virtual time for each demand on a healed cluster. A slow Raft repairs a log by one entry per heartbeat."""
+LIVENESS_STEPS: Final = 20_000
+"""Per node. It ends that wait early if messages go round without a pause; a tick every ms still gets 20 s."""
 _LOOK_NS: Final = 50 * MS
 
 
@@ -72,7 +74,9 @@ class GuestWorld:
 
     def _reaches(self, goal: Callable[[], bool], seconds: int = LIVENESS_S) -> bool:
         end = self.heap.now + seconds * SECOND
-        while not goal() and self.heap.now < end:
+        outcome = self._run.outcome
+        steps_max = outcome.steps + LIVENESS_STEPS * self.plan.nodes
+        while not goal() and self.heap.now < end and outcome.steps < steps_max:
             self.heap.run_until(self.heap.now + _LOOK_NS)
         return goal()
 
@@ -82,9 +86,7 @@ class GuestWorld:
 
     def _demand_init(self) -> None:
         if not self._reaches(lambda: all(node.is_ready for node in self.nodes.values())):
-            text = (
-                f"did not answer init within {LIVENESS_S} s; {why_silent(LineReader(), 'init_ok')}"
-            )
+            text = f"did not answer init; {why_silent(LineReader(), 'init_ok')}"
             silent = next(node for node in self.nodes.values() if not node.is_ready)
             silent.blame(MistakeError("init", text))
 
@@ -105,7 +107,10 @@ class GuestWorld:
                 f"; {self._name(one.node)} is {one.role} in term {one.term}"
                 for one in self.rules.latest.values()
             )
-            text = f"no write was acknowledged in the {LIVENESS_S} s after the last fault{states}"
+            waited_s = (self.heap.now - healed_ns) / SECOND
+            text = f"no write was acknowledged in the {waited_s:.3g} s after the last fault{states}"
+            if waited_s < LIVENESS_S:
+                text += "\nhint: The nodes were busy all the time. Look for messages that cause each other without end."
             self._run.fail("progress", text)
         # The judges want to see each kind of request succeed.
         scheduler.writes_min = sys.maxsize

@@ -59,7 +59,6 @@ HARMLESS = {
         "replicate: without deadline = clock.now() + HEARTBEAT_S",
         "on_append_request: min(prev - 1, last) → prev - 1",
         "on_append_request: max(0, min(prev - 1, last)) → 0",
-        "flush: syncing == synced < stored → True",
         "flush: without syncing = stored",
     ),
     "the client times out instead of being refused": (
@@ -79,14 +78,38 @@ HARMLESS = {
 """Mutants that are still a correct Raft, by the reason."""
 
 ESCAPING = {
+    "a node must lead twice, and in its second term get the refusal of a request of its first": (
+        "on_append_request: max(0, min(prev - 1, last)) → min(prev - 1, last)",
+        "on_append_reply: min(body['index'], last) → body['index']",
+        "on_append_reply: body['ok'] → True",
+    ),
+    "it syncs without end, which is a flood and so gives no verdict during faults": (
+        "flush: syncing == synced < stored → True",
+    ),
     "it is wrong only in a cluster of one node, which no seed draws": (
         "on_request: without advance_commit()",
     ),
 }
 """Mutants that are wrong, but pass `SEEDS` seeds and the stages, by the reason."""
 
-FOR_STAGES = {}
-"""Mutants that the simulator seldom or never catches, with the stage that does."""
+FOR_STAGES = {
+    "reset_election_timer: without deadline = clock.now() + random.uniform(ELECTION_S, 2 *": "raft-election",
+    "on_timeout: without reset_election_timer()": "raft-election",
+    "on_append_request: not is_current or prev > last or log[prev]['term'] → True": "raft-replication",
+    "on_append_request: prev > last → prev >= last": "raft-replication",
+    "on_timeout: without replicate()": "raft-election",
+    "on_timeout: without return": "raft-election",
+    "on_timeout: without count_vote(name)": "raft-election",
+    "count_vote: len(votes) >= majority → len(votes) > majority": "raft-election",
+    "on_append_request: is_current → True": "raft-election",
+    "on_append_request: without role = 'follower'": "raft-election",
+    "on_append_request: without reset_election_timer()": "raft-election",
+    "count_vote: dict.fromkeys(peers, 0) → {peer: match.get(peer, 0) for peer in peers}": "raft-replication",
+    "on_append_reply: without the condition body['term'] != term": "raft-replication",
+    "on_append_reply: body['term'] != term → body['term'] > term": "raft-replication",
+    "on_append_reply: without advance_commit()": "raft-replication",
+}
+"""Mutants that the simulator catches slowly or never, with the stage that does."""
 
 
 def names(table):

@@ -193,6 +193,15 @@ def test_a_power_cut_keeps_exactly_the_synced_changes_and_a_kill_keeps_all():
     assert ask("read")["entries"] == [1, 3, 5]
 
 
+def test_messages_that_go_round_end_the_wait_for_progress_early(monkeypatch):
+    monkeypatch.setattr("cluster.sim.guests.world.LIVENESS_STEPS", 200)
+    loop = "do=node.receive = lambda _, node=node: node.send('n0', {'type': 'again'})"
+    plan = replace(short("lin-kv", nodes=1), safety_ns=0)
+    outcome = run(plan, python(VIRTUAL, "lin-kv", loop))
+    assert "cause each other without end" in outcome.failure.text
+    assert outcome.steps < 1000
+
+
 def test_lines_and_stderr_may_be_larger_than_a_pipe():
     code = "do=sys.stderr.write('x' * 99_000); node.send('n0', {'in_reply_to': 0, 'type': 'x' * 200_000})"
     outcome = run(

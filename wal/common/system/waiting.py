@@ -12,6 +12,8 @@ from typing import Final, Protocol, TypeVar
 
 _FD_SETSIZE: Final = 1024
 _DRAIN_BYTES: Final = 256
+READABLE, WRITABLE = select.POLLIN, select.POLLOUT
+"""The events of a `poller`."""
 
 
 class _HasFileno(Protocol):
@@ -48,6 +50,11 @@ def _ready(files: list[_File], event: int, timeout_s: float | None) -> list[_Fil
 
 def _number(file: int | _HasFileno) -> int:
     return file if isinstance(file, int) else file.fileno()
+
+
+def poller() -> select.poll:
+    """Return a poll(2) object for pipes, for a loop in which `selectors` costs too much."""
+    return select.poll()
 
 
 def nonblocking_pipe() -> tuple[int, int]:
