@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import shutil
 import sys
 from pathlib import Path
 from xml.etree import ElementTree
@@ -178,6 +179,15 @@ def test_the_reference_node_passes(stage: str, seed: int, tmp_path: Path) -> Non
 @pytest.mark.parametrize("stage", STAGES)
 def test_another_correct_raft_passes_too(stage: str, tmp_path: Path) -> None:
     result = play(stage, edited(OTHER_RAFT, tmp_path), tmp_path)
+    assert result.verdict is Verdict.PASS, str(result)
+
+
+@pytest.mark.process
+@pytest.mark.long("scenarios")
+@pytest.mark.skipif(not shutil.which("node"), reason="needs Node.js")
+@pytest.mark.parametrize("stage", STAGES)
+def test_a_raft_of_another_design_in_javascript_passes(stage: str, tmp_path: Path) -> None:
+    result = play(stage, Path(__file__).parents[2] / "cluster/guest/nodes/raft.js", tmp_path)
     assert result.verdict is Verdict.PASS, str(result)
 
 
