@@ -93,6 +93,9 @@ ESCAPING = {
 """Mutants that are wrong, but pass `SEEDS` seeds and the stages, by the reason."""
 
 FOR_STAGES = {
+    "on_append_request: prev > last → prev != last": "raft-replication",
+    "on_append_reply: without next[peer] = min(body['index'], last) + 1": "raft-replication",
+    "on_append_reply: min(body['index'], last) → last": "raft-replication",
     "reset_election_timer: without deadline = clock.now() + random.uniform(ELECTION_S, 2 *": "raft-election",
     "on_timeout: without reset_election_timer()": "raft-election",
     "on_append_request: not is_current or prev > last or log[prev]['term'] → True": "raft-replication",
