@@ -135,9 +135,12 @@ class _Backlog:
         while held.offset is None and not self.failure and loop.now < deadline:
             if self._is_stalled():
                 await self._count_offsets()
+            slept_at = loop.now
             await loop.until(
                 lambda: held.offset is not None or self.failure, self.changed, _TICK_NS
             )
+            if loop.now - slept_at >= _CUT_OFF_NS:  # the port itself was frozen
+                self._progress_at = loop.now
         if held.offset is not None and not self.failure:
             if self._take(held):
                 return Taken(held.offset, self._counts(), held.total)
@@ -165,7 +168,10 @@ class _Backlog:
 
     def _is_stalled(self) -> bool:
         brokers, waited = self._port.brokers, self._loop.now - self._progress_at
-        is_cut_off = brokers.sessions is not None and brokers.node in brokers.sessions.silent
+        sessions = brokers.sessions
+        if sessions and not sessions.silent and set(brokers.members) <= set(sessions.registered):
+            return False  # a sequencer will come, and only it knows the end
+        is_cut_off = sessions is not None and brokers.node in sessions.silent
         return waited >= (_CUT_OFF_NS if is_cut_off else _STALL_NS)
 
     async def _count_offsets(self) -> None:

@@ -240,8 +240,11 @@ class Records:
         assert batch.log is not None
         if acks == -1:
             self._leaders.require_in_sync(batch.log, request.partition)
-        backlogs = None if request.is_early else self._backlogs
-        if backlogs is not None and not await backlogs.make_way(request.partition, timeout):
+        if not request.is_early:
+            await self._make_way(request.partition, timeout)
+
+    async def _make_way(self, partition: int, timeout: int) -> None:
+        if self._backlogs is not None and not await self._backlogs.make_way(partition, timeout):
             raise CodeError(errors.RequestTimedOutError, "earlier batches are not replicated")
 
     async def _append_early(self, request: Append, records: int, timeout: int) -> Fields:
@@ -293,6 +296,7 @@ class Records:
                 raise CodeError(errors.RequestTimedOutError if in_doubt else kind, str(reply))
             await loop.sleep(pause)
             pause = min(2 * pause, 100 * MS)
+            await self._make_way(partition, deadline - loop.now)
             attempt = self._attempt(request, max(SECOND, deadline - loop.now))
         assert isinstance(reply, Done)
         router.reached[partition], place = reply.offset, await attempt.place

@@ -10,11 +10,13 @@ from kafka import errors
 
 from cluster.gateways.kafka import backlog
 from cluster.system.early_acks import EarlyAcks, end_early_acks, read_early_acks, records_written
+from cluster.view.brokers import BrokerSessions
 from node.dlog.producers import ProducerState, Written
 from node.dlog.records import SEQUENCES, unpack_records
 from node.dlog.refusals import Problem
 from tests.cluster.gateways.kafka.batches import NOT_LEADER, plain
 from tests.cluster.gateways.kafka.desk import OK, TIMED_OUT, Desk
+from wal.common.quantities import MS, SECOND
 
 
 @pytest.fixture
@@ -61,6 +63,35 @@ def test_acks_all_does_not_take_an_offset_that_was_promised(desk):
     assert [offset_of(desk, n) for n in (1, 2)] == [1, 2]
     desk.refusal = None
     assert offset_of(desk, 3, acks=-1) == 3
+
+
+def test_a_batch_that_is_tried_again_does_not_take_an_offset_that_was_promised(desk):
+    desk.refusal = Problem.NOT_READY
+    waiting = desk.begin(plain(b"20"), timeout_ms=10_000)
+    desk.connect()
+    assert [offset_of(desk, n) for n in range(20)] == list(range(20))
+    desk.refusal = None
+    assert desk.end(waiting)["base_offset"] == 20
+    assert healed_log(desk) == list(range(21))
+
+
+def test_a_slow_election_among_healthy_brokers_is_no_reason_to_guess_an_offset(desk):
+    desk.sessions, desk.refusal = BrokerSessions(desk.members), Problem.NOT_READY
+    waiting, elected_at = desk.begin(plain(), acks=1), desk.loop.now + 2 * SECOND
+    desk.run_until(lambda: desk.loop.now >= elected_at)
+    assert not waiting.done()
+    desk.refusal = None
+    assert desk.end(waiting)["base_offset"] == 0
+
+
+def test_the_time_of_a_freeze_is_no_reason_to_guess_an_offset(desk):
+    desk.refusal = Problem.NOT_READY
+    waiting, thawed_at = desk.begin(plain(), acks=1, timeout_ms=10_000), desk.loop.now + 2 * SECOND
+    desk.run_until(lambda: desk.backlogs.size)
+    desk.loop.run(thawed_at)
+    desk.run_until(lambda: desk.loop.now >= thawed_at + 100 * MS)
+    assert not waiting.done()
+    assert desk.end(waiting)["base_offset"] == 0
 
 
 def test_a_broker_that_loses_the_partition_drops_its_backlog(desk, tmp_path):
