@@ -106,10 +106,11 @@ class _Produced:
             fields = await asyncio.wrap_future(outcome)
             for task in earlier:
                 await task
+            for taken in fields.pop(EARLY):
+                # With acks=0, a producer takes silence for success.
+                if not (request.expect_response() and self._writer.is_closing()):
+                    taken.slot.acknowledge(taken.total)
             if request.expect_response():
-                for taken in fields.pop(EARLY):
-                    if not self._writer.is_closing():
-                        taken.slot.acknowledge(taken.total)
                 number = request.header.correlation_id
                 self._writer.write(framed(p.ProduceResponse, request.version, number, fields))
             elif any(codes_in(fields)):

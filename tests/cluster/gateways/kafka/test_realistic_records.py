@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import pytest
+from confluent_kafka import Producer
 from kafka.protocol.consumer import FetchRequest
 from kafka.protocol.producer import ProduceRequest
 from kafka.record.memory_records import MemoryRecords
 
 from cluster import Admin
 from cluster.chaos.deck import Deck
+from cluster.system.early_acks import read_early_acks
 from tests.cluster.gateways.kafka.batches import plain
 from tests.cluster.gateways.kafka.raw import ask
 from tests.support.dlog import WAIT_S, launched, settled_leaders
@@ -39,10 +41,16 @@ def test_the_report_of_a_failed_test_counts_the_records_that_died_with_their_lea
             leader = create(cluster, admin)
             assert produce(cluster, leader, plain()) == 1
             assert produce(cluster, leader, plain(), acks=-1) == 2
+            unanswered = Producer({"bootstrap.servers": cluster.kafka_bootstrap(), "acks": 0})
+            unanswered.list_topics("orders", WAIT_S)
             cluster.net.isolate(leader, seconds=600)
             assert produce(cluster, leader, plain(keys=[b"a", b"b"])) == 3
             cluster.wait_for(lambda frame: leader in frame.brokers.silent, WAIT_S)
             assert produce(cluster, leader, plain()) == 5
+            unanswered.produce("orders", b"c")
+            cluster.wait_for(
+                lambda _: read_early_acks(cluster.run_dir)[0].acknowledged == 5, WAIT_S
+            )
             cluster.node.kill(leader)
             assert admin.offsets("orders") == {0: range(3)}
             raise LookupError("records are missing")
@@ -51,9 +59,9 @@ def test_the_report_of_a_failed_test_counts_the_records_that_died_with_their_lea
         careless_test()
     (result,) = deck.results
     (check,) = (x for x in result.document()["checks"] if x["name"] == "acks=1")
-    assert (check["lost_records"], check["undecided_records"]) == (3, 0)
-    assert check["lines"] == ["orders/0: 3"]
-    assert "lost with their leader: 3" in str(result)
+    assert (check["lost_records"], check["undecided_records"]) == (4, 0)
+    assert check["lines"] == ["orders/0: 4"]
+    assert "lost with their leader: 4" in str(result)
 
 
 def test_records_and_their_codecs_survive_a_clean_restart_of_all_brokers(tmp_path):
