@@ -212,7 +212,8 @@ class Members:
         if not self.spec.leaving or staying.isdisjoint(logs):
             return True
         if not staying <= logs.keys():
-            return False
+            # Without a catalog, as in a shared cluster that was emptied, a new node never reports.
+            return not any(log.total for log in logs.values())
         awaited = self._awaited.keys() & self.spec.leaving
         for copyset in (each for node in awaited for each in self._awaited[node]):
             holders = with_substitutes(copyset, self.wanted)

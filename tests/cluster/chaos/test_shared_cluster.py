@@ -64,6 +64,16 @@ def test_sharing_needs_the_fixture(tmp_path):
         pass
 
 
+@pytest.mark.long("programs")
+def test_a_node_is_replaced_after_an_earlier_test_had_a_log(deck):
+    with deck.cluster(3, shared=True) as cluster, Admin(cluster.endpoints()) as admin:
+        admin.create("old")
+    with deck.cluster(3, shared=True) as cluster:
+        cluster.node.replace("n1")
+        assert cluster.frame().voters() == (2, 3, 4)
+    assert "was emptied" in story(deck)
+
+
 @pytest.mark.long("faults")
 def test_the_keys_of_all_groups_are_removed(deck):
     pids = set()
