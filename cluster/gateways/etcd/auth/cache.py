@@ -49,9 +49,10 @@ class AccountCache:
 
     async def current(self, mode: ReadMode) -> Accounts:
         """Return the accounts. Read them only if they may have changed."""
-        if self._version == _UNREAD:  # a port serves only after its node has caught up
+        # A port serves only after its node has caught up. Mostly the node has applied a change, too.
+        if self._version == _UNREAD or self._marks[self._version % MARKS]:
             await self.read(LOCAL)
-        if self._marks[self._version % MARKS]:
+        if mode is not LOCAL and self._marks[self._version % MARKS]:
             await self.read(mode)
         return self.accounts
 

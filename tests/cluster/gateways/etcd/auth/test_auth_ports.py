@@ -86,6 +86,20 @@ def test_all_ports_share_the_users_but_each_forgets_tokens_by_itself(home):
         assert first("Range", token, key=b"k", serializable=True).header.revision == 2
 
 
+@pytest.mark.long("programs")
+def test_a_port_needs_no_leader_for_the_users_that_its_node_has_applied(home):
+    with running(spec_in(home, 3, realistic=True)) as (cluster, *ports):
+        leader = cluster.wait_ready(WAIT_S).leader()
+        idle = ports[leader % 3]
+        assert not idle("AuthStatus").enabled
+        token = ports[leader - 1].enable()
+        ports[leader - 1]("Put", token, key=b"k")
+        until(lambda: idle("Status").header.revision == 2)
+        cluster.net.isolate(leader % 3 + 1, seconds=600)
+        assert idle("Range", key=b"k", serializable=True) == NO_TOKEN
+        assert idle("Range", token, key=b"k", serializable=True).count == 1
+
+
 @pytest.mark.long("etcd")
 def test_other_clients_log_in_and_no_request_reveals_a_foreign_key(home):
     async def put(host, port):
