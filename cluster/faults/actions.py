@@ -112,7 +112,7 @@ class Action:
             api_of(requests)
             check_subjects(requests, given)
             if "error" in given:
-                check_error(requests, given["error"])
+                check_error(requests, given["error"], is_applied=self.word == "fail-after")
         return {name: OPTIONS[name].read(value) for name, value in given.items()}
 
     def implied(self, given: Options) -> Options:

@@ -75,6 +75,12 @@ ETCD_ERRORS: Final[Mapping[str, tuple[str, str]]] = {
 }  # fmt: skip
 """The status of gRPC and the text: by the names of etcd's package `rpctypes`, and by the status alone."""
 
+IN_THE_REPLY: Final[Mapping[str, tuple[str, ...]]] = {
+    "Watch": ("ErrCompacted", "ErrInvalidAuthToken", "ErrPermissionDenied"),
+    "LeaseKeepAlive": ("ErrLeaseNotFound",),
+    "LeaseTimeToLive": ("ErrLeaseNotFound",),
+}
+"""The errors that etcd reports inside a reply, so that a stream stays open."""
 
 ERRORS: Final[Mapping[str, tuple[str, ...]]] = {
     "etcd": tuple(ETCD_ERRORS),
@@ -108,12 +114,17 @@ def check_subjects(requests: str, given: Mapping[str, object]) -> None:
             )
 
 
-def check_error(requests: str, error: object) -> None:
-    """Raise `UsageError` unless the API of the requests has this error."""
+def check_error(requests: str, error: object, *, is_applied: bool = False) -> None:
+    """Raise `UsageError` unless the API has this error. With `is_applied`, it must not be one `IN_THE_REPLY`."""
     api = api_of(requests)
     if error not in ERRORS[api]:
         name = str(error)[:60]
         raise UsageError(f"--error: {name!r} is no error of {api}{choices(name, ERRORS[api])}")
+    for kind in requests.split(","):
+        if is_applied and error in IN_THE_REPLY.get(kind, ()):
+            raise UsageError(
+                f"--error: etcd never applies a {kind} that gets {error}; use: client fail"
+            )
 
 
 def realistic_error(requests: str, error: object = None) -> str:

@@ -20,7 +20,7 @@ from google.protobuf.message import Message
 from grpc import StatusCode
 
 from cluster.client.store import with_prefix
-from cluster.faults.apis import ETCD_ERRORS
+from cluster.faults.apis import ETCD_ERRORS, IN_THE_REPLY
 from cluster.faults.client_rules import ClientRule
 from cluster.gateways.etcd.calls import Answer, Call, Calls
 from cluster.gateways.etcd.loopback import OWN_WATCH_ID
@@ -32,16 +32,12 @@ from cluster.gateways.faults import PortFaults
 from node.kv.model import upper_bound
 
 CANCEL_REASON: Final = "raftdeck: ended by client end-watch"
-_REFUSED_WATCH: Final = pb.WatchRequest(create_request={"key": b"b", "range_end": b"a"})
-_IN_THE_REPLY: Final = {
-    ("Watch", "ErrCompacted"): pb.WatchRequest(create_request={"start_revision": 1 << 62}),
-    ("Watch", "ErrInvalidAuthToken"): _REFUSED_WATCH,
-    ("Watch", "ErrPermissionDenied"): _REFUSED_WATCH,
-    ("LeaseKeepAlive", "ErrLeaseNotFound"): pb.LeaseKeepAliveRequest(ID=0),
-    ("LeaseTimeToLive", "ErrLeaseNotFound"): pb.LeaseTimeToLiveRequest(ID=0),
+_SUBSTITUTES: Final = {
+    "Watch": pb.WatchRequest(create_request={"key": b"b", "range_end": b"a"}),
+    "LeaseKeepAlive": pb.LeaseKeepAliveRequest(ID=0),
+    "LeaseTimeToLive": pb.LeaseTimeToLiveRequest(ID=0),
 }
-"""The errors that etcd reports inside a reply, so that a stream stays open. The service gets a substitute for the
-request, which has no effect and keeps the replies in order."""
+"""For an error `IN_THE_REPLY`, the service gets this request, which has no effect and keeps the replies in order."""
 _WITHOUT_CODES: Final = (LOCK.full_name, ELECTION.full_name)
 """These services give every error of etcd as UNKNOWN."""
 
@@ -96,13 +92,13 @@ class _FaultyCall:
         self._owed.append((request, rule))
         if rule is None or rule.effect != "fail":
             return request
-        if (substitute := _IN_THE_REPLY.get((self._kind, rule.error))) is None:
+        if rule.error not in IN_THE_REPLY.get(self._kind, ()):
             raise self._error(rule)
         if rule.error != "ErrCompacted":
-            return substitute
+            return _SUBSTITUTES[self._kind]
         # Such a watch is created first. Until it is cancelled, it must get no event.
         quiet = copy.deepcopy(request)
-        quiet.MergeFrom(substitute)
+        quiet.create_request.start_revision = 1 << 62
         self._owed[-1] = quiet.create_request, rule
         return quiet
 
@@ -125,7 +121,7 @@ class _FaultyCall:
             self._is_silent = True
 
     def _put_error(self, rule: ClientRule, request: Any, reply: Any) -> None:
-        """Turn the reply to a substitute of `_IN_THE_REPLY` into the reply with the rule's error."""
+        """Turn the reply to a substitute into the reply with the rule's error."""
         if self._kind != "Watch":
             reply.ID = request.ID
         elif rule.error == "ErrCompacted":

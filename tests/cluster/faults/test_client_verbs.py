@@ -62,6 +62,8 @@ ASKED = {
         ("lose-reply all Put --error ErrTimeout", "has no option --error"),
         ("fail all Put,LeaseGrant --key a", "LeaseGrant names no key"),
         ("fail-after all Put --topic a", "Put names no topic.*Produce"),
+        ("fail-after all Range,Watch --error ErrCompacted", "Watch.*use: client fail"),
+        ("fail-after all LeaseKeepAlive --error ErrLeaseNotFound", "use: client fail"),
         ("end-watch all --key", "not a text of 1 to"),
     ],
 )
