@@ -35,8 +35,8 @@ def remedy(finding: Finding, history: History, options: Options) -> str:
     culprits = finding.facts.get("culprits")
     if not is_txn and culprits and "no such key" in culprits[0]["text"]:
         return (
-            "Error 20 says that the key has no value, so raftdeck judges it like any read; Maelstrom ignores"
-            " it. A node that does not know must answer with error 11, and a write must survive a kill."
+            "Either a write was lost, as in a change of leader or a kill, or a node that had not seen it"
+            " answered with error 20 instead of 11. raftdeck judges error 20 like any read; Maelstrom ignores it."
         )
     if "no-order" in finding.facts.get("anomalies", ()):
         return (
