@@ -32,7 +32,9 @@ def grade(
     total = run_task(task, jobs, lambda so_far, _: progress.tell(so_far), fail_fast=True)
     reason, lines = f"seeds {seeds.start} to {seeds[-1]} hold", total.warnings
     if total.verdict is Verdict.UNKNOWN:
-        reason = total.undecided_text
+        reason, *lines = *total.undecided_text.splitlines(), *lines
+    elif total.undecided:
+        lines += total.undecided_text.splitlines()
     for failure in total.failures:
         reason, *lines = str(failure).splitlines()
         if can_shrink(failure):

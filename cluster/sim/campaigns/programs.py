@@ -14,10 +14,11 @@ import msgspec
 
 from cluster.sim.campaigns.campaign import Campaign, SeedFailure
 from cluster.sim.campaigns.judges import WorldResult
+from cluster.sim.guests.node import PAST_WAKE
 from cluster.sim.guests.outcome import GuestOutcome, Step
 from cluster.sim.guests.plan import GuestPlan, draw_guest_plan
 from cluster.sim.guests.processes import Processes
-from cluster.sim.guests.world import reset_leak, run_guest
+from cluster.sim.guests.world import run_guest
 from cluster.system.exits import UsageError
 from cluster.system.names import NodeNames
 from node.guest.program import Command
@@ -28,6 +29,7 @@ _CAUSES: Final = (
     "The usual causes: the real clock instead of `now`; random numbers or UUIDs that do not come from `seed`;"
     " the order of a set or a hash map; threads; a file outside $RAFTDECK_NODE_DIR."
 )
+_ONE_OF_THREE: Final = f"the program is {NOT_DETERMINISTIC}: one run of three differed.\n{_CAUSES}"
 _LEAK: Final = (
     "a seed ran differently in fresh processes, which count; a program that offers reset must forget"
     " everything at each init"
@@ -86,10 +88,28 @@ class GuestProfile:
 
 
 def checked(profile: GuestProfile, seed: int, say: Callable[[str], object]) -> GuestProfile:
-    """Try the program's reset, because memory that survives a kill hides bugs. Raises `UsageError`."""
-    if not (leak := reset_leak(profile.plan(seed), profile.command)):
+    """Warn if a seed does not repeat. Raises `UsageError`.
+
+    If the program's reset is the cause, do without it, because memory that survives a kill hides bugs.
+    """
+    plan = profile.plan(seed)
+    with Processes(profile.command) as processes:
+        first = run_guest(replace(plan, seed=seed + 1), processes)
+        if PAST_WAKE in first.warnings:  # the end of such a campaign is far away
+            say(f"warning: {PAST_WAKE}")
+        if first.failure is not None and first.failure.kind in ("hang", "protocol"):
+            return profile
+        reused = run_guest(plan, processes)
+    if (fresh := profile.run_fresh(plan)).digest == reused.digest:
         return profile
-    say(f"warning: {leak}. Each life gets a new process instead, which is slower")
+    if (parted := parting(plan, fresh, profile.run_fresh(plan))) or not reused.resets:
+        say(f"warning: {parted or _ONE_OF_THREE}")
+        return profile
+    say(
+        "warning: the program offers reset, but behaves differently after a second init than in a new"
+        " process; look for global or static variables that init does not set again."
+        " Each life gets a new process instead, which is slower"
+    )
     return replace(profile, reuse=False)
 
 
@@ -109,7 +129,8 @@ def run_seeds(profile: GuestProfile, seeds: Iterable[int]) -> Campaign:
             campaign.warn([*run.warnings, *[_SPARED] * bool(run.spared and not run.failure)])
             if run.unknown and not run.failure:
                 campaign.undecided += 1
-                campaign.why_undecided = run.unknown
+                again = profile.options(str(seed), *profile.flags)
+                campaign.why_undecided = f"{run.unknown}\n  raftdeck sim replay {again}"
             if campaign.failures and profile.fail_fast:
                 break
     campaign.cpu_s = sum(os.times()[:4]) - began_s
@@ -125,8 +146,7 @@ def confirmed(profile: GuestProfile, plan: GuestPlan, run: GuestOutcome) -> Gues
     parted = parting(plan, second, profile.run_fresh(plan))
     if not parted and run.resets:
         return replace(second, warnings=[*second.warnings, _LEAK])
-    parted = parted or f"the program is {NOT_DETERMINISTIC}: one run of three differed.\n{_CAUSES}"
-    text = f"{run.failure.text}\nThis cannot be repeated, because {parted}"
+    text = f"{run.failure.text}\nThis cannot be repeated, because {parted or _ONE_OF_THREE}"
     return replace(run, failure=replace(run.failure, kind=NOT_DETERMINISTIC, text=text))
 
 

@@ -42,7 +42,13 @@ def shrink_guest(
 
 
 def _nodes(search: Search[GuestPlan]) -> None:
-    search.tries(replace(search.plan, nodes=min(3, search.plan.nodes)))
+    nodes = min(3, search.plan.nodes)
+    faults = tuple(
+        replace(fault, nodes=left)
+        for fault in search.plan.faults
+        if (left := tuple(node for node in fault.nodes if node <= nodes)) or not fault.nodes
+    )
+    search.tries(replace(search.plan, nodes=nodes, faults=faults))
 
 
 def _time(search: Search[GuestPlan]) -> None:

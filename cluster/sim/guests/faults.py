@@ -98,7 +98,7 @@ class GuestFaults:
     def _victims(self, fault: GuestFault, cause: NodeId | None) -> tuple[NodeId, ...]:
         run = self._run
         if fault.nodes:
-            return tuple(NodeId(node) for node in fault.nodes if node in self.nodes)
+            return tuple(map(NodeId, fault.nodes))
         victims = victims_of(
             fault, run.plan.seed, list(self.nodes), next(iter(self.leaders()), None)
         )

@@ -29,6 +29,11 @@ from wal.faults.draws import Stream
 
 _LINE: Final = b'{"src":%b,"dest":%b,"body":%b,"id":%d,"now":%d}\n'
 _TICK: Final = Sent(0, 0, 0, RAFTDECK, "", "tick", b'{"type":"tick"}')
+_PAST_MS: Final = 1000
+PAST_WAKE: Final = (
+    "a node answers a tick with a wake that is long past, so it gets a tick every ms, which is slow;"
+    " wake is a time in ms like now, not a duration"
+)
 _STDERR_BYTES: Final = 16 << 10
 
 
@@ -165,6 +170,8 @@ class GuestNode:
         except MistakeError as mistake:
             self.blame(mistake)
         wake = done.wake
+        if cause is None and wake is not None and wake < now // MS - _PAST_MS:
+            run.warn("wake", PAST_WAKE)
         self._wake_ns = FOREVER if wake is None else max(math.ceil(wake), now // MS + 1) * MS
         self._set_timer()
 

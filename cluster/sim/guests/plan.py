@@ -93,6 +93,10 @@ class GuestPlan:
             raise ValueError(f"a program has no workload {kind!r}{choices(kind, GUEST_WORKLOADS)}")
         if not 1 <= self.nodes <= GUESTS_MAX:
             raise ValueError(f"nodes: give 1 to {GUESTS_MAX}, not {self.nodes}")
+        for node in (node for fault in self.faults for node in fault.nodes):
+            if not 1 <= node <= self.nodes:
+                valid = f"give 1 to {self.nodes}, where {self.nodes} is n0"
+                raise ValueError(f"faults: there is no node {node}; {valid}")
         _refuse_negative(self, "safety_ns", "timeout_ns")
         _refuse_negative(self.links, "delay_min", "delay_spread", "delay_tail", "loss")
         _refuse_negative(self.disk, "operation", "sync_min", "sync_spread", "slow")

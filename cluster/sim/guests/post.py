@@ -62,12 +62,20 @@ class Post:
         duplicates = link.duplicates
         # Copies of copies would multiply in any exchange of requests and replies, so a slot has one at most.
         # A forwarded request has none: the protocol promises that a client's request arrives at most once.
-        if self._slots.get(link) == slot or sent.kind in self.requests:
+        if self._slots.get(link) == slot or (duplicates and self._is_forwarded(source, sent)):
             link.duplicates = 0
         if self._slots.get(link) != slot:
             self._slots[link], link.stream = slot, Stream(self._seed, f"{source}>{target}@{slot}")
         self.network.send(source, target, sent)
         link.duplicates = duplicates
+
+    def _is_forwarded(self, source: NodeId, sent: Sent) -> bool:
+        """A request may be wrapped in another message. In lin-kv, only a leader has other reasons to send a key."""
+        claim = self._run.rules.latest.get(source)
+        may_wrap = self._run.plan.traffic.kind == "lin-kv" and not (
+            claim and claim.role == "leader"
+        )
+        return sent.kind in self.requests or (may_wrap and b'"key"' in sent.body.lower())
 
     def to_outside(self, node: Receiver, sent: Sent) -> None:
         """Send a message to a client or a service."""

@@ -10,7 +10,6 @@ from __future__ import annotations
 import contextlib
 import sys
 from collections.abc import Callable
-from dataclasses import replace
 from typing import Final
 
 from cluster.chaos.workloads.verdicts import judge_workload
@@ -26,7 +25,7 @@ from cluster.sim.guests.outcome import GuestFailure, GuestOutcome
 from cluster.sim.guests.plan import GuestPlan
 from cluster.sim.guests.post import Post
 from cluster.sim.guests.processes import Processes
-from node.guest.program import Command, why_silent
+from node.guest.program import why_silent
 from node.guest.rules import Breach, Claim, lagging
 from node.guest.wire import LineReader, MistakeError
 from node.raft.types import NodeId
@@ -184,24 +183,3 @@ def _judge(outcome: GuestOutcome, clients: Clients) -> None:
     elif outcome.failure is None:
         unknown = (one.reason for one in outcome.findings if one.verdict is Verdict.UNKNOWN)
         outcome.unknown = next(unknown, "")
-
-
-def reset_leak(plan: GuestPlan, command: Command) -> str:
-    """Return a sentence if the program behaves differently after a reset than in a new process.
-
-    Such a leak can invent a failure, or hide one, because memory survives a kill. If new processes differ
-    too, the program is not deterministic, which is another matter.
-    """
-    with Processes(command) as reused, Processes(command, reuse=False) as fresh:
-        first = run_guest(replace(plan, seed=plan.seed + 1), reused).failure
-        if first is not None and first.kind in ("hang", "protocol"):
-            return ""
-        again = run_guest(plan, reused)
-        if not again.resets or again.digest == (digest := run_guest(plan, fresh).digest):
-            return ""
-        if run_guest(plan, fresh).digest != digest:
-            return ""
-    return (
-        "the program offers reset, but behaves differently after a second init than in a new"
-        " process; look for global or static variables that init does not set again"
-    )

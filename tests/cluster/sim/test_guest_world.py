@@ -12,11 +12,12 @@ import pytest
 
 from cluster.chaos.scenario import Traffic
 from cluster.chaos.workloads import GUEST_WORKLOADS
+from cluster.sim.campaigns.programs import GuestProfile, checked
 from cluster.sim.guests.outcome import Step
 from cluster.sim.guests.plan import NEMESES, GuestFault, GuestPlan, draw_guest_plan
 from cluster.sim.guests.processes import NotOptedInError, Processes, command_for
 from cluster.sim.guests.storage import SimWal
-from cluster.sim.guests.world import reset_leak, run_guest
+from cluster.sim.guests.world import run_guest
 from cluster.sim.world.driver import DiskTimes
 from cluster.sim.world.heap import EventHeap
 from cluster.sim.world.plan import draw_plan
@@ -129,8 +130,40 @@ def test_a_raft_that_never_syncs_gets_power_cuts_only_on_request(tmp_path):
 
 @pytest.mark.parametrize("flag", ["leaky", *(pytest.param(x, marks=slow) for x in ("", "once"))])
 def test_a_reset_that_keeps_state_is_noticed(flag):
-    leak = reset_leak(short("g-set", nodes=1), python(VIRTUAL, "g-set", flag))
-    assert ("second init" in leak) == (flag == "leaky")
+    profile, said = GuestProfile(python(VIRTUAL, "g-set", flag), (), "g-set", {"rate": 2}, 1), []
+    assert checked(profile, 1, said.append).reuse == (flag != "leaky")
+    assert ["second init" in text for text in said] == [True] * (flag == "leaky")
+
+
+@slow
+@pytest.mark.parametrize("flag", ["", "once"])
+def test_a_program_that_holds_but_is_not_deterministic_gets_a_warning(flag):
+    command, said = python(VIRTUAL, "unique-ids", flag, "do=random.seed()"), []
+    assert checked(GuestProfile(command, (), "unique-ids", {"rate": 2}, 1), 1, said.append).reuse
+    assert ["not deterministic. Two runs of seed 1 part" in text for text in said] == [True]
+
+
+@slow
+def test_a_request_that_a_follower_wraps_and_forwards_arrives_once(tmp_path):
+    edits = {
+        'self.answer(client, request, error(11, "this node is not the leader"))':
+            'self.send(self.peers[0], {"type": "relay", "term": self.term, "op": request})',
+        "def send_entries(": "def on_relay(*_): pass\n    def send_entries(",
+    }  # fmt: skip
+    twice = GuestFault(0, 0, FaultKind.DUPLICATE, "all", 2 * SECOND, 1000)
+    plan = short("lin-kv", twice, timeout_ns=100 * MS)
+    outcome = run(plan, python(edited(edits, tmp_path)), journal=True)
+    copies = {(x.kind, len(x.arrivals)) for x in messages(outcome) if b'"key"' in x.body}
+    assert copies >= {("relay", 1), ("append_request", 2)}
+    assert ("relay", 2) not in copies
+
+
+@slow
+@pytest.mark.parametrize("wake", ["node.deadline", "50", "node.deadline * 1000 - 1"])
+def test_a_wake_in_seconds_or_as_a_duration_gets_a_warning(tmp_path, wake):
+    program = edited({"node.deadline * 1000": wake}, tmp_path)
+    warnings = run(short("lin-kv", nodes=1), python(program)).warnings
+    assert any("not a duration" in text for text in warnings) == ("1000" not in wake)
 
 
 @pytest.mark.parametrize(

@@ -171,6 +171,22 @@ def test_a_wrong_command_line_is_refused_with_a_remedy(line, words):
     assert words in answer.stderr
 
 
+@pytest.mark.parametrize("node", [0, 4])
+def test_a_fault_of_a_node_that_does_not_exist_is_refused(node):
+    document = json.loads(encode_plan(draw_guest_plan(1, nodes=3)))
+    document["plan"]["faults"][0]["nodes"] = [node]
+    with pytest.raises(ValueError, match=f"no node {node}; give 1 to 3, where 3 is n0"):
+        decode_as(GuestPlan, json.dumps(document))
+
+
+@slow
+def test_a_seed_without_a_verdict_comes_with_its_command():
+    answer = sim("mute", "run", *LIGHT, "--seed=7", "--seeds=1", "--jobs=1")
+    again = shlex.split(answer.stdout.splitlines()[-1])
+    assert again[:4] == ["raftdeck", "sim", "replay", "7"]
+    assert call_raftdeck(*again[1:]).returncode == answer.returncode == 3
+
+
 def test_a_schedule_keeps_the_whole_plan():
     plan = replace(draw_guest_plan(5), skipped=((1, 2),))
     assert decode_as(GuestPlan, encode_plan(plan)) == plan

@@ -44,7 +44,7 @@ for line in sys.stdin:
             send(peer, "rumour", message=body["message"])
     elif kind == "read":
         reply = {"messages": values}
-    if "msg_id" in body:
+    if "msg_id" in body and (FLAW, kind) != ("mute", "echo"):
         send(src, f"{kind}_ok", in_reply_to=body["msg_id"], **reply)
     if wake:
         send("raftdeck", "status", role=role, term=era, vote=vote)
