@@ -6,6 +6,7 @@ from collections import defaultdict, deque
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from functools import partial
+from typing import Final
 
 from cluster.sim.guests.context import Run
 from cluster.sim.guests.node import GuestNode
@@ -15,6 +16,11 @@ from cluster.sim.world.outages import Outages, victims_of
 from cluster.sim.world.schedule import DEATHS, FaultKind
 from node.guest.rules import Claim
 from node.raft.types import NodeId
+from wal.common.quantities import SECOND
+
+_FIELDS: Final = {"vote": "vote", "append": "last", "commit": "commit"}
+"""The optional field of a status in which a change shows."""
+_FIRST_ELECTION_NS: Final = 2 * SECOND
 
 
 class GuestFaults:
@@ -73,9 +79,16 @@ class GuestFaults:
         terms = {NodeId(one.node): one.term for one in claims if one and one.role == "leader"}
         return sorted(terms, key=lambda node: -terms[node])
 
+    def _can_show(self, change: str) -> bool:
+        """Tell whether the program's statuses may ever show a change."""
+        run, claims = self._run, self._run.rules.latest.values()
+        if field := _FIELDS.get(change):
+            return any(getattr(claim, field) is not None for claim in claims)
+        return bool(claims) and (run.outcome.elections > 0 or run.heap.now < _FIRST_ELECTION_NS)
+
     def _arm(self, fault: GuestFault) -> None:
-        """A program that sends no status gets every fault at its time."""
-        if fault.after and self._run.rules.latest:
+        """A fault that would wait in vain strikes at its time."""
+        if fault.after and self._can_show(fault.after):
             self._waiting[fault.after].append(fault)
         else:
             self._strike(fault, None)

@@ -14,7 +14,7 @@ from cluster.chaos.scenario import Traffic
 from cluster.chaos.workloads import GUEST_WORKLOADS
 from cluster.sim.campaigns.programs import GuestProfile, checked
 from cluster.sim.guests.outcome import Step
-from cluster.sim.guests.plan import NEMESES, GuestFault, GuestPlan, draw_guest_plan
+from cluster.sim.guests.plan import CHANGES, NEMESES, GuestFault, GuestPlan, draw_guest_plan
 from cluster.sim.guests.processes import NotOptedInError, Processes, command_for
 from cluster.sim.guests.storage import SimWal
 from cluster.sim.guests.world import run_guest
@@ -301,3 +301,12 @@ def test_a_schedule_of_the_built_in_node_refuses_a_fault_for_programs():
     plan = replace(draw_plan(1), faults=(ScheduledFault(0, 0, FaultKind.LATE, "all", MS, 5),))
     with pytest.raises(ScheduleError, match="late needs a program"):
         decode_plan(encode_plan(plan))
+
+
+@slow
+@pytest.mark.parametrize("change", CHANGES)
+def test_a_fault_does_not_wait_for_a_change_that_the_statuses_never_show(change):
+    status = "do=node.send('raftdeck', {'type': 'status', 'role': 'follower', 'term': 0})"
+    cut = GuestFault(0, 3 * SECOND, FaultKind.CUT, "one", MS, after=change)
+    plan = replace(short("echo", cut), safety_ns=4 * SECOND)
+    assert run(plan, python(VIRTUAL, "echo", status)).struck
