@@ -208,6 +208,11 @@ class Narrator:
         cause = origin.cause if origin else None
         for weight, topic, text in changes:
             reasons = [origin] if origin and cause and cause.sender else []
+            if topic == "win" and new.term > old.term and origin and not cause and node.heard_ns:
+                self._say(
+                    step, Weight.ODD, topic, f"{text} on a tick, without having been its candidate"
+                )
+                continue
             if new.role == "leader" and topic in ("win", "commit"):
                 reasons, node.heard = self._counted(node, topic, cause), []
             elif topic == "append" and cause and is_client(cause.src):

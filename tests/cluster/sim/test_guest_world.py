@@ -17,6 +17,7 @@ from cluster.sim.guests.outcome import Step
 from cluster.sim.guests.plan import CHANGES, NEMESES, GuestFault, GuestPlan, draw_guest_plan
 from cluster.sim.guests.processes import NotOptedInError, Processes, command_for
 from cluster.sim.guests.storage import SimWal
+from cluster.sim.guests.story import whole_story
 from cluster.sim.guests.world import run_guest
 from cluster.sim.world.driver import DiskTimes
 from cluster.sim.world.heap import EventHeap
@@ -100,6 +101,15 @@ def test_noise_strikes_only_the_links_of_its_victims_while_it_lasts(reference, k
     struck = list(filter(is_struck, messages(outcome)))
     assert struck
     assert all(x.at_ns <= SECOND and "n1" in (x.src, x.dest) and x.dest[0] == "n" for x in struck)
+
+
+def test_a_win_without_a_campaign_is_not_blamed_on_earlier_messages(tmp_path):
+    edits = {"len(self.votes) >= self.majority": "len(self.votes) > 1 or self.term > 1"}
+    plan = short("lin-kv", GuestFault(0, SECOND, FaultKind.CUT, "leader", SECOND))
+    story = whole_story(plan, run(plan, python(edited(edits, tmp_path)), journal=True))
+    first, second, *_ = re.findall(r"becomes the leader[^.]*", "".join(story))
+    assert "vote_reply" in first
+    assert second.endswith("of term 2 on a tick, without having been its candidate")
 
 
 def test_a_program_that_stores_nothing_is_killed_only_on_request():
