@@ -79,7 +79,7 @@ if TYPE_CHECKING:
     "-w",
     "kind",
     type=click.Choice((*get_args(WorkloadKind), *get_args(GuestKind))),
-    help="What the clients do. Those from echo on are for --bin. [without a scenario: lin-kv]",
+    help="What the clients do. Those from broadcast on are for --bin. [without a scenario: lin-kv]",
 )
 @click.option(
     "--rate",

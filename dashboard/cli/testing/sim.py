@@ -175,13 +175,15 @@ def _run_guest(
     "minimise",
     example="raftdeck sim minimise corpus.json\nraftdeck sim minimise 196 --bin ./my_raft.py",
 )
-@click.argument("corpus", type=click.Path(path_type=Path), metavar="FILE")
+@click.argument("corpus", type=click.Path(path_type=Path), metavar="FILE|SEED")
 @_JOBS
 @sim_guests.program_options
 @_OUT
 @json_option
 def minimise_command(corpus: Path, jobs: int | None, *, as_json: bool, **options: Any) -> None:
-    """Keep only the seeds of a corpus that its coverage needs.
+    """Make a corpus, or a failure of your own node, smaller.
+
+    A corpus keeps only the seeds that its coverage needs.
 
     With --bin: make a failing seed or schedule smaller, for up to five minutes, and tell its story.
     """
@@ -192,7 +194,8 @@ def minimise_command(corpus: Path, jobs: int | None, *, as_json: bool, **options
         sys.exit(sim_guests.minimise(guest, plan, options["out"], named if as_json else None))
     if not corpus.exists():
         raise CommandError(
-            Exit.USAGE, f"{corpus}: no such file; raftdeck sim run --corpus makes one"
+            Exit.USAGE,
+            f"{corpus}: no such file; raftdeck sim run --corpus makes one, and a seed needs --bin",
         )
 
     def run(on_chunk: OnPart) -> tuple[Campaign, dict[str, Any]]:
@@ -212,7 +215,8 @@ def minimise_command(corpus: Path, jobs: int | None, *, as_json: bool, **options
 @verb(
     "replay",
     example="raftdeck sim replay 196\nraftdeck sim replay 196 --without 2,5\n"
-    "raftdeck sim replay raftdeck-sim/lite-196/schedule.json",
+    "raftdeck sim replay raftdeck-sim/lite-196/schedule.json\n"
+    "raftdeck sim replay 196 --bin ./my_raft.py",
 )
 @_STORY
 @_PROFILE
@@ -242,7 +246,11 @@ def replay_command(
     sys.exit(Exit.FAILED if failed else Exit.HELD)
 
 
-@verb("watch", example="raftdeck sim watch 196\nraftdeck sim watch 196 --record run-196")
+@verb(
+    "watch",
+    example="raftdeck sim watch 196\nraftdeck sim watch 196 --record run-196\n"
+    "raftdeck sim watch 196 --bin ./my_raft.py",
+)
 @_STORY
 @_PROFILE
 @click.option(
@@ -336,7 +344,8 @@ def _campaign(
     except (ProgressError, CorpusError) as error:
         raise CommandError(Exit.USAGE, str(error)) from None
     except OSError as error:
-        where = place or error.filename
+        if not (where := place or error.filename):
+            raise
         raise CommandError(
             Exit.UNFIT, f"{where}: {error.strerror}; nothing is kept there"
         ) from None
@@ -460,7 +469,13 @@ def _schedule(story: str, kind: type[_Plan]) -> _Plan:
 
     schedule = Path(story)
     if not schedule.is_file():
-        raise CommandError(Exit.USAGE, f"{story}: neither a seed (a number) nor a schedule's file")
+        text, kept = (
+            f"{story}: neither a seed (a number) nor a schedule's file",
+            schedule / "schedule.json",
+        )
+        raise CommandError(
+            Exit.USAGE, f"{text}; did you mean {kept}?" if os.path.isfile(kept) else text
+        )
     try:
         text = read_text(schedule)
         parse_json(text, schedule)  # names the line of an error, and limits the nesting

@@ -150,6 +150,8 @@ def test_minimise_leaves_one_request_of_a_program_without_statuses():
         ("run -w echo", "name it with --bin"),
         ("replay 1 --log-stderr", "name it with --bin"),
         ("replay guest.json", "with --bin"),
+        ("minimise 196", "needs --bin"),
+        ("replay . BIN", "did you mean schedule.json?"),
         ("real guest.json out", "with --bin"),
         ("replay own.json BIN", "leave out --bin"),
         ("watch guest.json --nodes 3 BIN", "leave out --nodes 3"),
@@ -165,6 +167,7 @@ def test_minimise_leaves_one_request_of_a_program_without_statuses():
 )
 def test_a_wrong_command_line_is_refused_with_a_remedy(line, words):
     Path("guest.json").write_text(encode_plan(draw_guest_plan(1)))
+    Path("schedule.json").touch()
     Path("own.json").write_text(encode_plan(draw_plan(1)))
     answer = call_raftdeck("sim", *line.replace("BIN", "--bin false").split())
     assert answer.returncode == Exit.USAGE
@@ -185,6 +188,16 @@ def test_a_seed_without_a_verdict_comes_with_its_command():
     again = shlex.split(answer.stdout.splitlines()[-1])
     assert again[:4] == ["raftdeck", "sim", "replay", "7"]
     assert call_raftdeck(*again[1:]).returncode == answer.returncode == 3
+
+
+def test_an_error_of_the_system_without_a_file_names_none(monkeypatch):
+    def refuse(*_, **__):
+        raise OSError(24, "Too many open files")
+
+    monkeypatch.setattr("cluster.sim.campaigns.parallel.run_task", refuse)
+    answer = sim("", "run", "--jobs=1")
+    assert answer.returncode == Exit.UNFIT
+    assert "Too many open files; run it again with --debug" in answer.stderr
 
 
 def test_a_schedule_keeps_the_whole_plan():
