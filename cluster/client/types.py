@@ -8,7 +8,7 @@ difference. A read changes nothing, so a failed read is always definite.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final, NewType
 
 import msgspec
@@ -106,7 +106,7 @@ class ClientConfig:
     """Maximum wait between two attempts. A new leader is found after this time at the latest."""
     pending_operations_max: int = 1 << 16
     pending_bytes_max: int = 256 << 20
-    attempts_per_backoff: int = 4
+    attempts_per_backoff: int = field(default=4, kw_only=True)
     """In the search for a leader, the wait doubles after so many attempts.
 
     Each attempt asks one node, and some ask the dead one. With 1, a leader that is elected after 7 ms may be

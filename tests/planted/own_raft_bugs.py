@@ -49,7 +49,7 @@ MISTAKES = {
     ),
     "a vote of an older term counts": Mistake(
         "raft-election",
-        "Count a vote only if the term|has counted a vote wrongly",
+        "Count a vote only if the term|both led in term",
         {'"candidate" and body["term"] == self.term': '"candidate"'},
     ),
     "a deposed leader is obeyed": Mistake(

@@ -45,9 +45,9 @@ class Run:
             step.sent.append(sent)
         return sent
 
-    def fail(self, kind: str, text: str, *nodes: int) -> NoReturn:
+    def fail(self, kind: str, text: str) -> NoReturn:
         """End the run with a failure."""
-        self.outcome.failure = GuestFailure(kind, text, self.heap.now, nodes)
+        self.outcome.failure = GuestFailure(kind, text, self.heap.now)
         raise RunEndedError
 
     def blame(self, mistake: Mistake) -> NoReturn:
@@ -55,7 +55,7 @@ class Run:
         if mistake.kind == "flood" and self.outcome.struck and self.heap.now < self.plan.safety_ns:
             self.outcome.unknown = mistake.text
             raise RunEndedError
-        self.fail(_CHECKS.get(mistake.kind, "protocol"), str(mistake), mistake.node)
+        self.fail(_CHECKS.get(mistake.kind, "protocol"), str(mistake))
 
     def warn(self, kind: str, text: str) -> None:
         """Keep the first warning of each kind."""

@@ -60,7 +60,6 @@ class GuestFailure:
     kind: str
     text: str
     at_ns: int
-    nodes: tuple[int, ...] = ()
     finding: Finding | None = None
 
 
@@ -71,7 +70,6 @@ class GuestOutcome:
     failure: GuestFailure | None = None
     unknown: str = ""
     """What a run without a failure could not judge."""
-    findings: list[Finding] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
     history: str = ""
     digest: int = 0

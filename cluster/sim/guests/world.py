@@ -140,7 +140,7 @@ class GuestWorld:
         self.rules.take(claim)
         for breach in self.rules.breaches.values():
             if breach.applies_to(self.plan.traffic.kind):
-                self._run.fail(breach.rule, str(breach), claim.node)
+                self._run.fail(breach.rule, str(breach))
         if claim.role == "candidate" and (before is None or before.term != claim.term):
             self._run.outcome.elections += 1
         if before is None or before.role != claim.role:
@@ -176,10 +176,10 @@ def _judge(outcome: GuestOutcome, clients: Clients) -> None:
     if outcome.unknown or (outcome.failure and outcome.failure.kind != "progress"):
         return
     judgement = judge_workload(history, clients.options, Budget(), final_s=evidence.final_s)
-    outcome.findings = [*judgement.findings, *evidence.found]
-    if failed := next((one for one in outcome.findings if one.verdict is Verdict.FAIL), None):
+    findings = [*judgement.findings, *evidence.found]
+    if failed := next((one for one in findings if one.verdict is Verdict.FAIL), None):
         text = "\n".join([failed.reason, *failed.lines])
-        outcome.failure = GuestFailure(failed.judge, text, outcome.virtual_ns, (), failed)
+        outcome.failure = GuestFailure(failed.judge, text, outcome.virtual_ns, failed)
     elif outcome.failure is None:
-        unknown = (one.reason for one in outcome.findings if one.verdict is Verdict.UNKNOWN)
+        unknown = (one.reason for one in findings if one.verdict is Verdict.UNKNOWN)
         outcome.unknown = next(unknown, "")

@@ -196,8 +196,8 @@ def test_a_raft_of_another_design_in_javascript_passes(stage: str, tmp_path: Pat
 def test_a_mistake_is_caught_by_its_stage(name: str, tmp_path: Path) -> None:
     mistake = MISTAKES[name]
     result = play(mistake.stage, edited(mistake.edits, tmp_path), tmp_path)
-    assert result.verdict is Verdict.FAIL, str(result)
-    assert re.search(mistake.caught_by, str(result), re.DOTALL), str(result)
+    reasons = [one.reason for one in result.problems if one.verdict is Verdict.FAIL]
+    assert any(re.search(mistake.caught_by, reason, re.DOTALL) for reason in reasons), str(result)
 
 
 @pytest.mark.process
