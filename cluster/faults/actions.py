@@ -523,7 +523,7 @@ _CLIENTS: Final = (
     _client("delay all --by 80ms", "Delay the bytes between clients and nodes, both ways.", "connections delayed", for_ms=FOR_MS, delay_ms=50, api=None),
     _client("bandwidth all --rate 100000", "Limit the bytes per second of each connection, both ways.", "connections limited", for_ms=FOR_MS, rate=125_000, api=None),
     # Requests.
-    _client("fail all Put --error ErrNoLeader", "Answer requests with an error, and do not apply them (except for NOT_ENOUGH_REPLICAS_AFTER_APPEND).", "requests failed", requests=None, error=None, times=None, odds=None, for_ms=FOR_MS, key=None, topic=None),
+    _client("fail all Put --error ErrNoLeader", "Answer requests with an error, and do not apply them. Only NOT_ENOUGH_REPLICAS_AFTER_APPEND applies them.", "requests failed", requests=None, error=None, times=None, odds=None, for_ms=FOR_MS, key=None, topic=None),
     _client("fail-after all Put --key orders/", "Apply requests, and then answer them with an error.", "applied requests failed", requests=None, error=None, times=None, odds=None, for_ms=FOR_MS, key=None, topic=None),
     _client("lose-reply all Put,Txn --times 2", "Apply requests, and never answer them.", "replies lost", requests=None, times=None, odds=None, for_ms=FOR_MS, key=None, topic=None),
     # Faults of one API. The supervisor applies them, or a port finds the verb in `PortFaults.verbs`.
