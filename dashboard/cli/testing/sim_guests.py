@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from cluster.sim.guests.plan import GuestPlan
 
 _MINIMISE_S: Final = 300.0
+_AS_IN_TEST: Final = "With --bin: see raftdeck test."
 _TRAFFIC: Final = (
     "rate", "concurrency", "topology", "consistency_models", "key_count", "max_txn_length", "max_writes_per_key",
 )  # fmt: skip
@@ -63,13 +64,13 @@ def _refuse(_: click.Context, option: click.Parameter, value: str | None) -> Non
 
 program_options: Final = all_of(
     _option("--bin", "program", type=click.Path(), metavar="FILE", help="Run this program as each node. Arguments after -- go to it. [raftdeck's own node]"),
-    _option("--workload", "-w", type=click.Choice(get_args(GuestKind)), metavar="NAME", help="With --bin: what the clients do. Its options are those of raftdeck test, such as --rate. [lin-kv]"),
+    _option("--workload", "-w", type=click.Choice(get_args(GuestKind)), metavar="NAME", help="With --bin: what the clients do. [lin-kv]"),
     _option("--nodes", "--node-count", "-n", type=click.IntRange(1, GUESTS_MAX), metavar="N", help="With --bin: the number of nodes. [3 to 5]"),
     _option("--nemesis", metavar="LIST", help="With --bin: only these faults, by commas: partition, kill, pause, delay, loss, duplicate, one-way, powercut; or none. [all that fit the workload]"),
-    _option("--rate", type=click.FloatRange(0, 1000, min_open=True), hidden=True),
-    *(_option(flag, hidden=True) for flag in ("--concurrency", "--topology", "--consistency-models")),
-    *(_option(flag, type=click.IntRange(1), hidden=True) for flag in ("--key-count", "--max-txn-length", "--max-writes-per-key")),
-    *(_option(flag, hidden=True, expose_value=False, callback=_refuse) for flag in _OF_REAL_TIME),
+    _option("--rate", type=click.FloatRange(0, 1000, min_open=True), metavar="N", help=_AS_IN_TEST),
+    *(_option(flag, help=_AS_IN_TEST) for flag in ("--concurrency", "--topology", "--consistency-models")),
+    *(_option(flag, type=click.IntRange(1), metavar="N", help=_AS_IN_TEST) for flag in ("--key-count", "--max-txn-length", "--max-writes-per-key")),
+    *(_option(flag, hidden=True, expose_value=False, callback=_refuse, help=why) for flag, why in _OF_REAL_TIME.items()),
 )  # fmt: skip
 log_options: Final = all_of(
     _option("--log-stderr", is_flag=True, help="With --bin: also show what the nodes print on stderr."),
