@@ -209,12 +209,13 @@ class Members:
         """
         logs = {x.node: x.dlog for x in self._operations.observer.snapshots() if x.dlog}
         staying = answering & set(self.wanted)
-        if not self.spec.leaving or staying.isdisjoint(logs):
+        if not self.spec.leaving:
             return True
-        if not staying <= logs.keys():
-            # Without a catalog, as in a shared cluster that was emptied, a new node never reports.
-            return not any(log.total for log in logs.values())
         awaited = self._awaited.keys() & self.spec.leaving
+        if not staying or not staying <= logs.keys():
+            # Without a catalog, as in a shared cluster that was emptied, a new node never reports.
+            has_died_with_records = any(self._awaited[node] for node in awaited - logs.keys())
+            return not (has_died_with_records or any(log.total for log in logs.values()))
         for copyset in (each for node in awaited for each in self._awaited[node]):
             holders = with_substitutes(copyset, self.wanted)
             if 2 * len(staying.intersection(holders)) <= len(holders):

@@ -133,3 +133,23 @@ def test_a_node_joins_only_if_the_logs_go_on_or_may_stop(verb, given, monkeypatc
         with pytest.raises(UnavailableError, match=r"no node can join.*log orders would stop"):
             next(procedure)
     assert (changes, fault.stands) == (([(1, ())], verb == "churn") if given else ([], False))
+
+
+@pytest.mark.parametrize("dies", [False, True])
+@pytest.mark.parametrize("has_records", [False, True])
+def test_the_only_records_stay_until_the_new_node_reports_on_logs(has_records, dies):
+    report = DlogSnapshot(total=1, copysets=(((1,), 5),)) if has_records else DlogSnapshot()
+    snapshots = [SimpleNamespace(node=2, dlog=None), SimpleNamespace(node=1, dlog=report)]
+    observer = SimpleNamespace(snapshots=lambda: snapshots)
+    processes = {1: SimpleNamespace(state=ProcessState.RUNNING)}
+    operations = SimpleNamespace(further={}, checks={}, observer=observer, processes=processes)
+    members = Members(
+        SimpleNamespace(node_ids=(1, 2), leaving=(1,), kind=SimpleNamespace(runs_raft=True)),
+        operations,
+        None,
+        None,
+    )
+    members._note_leaving()
+    if dies:
+        snapshots.pop()
+    assert members._records_have_moved({x.node for x in snapshots}) != has_records
