@@ -14,8 +14,6 @@ from cluster.view.frames import ClusterFrame, ProcessState
 
 REBALANCE_S: Final = 300.0
 """Kafka's `leader.imbalance.check.interval.seconds`. After so long with all brokers, each gets its roles back."""
-EARLIER_MAX: Final = 16
-"""Past absences of one broker in a frame."""
 
 
 @dataclass(slots=True)
@@ -26,6 +24,7 @@ class _Broker:
     expires_at: float | None = None
     absence: Absence | None = None
     earlier: tuple[Absence, ...] = ()
+    """All since the last rebalance. Even the oldest one can make a replica stale."""
 
     @property
     def absences(self) -> tuple[Absence, ...]:
@@ -95,7 +94,7 @@ class Controller:
         return heard
 
     def _fence(self, node: int) -> None:
-        absence, earlier = Absence(node, self._changes), self._brokers[node].absences[-EARLIER_MAX:]
+        absence, earlier = Absence(node, self._changes), self._brokers[node].absences
         self._brokers[node] = _Broker(is_new=False, absence=absence, earlier=earlier)
 
     def _register(self, heard: set[int], now: float) -> None:

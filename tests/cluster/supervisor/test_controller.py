@@ -71,7 +71,8 @@ def test_a_stale_replica_does_not_become_the_last_one_in_sync_by_restarting(stil
     for node in (2, 3):
         controller.ended(node, ProcessState.STOPPED, 1)
     frame_at(controller, 2, **both)
-    frame_at(controller, 3, n3="stopped")
-    controller.ended(2, ProcessState.STOPPED, 4)
-    frame_at(controller, 4, **both)
+    for _ in range(20):
+        frame_at(controller, 4, n3="stopped")
+        controller.ended(2, ProcessState.STOPPED, 4)
+        frame_at(controller, 4, **both)
     assert roles_at(controller, 5, **{still_down: "stopped"}) == (leader, (3,))
