@@ -20,7 +20,7 @@ from typing import Any, Final
 from cluster.faults.actions import ACTIONS_BY_NAME, Action
 from cluster.faults.fault import with_peers
 from cluster.faults.guests import check_fits
-from cluster.faults.options import Options
+from cluster.faults.options import SELECTING, Options
 from cluster.spec import KEEPERS_S, ClusterSpec
 from cluster.supervisor.children.ports import Ports
 from cluster.supervisor.children.processes import NodeProcess
@@ -38,7 +38,7 @@ from cluster.system.features import require
 from cluster.system.names import NUMBERED
 from cluster.system.paths import DATA_LOCK_FILE, FileLock
 from cluster.view.frames import ClusterFrame, ProcessState
-from cluster.view.selectors import NoPartitionLeaderError, Selection, select
+from cluster.view.selectors import NoPartitionLeaderError, Selection, refuse_coordinators, select
 from wal.common.system.features import FEATURES
 
 Operation = Generator[None, None, Any]
@@ -137,6 +137,9 @@ class Operations:
             require(verb.command)
         options = verb.checked(request.options)
         check_fits(verb, options, self.spec.kind)
+        if not self.spec.kafka:
+            for selector in (request.selector, *(options.get(name, "") for name in SELECTING)):
+                refuse_coordinators(str(selector))
         frame, selection = yield from self._select(request, verb)
         request = replace(request, options=with_peers(options, frame, request.seed))
         needs_process = verb.group not in ("net", "clock", "client") and verb.word != "heal"

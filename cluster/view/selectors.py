@@ -102,6 +102,13 @@ def is_selector(term: str) -> bool:
     return any(x.fullmatch(term) for x in (_NODE, _PARTITION, _COORDINATOR)) or term in SELECTORS
 
 
+def refuse_coordinators(text: str) -> None:
+    """Check selectors for a cluster without Kafka's API, which a frame does not show. Raises `UsageError`."""
+    for term in map(str.strip, text.split(",")):
+        if _COORDINATOR.fullmatch(term):
+            raise UsageError(f"selector {term!r} needs a cluster that was started with --kafka")
+
+
 def select(
     text: str,
     frame: view.frames.ClusterFrame,
