@@ -27,13 +27,13 @@ from cluster.gateways.etcd.loopback import OWN_WATCH_ID
 from cluster.gateways.etcd.member import Member
 from cluster.gateways.etcd.messages import CallError
 from cluster.gateways.etcd.protos import ELECTION, HEALTH, LOCK
-from cluster.gateways.etcd.watches import Watches
+from cluster.gateways.etcd.watches import EMPTY_WATCH, Watches
 from cluster.gateways.faults import PortFaults
 from node.kv.model import upper_bound
 
 CANCEL_REASON: Final = "raftdeck: ended by client end-watch"
 _SUBSTITUTES: Final = {
-    "Watch": pb.WatchRequest(create_request={"key": b"b", "range_end": b"a"}),
+    "Watch": EMPTY_WATCH,
     "LeaseKeepAlive": pb.LeaseKeepAliveRequest(ID=0),
     "LeaseTimeToLive": pb.LeaseTimeToLiveRequest(ID=0),
 }
@@ -129,9 +129,7 @@ class _FaultyCall:
                 if watch.request is request:
                     watch.stream.cancel(watch, 0, reply.header.revision)
         else:
-            status, text = ETCD_ERRORS[rule.error]
-            code = status.title().replace("_", "")
-            reply.cancel_reason = f"rpc error: code = {code} desc = {text}"
+            reply.cancel_reason = self._error(rule).cancel_reason
 
     def _error(self, rule: ClientRule) -> CallError:
         status, text = ETCD_ERRORS[rule.error]

@@ -52,6 +52,11 @@ class CallError(Exception):
         self.code = code
         self.details = prefix + text
 
+    @property
+    def cancel_reason(self) -> str:
+        """The same error in the reply to a refused watch."""
+        return f"rpc error: code = {self.code.name.title().replace('_', '')} desc = {self.details}"
+
 
 def named(names: tuple[str, ...], number: int) -> Any:
     """Return the name of a value of an enumeration. Raises `CallError`."""

@@ -58,6 +58,8 @@ ETCD_QUEUED_RESPONSES: Final = 128
 """A stream of etcd has room for so many responses of any size."""
 BACKLOG_BYTES_MAX: Final = 64 * MIB
 """Bounds a message and a queue where etcd has no bound: the default size of the whole history."""
+EMPTY_WATCH: Final = rpc_pb2.WatchRequest(create_request={"key": b"b", "range_end": b"a"})
+"""Stands in for a watch that must fail. The service refuses it, so the replies keep the order of the requests."""
 _WHOLE_STREAM: Final = -1
 _RETRY_S: Final = 0.05
 

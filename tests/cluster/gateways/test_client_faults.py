@@ -118,8 +118,8 @@ def test_etcd_reports_some_errors_of_watches_inside_the_stream(cluster, channels
         cluster.client.fail("all", "Watch", key=prefix, error=error, times=1, seconds=WAIT_S)
     now = stubs.KVStub(channels[1]).Range(pb.RangeRequest(key=key)).header.revision
     requests = [
-        pb.WatchRequest(create_request={"key": x, "start_revision": now})
-        for x in (b"other", b"secret", key, key)
+        pb.WatchRequest(create_request={"key": x, "start_revision": now - back})
+        for x, back in ((b"other", 0), (b"secret", 0), (key, 1), (key, 0))
     ]
     responses = stubs.WatchStub(channels[1]).Watch(iter(requests), timeout=WAIT_S)
     got = [next(responses) for _ in range(6)]

@@ -29,6 +29,7 @@ from cluster.gateways.etcd.limits import check_peer_urls
 from cluster.gateways.etcd.member import Member
 from cluster.gateways.etcd.messages import CallError, is_read_only, is_serializable, step_of
 from cluster.gateways.etcd.protos import ELECTION, HEALTH, LOCK
+from cluster.gateways.etcd.watches import EMPTY_WATCH
 from cluster.gateways.faults import PortFaults
 from node.kv import model
 
@@ -42,8 +43,6 @@ _OPEN: Final = frozenset({
 _STEPS: Final = frozenset({"Range", "Put", "DeleteRange", "Txn"})
 _OF_THE_FILE: Final = frozenset({"Defragment", "Snapshot", "Hash", "HashKV"})
 """They need no quorum, and etcd gives their refusals no code."""
-_EMPTY_WATCH: Final = pb.WatchRequest(create_request={"key": b"b", "range_end": b"a"})
-"""Stands in for a denied watch. The service refuses it, so the replies keep the order of the requests."""
 _CONTENDER: Final[ContextVar[str | None]] = ContextVar("contender", default=None)
 """The token of the lock or election that this task serves, for its calls through `Loopback`."""
 
@@ -164,7 +163,7 @@ class _Guard:
                 reason = ""
                 if request.HasField("create_request"):
                     reasons.append(reason := await self._cancel_reason(request, token))
-                yield _EMPTY_WATCH if reason else request
+                yield EMPTY_WATCH if reason else request
 
         async def send(response: Any) -> None:
             assert call.send is not None
@@ -178,8 +177,7 @@ class _Guard:
         try:
             await self._check("Watch", request.create_request, token)
         except AuthError as error:
-            code = error.code.name.title().replace("_", "")
-            return f"rpc error: code = {code} desc = {error.details}"
+            return error.cancel_reason
         return ""
 
 
