@@ -20,6 +20,7 @@ _PRIVATE_DOMAINS: Final = (
     ".internal",
     ".test",
     ".local",
+    ".svc",
     ".home.arpa",
 )
 """Public DNS has none of them."""
