@@ -129,7 +129,8 @@ def up(
     for warning in spec.idle_settings():
         note(f"warning: {warning}")
     if sys.stderr.isatty():
-        click.echo(f"starting {len(spec.node_ids)} nodes …\r", err=True, nl=False)
+        count = len(spec.node_ids)
+        click.echo(f"starting {count} node{'s' * (count != 1)} …\r", err=True, nl=False)
     began = time.monotonic()
     launch = LocalCluster.launch_detached if detach else LocalCluster.launch
     with contextlib.closing(launch(spec, program)) as cluster:
@@ -211,7 +212,9 @@ def _announce(cluster: LocalCluster, frame: ClusterFrame, ready_s: float, *, as_
         state = f"{spec.names(leader)} leads"
     if not spec.kind.runs_raft:
         state = f"the workload is {spec.workload}" if spec.workload else "no workload"
-    click.echo(f"cluster {spec.name}: {count} nodes up, {state}, ready in {ready_s:.2f} s")
+    click.echo(
+        f"cluster {spec.name}: {count} node{'s' * (nodes != 1)} up, {state}, ready in {ready_s:.2f} s"
+    )
     for api in spec.apis:
         click.echo(f"{api}: {','.join(cluster.api_endpoints(api).values())}")
     if spec.metrics:

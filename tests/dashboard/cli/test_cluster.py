@@ -187,7 +187,7 @@ def test_a_foreground_up_notices_that_its_supervisor_was_killed(call, home, tmp_
 
 def test_a_foreground_up_ends_after_down(call, home, tmp_path):
     with start_cli("up", "-n", "1", "--data", tmp_path / "data") as up:
-        assert up.stdout.readline().startswith("cluster deck: 1 nodes up")
+        assert up.stdout.readline().startswith("cluster deck: 1 node up")
         assert call("down")[0] == 0
         _, errors = up.communicate(timeout=END_S)
         assert up.returncode == 0, errors
