@@ -35,6 +35,15 @@ def aligned(
     return "\n".join(lines)
 
 
+def missing_brokers(frame: ClusterFrame) -> list[str]:
+    """Name the silent and the fenced brokers of a realistic cluster."""
+    if (sessions := frame.brokers) is None:
+        return []
+    fenced = tuple(x.node for x in frame.nodes if x.node not in sessions.registered)
+    kinds = {"silent, but not fenced yet": sessions.silent, "fenced": fenced}
+    return [f"{kind}: {frame.names.join(nodes, ', ')}" for kind, nodes in kinds.items() if nodes]
+
+
 def headline(frame: ClusterFrame, group: int = 0) -> str:
     """Return one line about the whole cluster."""
     leader, nodes = frame.leader(group), len(frame.nodes)

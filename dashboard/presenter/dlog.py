@@ -9,8 +9,10 @@ from math import ceil
 from typing import Final
 
 from cluster.view import dlog
+from cluster.view.brokers import NO_LEADER
 from cluster.view.frames import ClusterFrame
 from cluster.view.signs import UNKNOWN
+from cluster.view.tables import missing_brokers
 from dashboard.presenter.panels import Column, advice, byte_size, labelled, table
 from dashboard.presenter.text import Row, Span, box, clip, scaled
 from dashboard.presenter.view import Picture, Scrolled, Size, View, nodes_shown
@@ -41,6 +43,7 @@ def dlog_page(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     if frame is None or not total:
         return box([_TITLE], _nothing(frame, view, size.width - 2) if frame else [], *size)
     troubles = [((f" {line}", "bad"),) for line in dlog.troubles(frame)]
+    troubles += [((f" Kafka brokers that are {x}", "warn"),) for x in missing_brokers(frame)]
     found, lags = dlog.partitions(frame), dlog.lags(frame)
     unused = size.height - len(found) - len(troubles) - 3 - (len(lags) + 3 if lags else 0)
     lower = max(2, unused, min(len(frame.nodes) + 3, size.height * 2 // 5))
@@ -52,7 +55,7 @@ def dlog_page(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     up, name_width = frozenset(frame.reachable()), 14 if size.width < _NARROW else size.width // 6
     lines = [_partition(frame, one, up, name_width) for one in found[first : first + room]]
     rows = table(_COLUMNS, lines, size.width - 2)
-    active = sum(row.phase == "active" for row in found)
+    active = sum(_state_and_leader(frame, row)[0] == "active" for row in found)
     title: list[Span] = [_TITLE, (f"  {active} of {total} partitions active", "dim")]
     if waiting := sum(row.unstable > 0 for row in found):
         title.append((f", {waiting} with an open transaction", "dim"))
@@ -94,26 +97,37 @@ def _groups(frame: ClusterFrame, lags: list[dlog.Lag], size: Size) -> tuple[Row,
     return box([("Consumer groups", "title"), (words if is_cut else "", "dim")], rows, *size)
 
 
+def _state_and_leader(frame: ClusterFrame, row: PartitionSnapshot) -> tuple[str, int]:
+    """With sessions, return what Kafka's clients find. The log below fails over earlier."""
+    if frame.brokers is None or row.phase == "ended":
+        return row.phase, row.sequencer
+    leader, _, in_sync = frame.brokers.roles(row.id, row.replicas)
+    if leader == NO_LEADER:
+        return "offline", 0
+    return row.phase if set(in_sync).isdisjoint(frame.brokers.silent) else "waiting", leader
+
+
 def _partition(
     frame: ClusterFrame, row: PartitionSnapshot, up: frozenset[int], name_width: int
 ) -> list[Span | str]:
     number = f"/{row.number}"
     name = clip(row.log, name_width - len(number)) + number
-    style = {"active": "text", "ended": "dim"}.get(row.phase, "warn")
-    leader = frame.names(row.sequencer) if row.sequencer else UNKNOWN
+    state, leader = _state_and_leader(frame, row)
+    is_served = frame.brokers is None or leader not in (0, *frame.brokers.silent)
+    style = {"active": "text", "ended": "dim"}.get(state, "warn")
     epoch = row.epochs[-1][0] if row.epochs else UNKNOWN
     write, seal, read = _possible(row.placement, up)
     able = {
-        "write": write and row.phase == "active",
+        "write": write and state == "active",
         "seal": seal,
-        "read": read and row.phase in ("active", "ended"),
+        "read": read and (row.phase == "ended" or (row.phase == "active" and is_served)),
     }
     possible = " ".join(word if can else "-" * len(word) for word, can in able.items())
     sealed = row.epochs if row.phase == "ended" else row.epochs[:-1]
     return [
         (name, "strong"),
-        (row.phase, "bad" if row.problem else style),
-        leader,
+        (state, "bad" if row.problem else style),
+        frame.names(leader) if leader else UNKNOWN,
         str(epoch),
         scaled(row.released, 10),
         scaled(row.lag, 6),

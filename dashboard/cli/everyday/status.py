@@ -112,15 +112,14 @@ def _print(frame: ClusterFrame, group: int, *, ascii_only: bool) -> None:
 
 
 def _realism(spec: ClusterSpec, frame: ClusterFrame) -> str:
+    from cluster.view.tables import missing_brokers
+
     parts = []
     if spec.elects_as_etcd:
         parts.append(f"election timeout {spec.timers.election_ms_min / 1000:g} s")
-    if (sessions := frame.brokers) is not None:
+    if frame.brokers is not None:
         parts.append(f"broker session {spec.broker_session_ms / 1000:g} s")
-        if sessions.silent:
-            parts.append(f"silent, but not fenced yet: {frame.names.join(sessions.silent, ', ')}")
-        if fenced := [x.node for x in frame.nodes if x.node not in sessions.registered]:
-            parts.append(f"fenced: {frame.names.join(fenced, ', ')}")
+        parts += missing_brokers(frame)
     return "; ".join(parts)
 
 
