@@ -121,7 +121,10 @@ def test_a_node_joins_only_if_the_logs_go_on_or_may_stop(verb, given, monkeypatc
     monkeypatch.setattr("cluster.supervisor.members.lost_quorum", lambda _: "")
     observer = SimpleNamespace(newest_frame=lambda _: frame)
     operations = SimpleNamespace(further={}, checks={}, observer=observer, fresh_frame=tuple)
-    members = Members(SimpleNamespace(node_ids=report.members, leaving=()), operations, None, None)
+    spec = SimpleNamespace(
+        node_ids=report.members, leaving=(), kind=SimpleNamespace(runs_raft=True)
+    )
+    members = Members(spec, operations, None, None)
     changes = []
     members.change = lambda *change: changes.append(change) or (6,)
     fault = Running(1, ACTIONS_BY_NAME["churn"], (1, 4, 5), given, 0, time.monotonic_ns(), 0)
