@@ -85,7 +85,8 @@ class NodeProgram:
         """Return a user's program with its arguments, to run in the current directory. Raises `UsageError`."""
         words = [command] if isinstance(command, str | os.PathLike) else command
         name, *arguments = [os.fspath(word) for word in words] or [""]
-        path = name if os.path.lexists(name) else shutil.which(name) or name
+        is_here = os.path.lexists(name) and not os.path.isdir(name)
+        path = name if is_here else shutil.which(name) or name
         if not os.path.isfile(path):
             problem = "is a directory" if os.path.isdir(path) else "there is no such file"
             remedy = "give the path of your node's program"
