@@ -88,7 +88,12 @@ def junit(documents: Sequence[Mapping[str, Any]], *, missing: int) -> bytes:
         case = ElementTree.SubElement(
             suite, "testcase", classname="raftdeck", name=name, time=str(run["seconds"])
         )
-        wrong = [f"{c['name']}: {c['reason']}" for c in run["checks"] if c["verdict"] != "pass"]
+        wrong = [
+            line
+            for check in run["checks"]
+            if check["verdict"] != "pass"
+            for line in (f"{check['name']}: {check['reason']}", *check.get("lines", ()))
+        ]
         if wrong:
             tag = "failure" if run["verdict"] == "fail" else "error"
             ElementTree.SubElement(case, tag, message=wrong[0]).text = "\n".join(wrong)
