@@ -7,6 +7,8 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
+import msgspec
+
 from cluster.sim.campaigns.campaign import SeedFailure
 from cluster.sim.campaigns.programs import GuestProfile
 from cluster.sim.campaigns.shrink import Search, Shrunk, minimal
@@ -48,7 +50,12 @@ def _nodes(search: Search[GuestPlan]) -> None:
         for fault in search.plan.faults
         if (left := tuple(node for node in fault.nodes if node <= nodes)) or not fault.nodes
     )
-    search.tries(replace(search.plan, nodes=nodes, faults=faults))
+    plan = replace(search.plan, nodes=nodes, faults=faults)
+    search.tries(plan)
+    if plan.traffic.kind != "lin-kv" and plan.traffic.concurrency > nodes:
+        # Verdicts on convergence count final reads, and each client makes one.
+        traffic = msgspec.structs.replace(plan.traffic, concurrency=nodes)
+        search.tries(replace(plan, traffic=traffic))
 
 
 def _time(search: Search[GuestPlan]) -> None:
