@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from cluster.sim.campaigns.campaign import SeedFailure, traced
-from cluster.sim.campaigns.programs import GuestProfile
+from cluster.sim.campaigns.programs import GuestProfile, can_shrink
 from cluster.sim.campaigns.shrink import SECONDS_MAX, Shrunk, operations_of
 from cluster.sim.campaigns.shrink_guests import shrink_guest
 from cluster.sim.guests.plan import GuestPlan
@@ -16,6 +16,7 @@ from cluster.sim.guests.story import LOGS, short_story, whole_story
 from cluster.sim.world.plan import Plan
 from cluster.sim.world.plan_file import encode_plan
 from cluster.sim.world.world import World
+from cluster.system.exits import CommandError, Exit
 from node.identity import write_atomically
 
 _REPRO: Final = """\
@@ -66,17 +67,28 @@ def keep_shrunk(directory: Path, shrunk: Shrunk[Plan]) -> Shrunk[Plan]:
     return shrunk
 
 
-def guest_directory(out: Path, plan: GuestPlan) -> Path:
-    """Return where the files of a program's failure belong."""
-    return out / f"{plan.traffic.kind}-{plan.seed}"
-
-
-def keep_story(
-    directory: Path,
+def keep_guest(
+    out: Path,
     profile: GuestProfile,
     plan: GuestPlan,
     failure: SeedFailure,
+    say: Callable[[str], object],
+    *,
     seconds: float = SECONDS_MAX,
+) -> tuple[list[str], list[str]]:
+    """Shrink a program's failure, if that can be done. Return its directory in a list, and its story."""
+    if not can_shrink(failure):
+        return [], []
+    directory = out / f"{plan.traffic.kind}-{plan.seed}"
+    try:
+        keep_original(directory, plan, failure, say)
+        return [str(directory)], _keep_story(directory, profile, plan, failure, seconds)
+    except OSError as error:
+        raise CommandError(Exit.UNFIT, f"{directory}: {error.strerror}; give --out DIR") from None
+
+
+def _keep_story(
+    directory: Path, profile: GuestProfile, plan: GuestPlan, failure: SeedFailure, seconds: float
 ) -> list[str]:
     """Shrink a program's failure, write its files beside the original, and return its story. Raises OSError."""
     shrunk, run = shrink_guest(profile, plan, failure, seconds)

@@ -1,4 +1,4 @@
-"""Runs fixed seeds of a user's Raft as one check, for a command that grades it."""
+"""The whole campaign of a user's program, and its result as one check for a command that grades it."""
 
 from __future__ import annotations
 
@@ -7,11 +7,33 @@ from pathlib import Path
 from time import monotonic
 
 from cluster.check.verdict import Finding, Verdict
-from cluster.sim.campaigns.artefacts import guest_directory, keep_original, keep_story
+from cluster.sim.campaigns.artefacts import keep_guest
+from cluster.sim.campaigns.campaign import Campaign
 from cluster.sim.campaigns.parallel import Task, run_task
-from cluster.sim.campaigns.programs import GuestProfile, can_shrink, checked
+from cluster.sim.campaigns.programs import GuestProfile, checked
 from cluster.sim.campaigns.progress import Progress
 from cluster.sim.guests.processes import command_for
+
+
+def examine(
+    profile: GuestProfile,
+    seeds: range,
+    run: Callable[[Task], Campaign],
+    out: Path | None,
+    say: Callable[[str], object],
+) -> tuple[Campaign, list[str], list[str]]:
+    """Check a program, `run` its seeds, and keep the first failure in `out`, if that is given.
+
+    Return the campaign, and the results of `keep_guest`. Raises `CommandError`.
+    """
+    profile.plan(seeds.start)  # wrong options are refused before anything is announced
+    say("checking that the program repeats a seed")
+    profile = checked(profile, seeds.start, say)
+    total = run(Task(seeds.start, seeds.stop - seeds.start, profile))
+    if out is None or not total.failures:
+        return total, [], []
+    failure = total.failures[0]
+    return total, *keep_guest(out, profile, profile.plan(failure.seed), failure, say)
 
 
 def grade(
@@ -27,18 +49,19 @@ def grade(
     Raises `UsageError` if the program does not opt in, and OSError.
     """
     began_s, progress = monotonic(), Progress(len(seeds), say, has_coverage=False)
-    profile = checked(GuestProfile(command_for(command), tuple(command)), seeds.start, say)
-    task = Task(seeds.start, len(seeds), profile)
-    total = run_task(task, jobs, lambda so_far, _: progress.tell(so_far), fail_fast=True)
+
+    def run(task: Task) -> Campaign:
+        return run_task(task, jobs, lambda so_far, _: progress.tell(so_far), fail_fast=True)
+
+    profile = GuestProfile(command_for(command), tuple(command))
+    total, _, story = examine(profile, seeds, run, out, say)
     reason, lines = f"seeds {seeds.start} to {seeds[-1]} hold", total.warnings
     if total.verdict is Verdict.UNKNOWN:
         reason, *lines = *total.undecided_text.splitlines(), *lines
     elif total.undecided:
         lines += total.undecided_text.splitlines()
-    for failure in total.failures:
-        reason, *lines = str(failure).splitlines()
-        if can_shrink(failure):
-            plan = profile.plan(failure.seed)
-            keep_original(guest_directory(out, plan), plan, failure, say)
-            lines = keep_story(guest_directory(out, plan), profile, plan, failure)
-    return Finding("simulator", total.verdict, reason, lines, seconds=monotonic() - began_s)
+    if total.failures:
+        reason, *lines = str(total.failures[0]).splitlines()
+    return Finding(
+        "simulator", total.verdict, reason, story or lines, seconds=monotonic() - began_s
+    )

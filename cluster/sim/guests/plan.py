@@ -41,6 +41,7 @@ NEMESES: Final = {
 CHANGES: Final = ("leader", "candidate", "vote", "append", "commit")
 """A node wins, campaigns, votes for another, gets a longer log, or commits as the leader."""
 _KINDS: Final = tuple(kind for kinds in NEMESES.values() for kind in kinds)
+_WITHOUT_LINKS: Final = ("pause", "kill", "powercut")
 _IDEMPOTENT: Final = ("lin-kv", "broadcast", "g-set")
 """Raft and sets must bear duplicates. Other programs get them only on request: Maelstrom has none."""
 _WEIGHTS: Final = {FaultKind.CUT: 6, FaultKind.POWER: 6, FaultKind.CUT_OUT: 2}
@@ -127,7 +128,7 @@ def draw_guest_plan(
         # With more keys, a wrong value lives longer before a write hides it.
         count = keys if workload == "lin-kv" else None
         workload = Traffic(kind=workload, rate=rate, concurrency=nodes, key_count=count)
-    kinds = _kinds_for(workload.kind, nemesis)
+    kinds = _kinds_for(workload.kind, nodes, nemesis)
     safety_ns = 10 * SECOND * stretch
     faults = _faults(seed, style, kinds, safety_ns, stretch)
     faults.sort(key=lambda fault: fault.at_ns)
@@ -149,12 +150,15 @@ def draw_guest_plan(
         raise UsageError(str(error)) from None
 
 
-def _kinds_for(workload: str, nemesis: Collection[str] | None) -> list[FaultKind]:
+def _kinds_for(workload: str, nodes: int, nemesis: Collection[str] | None) -> list[FaultKind]:
+    able = _WITHOUT_LINKS if nodes == 1 else tuple(NEMESES)
     if nemesis is None:
-        nemesis = [name for name in NEMESES if name != "duplicate" or workload in _IDEMPOTENT]
+        nemesis = [name for name in able if name != "duplicate" or workload in _IDEMPOTENT]
     for name in nemesis:
         if name not in NEMESES:
             raise UsageError(f"--nemesis: there is no {name!r}{choices(name, NEMESES)}")
+        if name not in able:
+            raise UsageError(f"--nemesis {name}: one node has no links; give more --nodes")
     return [kind for name, kinds in NEMESES.items() if name in nemesis for kind in kinds]
 
 

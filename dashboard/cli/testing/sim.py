@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import click
+from click.core import ParameterSource
 
 from cluster.sim.world.plan import DEFAULT_PROFILE, PROFILES, Plan, Profile, draw_plan
 from cluster.system.exits import CommandError, Exit
@@ -140,26 +141,22 @@ def run_command(seeds: int, first: int, profile: Profile, jobs: int | None, **op
 def _run_guest(
     guest: GuestProfile, first: int, seeds: int, jobs: int | None, options: dict[str, Any]
 ) -> int:
-    from cluster.sim.campaigns.parallel import Task, run_task
-    from cluster.sim.campaigns.programs import checked
-    from cluster.sim.campaigns.shrink import SECONDS_MAX
+    from cluster.sim.campaigns.grading import examine
+    from cluster.sim.campaigns.parallel import run_task
     from cluster.supervisor.hosts.connection import pool_on
 
-    fail_fast = options["fail_fast"] or not options["no_shrink"]
-    guest = checked(replace(guest, fail_fast=fail_fast), first, note)
-    task = Task(first, seeds, guest)
-    with pool_on(options["on"], jobs) as pool:
-        run = partial(run_task, task, pool or jobs or _cores(), fail_fast=fail_fast)
-        total, _, kept = _campaign(
-            lambda on_chunk: (run(on_chunk), {}), seeds, None, None, guest=guest
-        )
-    for warning in total.warnings:
-        note(f"warning: {warning}")
-    story: list[str] = []
-    if total.failures and not options["no_shrink"]:
-        failure = total.failures[0]
-        plan = guest.plan(failure.seed)
-        kept, story = sim_guests.keep(options["out"], guest, plan, failure, SECONDS_MAX)
+    out = None if options["no_shrink"] else options["out"]
+    guest = replace(guest, fail_fast=options["fail_fast"] or out is not None)
+
+    def run(task: Task) -> Campaign:
+        with pool_on(options["on"], jobs) as pool:
+            work = partial(run_task, task, pool or jobs or _cores(), fail_fast=guest.fail_fast)
+            total, _, _ = _campaign(lambda tell: (work(tell), {}), seeds, None, None, guest=guest)
+        for warning in total.warnings:
+            note(f"warning: {warning}")
+        return total
+
+    total, kept, story = examine(guest, range(first, first + seeds), run, out, note)
     if options["as_json"]:
         print_json(_document(total, first, kept) | {"coverage": None, "story": story})
     else:
@@ -190,8 +187,13 @@ def minimise_command(corpus: Path, jobs: int | None, *, as_json: bool, **options
     from cluster.sim.campaigns.corpus import minimise, read_corpus
 
     if guest := sim_guests.profile_of(options):
+        if jobs is not None:
+            text = "--jobs does not go with --bin; one process makes a failure smaller"
+            raise CommandError(Exit.USAGE, text)
         plan, named = _guest_plan(str(corpus), guest), {"replayed": str(corpus)}
         sys.exit(sim_guests.minimise(guest, plan, options["out"], named if as_json else None))
+    if click.get_current_context().get_parameter_source("out") is ParameterSource.COMMANDLINE:
+        raise CommandError(Exit.USAGE, "--out is for your own node; name it with --bin")
     if not corpus.exists():
         raise CommandError(
             Exit.USAGE,
@@ -460,6 +462,9 @@ def _guest_plan(story: str, guest: GuestProfile) -> GuestPlan:
             f"{story} has its own nodes, workload and faults; leave out {shlex.join(guest.flags)}"
         )
         raise CommandError(Exit.USAGE, text)
+    if late := [str(x.number) for x in plan.faults if x.at_ns > plan.safety_ns]:
+        remedy = "give them an at_ns below safety_ns"
+        note(f"warning: {story}: these faults never strike: {', '.join(late)}; {remedy}")
     return plan
 
 

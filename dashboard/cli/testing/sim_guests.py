@@ -107,13 +107,21 @@ def profile_of(options: Mapping[str, Any]) -> GuestProfile | None:
         options["workload"] or "lin-kv",
         _traffic(options),
         options["nodes"],
-        None if nemesis is None else tuple(word for word in _words(nemesis) if word != "none"),
+        None if nemesis is None else _nemesis(nemesis),
         tuple(flags),
     )
 
 
 def _words(text: str) -> tuple[str, ...]:
     return tuple(text.replace(",", " ").split())
+
+
+def _nemesis(text: str) -> tuple[str, ...]:
+    if (names := _words(text)) == ("none",):
+        return ()
+    if not names or "none" in names:
+        raise UsageError(f"--nemesis {text!r}: give faults, as in partition,kill, or only none")
+    return names
 
 
 def _traffic(options: Mapping[str, Any]) -> dict[str, Any]:
@@ -140,20 +148,6 @@ def headline(failure: SeedFailure) -> str:
 
     first = failure.text.partition("\n")[0]
     return str(replace(failure, text=first) if can_shrink(failure) else failure)
-
-
-def keep(
-    out: Path, profile: GuestProfile, plan: GuestPlan, failure: SeedFailure, seconds: float
-) -> tuple[list[str], list[str]]:
-    """Shrink a failing seed, if that can be done. Return its directory in a list, and its story."""
-    from cluster.sim.campaigns.artefacts import guest_directory, keep_original, keep_story
-    from cluster.sim.campaigns.programs import can_shrink
-
-    if not can_shrink(failure):
-        return [], []
-    with file_errors(directory := guest_directory(out, plan)):
-        keep_original(directory, plan, failure, note)
-        return [str(directory)], keep_story(directory, profile, plan, failure, seconds)
 
 
 def run_once(profile: GuestProfile, plan: GuestPlan) -> GuestOutcome:
@@ -203,13 +197,14 @@ def minimise(
     profile: GuestProfile, plan: GuestPlan, out: Path, document: dict[str, Any] | None
 ) -> int:
     """Run `sim minimise`."""
+    from cluster.sim.campaigns.artefacts import keep_guest
     from cluster.sim.campaigns.campaign import SeedFailure
     from cluster.sim.guests.story import ending
 
     run = run_once(profile, plan)
     failure = profile.result(plan.seed, run)
     kept, story = (
-        keep(out, profile, plan, failure, _MINIMISE_S)
+        keep_guest(out, profile, plan, failure, note, seconds=_MINIMISE_S)
         if isinstance(failure, SeedFailure)
         else ([], [])
     )

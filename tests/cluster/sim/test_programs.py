@@ -17,6 +17,8 @@ import msgspec
 import psutil
 import pytest
 
+from cluster.chaos.report import junit
+from cluster.check.verdict import Finding, Verdict
 from cluster.recording.reader import Recording
 from cluster.sim.campaigns.grading import grade
 from cluster.sim.campaigns.parallel import Task, run_task
@@ -57,6 +59,7 @@ def test_a_failure_becomes_a_story_whose_commands_repeat_it():
     answer = sim("old votes", "run", *LIGHT, "--jobs=1", "--json")
     document = json.loads(answer.stdout)
     assert (answer.returncode, len(document["failures"])) == (Exit.FAILED, 1)
+    assert answer.stderr.startswith("checking that")
     story = "\n".join(document["story"])
     for words in ("'s nod to n", "is delayed", "which is from term"):
         assert words in story
@@ -136,11 +139,12 @@ def test_without_shrinking_every_failing_seed_is_reported_with_its_options():
 @slow
 def test_minimise_leaves_one_request_of_a_program_without_statuses():
     cut = GuestFault(7, 0, FaultKind.CUT, "one", 10 * SECOND, nodes=(1,))
-    plan = replace(draw_guest_plan(1, "broadcast", nodes=3), faults=(cut,))
+    plan = replace(draw_guest_plan(1, "broadcast", nodes=5), faults=(cut,))
     Path("cut.json").write_text(encode_plan(plan))
     story = sim("no retry", "minimise", "cut.json").stdout
     assert story.count("with broadcast_ok") == 1
     assert "but the link is cut" in story
+    assert "of 3 final reads" in story
     assert sim("no retry", "replay", "cut.json", "--without=7").returncode == Exit.HELD
 
 
@@ -160,6 +164,11 @@ def test_minimise_leaves_one_request_of_a_program_without_statuses():
         ("run --resume x BIN", "--seed FIRST"),
         ("run --time-limit 5 BIN", "more --seeds"),
         ("run --nemesis kil BIN", "there is no 'kil'"),
+        ("run --nemesis= BIN", "or only none"),
+        ("run --nemesis none,kill BIN", "or only none"),
+        ("run --nodes 1 --nemesis kill,partition BIN", "partition: one node has no links"),
+        ("minimise 1 --jobs 2 BIN", "--jobs does not go with --bin"),
+        ("minimise own.json --out x", "name it with --bin"),
         ("run --concurrency 2n BIN", "needs --nodes"),
         ("run -w broadcast --topology star BIN", "star"),
         ("run --bin ./missing", "no such file"),
@@ -172,6 +181,32 @@ def test_a_wrong_command_line_is_refused_with_a_remedy(line, words):
     answer = call_raftdeck("sim", *line.replace("BIN", "--bin false").split())
     assert answer.returncode == Exit.USAGE
     assert words in answer.stderr
+
+
+def test_a_single_node_gets_no_faults_of_links():
+    kinds = {fault.kind for seed in range(30) for fault in draw_guest_plan(seed, nodes=1).faults}
+    assert kinds == {FaultKind.PAUSE, FaultKind.CRASH, FaultKind.POWER, FaultKind.SLOW_DISK}
+
+
+def test_a_fault_after_the_end_of_all_faults_gets_a_warning():
+    late = GuestFault(7, 99 * SECOND, FaultKind.CUT, "one", SECOND)
+    Path("late.json").write_text(encode_plan(replace(draw_guest_plan(1), faults=(late,))))
+    answer = call_raftdeck("sim", "replay", "late.json", "--bin", "false")
+    assert "these faults never strike: 7;" in answer.stderr
+
+
+def test_a_directory_does_not_hide_a_program_on_the_path():
+    Path("false").mkdir()
+    assert command_for(["false"]).arguments == (shutil.which("false"),)
+    with pytest.raises(UsageError, match="is a directory"):
+        command_for(["./false"])
+
+
+def test_junit_has_the_story_of_a_failure():
+    check = Finding("simulator", Verdict.FAIL, "seed 2", ["n1 wins", "raftdeck sim replay 2"])
+    run = {"scenario": "s", "seed": 1, "seconds": 0, "report": "", "verdict": "fail"}
+    text = junit([run | {"checks": [check.document()]}], missing=0)
+    assert b'"simulator: seed 2">simulator: seed 2\nn1 wins\nraftdeck sim replay 2<' in text
 
 
 @pytest.mark.parametrize("node", [0, 4])
