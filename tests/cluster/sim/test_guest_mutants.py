@@ -86,11 +86,11 @@ ESCAPING = {
     "it syncs without end, which is a flood and so gives no verdict during faults": (
         "flush: syncing == synced < stored → True",
     ),
-    "it is wrong only in a cluster of one node, which no seed draws": (
-        "on_request: without advance_commit()",
-    ),
 }
 """Mutants that are wrong, but pass `SEEDS` seeds and the stages, by the reason."""
+
+NODES = {"on_request: without advance_commit()": 1}
+"""Mutants that are wrong only with a number of nodes that no seed draws."""
 
 FOR_STAGES = {
     "on_append_request: prev > last → prev != last": "raft-replication",
@@ -127,16 +127,16 @@ def program(name, directory):
     return sys.executable, "-I", "-S", str(directory / "mutant.py")
 
 
-def failing_seed(words, seeds):
+def failing_seed(words, seeds, nodes=None):
     with Processes(command_for(words)) as processes:
         for seed in range(1, seeds + 1):
-            if failure := run_guest(draw_guest_plan(seed), processes).failure:
+            if failure := run_guest(draw_guest_plan(seed, nodes=nodes), processes).failure:
                 return f"seed {seed}: {failure.kind}"
     return None
 
 
 def test_the_tables_name_real_mutants_and_at_most_one_wrong_mutant_in_twenty_escapes():
-    assert {*names(HARMLESS), *names(ESCAPING), *FOR_STAGES} <= MUTANTS.keys()
+    assert {*names(HARMLESS), *names(ESCAPING), *NODES, *FOR_STAGES} <= MUTANTS.keys()
     assert len(WRONG) >= max(100, 20 * len(names(ESCAPING)))
 
 
@@ -150,7 +150,7 @@ def test_a_wrong_mutant_is_caught(name, tmp_path):
         result = run_scenario(scenario.load(found), 1, tmp_path, bin=words)
         assert result.verdict is Verdict.FAIL, str(result)
     else:
-        found = failing_seed(words, SEEDS)
+        found = failing_seed(words, SEEDS, NODES.get(name))
         assert found, f"it passes {SEEDS} seeds"
     print(f"caught after {time.monotonic() - began:.0f} s by {found}")
 
