@@ -24,8 +24,8 @@ _PRIVATE_DOMAINS: Final = (
     ".home.arpa",
 )
 """Public DNS has none of them."""
-_LOOPBACK_DOMAINS: Final = (".127.0.0.1.nip.io", ".127.0.0.1.sslip.io", ".localtest.me")
-"""Public services that give all these names the loopback address."""
+_LOOPBACK_NAMES: Final = ("127.0.0.1.nip.io", "127.0.0.1.sslip.io", "localtest.me")
+"""Public names of the loopback address."""
 _HEADER: Final = re.compile(r"(?:\[([0-9a-f:.]+)\]|([\w.-]+?)\.?)(?::[0-9]*)?")
 
 
@@ -34,13 +34,9 @@ def is_own_host(header: str, hosts_file: Path = HOSTS_FILE) -> bool:
     if (match := _HEADER.fullmatch(header.lower())) is None:
         return False
     name = match[1] or match[2]
-    if (
-        "." not in name
-        or f".{name}".endswith(_PRIVATE_DOMAINS + _LOOPBACK_DOMAINS)
-        or _is_address(name)
-    ):
+    if "." not in name or name.endswith(_PRIVATE_DOMAINS) or _is_address(name):
         return True
-    return name == socket.gethostname().lower() or name in _names_in(hosts_file)
+    return name in (socket.gethostname().lower(), *_LOOPBACK_NAMES) or name in _names_in(hosts_file)
 
 
 def _is_address(name: str) -> bool:
