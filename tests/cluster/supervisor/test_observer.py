@@ -95,7 +95,7 @@ def test_what_newly_keeps_a_node_from_its_work_is_told_once(make_frame, make_nod
 def test_a_wait_for_one_node_does_not_ask_the_others_in_every_turn(monkeypatch) -> None:
     monkeypatch.setattr("time.monotonic", lambda: 10.0)
     observer, asked = Observer.__new__(Observer), []
-    observer.look, observer._ask = lambda: None, asked.append
+    observer.look, observer._ask, observer._looked_s = lambda: None, asked.append, 0
     snapshot = NodeSnapshot(1, 1, 4711, 0)
     observer._history = {1: [], 2: [Seen(9.99, snapshot)], 3: [Seen(9.9, snapshot)]}
     observer._processes = dict.fromkeys(observer._history)

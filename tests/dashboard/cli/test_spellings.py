@@ -11,6 +11,7 @@ import click
 import pytest
 
 from cluster.faults.options import OPTIONS
+from cluster.spec import ClusterSpec
 from cluster.system.exits import CommandError
 from dashboard.cli.common import guesses, spellings
 from dashboard.cli.common.commands import Verb, verb
@@ -211,7 +212,8 @@ def test_under_latin_1_the_dashboard_draws_ascii_and_reads_keys(monkeypatch):
 
 
 def test_status_with_ascii_prints_only_ascii(home, healthy_frame, monkeypatch, capfd):
-    monkeypatch.setattr(status, "attach", lambda _: SimpleNamespace(frame=lambda: healthy_frame))
+    cluster = SimpleNamespace(frame=lambda: healthy_frame, spec=ClusterSpec("deck", home))
+    monkeypatch.setattr(status, "attach", lambda _: cluster)
     for words, is_ascii in (([], False), (["--ascii"], True)):
         assert main(["status", *words]) == 0
         assert "".join(capfd.readouterr()).isascii() == is_ascii
