@@ -56,7 +56,6 @@ HARMLESS = {
         "on_append_reply: without send_entries(peer)",
     ),
     "it only sends more": (
-        "replicate: without deadline = clock.now() + HEARTBEAT_S",
         "on_append_request: min(prev - 1, last) → prev - 1",
         "on_append_request: max(0, min(prev - 1, last)) → 0",
         "flush: without syncing = stored",
@@ -78,6 +77,9 @@ HARMLESS = {
 """Mutants that are still a correct Raft, by the reason."""
 
 ESCAPING = {
+    "a candidate that has lost acts as a follower, and a stage sees its role only after a contested election": (
+        "on_append_request: without role = 'follower'",
+    ),
     "a node must lead twice, and in its second term get the refusal of a request of its first": (
         "on_append_request: max(0, min(prev - 1, last)) → min(prev - 1, last)",
         "on_append_reply: min(body['index'], last) → body['index']",
@@ -105,7 +107,6 @@ FOR_STAGES = {
     "on_timeout: without count_vote(name)": "raft-election",
     "count_vote: len(votes) >= majority → len(votes) > majority": "raft-election",
     "on_append_request: is_current → True": "raft-election",
-    "on_append_request: without role = 'follower'": "raft-election",
     "on_append_request: without reset_election_timer()": "raft-election",
     "count_vote: dict.fromkeys(peers, 0) → {peer: match.get(peer, 0) for peer in peers}": "raft-replication",
     "on_append_reply: without the condition body['term'] != term": "raft-replication",
