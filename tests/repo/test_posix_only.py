@@ -3,7 +3,6 @@
 import json
 import os
 import re
-import resource
 import subprocess
 import sys
 from contextlib import closing
@@ -150,15 +149,16 @@ def test_the_fixture_works_with_more_than_1024_open_files(tmp_path):
 class TestWithPosixOnly:
     @pytest.fixture(autouse=True)
     def proofs(self, home, tmp_path, monkeypatch):
-        """Restrict all new processes, also to macOS's 256 descriptors. Yield a count of these processes."""
+        """Restrict all new processes, also to macOS's 256 descriptors. Return a count of these processes."""
         (directory := tmp_path / "proofs").mkdir()
         monkeypatch.setenv("PYTHONPATH", f"{ROOT}/tests/support/posix_only:{ROOT}")
         monkeypatch.setenv("POSIX_ONLY_PROOF", str(directory))
         monkeypatch.chdir(tmp_path)
-        soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-        resource.setrlimit(resource.RLIMIT_NOFILE, (256, hard))
-        yield lambda: sum("os.eventfd" in path.read_text() for path in directory.iterdir())
-        resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
+        monkeypatch.setenv("POSIX_ONLY_FILES", "256")  # pytest itself may have more open
+        return lambda: sum("os.eventfd" in path.read_text() for path in directory.iterdir())
+
+    def test_a_process_begins_with_256_descriptors(self):
+        assert python("-c", "import os; print(os.sysconf('SC_OPEN_MAX'))") == "256\n"
 
     def test_each_kind_of_call_is_taken_away(self, monkeypatch):
         calls = [

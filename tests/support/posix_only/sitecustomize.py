@@ -160,3 +160,8 @@ sys.addaudithook(audit)
 sys.meta_path.insert(0, Libraries)
 os.register_at_fork(after_in_child=leave_proof)
 leave_proof()
+
+# Only the first process gets this limit. Its children inherit whatever it raises it to.
+if files := os.environ.pop("POSIX_ONLY_FILES", None):
+    hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (int(files), hard))
