@@ -27,7 +27,7 @@ from node.guest.wire import quoted
 NOT_DETERMINISTIC: Final = "not deterministic"
 _CAUSES: Final = (
     "The usual causes: the real clock instead of `now`; random numbers or UUIDs that do not come from `seed`;"
-    " the order of a set or a hash map; threads; a file outside $RAFTDECK_NODE_DIR."
+    " the order of a set or a hash map; threads; output after `done`; a file outside $RAFTDECK_NODE_DIR."
 )
 _ONE_OF_THREE: Final = f"the program is {NOT_DETERMINISTIC}: one run of three differed.\n{_CAUSES}"
 _LEAK: Final = (

@@ -66,6 +66,8 @@ class GuestFault(ScheduledFault):
         if self.after and self.after not in CHANGES:
             raise ValueError(f"after: there is no {self.after!r}{choices(self.after, CHANGES)}")
         _refuse_negative(self, "at_ns", "duration_ns", "amount", "delay_ns")
+        if self.kind in NOISE:
+            _require_permille(self, "amount")
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,15 +100,26 @@ class GuestPlan:
             if not 1 <= node <= self.nodes:
                 valid = f"give 1 to {self.nodes}, where {self.nodes} is n0"
                 raise ValueError(f"faults: there is no node {node}; {valid}")
+        if (api := self.traffic.api) != "raftdeck":
+            raise ValueError(f"api: a program has no {api} port; leave this field out")
+        if wrong := [list(request) for request in self.skipped if min(request) < 1]:
+            raise ValueError(f"skipped: clients and requests count from 1; correct {wrong[0]}")
         _refuse_negative(self, "safety_ns", "timeout_ns")
-        _refuse_negative(self.links, "delay_min", "delay_spread", "delay_tail", "loss")
-        _refuse_negative(self.disk, "operation", "sync_min", "sync_spread", "slow")
+        _refuse_negative(self.links, "delay_min", "delay_spread", "delay_tail", "rate")
+        _require_permille(self.links, "loss", "duplication")
+        _refuse_negative(self.disk, "wake", "operation", "sync_min", "sync_spread", "slow")
 
 
 def _refuse_negative(part: object, *names: str) -> None:
     for name in names:
         if (value := getattr(part, name)) < 0:
             raise ValueError(f"{name}: {value} is negative; give 0 or more")
+
+
+def _require_permille(part: object, *names: str) -> None:
+    for name in names:
+        if not 0 <= (value := getattr(part, name)) <= 1000:
+            raise ValueError(f"{name}: give 0 to 1000 permille, not {value}")
 
 
 def draw_guest_plan(

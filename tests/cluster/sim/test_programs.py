@@ -217,6 +217,32 @@ def test_a_fault_of_a_node_that_does_not_exist_is_refused(node):
         decode_as(GuestPlan, json.dumps(document))
 
 
+@pytest.mark.parametrize(
+    ("change", "words"),
+    [
+        ({"traffic": {"kind": "lin-kv", "api": "etcd"}}, "api: a program has no etcd port"),
+        ({"links": {"loss": 1001}}, "loss: give 0 to 1000 permille, not 1001"),
+        ({"links": {"duplication": -1}}, "duplication: give 0 to 1000 permille"),
+        ({"links": {"rate": -1}}, "rate: -1 is negative"),
+        ({"disk": {"wake": -1}}, "wake: -1 is negative"),
+        ({"skipped": [[0, 1]]}, "skipped: clients and requests count from 1"),
+        ({"skipped": [[1, -1]]}, "skipped: clients and requests count from 1"),
+    ],
+)
+def test_a_schedule_with_an_impossible_value_is_refused(change, words):
+    document = json.loads(encode_plan(draw_guest_plan(1)))
+    document["plan"] |= change
+    with pytest.raises(ValueError, match=words):
+        decode_as(GuestPlan, json.dumps(document))
+
+
+@pytest.mark.parametrize("kind", [FaultKind.LOSS, FaultKind.LATE, FaultKind.DUPLICATE])
+def test_noise_for_more_than_all_messages_is_refused(kind):
+    fault = GuestFault(0, 0, kind, "all", SECOND, 1000)
+    with pytest.raises(ValueError, match="amount: give 0 to 1000 permille, not 1001"):
+        replace(fault, amount=1001)
+
+
 @slow
 def test_a_seed_without_a_verdict_comes_with_its_command():
     answer = sim("mute", "run", *LIGHT, "--seed=7", "--seeds=1", "--jobs=1")
