@@ -219,6 +219,7 @@ class Supervisor:
         """Serve until the cluster has ended. When this returns, no node is running."""
         while not self._turn():
             pass
+        self._observer.receive()  # the nodes' last notes
 
     def close(self) -> None:
         """Kill nodes that still run after a failure, and close the sockets."""

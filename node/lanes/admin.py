@@ -41,6 +41,8 @@ twice that."""
 VERB_LENGTH_MAX: Final = 64
 REQUESTS_PER_TURN: Final = 16
 """One supervisor sends 10 status requests a second, so 16 per turn clear any backlog."""
+BYTES_PER_TURN: Final = 8 << 10
+"""After this much from one node, the supervisor does its other work. A backlog of notes would take it seconds."""
 HIGH_WATER_MARK: Final = 16
 INTERVAL_NS_MIN: Final = 10_000_000
 """Interval of a standing request. The supervisor wants ten replies a second."""
@@ -354,13 +356,18 @@ class AdminPool:
         return self._number
 
     def receive(self, ready: Container[object] | None = None) -> Iterator[NodeReply]:
-        """Yield the replies that have arrived; only from `ready` sockets, if given."""
+        """Yield the replies that have arrived.
+
+        If `ready` is given, only those sockets are read, each up to `BYTES_PER_TURN`; poll again for the rest.
+        """
         for node, socket in self._sockets.items():
-            while ready is None or socket in ready:
+            taken = 0
+            while ready is None or (socket in ready and taken < BYTES_PER_TURN):
                 try:
                     parts = socket.recv_multipart(zmq.NOBLOCK)
                 except zmq.Again:
                     break
+                taken += len(parts[-1])
                 try:
                     reply = decode_reply(parts[-1])
                 except Malformed:

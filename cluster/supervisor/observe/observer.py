@@ -223,8 +223,8 @@ class Observer:
         self._bites.pop(node, None)
         self._states[node] = self._processes[node].state
 
-    def receive(self, ready: Container[object]) -> None:
-        """Receive the answers on the ready sockets."""
+    def receive(self, ready: Container[object] | None = None) -> None:
+        """Receive a turn's answers on the ready sockets; without `ready`, all that have arrived."""
         for answer in self._pool.receive(ready):
             if answer.reply.number == REPORT_NUMBER:
                 self.on_report(answer.node, answer.reply.payload)
