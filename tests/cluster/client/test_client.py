@@ -155,6 +155,8 @@ def test_large_values_survive(cluster):
 def test_the_leader_is_found_by_hint(cluster, patient_goodbye):
     cluster.leader = 3
     with Client(cluster.endpoints, GENEROUS_S, PATIENT) as client:
+        client.get(b"k", node=NodeId(3))  # a hint is of no use until this connection stands
+        cluster.seen.clear()
         client.put(b"k", b"v")
     # At most one wrong guess (of a node that was connected by then), then session, put and goodbye.
     asked = [node for node, _ in cluster.seen]
