@@ -26,11 +26,20 @@ _LENGTH_BYTES: Final = 2
 class LmdbEngine(Engine[bytes]):
     """See `Engine`. Keys have less than 64 KiB."""
 
-    def __init__(self, directory: Path) -> None:
+    has_checksums = False
+
+    def __init__(self, directory: Path, *, read_only: bool = False) -> None:
         self._directory = directory
         self._user_bytes = self._written_bytes = 0
         try:
-            self._env = lmdb.open(str(directory), map_size=MAP_BYTES, sync=False, mode=0o700)
+            self._env = lmdb.open(
+                str(directory),
+                map_size=MAP_BYTES,
+                sync=False,
+                mode=0o700,
+                readonly=read_only,
+                lock=not read_only,
+            )
             self._reader = self._env.begin()
         except lmdb.Error as error:
             raise self._failure(error) from None

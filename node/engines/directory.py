@@ -29,6 +29,7 @@ from pathlib import Path
 from typing import Final
 
 from node.config import DISK_ENGINES, NodeConfig
+from node.engines.checksums import ChecksummedEngine
 from node.engines.ledger import LedgerEngine
 from node.engines.overflow import OverflowEngine, has_space, is_disk_full
 from node.engines.protocol import FORMAT, Engine, EngineError
@@ -45,12 +46,23 @@ _OWNER_FILE: Final = "OWNER"
 _CLOSED: Final = "closed\n"
 
 
+def engine_class(name: str) -> Callable[..., Engine[bytes]]:
+    """Import one of `DISK_ENGINES`."""
+    module, kind, _ = DISK_ENGINES[name]
+    found: Callable[..., Engine[bytes]] = getattr(import_module(f"node.engines.{module}"), kind)
+    return found
+
+
 def open_engine(name: str, directory: Path) -> Engine[bytes]:
     """Open or create one of `DISK_ENGINES`. Raises `EngineError`, OSError."""
-    module, kind, _ = DISK_ENGINES[name]
     directory.mkdir(parents=True, exist_ok=True)
-    engine: Engine[bytes] = getattr(import_module(f"node.engines.{module}"), kind)(directory)
-    return engine
+    engine = engine_class(name)(directory)
+    return engine if engine.has_checksums else ChecksummedEngine(engine, directory)
+
+
+def is_trusted(directory: Path) -> bool:
+    """Tell whether the next start would continue with the files of an engine."""
+    return directory.exists() and _text_of(directory.with_suffix(".state")) in (_CLOSED, boot_id())
 
 
 class EngineDirectory:
@@ -70,9 +82,9 @@ class EngineDirectory:
         self._owner = f"{config.cluster_id} {group}\n"
         self._path.parent.mkdir(exist_ok=True)
         is_known = has_known_format(self._path, FORMAT)
-        state = _text_of(self._state)
+        was_trusted = is_trusted(self._path)
         self.distrust()  # damaged files may end this process; then the next one removes them
-        if not self._path.exists() or state not in (_CLOSED, boot):
+        if not was_trusted:
             self._begin_anew("a power cut or an error has ended it" if self._path.exists() else "")
             return
         tell(

@@ -9,6 +9,7 @@ rocksdict raises a plain `Exception` for every error of RocksDB.
 from __future__ import annotations
 
 import re
+from collections import deque
 from collections.abc import Generator, Iterable, Iterator
 from pathlib import Path
 from typing import Final
@@ -28,16 +29,23 @@ _WRITTEN: Final = re.compile(r"rocksdb\.(?:wal|flush\.write|compact\.write)\.byt
 
 
 class RocksEngine(Engine[bytes]):
-    """See `Engine`."""
+    """See `Engine`. Opening reads and checks all records."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, *, read_only: bool = False) -> None:
         self._directory = directory
         self._user_bytes = 0
         self._options = self._make_options()
+        kinds = rocksdict.AccessType
+        access = kinds.read_only(False) if read_only else kinds.read_write()
         try:
-            self._db = rocksdict.Rdict(str(directory), self._options)
+            self._db = rocksdict.Rdict(str(directory), self._options, access_type=access)
         except Exception as error:
             raise self._failure(error) from None
+        try:
+            deque(self.snapshot(), 0)  # RocksDB verifies a block only when it reads it
+        except EngineError:
+            self.close()
+            raise
 
     def _make_options(self) -> rocksdict.Options:
         table = rocksdict.BlockBasedOptions()
@@ -51,6 +59,8 @@ class RocksEngine(Engine[bytes]):
         options.set_bytes_per_sync(MIB)  # so that the node's log never waits behind a whole file
         options.set_max_open_files(FILES_MAX)
         options.set_keep_log_file_num(2)
+        # By default, RocksDB drops a damaged record of its log, and all later ones, in silence.
+        options.set_wal_recovery_mode(rocksdict.DBRecoveryMode.tolerate_corrupted_tail_records())
         options.enable_statistics()
         return options
 

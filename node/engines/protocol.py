@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Generator, Iterable, Iterator
-from typing import Final, Generic, TypeVar
+from typing import ClassVar, Final, Generic, TypeVar
 
 import msgspec
 
@@ -36,6 +36,9 @@ class EngineStats(msgspec.Struct, frozen=True):
 
 class Engine(ABC, Generic[V]):
     """An ordered map. Keys are not empty. For one thread. Every method may raise `EngineError`."""
+
+    has_checksums: ClassVar[bool] = True
+    """If not, `node.engines.checksums` adds them."""
 
     @property
     def is_behind(self) -> bool:

@@ -19,7 +19,7 @@ from pathlib import Path
 from random import Random
 from typing import Final
 
-from node.engines.directory import open_engine
+from node.engines.directory import engine_class
 from node.engines.ledger import CheckedLedger, LedgerEngine
 from node.engines.memory import MemoryEngine
 from node.engines.protocol import Change, Engine
@@ -53,7 +53,8 @@ class Worker:
     def __init__(self, name: str, directory: Path) -> None:
         self._engine: Engine[bytes] = MemoryEngine()
         if name != "memory":
-            self._engine = Thrice(directory) if name == SELF_TEST else open_engine(name, directory)
+            directory.mkdir(parents=True, exist_ok=True)
+            self._engine = (Thrice if name == SELF_TEST else engine_class(name))(directory)
         self._directory = directory
         self._random = Random(1)
         self._noise = os.urandom(1 << 20)

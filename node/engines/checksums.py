@@ -1,0 +1,142 @@
+"""Detects damage in an engine that has no checksums of its own, which is LMDB.
+
+A checksum beside each value is not enough. A changed key or page number hides a record, or leads to an old
+copy of its page, in which every checksum is right. So each key is also in memory, with the CRC-32C of its
+record, and every read is compared with that.
+
+The file `CHECKSUM` carries this knowledge over a restart: opening reads all records, and their CRCs must add
+up to one of its two sums. The sums differ only while a batch is written, because a kill may leave the state
+before it or after it. An engine without the file comes from an earlier release, and is accepted as it is.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Generator, Iterable, Iterator
+from itertools import zip_longest
+from pathlib import Path
+from struct import Struct
+from typing import Final
+
+from node.engines.memory import MemoryEngine
+from node.engines.protocol import Change, Engine, EngineError, EngineStats, Row
+from wal.checksum import crc32c
+from wal.common.system.sync import datasync
+
+CHECKSUM_FILE: Final = "CHECKSUM"
+_SUMS: Final = Struct("<QQ")
+
+
+class ChecksummedEngine(Engine[bytes]):
+    """See `Engine`. A read gives what was written, or raises `EngineError`."""
+
+    def __init__(self, inner: Engine[bytes], directory: Path) -> None:
+        """Verify all records of `inner`, whose snapshots must be in order. It is closed if that fails."""
+        self._inner, self._directory = inner, directory
+        self._crcs = MemoryEngine[int]()
+        self._sum = 0
+        try:
+            self._crcs.batch(self._summed(verified_crcs(inner, directory)))
+            self._descriptor = os.open(directory / CHECKSUM_FILE, os.O_WRONLY | os.O_CREAT, 0o600)
+        except BaseException:
+            inner.close()
+            raise
+
+    def get(self, key: bytes) -> bytes | None:
+        """See `Engine.get`."""
+        crc = self._crcs.get(key)
+        if crc is None:
+            return None
+        value = self._inner.get(key)
+        if value is None or _crc_of(key, value) != crc:
+            raise self._mismatch()
+        return value
+
+    def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
+        """See `Engine.scan`."""
+        for known, row in zip_longest(self._crcs.scan(start, end), self._inner.scan(start, end)):
+            if known is None or row is None or _crc_of(*row) != known[1]:
+                raise self._mismatch()
+            yield row
+
+    def batch(self, changes: Iterable[Change[bytes]], time_ms: int = 0) -> None:
+        """See `Engine.batch`."""
+        batch = list(changes)
+        crcs = {key: None if value is None else _crc_of(key, value) for key, value in batch}
+        replaced = map(self._crcs.get, crcs)
+        after = self._sum + sum(filter(None, crcs.values())) - sum(filter(None, replaced))
+        self._write_sums(after)
+        self._inner.batch(batch, time_ms)
+        self._crcs.batch(crcs.items())
+        self._sum = after
+        self._write_sums(after)
+
+    def snapshot(self) -> Generator[Row[bytes], None, None]:
+        """See `Engine.snapshot`. Damage is reported after the last row, before the snapshot is complete."""
+        rest = self._sum
+        for row, crc in _with_crcs(self._inner, self._directory):
+            rest -= crc
+            yield row
+        if rest:
+            raise _wrong_sum(self._directory)
+
+    def flush(self) -> None:
+        """See `Engine.flush`."""
+        self._inner.flush()
+        self._write_sums(self._sum)
+        datasync(self._descriptor)
+
+    def stats(self) -> EngineStats:
+        """See `Engine.stats`."""
+        return self._inner.stats()
+
+    def close(self) -> None:
+        """See `Engine.close`."""
+        if self._descriptor >= 0:
+            os.close(self._descriptor)
+            self._descriptor = -1
+        self._inner.close()
+
+    def _summed(self, crcs: Iterable[tuple[bytes, int]]) -> Iterator[tuple[bytes, int]]:
+        for pair in crcs:
+            self._sum += pair[1]
+            yield pair
+
+    def _write_sums(self, after: int) -> None:
+        try:
+            os.pwrite(self._descriptor, _SUMS.pack(self._sum, after), 0)
+        except OSError as error:
+            raise EngineError(f"{self._directory / CHECKSUM_FILE}: {error.strerror}") from None
+
+    def _mismatch(self) -> EngineError:
+        return EngineError(f"{self._directory}: a record is missing or does not match its checksum")
+
+
+def verified_crcs(engine: Engine[bytes], directory: Path) -> Iterator[tuple[bytes, int]]:
+    """Yield each key with the CRC of its record. At the end, raise `EngineError` for a wrong sum."""
+    path, total = directory / CHECKSUM_FILE, 0
+    stored = path.read_bytes() if path.exists() else b""
+    for row, crc in _with_crcs(engine, directory):
+        if engine.get(row[0]) != row[1]:  # a scan does not use the keys of a tree's inner pages
+            raise EngineError(f"{directory}: a record cannot be found by its key")
+        total += crc
+        yield row[0], crc
+    if stored and (len(stored) != _SUMS.size or total not in _SUMS.unpack(stored)):
+        raise _wrong_sum(directory)
+
+
+def _with_crcs(engine: Engine[bytes], directory: Path) -> Iterator[tuple[Row[bytes], int]]:
+    previous = b""
+    for row in engine.snapshot():
+        if row[0] <= previous:  # a damaged tree may also lead in a circle
+            raise EngineError(f"{directory}: its keys are out of order")
+        previous = row[0]
+        yield row, _crc_of(previous, row[1] or b"")
+
+
+def _crc_of(key: bytes, value: bytes) -> int:
+    return crc32c(value, crc32c(key, len(key)))
+
+
+def _wrong_sum(directory: Path) -> EngineError:
+    return EngineError(f"{directory}: its records do not match their checksum")
