@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from node.config import NodeConfig
@@ -12,6 +13,7 @@ from node.exits import NodeExit, StartError
 from node.formats import mark_format, require_known_format
 from node.ports import LogStore
 from node.storage.guard import LogGuard, end_path
+from node.storage.hold import is_held
 from wal import Filesystem, Log, LogIdentity, LostLogError, OpenOptions
 from wal.errors import is_no_space
 
@@ -56,7 +58,8 @@ class DlogDirectory:
         identity = LogIdentity(config.cluster_id_bytes, config.node)
         log, recovered = Log.open(self._filesystem, str(self._path), identity, options)
         mark_format(self._path, FORMAT)
-        return Storage((log, recovered), self._disk, self._wake, guard.reached)
+        held = partial(is_held, config.data_dir.parent)
+        return Storage((log, recovered), self._disk, self._wake, guard.reached, is_held=held)
 
     def look(self, now: int) -> None:
         """Raise StartError if the log was deleted while the node runs."""

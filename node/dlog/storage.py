@@ -60,12 +60,15 @@ class Storage:
         disk: LogStore,
         wake: Callable[[], None],
         reached: Callable[[int], None] = lambda _: None,
+        *,
+        is_held: Callable[[], bool] = lambda: False,
     ) -> None:
         """`disk` knows the free space. `wake` and `reached`: see `WalStore`. Raises CorruptLogError."""
         self.log, recovered = opened
         self.live_bytes = 0
         self.copysets: Counter[Nodes] = Counter()
         self._disk, self._wake, self._reached = disk, wake, reached
+        self._is_held = is_held
         self._copies: dict[int, dict[int, list[_Copy]]] = {}
         """By partition and epoch, in the order of the offsets."""
         self._on_disk: deque[_Copy] = deque()
@@ -258,6 +261,8 @@ class Storage:
     async def collect(self) -> None:
         """Free the space of dead batches. If they take more than the live ones, move the oldest live ones."""
         while True:
+            if self._dead_bytes and self._is_held():
+                return  # a backup reads the files
             self._release()
             allowed = min(self.live_bytes, 4 * self._disk.share_bytes) + self.log.segment_bytes
             if self._dead_bytes <= allowed or self.log.disk_full:
