@@ -41,6 +41,7 @@ from node.kv.model import (
     Revoke,
     Select,
 )
+from node.kv.reserved import Scope
 
 
 def can_share(spec: ClusterSpec) -> bool:
@@ -173,7 +174,7 @@ def _obstacle(cluster: LocalCluster) -> str:
 def _empty(cluster: LocalCluster) -> str:
     """Remove all that clients have stored. Return what went wrong; empty if nothing did."""
     with Admin(cluster.endpoints(), RECOVERY_S) as admin, cluster.client() as client:
-        store = Store(admin.map)
+        store = Store(admin.map, scope=Scope.INTERNAL)
         if store.do(ReadAccess()).access is not None:
             return "a test created users or roles of etcd"
         # A broker that has been away would get no roles in the next test.

@@ -51,6 +51,7 @@ from node.kv.model import (
     result_of,
     unpack_result,
 )
+from node.kv.reserved import LEASE_IDS, Scope
 from node.raft.types import NodeId
 
 T = TypeVar("T")
@@ -96,11 +97,16 @@ class Store:
     timeout: float | None = None
     mode: ReadMode | None = None
     node: NodeId | None = None
+    scope: Scope = Scope.NATIVE
+    """Only raftdeck itself needs another one, for its own keys and leases."""
 
     def do(self, request: Write | Read) -> Result:
         """Send a request of `node.kv.model`. A retry never applies it twice."""
+        if self.scope is Scope.INTERNAL and isinstance(request, Grant) and not request.lease:
+            request = Grant(request.ttl_s, secrets.choice(LEASE_IDS))
         if not isinstance(request, Select | Read):
-            return result_of(self.client.submit(commands.request(request), self.timeout).result())
+            operation = commands.request(request, self.scope)
+            return result_of(self.client.submit(operation, self.timeout).result())
         return _finished(read_all(request, self._ask))
 
     async def _ask(self, query: Read) -> Result:

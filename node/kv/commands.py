@@ -4,7 +4,8 @@
      0   1   opcode           0 noop 1 open_session 2 put 3 delete 4 cas 5 batch
                               6 close_session 7 membership 8 request
      1   1   flags            CAS: bit 0 = "expect absent"; noop: see `encode_noop`;
-                              open_session: its version, 1 if the value is a nonce; else 0
+                              open_session: its version, 1 if the value is a nonce;
+                              request: its `Scope`; else 0
      2   2   key_len          1 to 4,096; 0 where there is no key
      4   4   expect_len       CAS: length of the expected value; noop: see `encode_noop`; else 0
      8   8   session          0 only for noop and open_session, and inside a batch
@@ -29,6 +30,7 @@ from typing import Final
 import msgspec
 
 from node.kv import model
+from node.kv.reserved import Scope
 from node.limits import (
     BATCH_OPERATIONS_MAX,
     ENTRY_BYTES_MAX,
@@ -206,13 +208,16 @@ def batch(operations: Sequence[Operation]) -> Operation:
     return Operation(Opcode.BATCH, 0, 0, 0, (body,), tuple(keys), size)
 
 
-def request(write: model.Write) -> Operation:
+def request(write: model.Write, scope: Scope = Scope.PLAIN) -> Operation:
     """Make a request of etcd's model. Raises `model.RefusedError`, or ValueError for a wrong type."""
     packed = model.pack(write)
     if len(packed) > VALUE_BYTES_MAX:
         raise model.RefusedError(model.Why.TOO_LARGE)
-    model.unpack_write(packed)
-    return Operation(Opcode.REQUEST, 0, 0, 0, (packed,), (), ENTRY_HEADER_BYTES + len(packed))
+    leaves = model.leaves_of(model.unpack_write(packed))
+    if scope is Scope.NATIVE and not any(isinstance(x, model.Delete) and x.end for x in leaves):
+        scope = Scope.PLAIN  # the same effect, and a running cluster of release 0.2 accepts it
+    size = ENTRY_HEADER_BYTES + len(packed)
+    return Operation(Opcode.REQUEST, int(scope), 0, 0, (packed,), (), size)
 
 
 def entry_header(operation: Operation, session: int, seq: int, acked_below: int) -> bytes:
@@ -331,7 +336,7 @@ the whole batch in memory, so it takes at most twice the size of the value.
 
 Command = tuple[int, int, int, int, bytes, bytes | None, Buffer, "tuple[Command, ...]"]
 """A decoded entry: opcode, session, seq, acked_below, key, expected value (CAS only; None: expect
-absent), value, nested commands (batch only).
+absent), value, nested commands (batch only). In place of a key, a request has one byte with its `Scope`.
 
 This is a plain tuple and not a class, because every replica makes one for every entry.
 """
@@ -344,6 +349,7 @@ _OP_BATCH: Final = int(Opcode.BATCH)
 _OP_CLOSE_SESSION: Final = int(Opcode.CLOSE_SESSION)
 _OP_MEMBERSHIP: Final = int(Opcode.MEMBERSHIP)
 _OP_REQUEST: Final = int(Opcode.REQUEST)
+_SCOPE_MAX: Final = int(max(Scope))
 _RENEWS_LEASES: Final = 2
 """A flag of a noop."""
 _ENTRY_AT: Final = 4
@@ -401,9 +407,10 @@ def decode(body: Buffer, start: int, end: int) -> Command | None:
             return None
         return (_OP_BATCH, session, seq, acked_below, b"", None, b"", nested)
     if opcode == _OP_REQUEST:
-        if flags or key_len or expect_len or end - key_start > VALUE_BYTES_MAX:
+        if flags > _SCOPE_MAX or key_len or expect_len or end - key_start > VALUE_BYTES_MAX:
             return None
-        return (opcode, session, seq, acked_below, b"", None, bytes(body[key_start:end]), ())
+        scope = bytes((flags,))
+        return (opcode, session, seq, acked_below, scope, None, bytes(body[key_start:end]), ())
     if opcode == _OP_CLOSE_SESSION:
         if end != key_start or flags or key_len or expect_len:
             return None

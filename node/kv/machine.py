@@ -46,6 +46,7 @@ from node.kv.model import TO_THE_END, ReadEvents, ReadPage, Result, pack, unpack
 from node.kv.outcomes import Outcome, Outcomes
 from node.kv.reads import Watchers, answer_read, read_page
 from node.kv.records import ACCESS, HEAD, ITEMS, LEASES, SESSIONS, Encoded, numbered, whole_table
+from node.kv.reserved import Scope
 from node.kv.sessions import Session, SessionBounds, SessionTable
 from node.kv.state import State, Steps
 from node.kv.writes import apply_write
@@ -308,7 +309,7 @@ class KeyValueMachine:
             outcome = self._apply_batch(command[7])
         elif opcode == _OP_REQUEST:
             outcome = yield from self._apply_request(
-                bytes(value), ids.lease_id(session_id, seq, index)
+                bytes(value), Scope(key[0]), ids.lease_id(session_id, seq, index)
             )
             is_plain = outcome == Outcome(_OK, self.revision)
             if is_plain and seq > session.newest and self._sessions.room(session) > 0:
@@ -321,14 +322,14 @@ class KeyValueMachine:
         self._sessions.record(session, seq, outcome)
         return outcome
 
-    def _apply_request(self, packed: bytes, new_lease: int) -> Steps[Outcome]:
+    def _apply_request(self, packed: bytes, scope: Scope, new_lease: int) -> Steps[Outcome]:
         """Apply a request of etcd's model. The detail is its result."""
         try:
             request = unpack_write(packed)
         except ValueError:
             return Outcome(_BAD_OPERATION, self.revision)
         room = max(RESULT_BYTES_MIN, min(RESULT_BYTES_MAX, self._result_room))
-        result = yield from apply_write(self.state, request, new_lease, room)
+        result = yield from apply_write(self.state, request, new_lease, room, scope)
         self._result_room -= len(result)
         return Outcome(_OK, self.revision, b"" if result == pack(Result(self.revision)) else result)
 

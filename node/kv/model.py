@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import operator
 from bisect import bisect_left
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from enum import StrEnum
 from itertools import islice
 from typing import Annotated, Final, Literal
@@ -278,7 +278,11 @@ class ReadAccess(Value, frozen=True, tag=5):
     known: int = 0
 
 
-Read = ReadPage | ReadEvents | ReadSummary | ReadProof | ReadAccess
+class ReadUserPage(ReadPage, frozen=True, tag=6):
+    """A `ReadPage` that neither returns nor counts raftdeck's own keys (`node.kv.reserved`)."""
+
+
+Read = ReadPage | ReadUserPage | ReadEvents | ReadSummary | ReadProof | ReadAccess
 
 
 class Result(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
@@ -388,11 +392,18 @@ def without_value(item: Item) -> Item:
     return replace(item, value=b"")
 
 
+def leaves_of(request: Write) -> Iterator[Write]:
+    """Yield the steps in all branches of a transaction and of those inside it, or else the request itself."""
+    if isinstance(request, Txn):
+        for step in (*request.then, *request.otherwise):
+            yield from leaves_of(step)
+    else:
+        yield request
+
+
 def needs_space(request: Write) -> bool:
     """Tell whether a request may add a key or a lease."""
-    if isinstance(request, Txn):
-        return any(map(needs_space, (*request.then, *request.otherwise)))
-    return isinstance(request, Put | Grant)
+    return any(isinstance(leaf, Put | Grant) for leaf in leaves_of(request))
 
 
 def check_step(step: Step | Compare, depth: int = 0) -> None:

@@ -15,6 +15,7 @@ from node.kv.model import (
     ReadPage,
     ReadProof,
     ReadSummary,
+    ReadUserPage,
     RefusedError,
     Result,
     Why,
@@ -22,7 +23,7 @@ from node.kv.model import (
     without_value,
 )
 from node.kv.records import ITEMS, Encoded
-from node.kv.state import Rows, State
+from node.kv.state import Rows, State, without_reserved
 from node.limits import RANGE_REPLY_BYTES_MAX
 
 LOOKED_AT_MAX: Final = 4_096
@@ -93,7 +94,10 @@ def read_page(rows: Rows, rows_max: int) -> tuple[list[Item], bytes]:
 
 def _page(state: State, query: ReadPage) -> Result:
     state.require(query.revision, state.history.oldest if query.is_first else 0)
-    found, next_key = read_page(state.rows(query.key, query.end, query.revision), LOOKED_AT_MAX)
+    rows = state.rows(query.key, query.end, query.revision)
+    if isinstance(query, ReadUserPage):
+        rows = without_reserved(rows, query.key, query.end)
+    found, next_key = read_page(rows, LOOKED_AT_MAX)
     items = found[: max(0, query.wanted)]
     if query.keys_only:
         items = list(map(without_value, items))

@@ -37,6 +37,7 @@ from node.kv.records import (
     overlaid,
     whole_table,
 )
+from node.kv.reserved import is_reserved, may_include_reserved
 from node.limits import KIB
 
 EXPIRED_MAX: Final = 128
@@ -56,6 +57,13 @@ Steps = Generator[None, None, _T]
 """Work that yields where it may pause, and then returns its result."""
 Rows = Iterator[tuple[bytes, Any]]
 """Names in the engine with their records, in order. The reader skips a row with None (`overlaid`)."""
+
+
+def without_reserved(rows: Rows, key: bytes, end: bytes) -> Rows:
+    """Blank the reserved keys of a range. Their rows stay, so that a reader still pauses in time."""
+    if not (may_include_reserved(key, upper_bound(key, end)) if end else is_reserved(key)):
+        return rows
+    return ((name, None if is_reserved(name[len(ITEMS) :]) else item) for name, item in rows)
 
 
 class Removal(msgspec.Struct, frozen=True):

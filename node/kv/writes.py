@@ -36,7 +36,8 @@ from node.kv.model import (
     without_value,
 )
 from node.kv.records import ACCESS, ITEMS, overlaid
-from node.kv.state import Removal, Rows, State, Steps
+from node.kv.reserved import Scope, is_reserved
+from node.kv.state import Removal, Rows, State, Steps, without_reserved
 from node.limits import KIB, LEASES_MAX
 
 ALARMS_MAX: Final = 64
@@ -56,14 +57,16 @@ These five decide which transactions are refused. A change would replay stored l
 _MISSING: Final = Item(b"", b"", 0, 0, 0)
 
 
-def apply_write(state: State, request: Write, new_lease: int, bytes_max: int) -> Steps[bytes]:
+def apply_write(
+    state: State, request: Write, new_lease: int, bytes_max: int, scope: Scope = Scope.PLAIN
+) -> Steps[bytes]:
     """Apply a request. Return its encoded `Result`, which may have `bytes_max` bytes.
 
     `new_lease` is the id for a `Grant` that names none.
     """
-    transaction = _Transaction(state, _allowance(request))
+    transaction = _Transaction(state, _allowance(request), scope)
     try:
-        if state.alarms and needs_space(request):
+        if state.alarms and scope is not Scope.INTERNAL and needs_space(request):
             raise RefusedError(Why.NO_SPACE if state.alarms[0].kind == "NOSPACE" else Why.CORRUPT)
         if isinstance(request, Step):
             packed = pack((yield from transaction.run(request)))
@@ -158,8 +161,10 @@ class _Transaction:
     As in etcd, a step sees the changes of the steps before it, but a compare does not.
     """
 
-    def __init__(self, state: State, allowance: int) -> None:
+    def __init__(self, state: State, allowance: int, scope: Scope) -> None:
         self._state = state
+        self._hides_reserved = scope is Scope.ETCD
+        self._spares_reserved = scope in (Scope.NATIVE, Scope.ETCD)
         self._work = 0
         self._allowance = allowance
         self._writes: list[Item | Removal] = []
@@ -206,7 +211,8 @@ class _Transaction:
 
     def _put(self, step: Put) -> Result:
         old, revision = self._state.get(step.key), self._state.revision + 1
-        if self._deleted_from and step.key >= self._deleted_from:
+        is_covered = self._deleted_from and step.key >= self._deleted_from
+        if is_covered and not (self._spares_reserved and is_reserved(step.key)):
             old = None
         if old is None and (step.keep_value or step.keep_lease):
             raise RefusedError(Why.KEY_NOT_FOUND)
@@ -228,16 +234,26 @@ class _Transaction:
 
     def _delete(self, step: Delete) -> Steps[Result]:
         """A delete may remove any number of keys. Without `previous`, it keeps none of their values."""
-        items = (yield from self._read(self._rows(step.key, step.end))) if step.previous else ()
-        removal = yield from self._state.find_removal(self._rows(step.key, step.end))
+        items = (yield from self._read(self._deletable(step))) if step.previous else ()
+        removal = yield from self._state.find_removal(self._deletable(step))
         if removal.names:
             self._writes.append(removal)
         if step.end == TO_THE_END:
             self._deleted_from = min(step.key, self._deleted_from or step.key)
         return Result(self._revision, items, len(removal.names))
 
+    def _deletable(self, step: Delete) -> Rows:
+        rows = self._rows(step.key, step.end)
+        if step.end and self._spares_reserved:
+            return without_reserved(rows, step.key, step.end)
+        return self._visible(rows, step)
+
+    def _visible(self, rows: Rows, step: Select | Delete | Compare) -> Rows:
+        return without_reserved(rows, step.key, step.end) if self._hides_reserved else rows
+
     def _select(self, step: Select) -> Steps[Result]:
-        found = yield from self._read(self._rows(step.key, step.end, step.revision))
+        rows = self._rows(step.key, step.end, step.revision)
+        found = yield from self._read(self._visible(rows, step))
         if step.sort_by == "value":  # views have no order
             found = [replace(item, value=bytes(item.value)) for item in found]
         items, more = arranged(step, found)
@@ -291,7 +307,7 @@ class _Transaction:
     def _holds(self, compare: Compare) -> Steps[bool]:
         holds = compare.holds_for(None)
         self._charge(_STEP_WORK)
-        for _, item in self._state.rows(compare.key, compare.end):
+        for _, item in self._visible(self._state.rows(compare.key, compare.end), compare):
             self._charge_row(item)
             if self._state.must_pause(1):
                 yield

@@ -15,9 +15,9 @@ from cluster.client.in_loop import InLoopClient
 from cluster.client.paging import read_all
 from cluster.client.types import FOLLOWER, LOCAL, ClientError, ModelQuery, ReadMode
 from cluster.gateways.etcd.forwarding import Forwarder
+from cluster.gateways.etcd.isolation import user_query, user_result, user_write
 from cluster.gateways.etcd.messages import CallError, Fields
 from cluster.view.frames import ClusterFrame
-from node.kv import commands
 from node.kv.model import (
     KeepAlive,
     Read,
@@ -130,7 +130,7 @@ class Member:
 
     async def write(self, request: Write) -> Result:
         """Apply a request, at most once."""
-        operation = commands.request(request)
+        operation = user_write(request)
         if self.forwarder is None:
             await self._leader()
             outcome = await self._client.submit(operation)
@@ -157,6 +157,5 @@ class Member:
             await asyncio.wait_for(self._has_leader.wait(), self._timeout_s)
 
     async def _ask(self, query: Read, mode: ReadMode) -> Result:
-        return unpack_result(
-            await self._client.submit(ModelQuery(pack(query)), None, self.node, mode)
-        )
+        subject = ModelQuery(pack(user_query(query)))
+        return user_result(unpack_result(await self._client.submit(subject, None, self.node, mode)))

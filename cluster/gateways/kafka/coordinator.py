@@ -26,6 +26,7 @@ from cluster.gateways.kafka.membership import Group, Roster
 from cluster.gateways.kafka.tenures import Tenure, Tenures
 from cluster.gateways.kafka.wire import CodeError
 from node.kv.model import Delete, Grant, KeepAlive, Put, RefusedError, Step
+from node.kv.reserved import Scope
 
 GROUPS_MAX: Final = 1_024
 """With more groups in memory, the empty ones are forgotten."""
@@ -46,7 +47,8 @@ class Seat:
         """Raises `ClientError`."""
         self.tenure, self.group = tenure, Group(self, roster, initial_delay_s=initial_delay_s)
         self.stored = stored.Groups(tenure.map)
-        self._name, self._run, self._store = name, admin.session.run, Store(admin.map)
+        self._name, self._run = name, admin.session.run
+        self._store = Store(admin.map, scope=Scope.INTERNAL)
         self._lease = 0
         self._is_occupied = bool(roster.members)
         """Whether the map may tell of members."""

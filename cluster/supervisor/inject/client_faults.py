@@ -125,13 +125,14 @@ def _expire_leases(faults: Faults, fault: Running) -> Operation:
 
     def expire(store: Store) -> int:
         from cluster.client.store import with_prefix
-        from node.kv import model
+        from node.kv import model, reserved
 
         if key:
             found = store.do(model.Select(*with_prefix(key), keys_only=True))
             leases = {item.lease for item in found.items} - {0}
         else:
-            leases = set(store.do(model.ReadSummary(leases=True)).leases)
+            listed = store.do(model.ReadSummary(leases=True)).leases
+            leases = {lease for lease in listed if lease not in reserved.LEASE_IDS}
         expired = 0
         for lease in sorted(leases):
             try:

@@ -36,6 +36,7 @@ from dashboard.presenter.view import FIRST_QUERY, Size
 from dashboard.presenter.view import View as Screen
 from dashboard.sources.queries import Queries
 from node.kv.model import Delete
+from node.kv.reserved import Scope
 from tests.support.commands import RAFTDECK
 from tests.support.dlog import WAIT_S, launched, write
 from tests.support.suites import EXTENDED
@@ -334,7 +335,10 @@ def test_a_deleted_key_deletes_no_segment(cluster, admin, work, prefix):
     drain(work)
     (directory / "mine.parquet").touch()
     files, prefix = {*directory.glob("*.parquet")}, prefix.format(cluster.spec.cluster_id).encode()
-    items = Store(admin.map).do(Delete(*with_prefix(prefix), previous=True)).items
+    items = (
+        Store(admin.map, scope=Scope.INTERNAL).do(Delete(*with_prefix(prefix), previous=True)).items
+    )
+    assert items
     if prefix == b"/archive/":
         archive(admin, "log")
     Work(admin, directory, print).turn()
