@@ -84,6 +84,8 @@ TICK_MS: Final = 500
 """While there are leases, the leader writes the time so often. So a time to live is never much too long."""
 WRITTEN_AT_ONCE_MAX: Final = BATCH_ENTRIES_MAX * 5 // 4
 """Changes in one write to the engine: the largest batch of puts, with its sessions and history."""
+ROW_BYTES: Final = 48
+"""What a snapshot adds to a key and its value: revisions, lengths, and a second copy of a typical key."""
 LEDGER_SHARE: Final = 32
 """A snapshot of a ledger has all its entries, and a ledger grows about three times as fast as the log. If the
 state counts as this part of it, the ledger grows by more than a third between two snapshots."""
@@ -135,6 +137,15 @@ class KeyValueMachine:
         if self.disk is not None and isinstance(self.disk.engine, LedgerEngine):
             return max(self.state.item_bytes, self.disk.engine.end // LEDGER_SHARE)
         return self.state.item_bytes
+
+    @property
+    def snapshot_bytes(self) -> int:
+        """See `StateMachine.snapshot_bytes`."""
+        if self.disk is not None and isinstance(self.disk.engine, LedgerEngine):
+            return self.disk.engine.end
+        state, sessions = self.state, self._sessions
+        rows = state.keys + len(state.leases) + len(sessions)
+        return state.item_bytes + state.history.size + sessions.detail_bytes + ROW_BYTES * rows
 
     @property
     def sessions(self) -> int:

@@ -210,6 +210,11 @@ class SessionTable:
     def __contains__(self, session_id: int) -> bool:
         return session_id in self._sessions
 
+    @property
+    def detail_bytes(self) -> int:
+        """Size of the details of all kept outcomes."""
+        return sum(session.details for session in self._sessions.values())
+
     def open(self, session_id: int) -> None:
         """Open a session with an id that is not in use."""
         assert session_id not in self._sessions, "two clients must not share a session"
