@@ -39,7 +39,7 @@ from node.dlog.records import Marker, Origin, Record, pack
 from node.dlog.refusals import Problem
 from node.kv.model import Compare, Delete, Put, Step
 from wal.checksum import crc32c
-from wal.common.quantities import SECOND
+from wal.common.quantities import MS, SECOND
 
 TIMEOUT_MS_MAX: Final = 15 * 60_000
 """As in Kafka."""
@@ -118,6 +118,8 @@ class Transactions:
         """A partition has `timeout_ns` to take a marker."""
         self._router, self._map, self._timeout_ns = router, shared, timeout_ns
         self._owner = owner
+        self._first_seen: dict[int, tuple[int, int]] = {}
+        """By producer: an open transaction that began in our future, and when we first saw it (monotonic ns)."""
 
     async def states(self) -> list[State]:
         """Return all transactional ids."""
@@ -323,9 +325,21 @@ class Transactions:
         """Load a state. If its transaction has expired, abort that, and fence the producer."""
         while True:
             revision, state = await self._load(producer)
-            if state.phase != "open" or self._map.wall_ms() < state.began_ms + state.timeout_ms:
+            if not self._has_expired(producer, state):
                 return revision, state
             await self._time_out(producer, revision, state)
+
+    def _has_expired(self, producer: int, state: State) -> bool:
+        """If the producer's clock is ahead of ours, count from when we first saw its transaction."""
+        number, seen = self._first_seen.pop(producer, (0, 0))
+        if state.phase != "open":
+            return False
+        age_ms, now = self._map.wall_ms() - state.began_ms, self._map.loop.now
+        if number == state.number or age_ms < 0:
+            seen = seen if number == state.number else now
+            self._first_seen[producer] = state.number, seen
+            age_ms = max(age_ms, (now - seen) // MS)
+        return age_ms >= state.timeout_ms
 
     async def _time_out(self, producer: int, revision: int, state: State) -> bool:
         fenced = replace(state, epoch=state.epoch + 1, resumable=state.epoch)

@@ -8,6 +8,9 @@ with a timestamp that is not below the reader's.
     max-ts        the same, but a key remembers its newest reader        holds; a read is a write, and may be stale
     hlc           max-ts, and clocks jump to what they see in a key      holds; fewer stale reads
     commit-wait   wait until all clocks have passed the timestamp        holds while `skew_ms` is true
+
+A key with a version from the future refuses all writers until their clocks reach it. So with every source of
+clocks, a client that sees a timestamp far ahead of its own continues as `hlc`.
 """
 
 from __future__ import annotations
@@ -21,7 +24,13 @@ from wal.common.quantities import MS
 
 Source = Literal["central", "snowflake", "max-ts", "hlc", "commit-wait"]
 SOURCES: Final[tuple[Source, ...]] = get_args(Source)
+AHEAD_MS_MAX: Final = 1_000
+"""A client waits for a timestamp that is up to `skew_ms` plus this ahead of its clock."""
 _ORACLE: Final = b"/percolator/oracle"
+
+
+def _time_ms(timestamp: int) -> int:
+    return EPOCH_MS + TWITTER.unpack(timestamp)[0]
 
 
 class _NoMark:
@@ -42,13 +51,22 @@ class Timestamps:
             raise ValueError(f"a source of {SOURCES} and a skew of at least 0 are needed")
         self.source = source
         self.marks_reads = source in ("max-ts", "hlc")
+        self._follows = source == "hlc"
         self._map, self._skew_ms, self._seen_ms = shared, skew_ms, 0
         self._ids = Snowflake(worker, _NoMark(), lambda: max(shared.wall_ms(), self._seen_ms))
 
+    def is_far_ahead(self, timestamp: int, of: int) -> bool:
+        """Tell whether a timestamp is from a wrong clock, seen from a transaction that started at `of`."""
+        own_ms = max(self._map.wall_ms(), _time_ms(of)) + self._skew_ms
+        return self.source != "central" and _time_ms(timestamp) > own_ms + AHEAD_MS_MAX
+
     def see(self, timestamp: int) -> None:
         """Take note of a timestamp in a key."""
-        if self.source == "hlc":
-            self._seen_ms = max(self._seen_ms, EPOCH_MS + TWITTER.unpack(timestamp)[0] + 1)
+        if self.is_far_ahead(timestamp, 0):
+            # Our clock will be wrong too. Marked reads keep our snapshots safe from the other writers.
+            self._follows = self.marks_reads = True
+        if self._follows:
+            self._seen_ms = max(self._seen_ms, _time_ms(timestamp) + 1)
 
     async def take(self) -> int:
         """Return a new timestamp. Raises `ClientError`."""

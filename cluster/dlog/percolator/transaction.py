@@ -25,7 +25,7 @@ from msgspec.structs import replace
 from cluster.client.types import ClientError, KeyValue
 from cluster.dlog.errors import AbortedError, LogError
 from cluster.dlog.map import Map, decoded
-from cluster.dlog.percolator.timestamps import Timestamps
+from cluster.dlog.percolator.timestamps import AHEAD_MS_MAX, Timestamps
 from node.limits import KIB
 from wal.common.quantities import MS
 
@@ -48,6 +48,9 @@ class Lock(msgspec.Struct, frozen=True, array_like=True):
     others: tuple[bytes, ...]
     """In the primary: the other keys of the transaction."""
     expires_ms: int
+    """By the clock of its owner."""
+    ttl_ms: int = 0
+    """0 in the locks of earlier versions."""
 
 
 class Version(msgspec.Struct, frozen=True, array_like=True):
@@ -111,7 +114,7 @@ class Transaction:
         """`number` must be unique. Others may roll the transaction back `ttl_ms` after its first lock."""
         self._map, self._timestamps, self._id, self._ttl_ms = shared, timestamps, number, ttl_ms
         self._prefix = f"/percolator/{timestamps.source}/".encode()
-        self._start = 0
+        self._start = self._reads = 0
         self._writes: dict[bytes, bytes | None] = {}
 
     async def begin(self) -> None:
@@ -130,9 +133,14 @@ class Transaction:
         _check(key, None)
         if key in self._writes:
             return self._writes[key]
-        pause = MS
+        pause, self._reads = MS, self._reads + 1
         while True:
             item, row = await self._load(key)
+            if self._reads == 1 and self._timestamps.is_far_ahead(row.newest, self._start):
+                start = await self._timestamps.take()
+                if self._reads == 1:  # nothing else was read, so the snapshot may still move
+                    self._start = start
+                continue
             if row.lock is not None and row.lock.start < self._start:
                 if not await self._resolve(key, row.lock):
                     await self._map.loop.sleep(pause)
@@ -155,7 +163,9 @@ class Transaction:
 
         def lock(key: bytes) -> Lock:
             rest = tuple(others) if key == primary else ()
-            return Lock(self._id, self._start, self._writes[key], primary, rest, expires_ms)
+            return Lock(
+                self._id, self._start, self._writes[key], primary, rest, expires_ms, self._ttl_ms
+            )
 
         try:
             reads = await gather(self._prewrite(key, lock(key)) for key in (primary, *others))
@@ -202,7 +212,7 @@ class Transaction:
         """Remove the lock of another transaction. False if that transaction may still commit."""
         other = lock.transaction
 
-        has_expired = self._map.wall_ms() >= lock.expires_ms
+        has_expired = self._map.wall_ms() >= lock.expires_ms or await self._outwait(key, lock)
         primary = await self._update(
             lock.primary, lambda row: row.rolled_back(other, lock.start) if has_expired else row
         )
@@ -211,6 +221,18 @@ class Transaction:
             return False
         await self._unlock(key, other, primary.commit_of(other))
         return True
+
+    async def _outwait(self, key: bytes, lock: Lock) -> bool:
+        """Time a lock ourselves if its owner's clock is far ahead. Tell whether it has outlived its time to live."""
+        loop, ttl_ms = self._map.loop, lock.ttl_ms or self._ttl_ms
+        if lock.expires_ms - ttl_ms <= self._map.wall_ms() + AHEAD_MS_MAX:
+            return False
+        deadline = loop.now + ttl_ms * MS
+        while (await self._load(key))[1].lock == lock:
+            if loop.now >= deadline:
+                return True
+            await loop.sleep(20 * MS)
+        return False
 
     async def _unlock(self, key: bytes, transaction: int, commit: int | None) -> None:
         def unlocked(row: Row) -> Row:
@@ -231,7 +253,7 @@ class Transaction:
     async def _load(self, key: bytes) -> tuple[KeyValue | None, Row]:
         item = await self._map.get(self._prefix + key)
         row = decoded(item, Row) if item else Row()
-        self._timestamps.see(max(row.newest, row.read))
+        self._timestamps.see(max(row.newest, row.read, row.floor))
         return item, row
 
     async def _swap(self, key: bytes, item: KeyValue | None, row: Row) -> bool:
