@@ -23,11 +23,14 @@ from cluster.system.closing import Closing
 from cluster.system.paths import nodes_of
 from node.dlog.catalog import CATALOG_KEY, Catalog, LogSpec
 from node.dlog.messages import (
+    WAIT_MS_MAX,
     Compact,
     Done,
     EndEpoch,
+    Ends,
     Failed,
     FindTime,
+    Follow,
     Inspect,
     Locate,
     Place,
@@ -51,9 +54,16 @@ def new_id() -> int:
     return secrets.randbits(52)
 
 
+def _sealed_end(before: Report, after: Report) -> int:
+    """Return where the epochs of `before` have ended."""
+    last = max((epoch.number for epoch in before.epochs), default=0)
+    return next((x.start for x in after.epochs if x.number > last), after.now.released)
+
+
 class Admin(Closing):
     """Any thread may use it. Partitions are given by their numbers; None means all.
 
+    A method that is given a `LogSpec` in place of a name never acts on a later log of the same name.
     The methods raise `LogError` for a wrong request, and another `ClientError` after `timeout` seconds.
     """
 
@@ -94,7 +104,7 @@ class Admin(Closing):
         """Return all logs."""
         return self._catalog()[1].logs
 
-    def log(self, name: str) -> LogSpec:
+    def log(self, name: str | LogSpec) -> LogSpec:
         """Return one log."""
         return changes.find(self._catalog()[1], name)
 
@@ -168,7 +178,7 @@ class Admin(Closing):
             time.sleep(0.1)
         self._places(log, range(len(log.partitions))[-count:])
 
-    def remove(self, name: str) -> None:
+    def remove(self, name: str | LogSpec) -> None:
         """Remove a log with all its records."""
         self._change(lambda catalog: changes.without_log(catalog, name))
 
@@ -199,12 +209,18 @@ class Admin(Closing):
 
     # ---- the sequencers -------------------------------------------------------------------
 
-    def describe(self, name: str, partitions: Iterable[int] | None = None) -> dict[int, Report]:
+    def describe(
+        self, name: str | LogSpec, partitions: Iterable[int] | None = None
+    ) -> dict[int, Report]:
         """Return the state and the epochs of partitions."""
         return self._ask(self.log(name), partitions, Inspect, Report)
 
     def offsets(
-        self, name: str, partitions: Iterable[int] | None = None, *, committed: bool = False
+        self,
+        name: str | LogSpec,
+        partitions: Iterable[int] | None = None,
+        *,
+        committed: bool = False,
     ) -> dict[int, range]:
         """Return the offsets that can be read. With `committed`, they end at the last stable offset."""
         if committed:
@@ -221,10 +237,7 @@ class Admin(Closing):
         return {number: done.offset for number, done in found.items()}
 
     def trim(self, log: str | LogSpec, partition: int, offset: int) -> int:
-        """Give up the records below an offset. Return the first offset that is left.
-
-        With a `LogSpec`, it cannot strike a later log of the same name.
-        """
+        """Give up the records below an offset. Return the first offset that is left."""
         spec = self.log(log) if isinstance(log, str) else log
         return self._ask(spec, [partition], lambda x: Trim(x, offset), Done)[partition].offset
 
@@ -267,7 +280,8 @@ class Admin(Closing):
         """Seal the open epochs, and wait for the next ones.
 
         With `accept_loss`, recovery does not wait for removed nodes. Then acknowledged records after the
-        last checkpoint may vanish, and their offsets may be used again.
+        last checkpoint may vanish, and their offsets may be used again. Consumer groups that had read them
+        go back to the new end.
         """
         router, deadline = self.session.router, self.deadline()
 
@@ -280,12 +294,15 @@ class Admin(Closing):
                 reply = await router.ask(Inspect(old.id), deadline)
                 if isinstance(reply, Report):
                     if reply.now.phase in ("active", "ended") and reply.now.term > open_epoch:
+                        if old.phase != "active":
+                            await self.groups.pull_back(old.id, _sealed_end(before, reply), offsets)
                         return reply
                     reply = Failed(Problem.NOT_READY, reply.now.problem)
                 assert isinstance(reply, Failed)
                 if router.loop.now >= deadline:
                     raise error_of(reply, old.number, in_doubt=True)
 
+        offsets = self.session.run(self.groups.all_offsets) if accept_loss else {}
         reports = self.describe(name, partitions)
         futures = {n: self.session.submit(partial(renew, report)) for n, report in reports.items()}
         return {number: future.result() for number, future in futures.items()}
@@ -305,19 +322,29 @@ class Admin(Closing):
                 places[number] = self._places(log, [number])[number]
         return places
 
+    def checkpoint(self, log: LogSpec, numbers: Iterable[int]) -> dict[int, Ends]:
+        """Commit a checkpoint in some partitions, and return their ends.
+
+        These are not from a deposed sequencer, and no offset below them is used again, even after `accept_loss`.
+        """
+        wait_ms = min(WAIT_MS_MAX, int(1000 * self.timeout))
+        follow = partial(Follow, wait_ms=wait_ms, confirm=True)
+        return self._ask(log, numbers, follow, Ends, wait_ms * MS)
+
     def _ask(
         self,
         log: LogSpec,
         numbers: Iterable[int] | None,
         request_for: Callable[[int], Request],
         kind: type[R],
+        attempt_ns: int = 2 * SECOND,
     ) -> dict[int, R]:
         """Ask the sequencers of several partitions at the same time."""
         deadline = self.deadline()
 
         async def ask(number: int) -> R:
             request = request_for(changes.partition_of(log, number).id)
-            reply = await self.session.router.ask(request, deadline, 2 * SECOND)
+            reply = await self.session.router.ask(request, deadline, attempt_ns)
             if isinstance(reply, Failed):
                 in_doubt = isinstance(request, Trim) and reply.problem is not Problem.BAD_REQUEST
                 raise error_of(reply, number, in_doubt=in_doubt)

@@ -30,8 +30,13 @@ class LogExistsError(LogError):
     """The catalog has a log of this name already."""
 
 
-def find(catalog: Catalog, name: str) -> LogSpec:
-    """Return a log."""
+def find(catalog: Catalog, name: str | LogSpec) -> LogSpec:
+    """Return a log. A `LogSpec` finds its current version, but never a later log of the same name."""
+    if isinstance(name, LogSpec):
+        log = find(catalog, name.name)
+        if log.partitions[0].id != name.partitions[0].id:
+            raise NoSuchLogError(f"the log {log.name} was removed and created again")
+        return log
     for log in catalog.logs:
         if log.name == name:
             return log
@@ -84,7 +89,7 @@ def with_log(catalog: Catalog, log: LogSpec) -> Catalog:
     return replace(catalog, logs=tuple(logs.values()))
 
 
-def without_log(catalog: Catalog, name: str) -> Catalog:
+def without_log(catalog: Catalog, name: str | LogSpec) -> Catalog:
     """Remove a log."""
     log = find(catalog, name)
     removed = (*catalog.removed, *(partition.id for partition in log.partitions))

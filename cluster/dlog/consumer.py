@@ -21,6 +21,7 @@ from cluster.dlog.changes import partition_of
 from cluster.dlog.errors import GapError, LogError, TrimmedError
 from cluster.dlog.reader import Entry, Reader, entries_of
 from cluster.system.closing import Closing
+from node.dlog.catalog import LogSpec
 from node.dlog.records import Batch
 
 Start = Literal["earliest", "latest"] | Mapping[int, int]
@@ -36,7 +37,7 @@ class Consumer(Closing):
     def __init__(
         self,
         endpoints: Endpoints,
-        log: str,
+        log: str | LogSpec,
         start: Start = "earliest",
         *,
         partitions: Iterable[int] | None = None,
@@ -79,14 +80,14 @@ class Consumer(Closing):
         self._ends = None if follow else ends
 
     def _present_ends(self) -> dict[int, int]:
-        found = self._admin.offsets(self._log.name, self._numbers())
+        found = self._admin.offsets(self._log, self._numbers())
         for number, offset in self.positions.items():
             if number in found and not 0 <= offset <= found[number].stop:
                 raise LogError(
                     f"partition {number} ends at offset {found[number].stop}, and has no {offset}"
                 )
         if self._transactions is not None:
-            found = self._admin.offsets(self._log.name, self._numbers(), committed=True)
+            found = self._admin.offsets(self._log, self._numbers(), committed=True)
         return {number: offsets.stop for number, offsets in found.items()}
 
     def close(self) -> None:
@@ -122,7 +123,7 @@ class Consumer(Closing):
 
     def wait(self, wait_s: float) -> None:
         """Do the first half of `poll`. It takes nothing, so another thread may do it."""
-        log = self._admin.log(self._log.name) if self._is_outdated else None
+        log = self._admin.log(self._log) if self._is_outdated else None
         with self._lock:
             if log is not None:
                 self._log, self._is_outdated = log, False

@@ -159,7 +159,8 @@ class GroupConsumer(Closing):
         began, self._look_at = time.monotonic(), 0.0
         self._await_news()
         number, members, log, sharing = self._agree()
-        if (number, members) != (self.generation, self._members):
+        is_new_log = log.partitions[0].id != self._log.partitions[0].id
+        if is_new_log or (number, members) != (self.generation, self._members):
             self._stop_reading()
             share = families(log)[sharing.index(self._name) :: len(sharing)]
             self.partitions = sorted(n for family in share for n in family)
@@ -227,9 +228,7 @@ class GroupConsumer(Closing):
             for n in x
         ]
         if self._start == "latest" and new:
-            ends = {
-                n: span.stop for n, span in admin.offsets(log.name, new, committed=True).items()
-            }
+            ends = {n: span.stop for n, span in admin.offsets(log, new, committed=True).items()}
             chosen = {log.partitions[number].id: Offset(end) for number, end in ends.items()}
             try:
                 admin.session.run(
@@ -241,7 +240,7 @@ class GroupConsumer(Closing):
             start |= ends
         return Consumer(
             admin.endpoints,
-            log.name,
+            log,
             start,
             partitions=self.partitions,
             follow=self._follow,

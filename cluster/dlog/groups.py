@@ -23,6 +23,7 @@ from cluster.client.types import prefix_end
 from cluster.dlog.errors import LogError, RebalancedError
 from cluster.dlog.map import Map, decoded
 from node.dlog import groups as layout
+from node.dlog.catalog import LogSpec
 from node.kv.model import Compare, Delete, Put, Step
 
 NAME_BYTES_MAX: Final = 255
@@ -124,24 +125,24 @@ class Groups:
         item = await self._map.get(key_of(group, "generation"))
         return (item.version, decoded(item, Generation)) if item else (0, Generation())
 
-    async def advance(self, group: str, number: int, following: Generation) -> bool:
+    async def advance(self, group: str, number: int, following: Generation, *more: Step) -> bool:
         """Begin generation `number` + 1, unless somebody else was faster."""
         put = Put(key_of(group, "generation"), msgspec.json.encode(following))
-        steps: list[Step] = [put, Delete(REBALANCES + group.encode())]
+        steps: list[Step] = [put, Delete(REBALANCES + group.encode()), *more]
         return await self._map.change(Progress(group, number, {}).guards, steps) > 0
 
-    async def force_rebalance(self, group: str) -> int:
+    async def force_rebalance(self, group: str, *more: Step) -> int:
         """Make the members of a group join again. Return the generation that ends, or 0 if there are no members.
 
-        The rebalance has happened when `generation` gives a higher number.
+        The rebalance has happened when `generation` gives a higher number. The same write takes `more` steps.
         """
         while members := await self.members(group):
             number, generation = await self.generation(group)
             if KAFKA in members:  # they may still commit until all have joined
                 put = Put(REBALANCES + group.encode(), b"%d" % number)
-                if await self._map.change(Progress(group, number, {}).guards, [put]):
+                if await self._map.change(Progress(group, number, {}).guards, [put, *more]):
                     return number
-            elif await self.advance(group, number, generation):
+            elif await self.advance(group, number, generation, *more):
                 return number
         return 0
 
@@ -167,6 +168,28 @@ class Groups:
         """Return the committed offsets. To continue from them, use `Transactions.stable_offsets`."""
         found = await self._map.below(key_of(group, "offsets/"))
         return {int(key): decoded(item, Offset) for key, item in found.items()}
+
+    async def all_offsets(self) -> dict[str, dict[int, Offset]]:
+        """Return the committed offsets of every group."""
+        return {group: await self.offsets(group) for group in await self.names()}
+
+    async def positions(self, log: LogSpec) -> dict[str, list[int]]:
+        """Return the groups that read a log, with their offset in each partition: 0 until they commit one."""
+        found, ids = {}, [partition.id for partition in log.partitions]
+        for group, offsets in (await self.all_offsets()).items():
+            if offsets.keys() & ids or log.name in (await self.members(group)).values():
+                found[group] = [offsets[x].offset if x in offsets else 0 for x in ids]
+        return found
+
+    async def pull_back(
+        self, partition: int, end: int, offsets: Mapping[str, Mapping[int, Offset]]
+    ) -> None:
+        """Move the groups whose `offsets` are beyond `end` back to it, because later offsets are used again."""
+        for group, own in offsets.items():
+            if partition in own and own[partition].offset > end:
+                progress = Progress(group, None, {partition: Offset(end)})
+                if not await self.force_rebalance(group, *progress.puts):
+                    await self.commit(progress)
 
     async def delete_offsets(self, group: str, partitions: Iterable[int]) -> None:
         """Delete the committed offsets in some partitions."""

@@ -87,7 +87,7 @@ class Producer(Closing):
     def __init__(
         self,
         endpoints: Endpoints,
-        log: str,
+        log: str | LogSpec,
         *,
         timeout: float = TIMEOUT_S,
         buffer_bytes: int = BUFFER_BYTES,

@@ -17,11 +17,13 @@ from typing import Any, Final
 from cluster.client.connections import Endpoints
 from cluster.client.types import ClientError
 from cluster.dlog.admin import TIMEOUT_S, Admin
+from cluster.dlog.changes import find
 from cluster.dlog.errors import AbortedError, FencedError, LogError
 from cluster.dlog.group_consumer import GroupConsumer
 from cluster.dlog.groups import Progress
 from cluster.dlog.producer import Producer, Receipt
 from cluster.system.closing import Closing
+from node.dlog.catalog import Catalog, LogSpec
 from node.dlog.records import Marker, Record
 
 RESTART_S_MIN: Final = 0.1
@@ -85,7 +87,7 @@ class TransactionalProducer(Closing):
 
     def send(
         self,
-        log: str,
+        log: str | LogSpec,
         value: bytes | None,
         key: bytes | None = None,
         *,
@@ -96,14 +98,20 @@ class TransactionalProducer(Closing):
         return self.send_many(log, [Record(value, key, **more)], partition)
 
     def send_many(
-        self, log: str, records: Iterable[Record], partition: int | None = None
+        self, log: str | LogSpec, records: Iterable[Record], partition: int | None = None
     ) -> Receipt:
         """See `Producer.send_many`. Raises `LogError` outside of a transaction."""
         if not self._number:
             raise LogError("no transaction is open; use: with producer.transaction()")
-        if log not in self._producers:
-            self._producers[log] = Producer(self._admin.endpoints, log, timeout=self._admin.timeout)
-        producer, records = self._producers[log], list(records)
+        name = log if isinstance(log, str) else log.name
+        if name not in self._producers:
+            self._producers[name] = Producer(
+                self._admin.endpoints, log, timeout=self._admin.timeout
+            )
+        producer, records = self._producers[name], list(records)
+        find(
+            Catalog((producer.writer.log,)), log
+        )  # raises if it writes to another log of this name
         producer.writer.producer, producer.writer.epoch = self._holder
         producer.writer.transaction = self._number
         receipt = producer.send_many(records, partition)

@@ -229,12 +229,13 @@ def trim(
     if (before is None) == (keep is None):
         raise click.UsageError("give either --before or --keep")
     with open_admin(options) as admin:
-        ends = {n: x.now.released for n, x in admin.describe(name, partitions or None).items()}
+        log = admin.log(name)
+        ends = {n: x.now.released for n, x in admin.describe(log, partitions or None).items()}
         for number, end in ends.items():
             if end < (before or 0):
                 raise LogError(f"partition {number} ends at offset {end}; nothing was trimmed")
         wanted = {n: before or 0 if keep is None else max(0, end - keep) for n, end in ends.items()}
-        starts = {number: admin.trim(name, number, offset) for number, offset in wanted.items()}
+        starts = {number: admin.trim(log, number, offset) for number, offset in wanted.items()}
     lines = (f"partition {number} begins at offset {start}" for number, start in starts.items())
     show(options, "\n".join(lines), starts=starts)
 
@@ -300,10 +301,10 @@ def merge(name: str, first: int, second: int, **options: Any) -> None:
 def rm(name: str, yes: bool, **options: Any) -> None:
     """Remove a log with all its records."""
     with open_admin(options) as admin:
-        admin.log(name)
+        log = admin.log(name)
         if not yes:
             confirm_removal(f"Remove the log {name} with all its records?")
-        admin.remove(name)
+        admin.remove(log)
     show(options, f"removed {name}", name=name)
 
 

@@ -30,6 +30,7 @@ from cluster.dlog.transactions import Transactions, producer_of
 from dashboard.cli.main import main
 from node.kv.model import Compact, Delete, Grant, Put, RefusedError, Txn
 from tests.support.dlog import WAIT_S, launched, numbered, read, write
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
 
@@ -396,3 +397,73 @@ def test_open_clients_take_nothing_of_a_restored_cluster_for_their_own(home):
             assert read(admin) == [0, 1, 3, 5]
             with pytest.raises(DivergedError, match="offset 2"):
                 polled(consumer, 1)
+
+
+HOUR_MS = 3_600_000
+
+
+@pytest.mark.long("extended")
+def test_a_group_member_does_not_carry_its_offsets_into_a_new_log_of_the_same_name(admin):
+    write(admin, numbered(0, 5))
+    with GroupConsumer(admin.endpoints, "log", "renewed", session_s=WAIT_S) as member:
+        until(member.poll)
+        member.commit()
+        member.rewind()
+        admin.remove("log")
+        admin.create("log")
+        write(admin, numbered(0, 7))
+        assert [int(x.value) for x in until(member.poll)] == [*range(7)]
+
+
+@pytest.mark.long("extended")
+def test_a_transaction_expires_although_its_producers_clock_is_ahead(admin):
+    run = admin.session.run
+    ahead = admin.transactions.through(admin.session.map_of(admin.map).ahead(HOUR_MS))
+    run(ahead.extend, run(ahead.start, "ahead", 100))
+    until(lambda: run(admin.transactions.state, "ahead").outcome == "abort", 20)
+
+
+def percolating(admin, source, ahead_ms=0):
+    """Return a function that begins the transactions of one client."""
+    shared = admin.session.map_of(admin.map).ahead(ahead_ms)
+    timestamps = Timestamps(shared, source)
+
+    def begin():
+        transaction = Transaction(shared, timestamps, time.monotonic_ns(), 100)
+        admin.session.run(transaction.begin)
+        return transaction
+
+    return begin
+
+
+def commit(admin, transaction, **values):
+    for key, value in values.items():
+        transaction.put(key.encode(), value)
+    admin.session.run(transaction.commit)
+
+
+@pytest.mark.long("extended")
+@pytest.mark.parametrize("source", SOURCES[1:])
+def test_a_version_from_a_clock_that_is_ahead_blocks_no_key(admin, source):
+    run = admin.session.run
+    commit(admin, percolating(admin, source, HOUR_MS)(), future=b"1")
+    reader = percolating(admin, source)()
+    assert (run(reader.get, b"future"), run(reader.get, b"left")) == (b"1", None)
+    commit(admin, percolating(admin, source)(), left=b"1", right=b"1")
+    assert run(reader.get, b"right") is None  # its snapshot is in the future, and still holds
+    begin = percolating(admin, source)
+    with pytest.raises(AbortedError):
+        commit(admin, begin(), future=b"2")
+    commit(admin, begin(), future=b"2")
+    assert run(percolating(admin, source)().get, b"future") == b"2"
+
+
+@pytest.mark.long("extended")
+@pytest.mark.parametrize("source", ["central", "hlc"])
+def test_the_lock_of_a_dead_client_expires_although_its_clock_was_ahead(admin, source):
+    expires_ms = int(1000 * time.time()) + HOUR_MS
+    row = {"lock": [7, 1, None, "ZGVhZA==", [], expires_ms]}  # its primary is the key itself
+    admin.map.put(f"/percolator/{source}/dead".encode(), json.dumps(row).encode())
+    begin = percolating(admin, source)
+    commit(admin, begin(), dead=b"free")
+    assert admin.session.run(begin().get, b"dead") == b"free"
