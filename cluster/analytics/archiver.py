@@ -4,6 +4,9 @@
 
 A crash after any step loses nothing: the nodes keep a record until its segment is listed. The next archiver
 deletes the files that are left over. Merging and sorting write a new segment in the same way.
+
+The archiver may be frozen between any two steps, while the settings change. So it decides each trim by a write to
+group 0 that compares them. It reads only below a committed checkpoint, where no offset is ever used again.
 """
 
 from __future__ import annotations
@@ -16,7 +19,8 @@ from typing import Final
 import pyarrow as pa
 from msgspec.structs import replace
 
-from cluster.analytics.catalog import Catalog, Segment, Table, id_of
+from cluster.analytics.catalog import Catalog, Gap, Segment, Table, id_of
+from cluster.analytics.gaps import archived_to, gaps_of, joined
 from cluster.analytics.rows import columns_in, schema_of, with_columns
 from cluster.analytics.segments import (
     FileName,
@@ -27,10 +31,11 @@ from cluster.analytics.segments import (
 )
 from cluster.analytics.source import first_columns, read_log
 from cluster.dlog.admin import Admin
-from cluster.dlog.errors import LogError
+from cluster.dlog.errors import LogError, TrimmedError
 from node.dlog.catalog import LogSpec
-from node.dlog.messages import Place
+from node.dlog.messages import Ends, Place
 from node.limits import MIB
+from node.storage.hold import is_held
 
 SEGMENT_BYTES: Final = 64 * MIB
 """In memory. With so much, a segment is written before its time."""
@@ -41,6 +46,8 @@ MERGED: Final = 8
 MERGED_ROWS_MAX: Final = 1_000_000
 MERGED_BYTES_MAX: Final = 256 * MIB
 """In memory."""
+MERGED_GAPS_MAX: Final = 1_000
+"""They take up to 40 KB in the segment's key."""
 
 
 class Archiver:
@@ -67,10 +74,11 @@ class Archiver:
         """Return the logs to archive. Delete the archives of removed logs."""
         self._take_over()
         tables, catalog = self._catalog.tables(), self._admin.catalog()
-        if removed := tables.keys() & catalog.removed:
+        removed = tables.keys() & catalog.removed
+        if removed and not is_held(self._directory.parent):
             remove_segments(self._directory, lambda place, _: place.log in removed)
-        for log in removed:
-            self._catalog.drop_table(log)
+            for log in removed:
+                self._catalog.drop_table(log)
         return [(log, tables[id_of(log)]) for log in catalog.logs if id_of(log) in tables]
 
     def step(self, log: LogSpec, table: Table) -> bool:
@@ -78,21 +86,19 @@ class Archiver:
         self._take_over()
         places, has_worked = self._admin.settled(log), False
         segments = self._catalog.segments(id_of(log))
-        if id_of(log) not in self._swept:
-            self._sweep(log, segments, places)
+        if id_of(log) not in self._swept and not is_held(self._directory.parent):
+            self._sweep(log, table, segments, places)
         for number, place in places.items():
             own = segments[number]
-            end = own[-1].end if own else place.start
-            if end > place.released:
+            end = archived_to(table, number, own, place.start)
+            if end > place.released and end > self._checkpoint(log, number).released:
                 raise LogError(
                     f"partition {number} ends before its archive: records were lost, or restored"
                 )
-            if table.trim and place.start < end:
-                self._trim(log, number, range(place.start, end))
-            if self._is_due(log.partitions[number].id, place.stable - end, table):
-                has_worked |= self._archive(
-                    log, table, number, range(end, place.stable), place.start
-                )
+            if table.trim and own and place.start < end:
+                self._trim(log, table, number, range(place.start, end))
+            if self._is_due(log, table, number, place.stable - max(end, place.start)):
+                has_worked |= self._archive(log, table, number, end)
                 if has_worked and table.columns is None:
                     break  # the next step has the columns
             if chosen := _to_rewrite(own, table) or self._outdated(
@@ -107,9 +113,13 @@ class Archiver:
                     table,
                     FileName(id_of(log), number, chosen[0].start, chosen[-1].end),
                     chosen,
+                    [gap for each in chosen for gap in each.gaps],
                 )
                 has_worked = True
         return has_worked
+
+    def _checkpoint(self, log: LogSpec, number: int) -> Ends:
+        return self._admin.checkpoint(log, [number])[number]
 
     def _outdated(self, partition: int, segments: Sequence[Segment], table: Table) -> list[Segment]:
         """Choose a segment whose fields must be read again. Until then, each query does that itself."""
@@ -122,7 +132,11 @@ class Archiver:
         return []
 
     def _sweep(
-        self, log: LogSpec, segments: Mapping[int, list[Segment]], places: Mapping[int, Place]
+        self,
+        log: LogSpec,
+        table: Table,
+        segments: Mapping[int, list[Segment]],
+        places: Mapping[int, Place],
     ) -> None:
         """Delete a file that is not listed only if the nodes or a listed file have its records."""
         listed = {segment.file for own in segments.values() for segment in own}
@@ -130,34 +144,56 @@ class Archiver:
         def is_useless(file: FileName, name: str) -> bool:
             if file.log != id_of(log) or name in listed or file.partition not in places:
                 return False
-            own = segments.get(file.partition)
-            return file.start >= (own[0].start if own else places[file.partition].start)
+            own, first = segments.get(file.partition, []), places[file.partition].start
+            gaps = [
+                (0, own[0].start if own else first),
+                *gaps_of(table, file.partition, own, first),
+            ]
+            return file.start == file.end or not any(x <= file.start < y for x, y in gaps)
 
         remove_segments(self._directory, is_useless)
         self._swept.add(id_of(log))
 
-    def _trim(self, log: LogSpec, number: int, archived: range) -> None:
+    def _trim(self, log: LogSpec, table: Table, number: int, archived: range) -> None:
         """Trim, but leave what a consumer group has yet to read."""
-        run, groups, end = self._admin.session.run, self._admin.groups, archived.stop
-        for group in run(groups.names):
-            if found := run(groups.offsets, group).get(log.partitions[number].id):
-                end = min(end, found.offset)
-        if end > archived.start:
+        groups = self._admin.session.run(self._admin.groups.positions, log)
+        end = min([archived.stop, *(offsets[number] for offsets in groups.values())])
+        if end <= archived.start:
+            return
+        if self._catalog.decide_trim(id_of(log), table, number, end):
             self._admin.trim(log, number, end)
+        else:
+            self._is_owner = False  # the key that fences archivers may have changed, too
 
-    def _is_due(self, partition: int, waiting: int, table: Table) -> bool:
+    def _is_due(self, log: LogSpec, table: Table, number: int, waiting: int) -> bool:
+        partition = log.partitions[number].id
         if waiting <= 0:
             self._waiting_since.pop(partition, None)
             return False
         since = self._waiting_since.setdefault(partition, time.monotonic())
-        return waiting >= FULL_OFFSETS or time.monotonic() >= since + table.segment_s
+        wait_s = min(table.segment_s, log.retain_s / 4) if log.retain_s else table.segment_s
+        return waiting >= FULL_OFFSETS or time.monotonic() >= since + wait_s
 
-    def _archive(self, log: LogSpec, table: Table, number: int, span: range, first: int) -> bool:
-        """`first` is where the nodes begin. If somebody has trimmed more than is archived, that is gone."""
-        parts, end = list[pa.Table](), max(first, span.start)
-        while not parts or (end < span.stop and sum(x.nbytes for x in parts) < SEGMENT_BYTES):
-            rows, end = read_log(self._admin, log, number, range(end, span.stop))
+    def _read(
+        self, log: LogSpec, number: int, span: range, lost: list[Gap]
+    ) -> tuple[list[pa.Table], int]:
+        """Read the rows of one segment. Also return the offset after them."""
+        parts, end = list[pa.Table](), span.start
+        while end < span.stop and sum(x.nbytes for x in parts) < SEGMENT_BYTES:
+            try:
+                rows, end = read_log(self._admin, log, number, range(end, span.stop), lost)
+            except TrimmedError:
+                break  # keep what is read: it is the only copy now
             parts.append(rows)
+        return parts, end
+
+    def _archive(self, log: LogSpec, table: Table, number: int, start: int) -> bool:
+        """Write the segment that begins at `start`. Tell whether there was work."""
+        ends = self._checkpoint(log, number)
+        span, gaps = range(max(start, ends.start), ends.stable), [(start, ends.start)]
+        parts, end = self._read(log, number, span, gaps)
+        if not parts:
+            return bool(span)
         if table.columns is None:
             if not any(map(len, parts)):
                 return False
@@ -168,17 +204,26 @@ class Archiver:
             if not self._catalog.put_table(id_of(log), old, table):
                 return True
         rows = pa.concat_tables(with_columns(part, table.columns or {}) for part in parts)
-        self._publish(rows, table, FileName(id_of(log), number, span.start, end), ())
+        self._publish(rows, table, FileName(id_of(log), number, start, end), (), gaps)
         if end == span.stop:
             del self._waiting_since[log.partitions[number].id]
         return True
 
     def _publish(
-        self, rows: pa.Table, table: Table, place: FileName, old: Sequence[Segment]
+        self,
+        rows: pa.Table,
+        table: Table,
+        place: FileName,
+        old: Sequence[Segment],
+        gaps: Sequence[Gap],
     ) -> None:
         is_tidy = place.log in self._swept and not old
         self._swept.discard(place.log)
-        segment = write_segment(self._directory, rows, table, place)
+        # For `_sweep`, the file is named after the first offset that it really has.
+        gaps = tuple(joined(gaps))
+        first = gaps[0][1] if gaps and gaps[0][0] == place.start else place.start
+        segment = write_segment(self._directory, rows, table, place._replace(start=first))
+        segment = replace(segment, start=place.start, gaps=gaps)
         self._is_owner = False  # after an error, this write may still arrive
         self._catalog.put_segment(place.log, segment, old)
         self._is_owner = True
@@ -192,6 +237,7 @@ def _to_rewrite(segments: Sequence[Segment], table: Table) -> Sequence[Segment]:
         some = segments[at : at + MERGED]
         rows, size = sum(x.rows for x in some), sum(x.memory for x in some)
         is_even = 2 * some[0].rows <= rows  # a large one waits until the newer ones match it
-        if is_even and rows <= MERGED_ROWS_MAX and size <= MERGED_BYTES_MAX:
+        fits = rows <= MERGED_ROWS_MAX and size <= MERGED_BYTES_MAX
+        if is_even and fits and sum(len(x.gaps) for x in some) <= MERGED_GAPS_MAX:
             return some
     return [x for x in segments if (x.sorted_by, x.is_indexed) != (table.sort_by, table.search)][:1]

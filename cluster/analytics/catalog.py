@@ -3,10 +3,11 @@
     /archive/C/owner                    its revision fences an archiver that has been replaced
     /archive/C/tables/L                 the settings of the log whose first partition has the id L
     /archive/C/segments/L/P/START       one Parquet file of partition P
+    /archive/C/trims/L/P                the offset up to which the archiver has decided to trim partition P
     /archive/C/views/NAME               a view
 
-C is the id of the cluster. A restored cluster has another one: its logs begin again, and so must their archive.
-A file counts only while it is listed. The segments of a partition follow each other without gaps.
+C is the id of the cluster. A restore moves the keys to the new id.
+A file counts only while it is listed. Each segment of a partition begins where the last one ends.
 """
 
 from __future__ import annotations
@@ -30,6 +31,8 @@ T = TypeVar("T")
 Kind = Literal["int", "float", "text", "bool"]
 KINDS: Final[tuple[Kind, ...]] = get_args(Kind)
 Columns = dict[str, Kind]
+Gap = tuple[int, int]
+"""The offsets with start ≤ offset < end."""
 DIRECTORY: Final = "archive"
 """In the data directory of the cluster."""
 FORMAT: Final = 2
@@ -59,6 +62,8 @@ class Table(msgspec.Struct, frozen=True):
     """Whether the nodes give up what is archived."""
     segment_s: float = 10.0
     """After this time, the records that have come form a segment."""
+    starts: tuple[int, ...] | None = None
+    """The first offset of each partition when the log was added. None in tables of earlier versions."""
 
 
 class Segment(msgspec.Struct, frozen=True):
@@ -76,6 +81,8 @@ class Segment(msgspec.Struct, frozen=True):
     """Bytes of its rows in Arrow."""
     sorted_by: tuple[str, ...] = ()
     is_indexed: bool = False
+    gaps: tuple[Gap, ...] = ()
+    """What was trimmed or lost before the archiver could read it."""
 
 
 class View(msgspec.Struct, frozen=True):
@@ -94,6 +101,10 @@ class View(msgspec.Struct, frozen=True):
     lateness_ms: int = 0
     ids: tuple[int, ...] = ()
     """`id_of` its own log, its state log, and each of `logs`."""
+    ahead_ms: int = 0
+    """How far the watermark may run ahead of the time at which records are appended."""
+    starts: tuple[tuple[int, ...], ...] = ()
+    """For each of `logs`: as `Table.starts`. Empty in views of earlier versions."""
 
     @property
     def state_log(self) -> str:
@@ -114,6 +125,7 @@ class Catalog:
         root = f"/archive/{admin.endpoints.cluster_id.hex()}/".encode()
         self._owner, self._tables = root + b"owner", root + b"tables/"
         self._segments, self._views = root + b"segments/", root + b"views/"
+        self._trims = root + b"trims/"
         self._guards: list[Compare] = []
 
     def _below(self, prefix: bytes, kind: type[T]) -> dict[bytes, T]:
@@ -134,19 +146,34 @@ class Catalog:
         """Return the archived logs, by `id_of`."""
         return {int(key): table for key, table in self._below(self._tables, Table).items()}
 
+    def _change_if(self, key: bytes, old: T | None, kind: type[T], step: Step) -> bool:
+        """Take a step if a key still has the value `old`."""
+        item = self._run(self._map.get, key)
+        if (item and decoded(item, kind, newest=FORMAT)) != old:
+            return False
+        same = Compare(key, "mod_revision", "=", item.mod_revision if item else 0)
+        return self._change([step], [same])
+
     def put_table(self, log: int, old: Table | None, new: Table) -> bool:
         """Change the settings of a log, if they still are the `old` ones."""
         key = self._tables + b"%d" % log
-        item = self._run(self._map.get, key)
-        if (item and decoded(item, Table, newest=FORMAT)) != old:
-            return False
-        same = Compare(key, "mod_revision", "=", item.mod_revision if item else 0)
-        return self._change([Put(key, encode_versioned(new, FORMAT))], [same])
+        return self._change_if(key, old, Table, Put(key, encode_versioned(new, FORMAT)))
+
+    def decide_trim(self, log: int, table: Table, number: int, offset: int) -> bool:
+        """Record that a partition will be trimmed, unless its settings have changed since `table` was read."""
+        put = Put(self._trims + b"%d/%d" % (log, number), b"%d" % offset)
+        return self._change_if(self._tables + b"%d" % log, table, Table, put)
+
+    def trims(self, log: int) -> dict[int, int]:
+        """Return the offset of the last `decide_trim` for each partition."""
+        return {int(key): x for key, x in self._below(self._trims + b"%d/" % log, int).items()}
 
     def drop_table(self, log: int) -> None:
         """Forget a table with its segments."""
-        prefix = self._segments + b"%d/" % log
-        self._change([Delete(self._tables + b"%d" % log), Delete(prefix, prefix_end(prefix))])
+        prefixes = (x + b"%d/" % log for x in (self._segments, self._trims))
+        self._change(
+            [Delete(self._tables + b"%d" % log), *(Delete(x, prefix_end(x)) for x in prefixes)]
+        )
 
     def segments(self, log: int) -> defaultdict[int, list[Segment]]:
         """Return the segments of each partition, in order."""
@@ -185,6 +212,10 @@ class Catalog:
         ):
             raise LogError(f"the view {view.name} exists already")
 
-    def drop_view(self, name: str) -> None:
-        """Forget a view."""
-        self._change([Delete(self._views + name.encode())])
+    def drop_view(self, name: str | View) -> None:
+        """Forget a view. With a `View`, it spares a later one of the same name."""
+        if isinstance(name, View):
+            key = self._views + name.name.encode()
+            self._change_if(key, name, View, Delete(key))
+        else:
+            self._change([Delete(self._views + name.encode())])

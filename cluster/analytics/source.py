@@ -13,15 +13,17 @@ from typing import Final
 
 import pyarrow as pa
 import pyarrow.compute as pc
+from msgspec.structs import replace
 
-from cluster.analytics.catalog import Catalog, Columns, Segment, id_of
+from cluster.analytics.catalog import Catalog, Columns, Gap, Segment, id_of
+from cluster.analytics.gaps import count_of, gap_warnings, gaps_of, joined
 from cluster.analytics.rows import SAMPLE, base_rows, columns_in, schema_of, with_columns
 from cluster.analytics.segments import read_segment
 from cluster.dlog.admin import Admin
-from cluster.dlog.errors import LogError, TrimmedError
+from cluster.dlog.errors import DataLossError, LogError, TrimmedError, error_of
 from cluster.dlog.reader import Reader
 from node.dlog.catalog import LogSpec
-from node.dlog.messages import Place
+from node.dlog.messages import Failed, Place
 from node.dlog.records import Batch
 from node.limits import MIB
 
@@ -30,29 +32,43 @@ TAIL_BYTES_MAX: Final = 2_048 * MIB
 """A query holds the tail of a log in memory."""
 
 
-def read_log(admin: Admin, log: LogSpec, number: int, span: range) -> tuple[pa.Table, int]:
+def read_log(
+    admin: Admin, log: LogSpec, number: int, span: range, lost: list[Gap] | None = None
+) -> tuple[pa.Table, int]:
     """Read the first committed records of a span from the nodes. Also return the offset after them.
 
-    Raises `ClientError`. The span must end at a last stable offset.
+    Raises `ClientError`. The span must end at a last stable offset. With `lost`, it skips lost records, and
+    adds their offsets to that list.
     """
     reader = Reader(admin.session.router, log, number, span.start, admin.transactions)
 
-    async def read() -> list[Batch]:
+    async def read() -> tuple[list[Batch], int]:
         batches: list[Batch] = []
         size = 0
         while reader.offset < span.stop and size < STEP_BYTES:
-            more = [x for x in await reader.read(admin.deadline()) if x.head.offset < span.stop]
+            try:
+                more = [x for x in await reader.read(admin.deadline()) if x.head.offset < span.stop]
+            except DataLossError as gap:
+                if lost is None:
+                    raise
+                lost.append((gap.start, min(gap.end, span.stop)))
+                continue
+            except TrimmedError as gap:
+                if gap.start == span.start:
+                    raise
+                return batches, gap.start
             size += sum(each.head.size for each in more)
             batches += more
-        return batches
+        return batches, min(reader.offset, span.stop)
 
-    return base_rows(admin.session.run(read), number, span.start), min(reader.offset, span.stop)
+    batches, end = admin.session.run(read)
+    return base_rows(batches, number, span.start), end
 
 
 def first_columns(admin: Admin, log: LogSpec) -> Columns | None:
     """Choose columns by the first records that the nodes have. None if there is none."""
     spans = {number: range(x.start, x.stable) for number, x in admin.settled(log).items()}
-    first = [read_log(admin, log, n, span[:SAMPLE])[0] for n, span in spans.items() if span]
+    first = [read_log(admin, log, n, span[:SAMPLE], [])[0] for n, span in spans.items() if span]
     return columns_in(first) if any(map(len, first)) else None
 
 
@@ -65,20 +81,40 @@ class Source:
         self.places: dict[int, Place] = {}
         """What the nodes have of each partition."""
         self.columns: Columns = {}
-        """Those of the last `tail`."""
+        self.warnings: list[str] = []
+        """Both are those of the last `tail`."""
         self._admin, self._catalog, self._directory = admin, Catalog(admin), directory
         self._tails = defaultdict[int, list[pa.Table]](list)
         self._read_to: dict[int, int] = {}
+        self._epochs: dict[int, tuple[int, tuple[int, int] | None]] = {}
+        """By partition: the last offset of the tail, and the identity of its epoch."""
+        self._lost = defaultdict[int, list[Gap]](list)
         self._guessed: Columns | None = None
         """The columns while the log is not archived. None: they must be chosen again."""
 
     def look(self) -> None:
         """Learn the ends of the partitions, and after that the segments."""
-        log = self._admin.log(self.log.name)
-        if id_of(log) != id_of(self.log):
-            raise LogError(f"the log {log.name} was removed and created again")
+        log = self._admin.log(self.log)
         self.log, self.places = log, self._admin.settled(log)
         self.segments = self._catalog.segments(id_of(log))
+
+    def checkpoint(self, numbers: Iterable[int]) -> None:
+        """Let `read` return only offsets of these partitions that are never used again."""
+        for number, ends in self._admin.checkpoint(self.log, numbers).items():
+            self.places[number] = replace(
+                self.places[number], released=ends.released, oldest=ends.oldest
+            )
+
+    def missing(self, number: int, span: range) -> int:
+        """Count the offsets of a span that `read` has skipped, because they were trimmed or lost."""
+        own = self.segments[number]
+        gaps = [(0, self.first_offset(number)), *self._lost.pop(number, ())]
+        if own:
+            gaps += [
+                *(gap for x in own for gap in x.gaps),
+                (own[-1].end, self.places[number].start),
+            ]
+        return count_of((max(start, span.start), min(end, span.stop)) for start, end in gaps)
 
     def first_offset(self, number: int) -> int:
         """Return where the archive of a partition begins, or else where the nodes begin."""
@@ -96,6 +132,11 @@ class Source:
             except TrimmedError:
                 continue
         table = self._catalog.tables().get(id_of(self.log))
+        gaps = {
+            n: [*self._lost[n], *(gaps_of(table, n, self.segments[n], x.start) if table else ())]
+            for n, x in self.places.items()
+        }
+        self.warnings = gap_warnings(self.log.name, gaps)
         columns = table.columns if table else None
         if columns is None:
             if self._guessed is None:
@@ -111,13 +152,32 @@ class Source:
             everything += parts
         return pa.concat_tables(everything)
 
+    def _epoch_at(self, number: int, offset: int) -> tuple[int, int] | None:
+        session, partition = self._admin.session, self.log.partitions[number].id
+        place = session.run(session.router.locate, partition, offset, self._admin.deadline())
+        if isinstance(place, Failed):
+            raise error_of(place, number)
+        return place.epoch.identity if place.epoch else None
+
+    def _check_tail(self, number: int, span: range) -> None:
+        """Forget the tail if a restore or an accepted loss has taken back its last record. `span` is read next."""
+        last, epoch = self._epochs.get(number, (-1, None))
+        if last not in span or self._epoch_at(number, last) != epoch:
+            last, self._read_to[number], self._lost[number] = -1, 0, []
+            self._epochs.pop(number, None)
+            self._tails.pop(number, None)
+        if span and last != span[-1]:
+            self._epochs[number] = span[-1], self._epoch_at(number, span[-1])
+
     def _follow(self, number: int) -> None:
         place, archived = self.places[number], self.segments[number]
         start = max(place.start, archived[-1].end if archived else 0)
+        self._check_tail(number, range(start, place.stable))
+        lost = self._lost[number] = joined((max(x, start), y) for x, y in self._lost[number])
         parts = self._tails[number] = [*_from(self._tails[number], start)]
         while (offset := max(start, self._read_to.get(number, 0))) < place.stable:
             rows, self._read_to[number] = read_log(
-                self._admin, self.log, number, range(offset, place.stable)
+                self._admin, self.log, number, range(offset, place.stable), lost
             )
             if len(rows):
                 self._guessed = self._guessed if sum(map(len, parts)) >= SAMPLE else None
@@ -139,7 +199,9 @@ class Source:
                 span = range(start, min(segment.end, start + rows_max))
                 return read_segment(self._directory / segment.file, span), span.stop
         start, stop = max(offset, self.places[number].start), self.places[number].stable
-        rows, end = read_log(self._admin, self.log, number, range(start, max(start, stop)))
+        rows, end = read_log(
+            self._admin, self.log, number, range(start, max(start, stop)), self._lost[number]
+        )
         return (
             (rows, end)
             if len(rows) <= rows_max

@@ -11,6 +11,7 @@ from cluster.analytics.rows import column_of, is_free
 from cluster.analytics.source import first_columns
 from cluster.dlog.admin import Admin
 from cluster.dlog.errors import LogError
+from node.dlog.catalog import LogSpec
 
 
 def archive(admin: Admin, name: str, columns: Columns | None = None, **settings: Any) -> Table:
@@ -29,7 +30,7 @@ def archive(admin: Admin, name: str, columns: Columns | None = None, **settings:
         )
     while True:
         old = catalog.tables().get(id_of(log))
-        table = replace(old or Table(name), **settings)
+        table = replace(old or Table(name, starts=_starts(admin, log)), **settings)
         if table.columns is None:
             found = first_columns(admin, log)
             if columns or found is not None:
@@ -45,4 +46,19 @@ def archive(admin: Admin, name: str, columns: Columns | None = None, **settings:
         if any((table.columns or {}).get(column) == "bool" for column in table.bloom):
             raise LogError("a column of the type bool cannot have a bloom filter")
         if catalog.put_table(id_of(log), old, table):
-            return table
+            break
+    if not table.trim:
+        _finish_trims(admin, log)
+    return table
+
+
+def _starts(admin: Admin, log: LogSpec) -> tuple[int, ...]:
+    return tuple(span.start for span in admin.offsets(log).values())
+
+
+def _finish_trims(admin: Admin, log: LogSpec) -> None:
+    """Do the trims that were decided before. Then an archiver that sends one late deletes nothing."""
+    trims, log = Catalog(admin).trims(id_of(log)), admin.log(log)
+    for number, span in admin.offsets(log, trims).items():
+        if span.start < trims[number]:
+            admin.trim(log, number, trims[number])

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from cluster.analytics.catalog import Catalog, View, id_of
 from cluster.analytics.fields import is_storable, is_unicode, object_of
+from cluster.analytics.gaps import start_of
 from cluster.analytics.rows import field_of, values_in
 from cluster.analytics.source import Source
 from cluster.analytics.windows import FUNCTIONS, Fields, Operator, Result, State
@@ -26,9 +27,9 @@ from cluster.dlog.consumer import Consumer
 from cluster.dlog.errors import LogError, TrimmedError
 from cluster.dlog.transactional import TransactionalProducer
 from cluster.system.closing import Closing
+from node.dlog.catalog import LogSpec
 from node.dlog.records import RECORD_BYTES_MAX, Record
 from node.limits import MIB
-from node.raft.types import FOREVER
 
 STEP_ROWS: Final = 50_000
 """Records of all partitions between two transactions."""
@@ -38,6 +39,8 @@ RESULTS_MAX: Final = 1_000_000
 """Of one step. Only a join can have so many."""
 OVERLAP_MAX: Final = 100
 """Sliding windows that have the same record."""
+SKEW_MS_MAX: Final = 60_000
+"""A time that is further ahead than this and `View.ahead_ms` is wrong, and says nothing about other records."""
 _RESULT_BYTES_MAX: Final = RECORD_BYTES_MAX - 100
 _PART_BYTES: Final = MIB
 _FIRST: Final = b"state"
@@ -59,10 +62,16 @@ def create_view(admin: Admin, view: View) -> View:
         )
     if taken := {view.name, view.state_log} & {log.name for log in admin.logs()}:
         raise LogExistsError(f"the log {min(taken)} exists already")
+    view = replace(view, starts=tuple(_first_offsets(admin, log) for log in sources))
     state = admin.create(view.state_log)
     view = replace(view, ids=tuple(map(id_of, (admin.create(view.name), state, *sources))))
     Catalog(admin).put_view(view)
     return view
+
+
+def _first_offsets(admin: Admin, log: LogSpec) -> tuple[int, ...]:
+    spans, segments = admin.offsets(log), Catalog(admin).segments(id_of(log))
+    return tuple(segments[n][0].start if segments[n] else x.start for n, x in spans.items())
 
 
 def drop_view(admin: Admin, name: str) -> None:
@@ -71,10 +80,11 @@ def drop_view(admin: Admin, name: str) -> None:
     view = next((each for each in catalog.views() if each.name == name), None)
     if view is None:
         raise NoSuchLogError(f"there is no view {name!r}; see: raftdeck view ls")
-    catalog.drop_view(name)
-    for log in (view.name, view.state_log):
-        with contextlib.suppress(NoSuchLogError):
-            admin.remove(log)
+    catalog.drop_view(view)
+    for log in admin.logs():
+        if id_of(log) in view.ids[:2]:
+            with contextlib.suppress(NoSuchLogError):
+                admin.remove(log)
 
 
 def state_of(admin: Admin, view: View) -> State:
@@ -100,7 +110,7 @@ class Runner(Closing):
 
     def __init__(self, admin: Admin, directory: Path, view: View) -> None:
         self._admin, self._view = admin, view
-        _, self._state_log, *sources = logs = [
+        self._log, self._state_log, *sources = logs = [
             *map(admin.log, (view.name, view.state_log, *view.logs))
         ]
         if tuple(map(id_of, logs)) != view.ids:
@@ -136,13 +146,12 @@ class Runner(Closing):
             if state.newest[side].get(n, 0)
             <= max(oldest, state.watermark) + self._view.lateness_ms + self._view.size_ms
         ]
+        for side, source in enumerate(self._sources):
+            source.checkpoint(number for its, number in chosen if its == side)
         for side, number in chosen:
-            offsets, source = state.offsets[side], self._sources[side]
-            state.missed += max(0, source.first_offset(number) - offsets.get(number, FOREVER))
-            rows, offsets[number] = source.read(
-                number, offsets.get(number, 0), 1 + STEP_ROWS // len(chosen)
+            self._take(
+                side, number, self._read(side, number, 1 + STEP_ROWS // len(chosen)), results
             )
-            self._take(side, number, rows, results)
         # A partition that is read to its end does not hold the watermark back. An open transaction does.
         waiting = [
             (side, n)
@@ -168,11 +177,25 @@ class Runner(Closing):
             if self._state.offsets[side].get(number, 0) < place.stable
         ]
 
+    def _read(self, side: int, number: int, rows_max: int) -> pa.Table:
+        offsets, source = self._state.offsets[side], self._sources[side]
+        starts = self._view.starts[side] if self._view.starts else None
+        start = offsets.get(number, start_of(starts, number, source.first_offset(number)))
+        rows, offsets[number] = source.read(number, start, rows_max)
+        self._state.missed += source.missing(number, range(start, offsets[number]))
+        return rows
+
     def _take(self, side: int, number: int, rows: pa.Table, results: list[Result]) -> None:
-        state, times = self._state, rows["time"].cast(pa.int64()).to_pylist()
-        for time_ms, key, value in zip(
-            times, rows["key"].to_pylist(), values_in(rows), strict=True
+        state, newest = self._state, self._state.newest[side].get(number, 0)
+        times, appended = (rows[x].cast(pa.int64()).to_pylist() for x in ("time", "appended"))
+        for time_ms, appended_ms, key, value in zip(
+            times, appended, rows["key"].to_pylist(), values_in(rows), strict=True
         ):
+            limit_ms = appended_ms + self._view.ahead_ms
+            if time_ms > limit_ms + SKEW_MS_MAX:
+                state.count_unread("the time is in the future, and closes no window; see --ahead")
+            elif time_ms > newest:
+                newest = min(time_ms, limit_ms)
             if time_ms < state.watermark:
                 state.late += 1
             else:
@@ -181,7 +204,7 @@ class Runner(Closing):
                 raise LogError(
                     "the join has too many results; choose more columns or a shorter time"
                 )
-        state.newest[side][number] = max([state.newest[side].get(number, 0), *times])
+        state.newest[side][number] = newest
 
     def _commit(self, results: list[Result]) -> None:
         records = [
@@ -190,7 +213,7 @@ class Runner(Closing):
             if len(x.value or b"") + len(x.key or b"") < _RESULT_BYTES_MAX
         ]
         self._state.missed += len(results) - len(records)
-        view, encoded = self._view, msgspec.json.encode(self._state)
+        encoded = msgspec.json.encode(self._state)
         if len(encoded) > STATE_BYTES_MAX:
             raise LogError(
                 f"its open windows take over {STATE_BYTES_MAX // MIB} MiB; choose fewer keys or a shorter time"
@@ -200,8 +223,8 @@ class Runner(Closing):
             for at in range(0, len(encoded), _PART_BYTES)
         ]
         with self._producer.transaction():
-            self._producer.send_many(view.name, records)
-            first = self._producer.send_many(view.state_log, parts).result()
+            self._producer.send_many(self._log, records)
+            first = self._producer.send_many(self._state_log, parts).result()
         self._admin.trim(self._state_log, 0, first.offset)
 
 

@@ -205,7 +205,7 @@ class Warehouse(Closing):
             if (key := (segment.file, pinned.tail.schema)) not in self._unread:
                 self._unread[key] = _unread_in(pinned.directory / segment.file)
             unread.merge(self._unread[key])
-        self.warnings += unread.warnings(log.name)
+        self.warnings += [*self._sources[log.name].warnings, *unread.warnings(log.name)]
         if any(x.name == f"{log.name}.state" for x in self._admin.logs()):
             for view in Catalog(self._admin).views():
                 if view.name == log.name:

@@ -42,7 +42,7 @@ class State(msgspec.Struct):
     late: int = 0
     """How many records were dropped, because they were below the watermark."""
     missed: int = 0
-    """How many offsets were trimmed before the view could read them, and results too large for a record."""
+    """How many offsets were trimmed or lost before the view could read them, and results too large for a record."""
     windows: dict[str, list[Window]] = {}
     waiting: dict[str, list[tuple[int, int, Fields]]] = {}
     """For a join: side, time and fields of the records that may still find a partner."""
@@ -55,8 +55,13 @@ class State(msgspec.Struct):
 
     def warnings(self, view: str) -> list[str]:
         """Return one line for each problem."""
+        problems = {
+            **self.unread,
+            "the time is older than the watermark, so the record is dropped; see --lateness": self.late,
+            "the record was trimmed or lost before the view read it, or its result is too large": self.missed,
+        }
         return [
-            f"{view}: {x} (records of its source: {n:,})" for x, n in sorted(self.unread.items())
+            f"{view}: {x} (records of its source: {n:,})" for x, n in sorted(problems.items()) if n
         ]
 
 

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from cluster.analytics.catalog import DIRECTORY, KINDS, Catalog, Table, View, id_of
+from cluster.analytics.gaps import count_of, gap_warnings, gaps_of
 from cluster.client.types import ClientError
 from cluster.dlog.admin import Admin
 from cluster.spec import require_extra
@@ -28,6 +29,7 @@ from dashboard.cli.common.options import cluster_option, confirm_removal, yes_op
 from dashboard.cli.common.output import note
 from dashboard.cli.streams.dlog_support import Options, common, log_argument, open_admin, show
 from dashboard.cli.streams.sql_output import RAW_CSV, write_result
+from node.dlog.catalog import LogSpec
 from wal.common.quantities import read_quantity
 from wal.common.system.orphans import die_with_parent
 
@@ -282,6 +284,11 @@ def add(name: str, columns: Sequence[str], **options: Any) -> None:
         from cluster.analytics.tables import archive
 
         table = archive(admin, name, typed, **{x: y for x, y in settings.items() if y is not None})
+        log = admin.log(name)
+    if log.retain_s or log.retain_bytes:
+        note(
+            f"warning: the retention of {name} does not wait for the archiver; see: raftdeck dlog alter"
+        )
     fields = ", ".join(f"{x}:{kind}" for x, kind in (table.columns or {}).items())
     fields = "those of the first records" if table.columns is None else fields or "none"
     show(options, f"{name}: {_words(table)}\ncolumns from JSON: {printable(fields)}", table=table)
@@ -293,34 +300,42 @@ def add(name: str, columns: Sequence[str], **options: Any) -> None:
 def ls(**options: Any) -> int:
     """List the archived logs.
 
-    WAITING counts the offsets that only the nodes have. It exits with 1 if the archiver has a problem.
+    WAITING counts the offsets that only the nodes have, and MISSED those that were trimmed or lost before they
+    were archived. It exits with 1 if the archiver has a problem.
     """
-    rows = []
     with _admin(options) as admin:
-        catalog = Catalog(admin)
-        tables = catalog.tables()
-        for log in (log for log in admin.logs() if id_of(log) in tables):
-            spans, found = admin.offsets(log.name), catalog.segments(id_of(log))
-            waiting = sum(
-                max(0, x.stop - max([x.start, *(each.end for each in found[n])]))
-                for n, x in spans.items()
-            )
-            segments = [segment for own in found.values() for segment in own]
-            sums = {"rows": sum(x.rows for x in segments), "bytes": sum(x.size for x in segments)}
-            rows.append(
-                {
-                    "log": log.name,
-                    "segments": len(segments),
-                    **sums,
-                    "waiting": waiting,
-                    "settings": _words(tables[id_of(log)]),
-                }
-            )
+        tables = Catalog(admin).tables()
+        rows = [
+            _archive_row(admin, x, tables[id_of(x)]) for x in admin.logs() if id_of(x) in tables
+        ]
     problems = _warn(options)
     show(options, _listing(rows), tables=rows, problems=problems)
     if not rows:
         note("no log is archived; see: raftdeck archive add --help")
     return Exit.FAILED if problems else Exit.HELD
+
+
+def _archive_row(admin: Admin, log: LogSpec, table: Table) -> dict[str, Any]:
+    """Describe an archive. Warn of its gaps, and name the groups that hold its trimming back."""
+    spans = admin.offsets(log, range(len(log.partitions)))
+    found = Catalog(admin).segments(id_of(log))
+    ends = {n: max([x.start, *(each.end for each in found[n])]) for n, x in spans.items()}
+    gaps = {n: gaps_of(table, n, found[n], x.start) for n, x in spans.items()}
+    for text in gap_warnings(log.name, gaps):
+        note(f"warning: {text}")
+    for group, offsets in admin.session.run(admin.groups.positions, log).items():
+        if table.trim and any(max(offsets[n], x.start) < ends[n] for n, x in spans.items()):
+            note(f"{log.name}: trimming waits for the consumer group {group}")
+    segments = [segment for own in found.values() for segment in own]
+    return {
+        "log": log.name,
+        "segments": len(segments),
+        "rows": sum(x.rows for x in segments),
+        "bytes": sum(x.size for x in segments),
+        "waiting": sum(max(0, x.stop - ends[n]) for n, x in spans.items()),
+        "missed": sum(map(count_of, gaps.values())),
+        "settings": _words(table),
+    }
 
 
 def _listing(rows: list[dict[str, Any]]) -> str:
@@ -409,6 +424,13 @@ raftdeck view create paid --from orders --join payments --by id --within 10s"""
     metavar="TIME",
     help="Wait so long for records that are out of order. Later ones are dropped. [1s]",
 )
+@click.option(
+    "--ahead",
+    callback=_duration,
+    default="0s",
+    metavar="TIME",
+    help="Let records close windows that end up to this far in the future. [0s]",
+)
 @common
 def create(
     name: str, source: str | None, join: str | None, aggregates: Sequence[str], **options: Any
@@ -443,6 +465,7 @@ def create(
     view = View(
         name, kinds[sizes[0]], (source,) if join is None else (source, join), options[sizes[0]], options["every"] or 0,
         _names(options["by"]) or (), tuple((x[1].lower(), x[2]) for x in parsed if x), options["lateness"],
+        ahead_ms=options["ahead"],
     )  # fmt: skip
     with _admin(options) as admin:
         from cluster.analytics.source import first_columns
@@ -465,11 +488,11 @@ def list_views(**options: Any) -> int:
     """List the views.
 
     BEHIND counts the offsets that a view has yet to read, and LATE the records that it has dropped. MISSED
-    counts the offsets that were trimmed before it came, and results of over 4 MiB.
+    counts the offsets that were trimmed or lost before it came, and results of over 4 MiB.
     """
     rows = []
     with _admin(options) as admin:
-        from cluster.analytics.views import state_of
+        from cluster.analytics.views import SKEW_MS_MAX, state_of
 
         names = {log.name for log in admin.logs()}
         for view in Catalog(admin).views():
@@ -484,6 +507,8 @@ def list_views(**options: Any) -> int:
             state = state_of(admin, view)
             for text in state.warnings(view.name):
                 note(f"warning: {printable(text)}")
+            if state.watermark > 1000 * time.time() + view.ahead_ms + SKEW_MS_MAX:
+                note(f"warning: {view.name}: its watermark is in the future; create the view again")
             spans = zip(state.offsets, map(admin.offsets, view.logs), strict=True)
             behind = sum(
                 max(0, x.stop - offsets.get(n, 0)) for offsets, own in spans for n, x in own.items()
