@@ -25,6 +25,7 @@ from node.dlog.copysets import rendezvous
 from node.dlog.ids import TWITTER, IdError, Snowflake
 from node.kv.commands import OutcomeCode
 from node.kv.model import Compare, Put, Txn
+from node.kv.reserved import Scope
 from node.sockets import Socket
 from wal.common.system.sockets import temporary_endpoint
 
@@ -57,7 +58,7 @@ class SharedMark:
 
 def serve(client: Client, stop: threading.Event, leased: Callable[[int], object]) -> None:
     """Be a coordinator until `stop`. `leased` gets each number that it leases. `client` is `Admin.map`."""
-    store = Store(client)
+    store = Store(client, scope=Scope.INTERNAL)
     with (
         temporary_endpoint("raftdeck-ids-") as address,
         zmq.Context() as context,

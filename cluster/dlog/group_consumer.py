@@ -27,6 +27,7 @@ from cluster.dlog.reader import Entry
 from cluster.system.closing import Closing
 from node.dlog.catalog import CATALOG_KEY, Catalog, LogSpec
 from node.kv.model import Put, RefusedError
+from node.kv.reserved import Scope
 
 LOOK_S: Final = 0.25
 """After this time at most, a member that reads records reacts to news of members and partitions."""
@@ -205,7 +206,7 @@ class GroupConsumer(Closing):
 
     def _join(self) -> None:
         self._lease.close()
-        store, name = Store(self._admin.map), secrets.token_hex(6)
+        store, name = Store(self._admin.map, scope=Scope.INTERNAL), secrets.token_hex(6)
         try:
             lease = self._lease.enter_context(store.lease(self._session_s))
             store.do(Put(key_of(self._group, f"members/{name}"), self._log.name.encode(), lease))

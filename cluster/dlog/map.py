@@ -30,6 +30,7 @@ from node.kv.model import (
     result_of,
     unpack_result,
 )
+from node.kv.reserved import Scope
 
 Subject = Operation | Get | Range | ModelQuery
 T = TypeVar("T")
@@ -117,7 +118,9 @@ class Map:
             Txn(then=steps[n : n + OPERATIONS_MAX]) for n in range(0, len(steps), OPERATIONS_MAX)
         ]
         try:
-            result = result_of(await self.do(commands.request(Txn(compares, parts))))
+            result = result_of(
+                await self.do(commands.request(Txn(compares, parts), Scope.INTERNAL))
+            )
         except RefusedError as error:
             raise DefiniteError(f"the replicated map refuses the change: {error}") from None
         return result.revision if result.succeeded else 0
@@ -126,10 +129,10 @@ class Map:
 class _FencedMap(Map):
     def __init__(self, shared: Map, guard: Compare, refusal: Callable[[], ClientError]) -> None:
         super().__init__(shared.loop, shared._submit, shared.wall_ms)
-        self._guard, self._refusal = guard, refusal
+        self._shared, self._guard, self._refusal = shared, guard, refusal
 
     async def change(self, compares: Sequence[Compare], steps: Sequence[Step]) -> int:
-        revision = await super().change([self._guard, *compares], steps)
-        if not revision and not await super().change([self._guard], []):
+        revision = await self._shared.change([self._guard, *compares], steps)
+        if not revision and not await self._shared.change([self._guard], []):
             raise self._refusal()
         return revision
