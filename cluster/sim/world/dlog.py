@@ -31,6 +31,7 @@ from node.dlog.refusals import Problem
 from node.dlog.service import Dlog
 from node.kv import commands
 from node.lanes.client_wire import DlogRequest, encode_dlog_request
+from node.raft.messages import Message
 from node.raft.types import FOREVER, GroupId, NodeId
 from wal.common.quantities import MS, SECOND
 from wal.faults.draws import Stream
@@ -60,6 +61,9 @@ class LogWorld(NodeWorld, Protocol):
 
 class LogUsers:
     """They begin with the world. The ids of the partitions are their numbers."""
+
+    change_ns_max = 2 * SECOND
+    """The longest pause of the operator."""
 
     def __init__(self, world: LogWorld) -> None:
         self._world, self._plan = world, world.plan
@@ -95,6 +99,10 @@ class LogUsers:
         self._loop.lost(node)
         self._run()
 
+    def drops(self, message: Message) -> bool:
+        """Tell whether a message between nodes is lost, so that one group lags."""
+        return False
+
     def finish(self) -> None:
         """The faults are over: write a last record, and read everything."""
         self._healed.set(None)
@@ -105,11 +113,13 @@ class LogUsers:
         if self._busy:
             return [f"{name} is not done" for name in sorted(self._busy)]
         members = tuple(node.node for node in self._world.members())
-        self._last_heads = [
-            head
-            for head in self._last_heads
-            if not self._has_copies(head, set(with_substitutes(head.copyset, members)).issubset)
-        ]
+        copies = min(self._log.replication.n, len(members))
+
+        def is_repaired(head: Head) -> bool:
+            owners = set(with_substitutes(head.copyset, members))
+            return self._has_copies(head, lambda x: owners <= x and len(x & set(members)) >= copies)
+
+        self._last_heads = [head for head in self._last_heads if not is_repaired(head)]
         return [f"{head} is not repaired" for head in self._last_heads[:1]]
 
     def watch(self, node: SimNode) -> None:
@@ -206,7 +216,7 @@ class LogUsers:
         loop, router = self._loop, self._router()
         await self._publish(self._log)
         while not self._healed.done:
-            await loop.sleep(self._stream.below(2 * SECOND))
+            await loop.sleep(self._stream.below(self.change_ns_max))
             await self._change(router)
         while len(self._busy) > 1:
             await loop.sleep(20 * MS)
@@ -246,13 +256,16 @@ class LogUsers:
                 trimmed[number] = max(offset, trimmed.get(number, 0))
                 await router.ask(Trim(number, offset), deadline)
 
+    def _catalog(self) -> Catalog:
+        return Catalog((self._log,))
+
     async def _publish(self, log: LogSpec) -> None:
         """Let the leader of group 0 write the catalog. Start consumers for new partitions."""
         self._log, nodes = log, self._world.nodes
         for number in range(len(self.history.reads), len(log.partitions)):
             self.history.reads.append([])
             self._loop.spawn(self._consume(number, self.history.reads[-1]), self)
-        put = commands.put(CATALOG_KEY, Catalog((log,)).encode())
+        put = commands.put(CATALOG_KEY, self._catalog().encode())
         while True:
             if (leader := self._world.leader(_ROOT)) is not None:
                 known = cast("Dlog", nodes[leader].multi.service).partitions.get(0)

@@ -28,12 +28,13 @@ from wal.compression import Codec
 from wal.faults.draws import Stream
 from wal.policy import Prepare
 
-Profile = Literal["lite", "swarm", "soak", "dlog", "transactions"]
+Profile = Literal["lite", "swarm", "soak", "dlog", "transactions", "settings"]
 DEFAULT_PROFILE: Profile = "lite"
 PROFILES: tuple[Profile, ...] = get_args(Profile)
 """lite: five nodes and eight virtual seconds, every kind of fault. swarm: sizes, latencies and the
 kinds of faults themselves are drawn. soak: a minute of many faults. dlog: producers and consumers of a
-distributed log, instead of clients of the map. transactions: the same in transactions, and Percolator."""
+distributed log, instead of clients of the map. transactions: the same in transactions, and Percolator.
+settings: a log whose settings and members change while group 0 lags."""
 
 
 _SEGMENT_BYTES = 64 << 10
@@ -110,6 +111,8 @@ class Plan:
     """Whether they use transactions (`cluster.sim.world.transactions`)."""
     leases: bool = field(default=False, kw_only=True)
     """Whether one more client holds leases of keys (`cluster.sim.world.holder`). It needs one group."""
+    log_settings: bool = field(default=False, kw_only=True)
+    """Whether the log's settings change while group 0 lags (`cluster.sim.world.log_settings`)."""
 
     @property
     def keeps_time(self) -> bool:
@@ -297,11 +300,37 @@ def _draw_dlog(seed: int) -> Plan:
     )
 
 
+def _draw_settings(seed: int) -> Plan:
+    """Draw a log with a late restart and a slow replay. A node may leave, and another one join later."""
+    plan, stream = _draw_dlog(seed), Stream(seed, "settings")
+    faults = [x for x in plan.faults if x.kind not in (FaultKind.WIPE, FaultKind.MEMBERS)][:3]
+    story = [(5, FaultKind.CRASH, stream.pick(("all", "all", "leader")), 0)]
+    if stream.chance(500):
+        story.append((4, FaultKind.MEMBERS, "none", 1))
+        if draw_replication(seed, plan.nodes).w > 1:
+            story.append((1, FaultKind.MEMBERS, "one", 0))
+    first = max(fault.number for fault in plan.faults) + 1
+    for number, (second, kind, victims, amount) in enumerate(story, first):
+        at_ns = second * SECOND + stream.below(SECOND)
+        faults.append(ScheduledFault(number, at_ns, kind, victims, 50 * MS, amount))
+    return replace(
+        plan,
+        operations=40,
+        safety_ns=7 * SECOND,
+        faults=tuple(sorted(faults, key=lambda fault: (fault.at_ns, fault.number))),
+        turn_ns=stream.pick((MS, 5 * MS)),
+        apply_ns=0,
+        log_settings=True,
+        profile="settings",
+    )
+
+
 _DRAWN: dict[Profile, Callable[[int], Plan]] = {
     "lite": _draw_lite,
     "swarm": _draw_swarm,
     "soak": _draw_soak,
     "dlog": _draw_dlog,
+    "settings": _draw_settings,
     "transactions": lambda seed: replace(
         _draw_dlog(seed), transactions=True, profile="transactions"
     ),

@@ -23,6 +23,7 @@ from cluster.sim.world.faults import FaultPlay
 from cluster.sim.world.heap import EventHeap
 from cluster.sim.world.holder import LeaseHolder
 from cluster.sim.world.lives import LifePlay
+from cluster.sim.world.log_settings import SettingsUsers
 from cluster.sim.world.members import Operator
 from cluster.sim.world.network import Network
 from cluster.sim.world.node import Assemble, SimNode
@@ -98,7 +99,8 @@ class World:
         self.nodes = {node: SimNode(self, node, build) for node in voters}
         """Every node that there ever was, by number."""
         self._seals = SealWatch(plan)
-        users = TransactionUsers if plan.transactions else LogUsers
+        plain = SettingsUsers if plan.log_settings else LogUsers
+        users = TransactionUsers if plan.transactions else plain
         self.log = users(self) if plan.dlog_groups else None
         self.clients = [SimClient(self, n) for n in range(1, plan.clients + 1) if not self.log]
         is_probed = not self.log and any(fault.kind in LIVES for fault in plan.faults)
@@ -400,6 +402,8 @@ class World:
 
     def holds(self, message: Message, frame: object) -> bool:
         """See `NodeWorld`."""
+        if self.log is not None and self.log.drops(message):
+            return True
         return self._lives.holds(message, frame)
 
     def applied(
