@@ -112,6 +112,7 @@ class GroupRuntime:
         self._waiting: dict[Index, _Waiting] = {}
         self._reads: dict[object, ReadRequest] = {}
         """The reads that wait for the core, by their contexts."""
+        self._own_reads: dict[object, Callable[[ReadGrant], None]] = {}
         self._granted: deque[tuple[Index, ReadRequest]] = deque()
         """Sorted by the index that each read needs, so that none waits behind one that needs more."""
         self._loading: tuple[Loaded, Iterator[None]] | None = None
@@ -185,6 +186,13 @@ class GroupRuntime:
         entries = [encode_open_session(), *entries, encode_close_session(session, len(entries) + 1)]
         self._append([(1, len(entry).to_bytes(4, "little") + entry) for entry in entries], now)
         return True
+
+    def read_own(self, answer: Callable[[ReadGrant], None]) -> None:
+        """Ask for the index of a linearizable read. The caller must wait until that index is applied."""
+        self.attention[self._group] = self
+        self._next_context += 1
+        self._own_reads[self._next_context] = answer
+        self.core.read(ReadContext(self._next_context))
 
     # ---- clients -------------------------------------------------------------------------
 
@@ -306,6 +314,8 @@ class GroupRuntime:
         for grant in grants:
             request = self._reads.pop(grant.context, None)
             if request is None:
+                if answer := self._own_reads.pop(grant.context, None):
+                    answer(grant)
                 continue
             if grant.ok:
                 self._grant(grant.index, request)
@@ -387,7 +397,7 @@ class GroupRuntime:
     def needs_core(self) -> bool:
         """Whether there are client requests or leases that need a group that is not quiescent."""
         keeps_time = self._has_leases and self.core.role is Role.LEADER
-        return keeps_time or bool(self._gathered or self._reads)
+        return keeps_time or bool(self._gathered or self._reads or self._own_reads)
 
     @property
     def has_backlog(self) -> bool:

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from cluster.system.exits import UsageError
-from cluster.view.dlog import missing_records, stopped
+from cluster.view.dlog import missing_records, repairs, stopped
 from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.tables import obstacles
 
@@ -78,6 +78,8 @@ class Conditions:
     def _log_problems(self, frame: ClusterFrame) -> list[str]:
         is_asked = any(term.needs_logs(frame) for term in self.terms)
         late = [f"the broker {frame.names(x)} waits for its session" for x in frame.late_brokers()]
+        if any(term.name == "caughtup" and term.needs_logs(frame) for term in self.terms):
+            late += repairs(frame)
         return stopped(frame) + missing_records(frame) + late if is_asked else []
 
     def missing(self, frame: ClusterFrame) -> str:

@@ -88,11 +88,30 @@ def stopped(frame: ClusterFrame) -> list[str]:
     ]
 
 
+def repairs(frame: ClusterFrame) -> list[str]:
+    """Name each node that may still lack copies of records from earlier epochs."""
+    found = reports(frame)
+    if not any(report.total for report in found.values()):
+        return []
+    return [
+        f"n{x.node} is still checking its copies of log records"
+        for x in frame.nodes
+        if x.node not in found or not found[x.node].members or found[x.node].repairing
+    ]
+
+
 def troubles(frame: ClusterFrame) -> list[str]:
-    """Say what is wrong with the logs, in at most two lines."""
+    """Say what is wrong with the logs, in at most three lines."""
     stuck = [row for row in partitions(frame) if row.problem]
     more = f" (and {len(stuck) - 1} more)" if len(stuck) > 1 else ""
     lines = [f"log {row.log}, partition {row.number}{more}: {row.problem}" for row in stuck[:1]]
+    held = {partition for report in reports(frame).values() for partition in report.held}
+    lines += [
+        f"log {row.log}, partition {row.number}: retention waits for an open transaction;"
+        f" if it has expired, `raftdeck dlog consume {row.log}` aborts it"
+        for row in (partitions(frame) if held else ())
+        if row.id in held
+    ][:1]
     return lines + (missing_records(frame) or _lost_records(frame))
 
 

@@ -18,11 +18,13 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from node.dlog.catalog import Segments
+from node.dlog.catalog import LogSpec, Segments
+from node.dlog.epochs import PartitionState
 from node.dlog.host import Host, Known
-from node.dlog.loop import Later
+from node.dlog.loop import Later, Signal
 from node.dlog.messages import Describe
 from node.dlog.records import Batch, Head, Origin, Totals, pack, unpack_records
+from node.dlog.refusals import Problem
 from node.dlog.storage import Storage
 from node.limits import MIB
 from wal.checksum import crc32c
@@ -39,6 +41,8 @@ _HEADS_PER_TURN: Final = 1_024
 class _Progress(msgspec.Struct):
     """How far a node is with one partition. After a start, it finds the segments again."""
 
+    rules: Segments | None = None
+    """The other fields hold only for these rules."""
     due: int = 0
     """Without segments: the total size above which the next pass begins."""
     walked: int = 0
@@ -61,10 +65,10 @@ class Cleaner:
     def __init__(self, host: Host) -> None:
         self._host = host
         self._progress: defaultdict[int, _Progress] = defaultdict(_Progress)
-        self._wanted: dict[int, Later[bool]] = {}
+        self._wanted: dict[int, Later[Problem | None]] = {}
 
-    def compact(self, partition: int) -> Later[bool]:
-        """Ask for a pass up to the checkpoint, regardless of segments. False: the disk is full."""
+    def compact(self, partition: int) -> Later[Problem | None]:
+        """Ask for a pass up to the checkpoint, regardless of segments. None: it is done."""
         return self._wanted.setdefault(partition, Later())
 
     async def run(self, storage: Storage) -> None:
@@ -73,12 +77,18 @@ class Cleaner:
         while True:
             for partition, known in list(host.partitions.items()):
                 if known.log.compact and not storage.log.disk_full:
+                    if self._progress[partition].rules != known.log.segments:
+                        self._progress[partition] = _Progress(known.log.segments)
                     await self._look(storage, known, self._progress[partition])
             wanted, self._wanted = self._wanted, {}
             for partition, done in wanted.items():
+                left = None
                 if (asked := host.partitions.get(partition)) and not storage.log.disk_full:
-                    await _compact(host, storage, asked, asked.state.checkpoint.offset)
-                done.set(not storage.log.disk_full)
+                    left = await self._pass(
+                        storage, asked, asked.log, asked.state.checkpoint.offset
+                    )
+                problem = Problem.NOT_READY if left is None else None
+                done.set(Problem.DISK_FULL if storage.log.disk_full else problem)
             for partition in self._progress.keys() - host.partitions.keys():
                 del self._progress[partition]
             await storage.collect()
@@ -86,11 +96,12 @@ class Cleaner:
 
     async def _look(self, storage: Storage, known: Known, progress: _Progress) -> None:
         """Without segments, a partition is due when it has grown by half of what was left."""
-        host, rules, checkpoint = self._host, known.log.segments, known.state.checkpoint
-        if rules is None:
+        host, log, checkpoint = self._host, known.log, known.state.checkpoint
+        if (rules := log.segments) is None:
             if checkpoint.totals.size > progress.due:
-                left = await _compact(host, storage, known, checkpoint.offset)
-                progress.due = checkpoint.totals.size + left // 2
+                left = await self._pass(storage, known, log, checkpoint.offset)
+                if left is not None:
+                    progress.due = checkpoint.totals.size + left // 2
             return
         for count, head in enumerate(_heads(storage, known, progress.walked), 1):
             _place(head, rules, progress)
@@ -103,7 +114,30 @@ class Cleaner:
         end, totals = progress.cleanable
         dirty = totals.size - progress.cleaned
         if dirty > rules.dirty_ratio * (dirty + progress.left):
-            progress.cleaned, progress.left = totals.size, await _compact(host, storage, known, end)
+            left = await self._pass(storage, known, log, end)
+            if left is not None:
+                progress.cleaned, progress.left = totals.size, left
+
+    async def _pass(self, storage: Storage, known: Known, log: LogSpec, below: int) -> int | None:
+        """Compact if the settings in `log` are confirmed (`node.dlog.barrier`). Return the bytes left, or None."""
+        host, state, partition = self._host, known.state, known.partition.id
+        await self._confirm(storage)
+        if host.partitions.get(partition) is not known or known.log != log or not log.compact:
+            return None
+        return await _compact(host, storage, partition, state, below)
+
+    async def _confirm(self, storage: Storage) -> None:
+        """Keep freeing space meanwhile, because group 0 may be waiting for it."""
+        loop, confirmed, news = self._host.loop, Later[None](), Signal()
+
+        async def confirm() -> None:
+            await self._host.confirm()
+            confirmed.set(None)
+            news.fire()
+
+        loop.spawn(confirm())
+        while not await loop.until(lambda: confirmed.done, news, SECOND // 4):
+            await storage.collect()
 
 
 def _heads(storage: Storage, known: Known, start: int) -> Iterator[Head]:
@@ -133,9 +167,10 @@ def _place(head: Head, rules: Segments, progress: _Progress) -> None:
     progress.walked, progress.totals = head.end, totals
 
 
-async def _compact(host: Host, storage: Storage, known: Known, below: int) -> int:
+async def _compact(
+    host: Host, storage: Storage, partition: int, state: PartitionState, below: int
+) -> int:
     """Make one pass, from an offset backwards. Return how many bytes are left there."""
-    state, partition = known.state, known.partition.id
     keys, left, work = _Keys(), 0, 0
     written: Later[None] | None = None
     for epoch in reversed(state.epochs):

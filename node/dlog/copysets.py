@@ -48,10 +48,13 @@ def possible(rule: Rule, nodes: Nodes, copies: int, scatter: int) -> tuple[Nodes
 
 
 @lru_cache(4096)
-def with_substitutes(nodes: Nodes, members: Nodes) -> Nodes:
-    """Replace those of `nodes` that have left the cluster by other members, as far as there are any."""
+def with_substitutes(nodes: Nodes, members: Nodes, copies: int = 0) -> Nodes:
+    """Replace those of `nodes` that have left the cluster by other members, as far as there are any.
+
+    A copyset from a cluster that was too small also grows to `copies` nodes.
+    """
     order = sorted(rendezvous(nodes, members), key=lambda member: member not in nodes)
-    return tuple(sorted(order[: len(nodes)]))
+    return tuple(sorted(order[: max(copies, len(nodes))]))
 
 
 def p_loss(nodes: int, copies: int, copysets: int, failed: int) -> float:

@@ -49,6 +49,9 @@ class Host(Protocol):
     leaving: Nodes
     partitions: dict[int, Known]
 
+    async def confirm(self) -> None:
+        """Wait until the catalog and `members` are at least as new as this call (`node.dlog.barrier`)."""
+
     def up(self) -> set[int]:
         """Return this node, and those that it has heard lately. Only a leader hears all."""
 

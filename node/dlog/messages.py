@@ -82,7 +82,7 @@ class FindTime(Request, frozen=True):
 
 
 class Trim(Request, frozen=True):
-    """Give up the records below an offset. `Done` has the new start."""
+    """Give up the records below an offset, but none of an open transaction. `Done` has the new start."""
 
     offset: Natural
 

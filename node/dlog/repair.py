@@ -1,4 +1,4 @@
-"""A storage node copies the batches that it has missed, and those of a node that it replaces.
+"""A storage node copies the batches that it has missed, those of a node that it replaces, and those with too few copies.
 
 It walks through each partition up to the checkpoint. It asks other nodes only where it has no batch itself.
 """
@@ -47,6 +47,8 @@ class Repair:
 
     def __init__(self, host: Host, storage: Storage) -> None:
         self.repaired = 0
+        self.has_begun = False
+        """Whether the members are confirmed. A node that replays old ones must not copy for them."""
         self._host, self._storage = host, storage
         self._pace = copies.PacedFetch(host.loop)
         self._walks: defaultdict[int, _Walk] = defaultdict(_Walk)
@@ -69,6 +71,18 @@ class Repair:
             for epoch in known.state.epochs
         )
 
+    def may_lack_copies(self, known: Known) -> bool:
+        """Tell whether a closed epoch is not checked, or the open one is from before a change of the members."""
+        state = known.state
+        epoch, checked = state.open_epoch, self._walks[known.partition.id].reached
+        if max(checked, state.start) < (epoch.start if epoch else state.checkpoint.offset):
+            return True
+        if epoch is None:
+            return False
+        possible = len(known.log.candidates(self._host.members, epoch.sequencer))
+        is_short = len(epoch.placement.nodes) < min(epoch.placement.replication.n, possible)
+        return is_short or self._has_former_members(epoch)
+
     def silent(self, known: Known) -> set[int]:
         """Return the nodes that may have missing records, but did not answer."""
         walk = self._walks[known.partition.id]
@@ -80,6 +94,8 @@ class Repair:
     async def run(self, news: Signal) -> None:
         """Take one step in each partition in turn, for ever."""
         loop, partitions = self._host.loop, self._host.partitions
+        await self._host.confirm()
+        self.has_begun = True
         while True:
             for known in filter(self._has_work, list(partitions.values())):
                 await self._step(known, self._walks[known.partition.id])
@@ -104,7 +120,9 @@ class Repair:
         epoch, gaps = state.epoch_at(start), list[Gap]()
         if epoch is not None and start < state.checkpoint.offset:
             end = epoch.limit(state.checkpoint.offset)
-            if self._host.node in epoch.placement.nodes or self._has_former_members(epoch):
+            nodes = epoch.placement.nodes
+            is_short = len(nodes) < epoch.placement.replication.n
+            if self._host.node in nodes or is_short or self._has_former_members(epoch):
                 span = Describe(known.partition.id, epoch.number, start, end)
                 end, gaps = await self._check(epoch, span)
         assert end >= start, "a step never goes back"
@@ -130,7 +148,8 @@ class Repair:
             for each in stretch
             if isinstance(each, Found)
             and host.node not in each.holders
-            and host.node in with_substitutes(each.head.copyset, host.members)
+            and host.node
+            in with_substitutes(each.head.copyset, host.members, epoch.placement.replication.n)
         ]
         while wanted and (count := await self._copy(wanted)):
             del wanted[:count]

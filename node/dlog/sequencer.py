@@ -38,9 +38,10 @@ from node.dlog.messages import (
     Total,
 )
 from node.dlog.producers import Open, Producers, ProducerState
-from node.dlog.records import PAYLOAD_BYTES_MAX, Head, Totals, unpack_records
+from node.dlog.records import PAYLOAD_BYTES_MAX, Head, Nodes, Totals, unpack_records
 from node.dlog.recovery import Recovery
 from node.dlog.refusals import Problem, RefusalError
+from node.dlog.retention import Retention
 from node.dlog.status import Phase
 from node.limits import MIB
 from node.raft.types import Buffer
@@ -86,13 +87,15 @@ class Sequencer:
         self._problem = ""
         self._blocker: _Blocker | None = None
         self._recovery: Recovery | None = None
-        self._totals = known.state.checkpoint.totals
+        self.totals = known.state.checkpoint.totals
         self._producers = Producers(known.state.checkpoint.producers, known.state.checkpoint.open)
         """Both are as of `released`."""
         self._accepted = Producers()
         """As of `next_offset`."""
         self._window: deque[_Flight] = deque()
         self._window_bytes = self._tail_batches = 0
+        self.retention = Retention(host, known, self)
+        self._unconfirmed_at: int | None = None
         self._loop.spawn(self._run(), self)
 
     @property
@@ -105,6 +108,16 @@ class Sequencer:
         """Whether `released` is the end of the partition. That also holds if it lacks nodes for an epoch."""
         is_closed = self.phase == "opening" and self._known.state.open_epoch is None
         return self.is_ready or (is_closed and self._blocker is _Blocker.NODES)
+
+    @property
+    def unconfirmed_ns(self) -> int:
+        """How long it has been waiting for group 0."""
+        return 0 if self._unconfirmed_at is None else self._loop.now - self._unconfirmed_at
+
+    @property
+    def nodes(self) -> Nodes:
+        """The node set of the open epoch, even if that is only proposed."""
+        return self._state.open_epoch.placement.nodes if self._state.open_epoch else ()
 
     @property
     def oldest(self) -> Open | None:
@@ -133,6 +146,10 @@ class Sequencer:
             down = set(placement.nodes) - up
             if down and not placement.can_write(up) and not self._can_renew():
                 return f"{Problem.NO_QUORUM}: {names(down)} down"
+        if self.unconfirmed_ns > SECOND:
+            return (
+                f"n{self._host.node} must first catch up with group 0, which has the log's settings"
+            )
         return self._recovery.problem if self._recovery else self._problem
 
     def ends(self) -> Ends:
@@ -142,7 +159,7 @@ class Sequencer:
         epochs = [(epoch.number, epoch.start) for epoch in state.epochs]
         if not epochs or epochs[-1][0] != self.term:  # it has ended, or lacks nodes
             epochs.append((self.term, self.released))
-        newest_ms = self._totals.time_ms
+        newest_ms = self.totals.time_ms
         return Ends(self.term, state.start, self.released, self.oldest, newest_ms, tuple(epochs))
 
     def depose(self) -> None:
@@ -154,17 +171,19 @@ class Sequencer:
     # ---- the life of an epoch -------------------------------------------------------------
 
     async def _run(self) -> None:
-        self._loop.spawn(self._retain(), self)
+        self._loop.spawn(self.retention.run(), self)
         if self._state.open_epoch is not None:
             await self._close(self._state.open_epoch)
         self._accepted = Producers(self._producers.states(), self._producers.open.values())
         self.next_offset = self.released
         self._enter("opening")
+        await self._confirm()
         await self._await_contact()
         while blocked := self._why_not_open():
             self._blocker, self._problem = blocked[0], blocked[0].value.format(blocked[1])
             await self._commit()
             await self._loop.until(lambda: not self._why_not_open(), self._known.changed)
+            await self._confirm()
         self._blocker, self._problem = None, ""
         if self._shall_end or self._state.ended:
             self._state = replace(self._state, ended=True)
@@ -172,6 +191,11 @@ class Sequencer:
             self._enter("ended")
         else:
             await self._lead()
+
+    async def _confirm(self) -> None:
+        self._unconfirmed_at = self._loop.now
+        await self._host.confirm()
+        self._unconfirmed_at = None
 
     async def _close(self, epoch: Epoch) -> None:
         """Recover an epoch. Its closing record goes to Raft with the next commit."""
@@ -181,6 +205,8 @@ class Sequencer:
             self._enter("sealing")
             tail = recovery.tail(await recovery.seal())
             self._enter("recovering")
+            if len(self._host.members) < epoch.placement.replication.w:
+                await self._confirm()  # only a cluster that has really shrunk may keep fewer copies
             if await recovery.complete(tail, timeout):
                 break
         self._recovery = None
@@ -251,7 +277,7 @@ class Sequencer:
     async def _commit(self) -> None:
         """Write our state with a new checkpoint, and wait until Raft has applied it."""
         producers, opened = self.producers()
-        checkpoint = Checkpoint(self.released, self._totals, producers, opened)
+        checkpoint = Checkpoint(self.released, self.totals, producers, opened)
         assert checkpoint.offset >= self._state.checkpoint.offset, "released offsets stay released"
         assert self._state.start <= checkpoint.offset, "only released records are trimmed"
         assert checkpoint.stable <= checkpoint.offset
@@ -317,7 +343,7 @@ class Sequencer:
         """It is set when the batch that was just numbered is released, or when the term ends."""
         return self._window[-1].answer
 
-    async def confirm_term(self) -> None:
+    async def confirm_term(self, wait_ns: int = 0) -> None:
         """Raise `RefusalError` unless Raft still commits for this sequencer."""
         confirmed: Later[None] = Later()
 
@@ -327,7 +353,8 @@ class Sequencer:
             self._known.changed.fire()
 
         self._loop.spawn(commit(), self)  # `depose` cancels it
-        if not await self._loop.until(lambda: confirmed.done, self._known.changed, _CONFIRM_NS):
+        timeout = max(wait_ns, _CONFIRM_NS)
+        if not await self._loop.until(lambda: confirmed.done, self._known.changed, timeout):
             raise RefusalError(Problem.NOT_READY, "the sequencer cannot confirm its term")
 
     def _number(self, request: Append, times: list[int]) -> Head:
@@ -345,7 +372,7 @@ class Sequencer:
         if copyset is None:
             self._avoid_dead_nodes()
             raise RefusalError(Problem.NO_QUORUM, f"{names(set(placement.nodes) - up)} down")
-        before = self._window[-1].head.totals if self._window else self._totals
+        before = self._window[-1].head.totals if self._window else self.totals
         now_ms = max(before.appended_ms, self._host.wall_ms())
         time_ms = max(before.time_ms, *times, 0 if all(times) else now_ms)
         return Head(
@@ -409,21 +436,21 @@ class Sequencer:
         self._known.changed.fire()
 
     def _count(self, head: Head) -> None:
-        self.released, self._totals = head.end, head.totals
+        self.released, self.totals = head.end, head.totals
         self._producers.add(head)
 
     # ---- trimming -------------------------------------------------------------------------
 
     def trim(self, offset: int) -> None:
-        """Begin to give up the released records below an offset. This works in any phase."""
-        if self._state.start < offset <= self.released:
+        """Begin to give up the stable records below an offset. This works in any phase."""
+        if self._state.start < offset <= self.stable:
             self._state = replace(self._state, start=offset)
             self._loop.spawn(self._commit(), self)
 
     async def search(self, total: Total, limit: int) -> int:
         """Return an offset before which a total is below a limit. If nodes are down, it may be too low."""
         offset, released = self._state.start, self.released
-        if getattr(self._totals, total) < limit:
+        if getattr(self.totals, total) < limit:
             return released
         for epoch in self._state.epochs:
             request = Search(self._id, epoch.number, offset, epoch.limit(released), total, limit)
@@ -432,28 +459,6 @@ class Sequencer:
             if offset < request.end:
                 break
         return offset
-
-    async def _retain(self) -> None:
-        """Trim whole batches by time and by size."""
-        known, searched = self._known, 0
-
-        def may_expire() -> bool:
-            return known.log.retain_s > 0 and self._state.start < self.released
-
-        def excess() -> int:
-            return self._totals.size - known.log.retain_bytes if known.log.retain_bytes else 0
-
-        def has_work() -> bool:
-            return may_expire() or excess() > searched
-
-        while await self._loop.until(has_work, known.changed):
-            if excess() > searched:
-                searched = excess()
-                self.trim(await self.search("size", searched + 1))
-            if may_expire():
-                oldest_ms = self._host.wall_ms() - 1000 * known.log.retain_s
-                self.trim(await self.search("appended_ms", max(0, oldest_ms)))
-            await self._loop.sleep(SECOND // 2 if known.log.retain_bytes else 2 * SECOND)
 
 
 def _times_of(request: Append) -> list[int]:

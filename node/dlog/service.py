@@ -15,6 +15,7 @@ from typing import Final, cast
 import msgspec
 
 from node.dlog import messages as m
+from node.dlog.barrier import ReadBarrier
 from node.dlog.catalog import CATALOG_KEY, Catalog
 from node.dlog.cleaner import Cleaner
 from node.dlog.epochs import PartitionState, pack_state, unpack_state
@@ -31,11 +32,12 @@ from node.dlog.storage import Storage
 from node.formats import NewerFormatError
 from node.kv import commands
 from node.kv.machine import KeyValueMachine
-from node.kv.model import TO_THE_END
+from node.kv.model import TO_THE_END, Item
 from node.lanes.client_wire import RequestError
 from node.limits import MIB
 from node.multiraft import MultiRaft
 from node.ports import LogStore, ReplySink, Transport
+from node.raft.cause import Reason
 from node.raft.messages import Parcel
 from node.raft.types import FOREVER, Buffer, GroupId, NodeId, Role, Term
 from node.runtime import GroupRuntime
@@ -84,6 +86,7 @@ class Dlog:
         self._raft, self._groups, self._ports = raft, groups, ports
         self._transport, self._replies, self._disk = shared
         self._root = raft.groups[_FIRST_GROUP]
+        self._barrier = ReadBarrier(self.loop, self._root)
         self._removed: set[int] = set()
         self._repair: Repair | None = None
         self._cleaner = Cleaner(self)
@@ -91,6 +94,7 @@ class Dlog:
         self._news = Signal()
         self._outbox: dict[int, list[Buffer]] = {}
         self._outbox_bytes = self._catalog_revision = self._readers = 0
+        self._has_begun = False
         self._root_applied, self._look_at = -1, -FOREVER
         self._followed: dict[GroupId, tuple[int, int]] = {}
         """For each group with partitions: its applied index, and the term in which we lead (or 0)."""
@@ -112,16 +116,20 @@ class Dlog:
     def turn(self, now: int) -> None:
         """See `Service`."""
         self.loop.now = now
-        if now >= self._look_at and self._root_applied != self._root.applied:
+        is_due = now >= self._look_at or self._barrier.is_awaited
+        if is_due and self._root_applied != self._root.applied:
             self._look_at = now + _LOOK_NS
             self._follow_root()
         if not self.loop:
             return
         self._up = set()
+        self._barrier.turn(self._root_applied)
+        if self._barrier.is_awaited and not self._root.core.leader:
+            self._pass_on_unconfirmed()
         for number, followed in self._followed.items():
             group = self._raft.groups[number]
             seen = group.applied, _term_led(group)
-            if seen != followed:
+            if seen != followed and not (seen[1] and group.is_loading):
                 self._followed[number] = seen
                 self._follow(group, seen[1])
         if self.storage is not None:
@@ -142,7 +150,7 @@ class Dlog:
             self._begin_repair()
 
     def _follow_root(self) -> None:
-        """Take the members and the catalog from group 0."""
+        """Take the members and the catalog from group 0. They may be old: see `node.dlog.barrier`."""
         if self._root.is_loading:
             return
         self._root_applied = self._root.applied
@@ -151,19 +159,24 @@ class Dlog:
             self.members = members
             self._begin_repair()
             self._tell_all()
-        item = cast("KeyValueMachine", self._root.machine).state.get(CATALOG_KEY)
-        if item is None or item.mod_revision == self._catalog_revision:
+        item = self._catalog_item()
+        revision = item.mod_revision if item else 0
+        if revision == self._catalog_revision:
             return
-        if not self._catalog_revision:
+        if not self._has_begun:
+            self._has_begun = True
             self.loop.spawn(self._keep_house())
-        self._catalog_revision = item.mod_revision
-        try:
-            catalog = Catalog.decode(bytes(item.value))
-        except (ValueError, NewerFormatError):
-            return  # any client can write this key; `Admin` reports it
+        self._catalog_revision, catalog = revision, Catalog()
+        # Any client can write this key; `Admin` reports it.
+        with contextlib.suppress(ValueError, NewerFormatError):
+            catalog = Catalog.decode(bytes(item.value)) if item else catalog
         self._take_catalog(catalog)
 
+    def _catalog_item(self) -> Item | None:
+        return cast("KeyValueMachine", self._root.machine).state.get(CATALOG_KEY)
+
     def _take_catalog(self, catalog: Catalog) -> None:
+        """Run exactly the partitions of a catalog. Delete only the records that it names as removed."""
         self._node_sets = None
         for log in catalog.logs:
             for number, partition in enumerate(log.partitions):
@@ -175,9 +188,15 @@ class Dlog:
             self._removed.add(removed)
             if self.storage is not None:
                 self.storage.follow(removed, None)
-        for removed in sorted(self._removed & self.partitions.keys()):
-            self._depose(removed)
-            del self.partitions[removed]
+        listed = {each.id for log in catalog.logs for each in log.partitions} - self._removed
+        for gone in sorted(self.partitions.keys() - listed):
+            if gone in self.sequencers and gone not in self._removed:
+                self.end_term(
+                    gone, self.sequencers[gone].term
+                )  # if it returns, it needs a new epoch
+            self._depose(gone)
+            del self.partitions[gone]
+            self._revisions.pop(gone, None)
         self._tell_all()
 
     def _follow(self, group: GroupRuntime, term: int) -> None:
@@ -215,6 +234,16 @@ class Dlog:
             self.sequencers.pop(partition).depose()
             self.partitions[partition].changed.fire()
 
+    def _pass_on_unconfirmed(self) -> None:
+        """Hand over the partitions that wait for group 0, because the next node may reach its leader."""
+        for partition, sequencer in self.sequencers.items():
+            if sequencer.unconfirmed_ns > 3 * self._root.core.timeouts.high:
+                group = self._raft.groups[self._group_of(partition)]
+                others = self.up().intersection(group.core.membership.voters) - {self.node}
+                if others and not group.core.hands_over:
+                    target = min(others, key=lambda node: (node < self.node, node))
+                    group.transfer(NodeId(target), Reason.REQUEST, self.loop.now)
+
     def _group_of(self, partition: int) -> GroupId:
         return GroupId(self._groups[partition % len(self._groups)])
 
@@ -245,6 +274,10 @@ class Dlog:
             self.loop.spawn(self._repair.run(self._news), self._repair)
 
     # ---- `Host` ---------------------------------------------------------------------------
+
+    async def confirm(self) -> None:
+        """See `Host`."""
+        await self._barrier.confirm()
 
     def up(self) -> set[int]:
         """See `Host`."""
@@ -375,8 +408,8 @@ class Dlog:
             raise RefusalError(Problem.NOT_READY, "the node knows no such compacted partition")
         if known.state.checkpoint.offset - repair.behind(known) < request.offset:
             raise RefusalError(Problem.NOT_READY, "the node has not checked all its copies yet")
-        if not await self._cleaner.compact(request.partition):
-            raise RefusalError(Problem.DISK_FULL)
+        if problem := await self._cleaner.compact(request.partition):
+            raise RefusalError(problem)
         return m.Done()
 
     async def _wait_for_turn_to_read(self) -> None:
@@ -401,6 +434,8 @@ class Dlog:
                 raise RefusalError(Problem.NOT_READY, sequencer.problem)
             return m.ProducerList(*sequencer.producers())
         if isinstance(request, m.EndEpoch):
+            if request.accept_loss:
+                await self.confirm()  # a node that has just joined must not count as removed
             if request.drain:
                 await self.drain(request.partition)
             sequencer.end_epoch(request)
@@ -410,6 +445,9 @@ class Dlog:
             if offset > sequencer.released:
                 problem = Problem.BAD_REQUEST if sequencer.is_ready else Problem.NOT_READY
                 raise RefusalError(problem, f"the partition ends at offset {sequencer.released}")
+            if offset > sequencer.stable and not sequencer.knows_end:
+                raise RefusalError(Problem.NOT_READY, sequencer.problem)
+            offset = min(offset, sequencer.stable)
             sequencer.trim(offset)
             if not await self.loop.until(
                 lambda: known.state.start >= offset, known.changed, SECOND
@@ -475,7 +513,7 @@ class Dlog:
             raise RefusalError(Problem.NOT_READY, sequencer.problem)
         ends = sequencer.ends()
         if request.confirm:
-            await sequencer.confirm_term()
+            await sequencer.confirm_term(request.wait_ms * MS)
         return ends
 
     # ---- status ---------------------------------------------------------------------------
@@ -484,7 +522,8 @@ class Dlog:
         """Return the status; None if the cluster has never had a log."""
         storage, repair, everything = self.storage, self._repair, self.partitions.values()
         if storage is None or repair is None:
-            return None
+            has_logs = self._has_begun or (not self._root.is_loading and self._catalog_item())
+            return DlogSnapshot(total=len(everything)) if has_logs else None
         shown = (
             known
             for partition, known in self.partitions.items()
@@ -498,6 +537,8 @@ class Dlog:
         needed = {node for known in everything for node in repair.silent(known)}
         for partition in blocked:
             needed.update(self.partitions[partition].state.epochs[-1].placement.nodes)
+        moving = {x.partition.id for x in everything if repair.needs_former_members(x)}
+        moving.update(n for n, x in self.sequencers.items() if set(x.nodes) - set(self.members))
         tells_groups = self._root.core.leader in (0, self.node) and not self._root.is_loading
         if tells_groups:
             self._consumers.look(cast("KeyValueMachine", self._root.machine).state, self.loop.now)
@@ -511,9 +552,11 @@ class Dlog:
             repaired=repair.repaired,
             behind=sum(map(repair.behind, everything)),
             missing=sum(map(repair.missing, everything)),
-            members=self.members if self._is_current() else (),
+            members=self.members if repair.has_begun and self._is_current() else (),
             leaving=self.leaving,
-            moving=tuple(x.partition.id for x in everything if repair.needs_former_members(x)),
+            moving=tuple(sorted(moving)),
+            repairing=sum(map(repair.may_lack_copies, everything)),
+            held=tuple(n for n, x in self.sequencers.items() if x.retention.is_held),
             blocked=tuple(blocked),
             needed=tuple(sorted(needed)),
             node_sets=self._node_sets,

@@ -104,6 +104,7 @@ class DlogSnapshot:
     missing: int = 0
     """Records that no node had that answered."""
     members: tuple[int, ...] = ()
+    """Empty until it has caught up with all groups. Until then, the other fields may be old."""
     leaving: tuple[int, ...] = ()
     """The nodes that it also asks for missing records."""
     moving: tuple[int, ...] = ()
@@ -117,3 +118,7 @@ class DlogSnapshot:
     groups: tuple[GroupSnapshot, ...] = field(default=(), kw_only=True)
     """The consumer groups, if it leads group 0 or knows no leader of it."""
     has_more_groups: bool = field(default=False, kw_only=True)
+    repairing: int = field(default=0, kw_only=True)
+    """In how many partitions it may lack copies from earlier epochs, or from before a change of the members."""
+    held: tuple[int, ...] = field(default=(), kw_only=True)
+    """The partitions that it leads, and whose retention waits for an open transaction."""

@@ -19,7 +19,9 @@ from node.dlog import cleaner
 from node.dlog.quorums import Placement
 from node.dlog.recovery import Recovery
 from node.dlog.repair import Repair
+from node.dlog.retention import Retention
 from node.dlog.sequencer import Sequencer
+from node.dlog.service import Dlog
 from node.dlog.storage import Storage
 
 Edit = tuple[Any, str, str]
@@ -41,7 +43,7 @@ BUGS: dict[str, Edit] = {
     "a duplicate is answered before its quorum": (Sequencer.append, "if flight is None", "if True"),
     "a timeout counts as a refusal": (writer._Lane._send, " and reply.problem.is_definite", ""),
     "compaction keeps the oldest record": (cleaner._Keys.without_older, "reversed(", "("),
-    "nobody takes over from a removed node": (Repair._check, "with_substitutes(each.head.copyset, host.members)", "each.head.copyset"),
+    "nobody takes over from a removed node": (Repair._check, "with_substitutes(each.head.copyset, host.members, epoch.placement.replication.n)", "each.head.copyset"),
 }  # fmt: skip
 TRANSACTION_BUGS: dict[str, Edit] = {
     "a consumer gets aborted records": (reader._Ahead.extend, "self._skipped |= offsets", "pass"),
@@ -62,9 +64,17 @@ TRANSACTION_BUGS: dict[str, Edit] = {
     "a commit ignores the readers": (Transaction.commit, ", *reads)", ")"),
     "commit wait is too short": (Timestamps.take, "self._skew_ms + 1", "0"),
 }  # fmt: skip
+SETTINGS_BUGS: dict[str, Edit] = {
+    "retention trusts an old catalog": (Retention.run, "await host.confirm()", "pass"),
+    "compaction trusts an old catalog": (cleaner.Cleaner._pass, "await self._confirm(storage)", "pass"),
+    "a new epoch trusts an old catalog": (Sequencer._confirm, "await self._host.confirm()", "pass"),
+    "a node keeps the partitions of an old catalog": (Dlog._take_catalog, "keys() - listed", "keys() & self._removed"),
+    "a short copyset never grows": (Repair._step, "or is_short ", ""),
+}  # fmt: skip
 PROFILES: dict[str, Profile] = {
     **dict.fromkeys(BUGS, "dlog"),
     **dict.fromkeys(TRANSACTION_BUGS, "transactions"),
+    **dict.fromkeys(SETTINGS_BUGS, "settings"),
 }
 
 
@@ -90,7 +100,7 @@ def _with_code(function: Any, code: CodeType) -> Iterator[None]:
 @contextmanager
 def planted(name: str) -> Iterator[None]:
     with ExitStack() as stack:
-        stack.enter_context(edited(*(BUGS | TRANSACTION_BUGS)[name]))
+        stack.enter_context(edited(*(BUGS | TRANSACTION_BUGS | SETTINGS_BUGS)[name]))
         if name == "a returning node serves excluded records":  # it also has not deleted them
             stack.enter_context(patch.object(Storage, "_prune", lambda *_: None))
         yield

@@ -76,6 +76,9 @@ class Desk:
     def roles(self, _partition):
         return None
 
+    async def confirm(self):
+        pass
+
     def up(self):
         return set(self.members)
 

@@ -1,0 +1,58 @@
+"""Confirms that a node's copy of group 0 is current, before the node does what cannot be undone.
+
+A node applies its groups independently. So it may lead a partition while its catalog and its members are old:
+after a start it replays group 0, and it may lag or be cut off at any time. Being current once is not enough.
+Each action therefore takes three steps:
+
+1. Choose the records, among those that are released now.
+2. Pass the barrier, which is a linearizable read of group 0.
+3. Act if the setting still holds.
+
+A change that was acknowledged before one of these records was written is visible in step 3. A node with nothing to
+do does not come to step 2, so group 0 can stay quiescent.
+
+Facts that never change need no barrier: a removed log, a closed partition, the end of an epoch, a trimmed offset.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from node.dlog.loop import Later, Loop, Signal
+from node.raft.ready import ReadGrant
+from node.runtime import GroupRuntime
+from wal.common.quantities import MS
+
+_RETRY_NS: Final = 10 * MS
+
+
+class ReadBarrier:
+    """The barrier of one node."""
+
+    def __init__(self, loop: Loop, root: GroupRuntime) -> None:
+        self._loop, self._root = loop, root
+        self._followed = -1
+        self._turned = Signal()
+
+    @property
+    def is_awaited(self) -> bool:
+        """Whether a coroutine waits for group 0."""
+        return bool(self._turned.waiting)
+
+    def turn(self, followed: int) -> None:
+        """Call this in every turn, with the index at which the node last read the catalog and the members."""
+        self._followed = followed
+        self._turned.fire()
+
+    async def confirm(self) -> None:
+        """Return when the node has read all that group 0 committed before this call."""
+        loop, root = self._loop, self._root
+        while True:
+            await loop.until(lambda: root.core.leader, self._turned)
+            granted: Later[ReadGrant] = Later()
+            root.read_own(granted.set)
+            loop.sleep(0)  # asks for a turn, in which Raft sends it
+            if (grant := await granted).ok:
+                break
+            await loop.sleep(_RETRY_NS)
+        await loop.until(lambda: self._followed >= grant.index, self._turned)

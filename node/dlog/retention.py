@@ -1,0 +1,110 @@
+"""Trims whole batches of a partition by time and by size. It runs with the partition's sequencer.
+
+A transaction expires with its marker. Otherwise a long one would lose its first records before any consumer
+of committed records could read them.
+"""
+
+from __future__ import annotations
+
+from typing import Protocol
+
+from node.dlog import copies
+from node.dlog.host import Host, Known
+from node.dlog.loop import patience
+from node.dlog.messages import Describe, Total
+from node.dlog.producers import Open, Producers, ProducerState
+from node.dlog.records import Totals
+from wal.common.quantities import SECOND
+
+
+class Trimmable(Protocol):
+    """What retention needs from `Sequencer`."""
+
+    released: int
+    totals: Totals
+
+    @property
+    def stable(self) -> int:
+        """The last stable offset."""
+
+    def producers(self) -> tuple[tuple[ProducerState, ...], tuple[Open, ...]]:
+        """Return the producers and their open transactions."""
+
+    async def search(self, total: Total, limit: int) -> int:
+        """Return an offset before which a total is below a limit."""
+
+    def trim(self, offset: int) -> None:
+        """Begin to give up the records below an offset."""
+
+
+class Retention:
+    """The retention of one partition in one term. `run` does the work."""
+
+    def __init__(self, host: Host, known: Known, sequencer: Trimmable) -> None:
+        self._host, self._known, self._sequencer = host, known, sequencer
+        self._expired = 0
+        """The settings `_searched` allow a trim up to this offset."""
+        self._searched, self._searched_size = (0, 0), 0
+
+    @property
+    def is_held(self) -> bool:
+        """Whether an open transaction keeps expired records."""
+        return self._searched == self._settings() and self._expired > self._sequencer.stable
+
+    async def run(self) -> None:
+        """Take the three steps of `node.dlog.barrier`, for ever."""
+        host, known, sequencer = self._host, self._known, self._sequencer
+        while await host.loop.until(self._has_work, known.changed):
+            settings, size = self._settings(), sequencer.totals.size
+            self._expired = await self._find_expired(*settings)
+            self._searched, self._searched_size = settings, size
+            offset = await self._stable_at(min(self._expired, sequencer.stable))
+            if offset > known.state.start:
+                await host.confirm()
+                if settings == self._settings():
+                    sequencer.trim(offset)
+            await host.loop.sleep(SECOND // 2 if known.log.retain_bytes else 2 * SECOND)
+
+    def _settings(self) -> tuple[int, int]:
+        return self._known.log.retain_s, self._known.log.retain_bytes
+
+    def _has_work(self) -> bool:
+        log, size = self._known.log, self._sequencer.totals.size
+        if log.retain_s:
+            return self._known.state.start < self._sequencer.released
+        return 0 < log.retain_bytes < size and (
+            size > self._searched_size or self._settings() != self._searched
+        )
+
+    async def _find_expired(self, retain_s: int, retain_bytes: int) -> int:
+        sequencer, offset = self._sequencer, 0
+        if 0 < retain_bytes < sequencer.totals.size:
+            offset = await sequencer.search("size", sequencer.totals.size - retain_bytes + 1)
+        if retain_s:
+            oldest_ms = max(0, self._host.wall_ms() - 1000 * retain_s)
+            offset = max(offset, await sequencer.search("appended_ms", oldest_ms))
+        return offset
+
+    async def _stable_at(self, end: int) -> int:
+        """Return what the last stable offset was when the partition ended at `end`."""
+        host, state = self._host, self._known.state
+        if not any(each.transaction for each in self._sequencer.producers()[0]):
+            return end
+        producers, offset, timeouts = Producers(), state.start, patience(SECOND)
+        while offset < end and (epoch := state.epoch_at(offset)):
+            span = Describe(
+                self._known.partition.id, epoch.number, offset, min(end, epoch.limit(end))
+            )
+            nodes = set(host.members)
+            stretch, answered = await copies.survey(host.loop, nodes, span, next(timeouts))
+            for each in stretch:
+                if isinstance(each, copies.Found):
+                    producers.add(each.head)
+                elif answered == nodes:
+                    producers = Producers()  # the lost records may include markers
+                else:
+                    await host.loop.sleep(SECOND)
+                    break
+                offset = each.end
+            offset = max(offset, self._known.state.start)
+        return next((each.offset for each in producers.open.values()), offset)
