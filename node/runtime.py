@@ -194,6 +194,14 @@ class GroupRuntime:
         self._own_reads[self._next_context] = answer
         self.core.read(ReadContext(self._next_context))
 
+    def shorten_history(self, size: int, now: int) -> None:
+        """As the leader, make all replicas drop the oldest events, down to `size` bytes. The limit stays."""
+        self.attention[self._group] = self
+        self.core.wake(now)
+        self._note_leadership(now)
+        for entry in (encode_noop(size), encode_noop(self.machine.state.history.bytes_max)):
+            self._append([(1, len(entry).to_bytes(4, "little") + entry)], now)
+
     # ---- clients -------------------------------------------------------------------------
 
     def write(self, request: WriteRequest) -> None:

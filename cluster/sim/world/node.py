@@ -154,6 +154,10 @@ class _Observed:
         return self.machine.state_bytes
 
     @property
+    def snapshot_bytes(self) -> int:
+        return self.machine.snapshot_bytes
+
+    @property
     def leader_time_ms(self) -> int:
         return self.machine.leader_time_ms
 
