@@ -7,6 +7,9 @@ record, and every read is compared with that.
 The file `CHECKSUM` carries this knowledge over a restart: opening reads all records, and their CRCs must add
 up to one of its two sums. The sums differ only while a batch is written, because a kill may leave the state
 before it or after it. An engine without the file comes from an earlier release, and is accepted as it is.
+
+Damage in LMDB's list of free pages shows only in a write, and can crash the process there. So if a process
+has ended in a write, the next one invalidates the sums during its first write: a second crash causes a rebuild.
 """
 
 from __future__ import annotations
@@ -25,6 +28,7 @@ from wal.common.system.sync import datasync
 
 CHECKSUM_FILE: Final = "CHECKSUM"
 _SUMS: Final = Struct("<QQ")
+_NO_SUM: Final = (1 << 64) - 1
 
 
 class ChecksummedEngine(Engine[bytes]):
@@ -36,6 +40,7 @@ class ChecksummedEngine(Engine[bytes]):
         self._crcs = MemoryEngine[int]()
         self._sum = 0
         try:
+            self._ended_in_write = len(_stored_sums(directory)) > 1
             self._crcs.batch(self._summed(verified_crcs(inner, directory)))
             self._descriptor = os.open(directory / CHECKSUM_FILE, os.O_WRONLY | os.O_CREAT, 0o600)
         except BaseException:
@@ -65,11 +70,15 @@ class ChecksummedEngine(Engine[bytes]):
         crcs = {key: None if value is None else _crc_of(key, value) for key, value in batch}
         replaced = map(self._crcs.get, crcs)
         after = self._sum + sum(filter(None, crcs.values())) - sum(filter(None, replaced))
-        self._write_sums(after)
-        self._inner.batch(batch, time_ms)
+        self._write_sums(*((_NO_SUM, _NO_SUM) if self._ended_in_write else (self._sum, after)))
+        try:
+            self._inner.batch(batch, time_ms)
+        except EngineError:
+            self._write_sums(self._sum, self._sum)
+            raise
         self._crcs.batch(crcs.items())
-        self._sum = after
-        self._write_sums(after)
+        self._sum, self._ended_in_write = after, False
+        self._write_sums(after, after)
 
     def snapshot(self) -> Generator[Row[bytes], None, None]:
         """See `Engine.snapshot`. Damage is reported after the last row, before the snapshot is complete."""
@@ -83,7 +92,7 @@ class ChecksummedEngine(Engine[bytes]):
     def flush(self) -> None:
         """See `Engine.flush`."""
         self._inner.flush()
-        self._write_sums(self._sum)
+        self._write_sums(self._sum, self._sum)
         datasync(self._descriptor)
 
     def stats(self) -> EngineStats:
@@ -102,9 +111,9 @@ class ChecksummedEngine(Engine[bytes]):
             self._sum += pair[1]
             yield pair
 
-    def _write_sums(self, after: int) -> None:
+    def _write_sums(self, before: int, after: int) -> None:
         try:
-            os.pwrite(self._descriptor, _SUMS.pack(self._sum, after), 0)
+            os.pwrite(self._descriptor, _SUMS.pack(before, after), 0)
         except OSError as error:
             raise EngineError(f"{self._directory / CHECKSUM_FILE}: {error.strerror}") from None
 
@@ -114,15 +123,22 @@ class ChecksummedEngine(Engine[bytes]):
 
 def verified_crcs(engine: Engine[bytes], directory: Path) -> Iterator[tuple[bytes, int]]:
     """Yield each key with the CRC of its record. At the end, raise `EngineError` for a wrong sum."""
-    path, total = directory / CHECKSUM_FILE, 0
-    stored = path.read_bytes() if path.exists() else b""
+    sums, total = _stored_sums(directory), 0
     for row, crc in _with_crcs(engine, directory):
         if engine.get(row[0]) != row[1]:  # a scan does not use the keys of a tree's inner pages
             raise EngineError(f"{directory}: a record cannot be found by its key")
         total += crc
         yield row[0], crc
-    if stored and (len(stored) != _SUMS.size or total not in _SUMS.unpack(stored)):
+    if sums and total not in sums:
         raise _wrong_sum(directory)
+
+
+def _stored_sums(directory: Path) -> set[int]:
+    path = directory / CHECKSUM_FILE
+    stored = path.read_bytes() if path.exists() else b""
+    if len(stored) not in (0, _SUMS.size):
+        raise _wrong_sum(directory)
+    return set(_SUMS.unpack(stored) if stored else ())
 
 
 def _with_crcs(engine: Engine[bytes], directory: Path) -> Iterator[tuple[Row[bytes], int]]:

@@ -118,6 +118,7 @@ class RocksEngine(Engine[bytes]):
             raise self._failure(error) from None
 
     def _items(self, start: bytes, options: rocksdict.ReadOptions) -> Iterator[tuple[bytes, bytes]]:
+        cursor: rocksdict.RdictIter | None
         try:
             cursor = self._db.iter(options)
             cursor.seek(start)
@@ -126,6 +127,7 @@ class RocksEngine(Engine[bytes]):
                 cursor.next()
             cursor.status()  # without this, a damaged block would look like the end
         except Exception as error:
+            cursor = None  # in the traceback, it would keep the database open and locked
             raise self._failure(error) from None
 
     def _failure(self, error: Exception) -> EngineError:

@@ -1,5 +1,6 @@
 """After any change of its files, an engine gives the right answer or an error."""
 
+import sys
 from contextlib import closing
 
 import pytest
@@ -68,6 +69,15 @@ def test_lmdb_opens_after_a_kill_on_either_side_of_a_commit(is_written, tmp_path
             engine.put(KEY, b"new")
     with closing(open_engine("lmdb", tmp_path)) as engine:
         assert engine.get(KEY) == (b"new" if is_written else b"old")
+
+
+def test_an_lmdb_that_crashes_two_processes_in_the_same_write_is_refused(tmp_path, monkeypatch):
+    monkeypatch.setattr(LmdbEngine, "batch", lambda *_: sys.exit())
+    for _ in range(2):
+        with closing(open_engine("lmdb", tmp_path)) as engine, pytest.raises(SystemExit):
+            engine.put(KEY, b"value")
+    with pytest.raises(EngineError, match="checksum"):
+        open_engine("lmdb", tmp_path)
 
 
 def test_an_lmdb_without_checksums_opens_and_gets_them(tmp_path):
