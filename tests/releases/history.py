@@ -17,8 +17,10 @@ import pytest
 
 HERE = Path(__file__).parent
 ROOT = HERE.parent.parent
-RELEASES = ("b343ef3", "a8dceb0", "01cf2b8")
-SNAPSHOT_FORMATS = {"b343ef3": 1, "b871365": 2, "a35100a": 3, "a8dceb0": 4, "01cf2b8": 4}
+RELEASES = ("b343ef3", "a8dceb0", "01cf2b8", "b5828a6")
+SNAPSHOT_FORMATS = {"b343ef3": 1, "b871365": 2, "a35100a": 3, "7d40999": 4} | dict.fromkeys(
+    RELEASES[1:], 4
+)
 KEYS = {b"key/%02d" % number: b"value %d" % number for number in range(2, 20)} | {
     b"key/00": b"changed",
     b"key/last": b"\xff after the snapshot",

@@ -2,12 +2,14 @@
 
     cd EMPTY && PYTHONPATH=CHECKOUT python -P store.py [keys]
 
-`keys` stores only the keys, for the commits that introduced snapshot formats 2 and 3.
+`keys` stores only the keys, for the commits that introduced snapshot formats 2 and 3 and `CLUSTER.json` 2.
 """
 
+import json
 import subprocess
 import sys
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
+from http.client import HTTPConnection
 from importlib.util import find_spec
 from pathlib import Path
 
@@ -81,6 +83,29 @@ def await_segment(cluster):
     cluster.wait_for(is_listed, 60)
 
 
+def store_through_ports(cluster):
+    """Kafka gets a compressed batch and a group's offset; etcd gets a user."""
+    from kafka import KafkaConsumer, KafkaProducer
+
+    servers = {"bootstrap_servers": cluster.kafka_bootstrap()}
+    with KafkaProducer(**servers, compression_type="gzip") as producer:
+        for dish in (b"pizza", b"soup"):
+            producer.send("orders", dish * 100).get(60)
+    with KafkaConsumer(
+        "orders", **servers, group_id="kitchen", auto_offset_reset="earliest"
+    ) as consumer:
+        next(consumer)
+        consumer.commit()
+    for path, request in (
+        ("user/add", {"name": "root", "password": "secret"}),
+        ("user/grant", {"user": "root", "role": "root"}),
+        ("enable", {}),
+    ):
+        with closing(HTTPConnection(cluster.etcd_endpoints()[1])) as port:
+            port.request("POST", f"/v3/auth/{path}", json.dumps(request))
+            assert port.getresponse().status == 200
+
+
 def store_simulator_files():
     from cluster.sim.plan import draw_plan
     from cluster.sim.plan_file import encode_plan
@@ -110,6 +135,10 @@ def main():
         store_logs("ledger")
         await_segment(cluster)
         raftdeck("snapshot", "save", "ledger.backup", "--cluster", "ledger")
+    if hasattr(ClusterSpec, "realistic"):  # the release that brought users and codecs
+        ports = {"etcd": True, "etcd_port": 0, "kafka": True, "kafka_port": 0}
+        with cluster_with_keys("ports", nodes=1, **ports) as cluster:
+            store_through_ports(cluster)
 
 
 main()

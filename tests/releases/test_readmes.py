@@ -19,6 +19,7 @@ from tests.repo.pages import Block, Command, steps_of
 pytestmark = pytest.mark.long("packaging")
 
 SYNOPSIS = Command("raftdeck dash [CLUSTER]")
+COMMANDS_MIN = {"b5828a6": 11}
 EXAMPLE_DATA = Path("/tmp/mine")
 """The first README's example keeps its data here."""
 
@@ -39,7 +40,7 @@ def steps_in(release):
 @pytest.mark.parametrize("release", RELEASES)
 def test_the_commands_of_a_readme_run(release, person):
     commands = [step for step in steps_in(release) if isinstance(step, Command) and step.is_run]
-    assert len(commands) > 12
+    assert len(commands) >= COMMANDS_MIN.get(release, 13)
     (person.checkout / "DATA_DIR").symlink_to(default_data_dir("deck"))
     shutil.rmtree(person.checkout / "scripts")
     (person.checkout / "scripts").symlink_to(ROOT / "scripts")  # a copy would install anew
@@ -56,8 +57,9 @@ def test_the_commands_of_a_readme_run(release, person):
             person.runs(replace(command, output=()))
 
 
-@pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.parametrize("release", RELEASES[:3])
 def test_the_example_of_a_readme_runs(release, person):
+    """Later READMEs save their example as a file, which one of their commands runs."""
     (example,) = [step for step in steps_in(release) if isinstance(step, Block) and not step.file]
     is_outside = str(EXAMPLE_DATA) in example.text
     assert not (is_outside and EXAMPLE_DATA.exists()), f"the example needs {EXAMPLE_DATA}; move it"

@@ -5,13 +5,15 @@ import subprocess
 from contextlib import contextmanager
 
 import pytest
+from kafka import KafkaConsumer
 
 from cluster.client.types import Range
 from cluster.local import LocalCluster
 from cluster.recording.reader import list_recordings
 from cluster.spec import load_spec
 from node.config import DISK_ENGINES
-from tests.releases.history import KEYS, RELEASES, store_with
+from tests.cluster.gateways.etcd.auth.caller import Caller
+from tests.releases.history import KEYS, RELEASES, store_with, unpack
 from tests.support.commands import run_raftdeck
 
 pytestmark = [pytest.mark.process, pytest.mark.long("packaging", "extended")]
@@ -31,7 +33,7 @@ def with_all_keys(data):
             assert {x.key: x.value for x in client.scan(Range(b"key/", b"key0"))} == KEYS
             client.put(b"new", b"value")
             assert client.get(b"new").item.value == b"value"
-        yield
+        yield cluster
     assert not any("rebuilt from" in path.read_text() for path in data.glob("n*/node.log"))
 
 
@@ -66,6 +68,16 @@ def test_what_a_later_release_stored_opens(release, tmp_path):
     raftdeck("snapshot", "restore", tmp_path / "ledger.backup", "--data", tmp_path / "copy")
     with with_all_keys(tmp_path / "copy"):
         assert raftdeck("kv", "get", "leased").strip() == "yes"
+
+
+def test_users_compressed_records_and_offsets_of_a_release_are_served(tmp_path):
+    with with_all_keys(unpack("b5828a6", tmp_path) / "ports") as cluster:
+        with Caller(cluster.etcd_endpoints()[1]) as etcd:
+            assert "user name is empty" in etcd("Range", key=b"key/00")
+            assert etcd("Range", etcd.login(), key=b"key/00").kvs[0].value == b"changed"
+        servers = cluster.kafka_bootstrap()
+        with KafkaConsumer("orders", bootstrap_servers=servers, group_id="kitchen") as consumer:
+            assert next(consumer).value == b"soup" * 100
 
 
 def check_logs(run):
