@@ -39,6 +39,7 @@ STORED = {
 """What nodes store under each `SPEC_FORMAT`. Never change the row of a release."""
 STORED[3] = STORED[2] | {part: f"{STORED[2][part]} Access:2" for part in ("requests", "state")}
 STORED[3]["logs"] = STORED[2]["logs"].replace("Head:10", "Head:11")
+STORED[4] = STORED[3] | {"flags of each opcode": [4, 2, 1, 1, 2, 0, 1, 256, 4]}
 
 
 def decodable_flags(opcode):
