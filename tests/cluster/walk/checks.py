@@ -1,0 +1,82 @@
+"""Reads everything that a cluster holds, and compares it with the model."""
+
+import re
+import time
+from contextlib import suppress
+
+from raftdeck import FOLLOWER, Consumer, GroupConsumer, Range, TrimmedError
+
+from tests.cluster.walk import ports
+from tests.cluster.walk.desk import TIMEOUT_S
+
+USER_KEYS = Range(b"a", b"z")
+"""The walk's keys begin with a letter, and raftdeck's own keys do not."""
+
+
+def check_all(desk):
+    desk.note("  compare with the model")
+    desk.settle()
+    desk.abort_open_transaction()
+    members = sorted(part.node for part in desk.cluster.frame().nodes)
+    assert members == desk.members, f"the members are {members}, not {desk.members}"
+    check_catalog(desk)
+    check_keys(desk)
+    for log in desk.model.logs.values():
+        check_records(desk, log)
+        if log.archived:
+            check_archive(desk, log)
+
+
+def check_keys(desk):
+    with desk.client() as client:
+        replicas = [list(client.scan(USER_KEYS, mode=FOLLOWER, node=x)) for x in desk.members]
+    for node, items in zip(desk.members, replicas, strict=True):
+        desk.model.compare_keys(f"n{node}", {x.key: x.value for x in items})
+        assert items == replicas[0], f"n{node} has other revisions than n{desk.members[0]}"
+    if "etcd" in desk.plan.features:
+        desk.model.compare_keys("etcd's port", ports.etcd_keys(desk))
+
+
+def check_catalog(desk):
+    def settings(logs):
+        return {x.name: (x.retain_s, x.retain_bytes, x.compact) for x in logs}
+
+    with desk.admin() as admin:
+        found, expected = settings(admin.logs()), settings(desk.model.logs.values())
+    assert found == expected, f"the logs and their settings are {found}, not {expected}"
+
+
+def check_records(desk, log):
+    with Consumer(desk.cluster.endpoints(), log.name, follow=False, timeout=TIMEOUT_S) as consumer:
+        log.compare("consumer", read_to_end(consumer))
+    if log.group_offsets:
+        with group_of(desk, log) as consumer:
+            log.compare("group", read_to_end(consumer))
+
+
+def check_archive(desk, log):
+    from raftdeck import Warehouse  # slow to import, and most walks have no archive
+
+    with Warehouse(desk.cluster, threads=1, timeout=TIMEOUT_S) as warehouse:
+        rows = warehouse.sql(f'SELECT partition, "offset", value FROM {log.name}').to_pylist()
+    log.compare("query", [((x["partition"], x["offset"]), x["value"].encode()) for x in rows])
+
+
+def check_no_traceback(desk):
+    for path in [*desk.data.glob("*.log"), *desk.data.glob("n*/node.log")]:
+        found = re.search(r"Traceback .*\n(?: .*\n)*(.*)", path.read_text(errors="replace"))
+        assert not found, f"a traceback in {path.relative_to(desk.data)}: {found[1]}"
+
+
+def group_of(desk, log):
+    options = {"follow": False, "session_s": TIMEOUT_S, "timeout": TIMEOUT_S}
+    return GroupConsumer(desk.cluster.endpoints(), log.name, f"{log.name}-readers", **options)
+
+
+def read_to_end(consumer):
+    rows, deadline = [], time.monotonic() + 2 * TIMEOUT_S
+    while not consumer.has_ended:
+        assert time.monotonic() < deadline, f"a consumer hangs after {len(rows)} records"
+        with suppress(TrimmedError):  # the model decides whether the gap is allowed
+            rows += [((x.partition, x.offset), x.value) for x in consumer.poll(0.1)]
+    return rows

@@ -1,0 +1,109 @@
+"""Which steps a seed takes.
+
+Each walk uses only a few features (swarm testing). A fault that needs four particular steps in order is
+then likely in some walks, where a choice among all steps would make it unlikely in every walk.
+"""
+
+from collections.abc import Callable
+from random import Random
+from typing import NamedTuple
+
+from tests.cluster.walk import checks, key_steps, log_steps, node_steps
+from tests.cluster.walk import disaster_steps as disasters
+from tests.cluster.walk.log_steps import all_logs, archivable_logs, plain_logs
+
+ENGINES = ("memory",) * 5 + ("lmdb", "lmdb", "rocksdb", "rocksdb-blob", "ledger")
+SERVICES = {
+    "etcd": ("--etcd", "--etcd-port", 0),
+    "kafka": ("--kafka", "--kafka-port", 0),
+    "archive": ("--archive",),
+}
+
+
+class Step(NamedTuple):
+    take: Callable
+    """Gets the desk and a `Random`. It changes the cluster and the model alike."""
+    weight: float
+    feature: str | None = None
+    is_possible: Callable = lambda _: True
+
+
+def compare_with_model(desk, _rng):
+    checks.check_all(desk)
+
+
+def has_three_nodes(desk):
+    return len(desk.members) >= 3
+
+
+def has_engine_files(desk):
+    return has_three_nodes(desk) and desk.plan.engine != "memory"
+
+
+STEPS = (
+    Step(compare_with_model, 1),
+    Step(key_steps.put_keys, 2),
+    Step(key_steps.delete_keys, 1),
+    Step(key_steps.write_backlog, 1),
+    Step(node_steps.restart, 2),
+    Step(log_steps.create_log, 1, None, lambda x: has_three_nodes(x) and len(all_logs(x)) < 3),
+    Step(log_steps.create_log, 20, None, lambda x: has_three_nodes(x) and not all_logs(x)),
+    Step(log_steps.produce, 4, None, all_logs),
+    Step(key_steps.grant_or_revoke_lease, 2, "leases"),
+    Step(key_steps.clear_keys_through_etcd, 2, "etcd"),
+    Step(log_steps.toggle_retention, 3, "kafka", plain_logs),
+    Step(log_steps.toggle_retention, 3, "retention", plain_logs),
+    Step(log_steps.trim_log, 2, "housekeeping", plain_logs),
+    Step(log_steps.seal_log, 1, "housekeeping", all_logs),
+    Step(log_steps.remove_log, 1, "housekeeping", all_logs),
+    Step(log_steps.commit_transaction, 2, "transactions", all_logs),
+    Step(log_steps.abort_transaction, 1, "transactions", all_logs),
+    Step(log_steps.abandon_transaction, 2, "transactions", all_logs),
+    Step(log_steps.consume_in_group, 3, "groups", all_logs),
+    Step(log_steps.archive_log, 2, "archive", archivable_logs),
+    Step(node_steps.take_node_away, 2, "outages", has_three_nodes),
+    Step(node_steps.resize, 3, "members"),
+    Step(node_steps.replace_node, 1, "members"),
+    Step(disasters.save_backup, 2, "backups"),
+    Step(disasters.restore_backup, 2, "backups", lambda x: x.backup),
+    Step(disasters.recover_from_lost_majority, 1.5, "recovery"),
+    Step(disasters.damage_log_file, 1, "damage", has_three_nodes),
+    Step(disasters.damage_engine_file, 2, "damage", has_engine_files),
+    Step(disasters.fill_disk, 1, "full-disk", has_three_nodes),
+)
+FEATURES = tuple(dict.fromkeys(step.feature for step in STEPS if step.feature))
+
+METADATA_STEPS = (log_steps.toggle_retention, log_steps.archive_log, node_steps.resize)
+"""Traffic often follows these, so that a replay stays for some time in the state that they left."""
+
+
+class Plan:
+    def __init__(self, seed):
+        self.seed, rng = seed, Random(seed)
+        self.features = sorted(rng.sample(FEATURES, rng.choice([2, 3, 4, 6, 9])))
+        self.engine = rng.choice(ENGINES)
+        self.services = [word for x in self.features for word in SERVICES.get(x, ())]
+        needs_one_group = self.engine == "ledger" or {"etcd", "leases"} & {*self.features}
+        self.options = [
+            *("--engine", self.engine),
+            *("--groups", 1 if needs_one_group else rng.choice([1, 1, 1, 3])),
+            *("--dlog-groups", rng.choice([1, 3])),
+            *node_steps.some_settings(rng),
+        ]
+        if "full-disk" not in self.features and rng.random() < 0.3:
+            self.options.append("--power-loss")  # which only emulates the allocation of space
+
+    def __str__(self):
+        return f"seed {self.seed} ({self.engine}; {', '.join(self.features)})"
+
+    def steps(self, desk):
+        """Yield steps without end. The choice depends on the seed and the model, never on timing."""
+        rng = Random(f"steps of {self.seed}")
+        enabled = [x for x in STEPS if x.feature is None or x.feature in self.features]
+        while True:
+            possible = [x for x in enabled if x.is_possible(desk)]
+            (step,) = rng.choices(possible, [x.weight for x in possible])
+            yield step.take
+            if step.take in METADATA_STEPS:
+                traffic = (log_steps.produce, key_steps.write_backlog)
+                yield from [take for take in traffic if rng.random() < 0.5]
