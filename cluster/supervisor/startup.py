@@ -25,7 +25,7 @@ from cluster.system.paths import (
     make_private,
     remove_run_files,
 )
-from cluster.system.timeline import continue_timeline
+from cluster.system.timeline import running_timeline
 from wal.common.system.waiting import nonblocking_pipe
 
 STOP_SIGNALS: Final = frozenset({signal.SIGTERM, signal.SIGINT, signal.SIGHUP})
@@ -74,7 +74,7 @@ def occupy_directories(spec: ClusterSpec, run_dir: Path) -> Iterator[ClusterSpec
         take_lock(stack, spec.data_dir / DATA_LOCK_FILE, holder, "data directory in use")
         spec = prepare_data_dir(spec)
         if spec.kafka:
-            continue_timeline(spec.data_dir)
+            stack.enter_context(running_timeline(spec.data_dir))
         redirect_output(spec.data_dir / "supervisor.log")
         yield spec
 

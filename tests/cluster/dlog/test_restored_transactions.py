@@ -29,6 +29,9 @@ class Deck:
         self.cluster.down()
         if how == "copy":
             shutil.copytree(self.data, self.copied)
+        elif how == "chmod":
+            for path in self.data.rglob("*"):
+                path.chmod(path.stat().st_mode | 0o040)
         elif how == "restore":
             shutil.rmtree(self.data)
             self.copied.rename(self.data)
@@ -73,6 +76,7 @@ def test_an_own_transaction_is_whole_or_absent(deck, how, log):
     ("steps", "values"),
     [
         ("debits copy credits keep", [b"debits", b"credits"]),
+        ("debits chmod credits", [b"debits", b"credits"]),
         ("debits copy credits restore", []),
         ("copy debits restore credits", []),
     ],

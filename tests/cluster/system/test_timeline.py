@@ -1,10 +1,13 @@
 """A restart keeps the timeline of a data directory, and a restore does not."""
 
+import os
 import shutil
 
 import pytest
 
-from cluster.system.timeline import continue_timeline, timeline_of
+from cluster.system.timeline import continue_timeline, running_timeline, timeline_of
+from tests.support.waiting import until
+from wal.common.system.identity import file_identity
 
 
 def started(data):
@@ -31,3 +34,67 @@ def test_a_damaged_file_counts_as_a_restore(tmp_path):
     first = started(tmp_path)
     (tmp_path / "timeline").write_bytes(b"\xff" * 100)
     assert first != started(tmp_path) == started(tmp_path)
+
+
+@pytest.fixture
+def data(tmp_path):
+    (tmp_path / "data").mkdir()
+    return tmp_path / "data"
+
+
+def tick(data):
+    """Wait for the kernel's clock for files, which is coarse."""
+    probe = data.with_name("probe")
+    probe.touch()
+    before = probe.stat().st_mtime_ns
+    until(lambda: probe.touch() or probe.stat().st_mtime_ns > before)
+
+
+def run(data, meanwhile=lambda: None):
+    with running_timeline(data):
+        timeline = timeline_of(data)
+        tick(data)
+        meanwhile()
+    tick(data)
+    return timeline
+
+
+def test_a_new_mode_or_owner_keeps_the_timeline(data):
+    if file_identity(data) is None:
+        pytest.skip("this filesystem keeps no birth times")
+
+    def change():
+        for path in data.iterdir():
+            path.chmod(0o640)
+            os.chown(path, os.getuid(), -1)
+
+    first = run(data, change)
+    assert run(data) == first
+    change()
+    assert run(data) == first
+
+
+@pytest.mark.parametrize("later_run", [run, started])
+@pytest.mark.parametrize("is_in_place", [False, True])
+def test_a_copy_of_a_stopped_cluster_begins_a_timeline(data, is_in_place, later_run):
+    first = run(data)
+    copy = shutil.copytree(data, data.with_name("copy"))
+    assert later_run(data) == first
+    if not is_in_place:
+        shutil.rmtree(data)
+    shutil.copytree(copy, data, dirs_exist_ok=True)
+    assert run(data) != first
+
+
+def test_a_copy_of_a_running_cluster_begins_a_timeline_even_if_the_stamp_is_not_restored(data):
+    copy = data.with_name("copy")
+    first = run(data, lambda: shutil.copytree(data, copy))
+    shutil.copy2(copy / "timeline", data)
+    assert run(data) != first
+
+
+def test_a_stop_does_not_vouch_for_a_copy_that_was_restored_before_it(data):
+    first = run(data)
+    copy = shutil.copytree(data, data.with_name("copy"))
+    run(data, lambda: shutil.copytree(copy, data, dirs_exist_ok=True))
+    assert run(data) != first
