@@ -34,10 +34,12 @@ class Commits:
         """Answer OffsetCommit."""
 
         def store(seat: Seat, progress: Progress) -> None:
-            is_outsider = progress.generation is None
-            if is_outsider and (seat.group.members or self._groups.natives(progress.group)):
-                raise CodeError(errors.UnknownMemberIdError)
-            self._run(seat.stored.commit, progress)
+            stored = seat.stored
+            if progress.generation is None:  # an outsider may commit only for an empty group
+                stored = seat.until_rebalance(errors.UnknownMemberIdError)
+                if seat.group.members or self._groups.natives(progress.group):
+                    raise CodeError(errors.UnknownMemberIdError)
+            self._run(stored.commit, progress)
 
         generation = request.generation_id_or_member_epoch
         caller = Caller(request.member_id, request.group_instance_id, generation)
@@ -159,9 +161,10 @@ class Commits:
             ids.append(partition)
 
         with seat.group.changed:
+            stored = seat.until_rebalance(LOADING)
             subscribed = {*_subscriptions(seat.group), *self._groups.natives(name).values()}
             topics = by_partition(request.topics, lambda *each: status_of(partial(take, *each)))
-            self._run(seat.stored.delete_offsets, name, ids)
+            self._run(stored.delete_offsets, name, ids)
         return {"topics": topics}
 
 

@@ -10,7 +10,7 @@ import contextlib
 import threading
 import time
 from collections.abc import Callable, Iterator
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 from kafka import errors
@@ -77,6 +77,15 @@ class Seat:
         if not self._run(self.tenure.map.change, progress.guards, steps):
             self.tenure.is_over = True  # the map has a newer generation, so load the group again
             raise CodeError(errors.NotCoordinatorError)
+
+    def until_rebalance(self, refusal: Any) -> stored.Groups:
+        """Return `stored`, whose writes fail with the code `refusal` once the present generation is over.
+
+        Call this before a check of the members: the group's lock does not keep a `GroupConsumer` from joining.
+        """
+        number, _ = self._run(self.stored.generation, self._name)
+        (guard,) = Progress(self._name, number, {}).guards
+        return stored.Groups(self.tenure.map.fenced(guard, lambda: CodeError(refusal)))
 
     def vacate(self) -> None:
         """If the last member has gone, store that. The caller holds the group's lock."""

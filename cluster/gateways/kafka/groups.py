@@ -204,9 +204,10 @@ class Groups:
                 raise CodeError(errors.GroupIdNotFoundError)
             seat = self.coordinator.seat(name)
             with seat.group.changed:
+                stored = seat.until_rebalance(errors.NonEmptyGroupError)
                 if seat.group.members or self.natives(name):
                     raise CodeError(errors.NonEmptyGroupError)
-                self._run(seat.stored.forget, name)
+                self._run(stored.forget, name)
                 seat.group.protocol_type = ""
 
         results = [{"group_id": x} | status_of(partial(delete, x)) for x in request.groups_names]

@@ -105,9 +105,13 @@ class Topics:
 
     def name_of(self, wanted: uuid.UUID | None) -> str:
         """Return the name for a topic id. Raises `CodeError`."""
+        return self.with_id(wanted).name
+
+    def with_id(self, wanted: uuid.UUID | None) -> LogSpec:
+        """Return the log for a topic id. Raises `CodeError`."""
         for log in self.logs:
             if topic_id(log) == wanted:
-                return log.name
+                return log
         raise CodeError(errors.UnknownTopicIdError)
 
     @property
@@ -322,18 +326,28 @@ class Topics:
         """Answer DeleteTopics. From version 6 on, it may give a topic's id instead of its name."""
 
         def delete(topic: Fields) -> Fields:
-            if topic["name"] is None:
-                self.refresh()
+            if (name := topic["name"]) is None:
+                name = self._remove_by_id(topic["topic_id"])
             elif topic["topic_id"]:
                 raise CodeError(
                     errors.InvalidRequestError, "give a topic's name or its id, not both"
                 )
-            name = self.name_of(topic["topic_id"]) if topic["name"] is None else topic["name"]
-            self._admin.remove(name)
+            else:
+                self._admin.remove(name)
             self.refresh()
             return {"name": name}
 
         return {"responses": [topic | outcome(delete, topic) for topic in doomed(request)]}
+
+    def _remove_by_id(self, wanted: uuid.UUID | None) -> str:
+        """Return the name of the removed topic. A later topic of that name is never removed."""
+        self.refresh()
+        log = self.with_id(wanted)
+        try:
+            self._admin.remove(log)
+        except NoSuchLogError:
+            raise CodeError(errors.UnknownTopicIdError) from None
+        return log.name
 
     def trim(self, request: Any) -> Fields:
         """Answer DeleteRecords. The offset -1 means all records."""
@@ -347,7 +361,7 @@ class Topics:
                     raise CodeError(errors.NotLeaderForPartitionError)
                 if self.spec.is_strict and "delete" not in configs.value(log, "cleanup.policy"):
                     raise CodeError(errors.PolicyViolationError)
-                end = self._admin.offsets(name, [number])[number].stop
+                end = self._admin.offsets(log, [number])[number].stop
                 if not -1 <= offset <= end:
                     raise CodeError(errors.OffsetOutOfRangeError)
                 return {
