@@ -208,7 +208,7 @@ def batch(operations: Sequence[Operation]) -> Operation:
     return Operation(Opcode.BATCH, 0, 0, 0, (body,), tuple(keys), size)
 
 
-def request(write: model.Write, scope: Scope = Scope.PLAIN) -> Operation:
+def request(write: model.Write, scope: Scope = Scope.NATIVE) -> Operation:
     """Make a request of etcd's model. Raises `model.RefusedError`, or ValueError for a wrong type."""
     packed = model.pack(write)
     if len(packed) > VALUE_BYTES_MAX:

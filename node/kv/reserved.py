@@ -13,7 +13,7 @@ from typing import Final
 PREFIX: Final = b"\0raftdeck/"
 _PATTERNS: Final = {
     PREFIX: rb"",
-    b"/archive/": rb"[0-9a-f]{32}/(?:owner\Z|(?:segments|tables|views)/)",
+    b"/archive/": rb"[0-9a-f]{32}/(?:owner\Z|(?:segments|tables|trims|views)/)",
     b"/dlog/": rb"catalog\Z|(?:coordinators|groups|marks|rebalances|schemas|tenures|transactions)/",
     b"/percolator/": rb"oracle\Z|(?:central|commit-wait|hlc|max-ts|snowflake)/",
 }
