@@ -11,6 +11,7 @@ from collections.abc import Set
 from cluster.system.exits import UnavailableError
 from cluster.view.dlog import awaits_records, reports
 from cluster.view.frames import ClusterFrame
+from node.dlog.catalog import CATALOG_KEY
 from node.dlog.copysets import with_substitutes
 from node.dlog.host import names
 from node.dlog.status import DlogSnapshot, NodeSet
@@ -22,6 +23,17 @@ def check_logs(frame: ClusterFrame, members: Set[int], leaving: Set[int], joinin
     found = reports(frame)
     every = list(found.values())
     current = [report for report in every if report.members] or every
+    if (
+        leaving
+        and current
+        and not any(x.total for x in current)
+        and any(x.members and x.stored_bytes for x in current)
+    ):
+        raise UnavailableError(
+            f"{names(leaving)} cannot leave, and nothing was changed: the nodes store records, but the key"
+            f" {CATALOG_KEY.decode()} lists no log, so they would not be copied. Put its value back;"
+            " to give up the records, repeat the command with --logs stop"
+        )
     node_sets = dict.fromkeys(each for report in current for each in report.node_sets)
     complete = {x: report for x, report in found.items() if not awaits_records(report, frame)}
     for node_set in sorted(node_sets, key=lambda each: not each.is_open):

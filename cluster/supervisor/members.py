@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -34,6 +34,7 @@ from node.config import NODES_MAX
 from node.dlog.copysets import with_substitutes
 from node.identity import write_atomically
 from node.raft.quorum import quorum_size
+from node.status.metrics import GroupSnapshot
 
 LOOK_S: Final = 0.1
 WAIT_S: Final = 100.0
@@ -56,6 +57,8 @@ class Members:
         self._remove = remove
         self._look_at = 0.0
         self._settled = not spec.kind.runs_raft  # the members of a program never change
+        self._change_index = 0
+        """An index of group 0 from when the wanted voters were committed; 0 before that."""
         self._retiring: dict[int, Operation] = {}
         self._hindrances: dict[int, str] = {}
         """Why a node could not leave, as last reported."""
@@ -74,7 +77,7 @@ class Members:
         if count < 1:
             raise UsageError(f"count: {count}; at least one node can be added")
         options = {"logs": OPTIONS["logs"].read(logs)}
-        yield from self._operations.fresh_frame()
+        yield from self._operations.replayed()
         self.check(count, (), options)
         new = self.change(count, ())
         yield from self.until_settled(f"{_names(new)} started")
@@ -121,7 +124,7 @@ class Members:
         for node in new:
             self._create(self.spec, node)
             self._operations.begin(node)
-        self._settled = False
+        self._settled, self._change_index = False, 0
         return new
 
     def check(self, count: int, leaving: tuple[int, ...], options: Options) -> None:
@@ -185,13 +188,23 @@ class Members:
         }
         answering = {node for node, own in rows.items() if own}
         self._note_leaving()
-        if groups_with(self.wanted, rows) == groups and self._records_have_moved(answering):
+        if (
+            groups_with(self.wanted, rows) == groups
+            and self._has_applied(rows)
+            and self._records_have_moved(answering)
+        ):
             self._finish()
         else:
             wish = {"voters": list(self.wanted), "leaving": list(self.spec.leaving)}
             for node in sorted(answering):
                 observer.tell(node, "members", wish)
         observer.poll()
+
+    def _has_applied(self, rows: Mapping[int, Sequence[GroupSnapshot]]) -> bool:
+        """Tell whether a staying node has applied the change. Before that, it may not know of any log."""
+        roots = [row for node in self.wanted for row in rows[node] if row.group == 0]
+        self._change_index = self._change_index or max(row.commit for row in roots)
+        return any(row.applied >= self._change_index for row in roots)
 
     def _note_leaving(self) -> None:
         """Remember what the leaving nodes store, because their status ends with their process."""
@@ -213,7 +226,9 @@ class Members:
             return True
         awaited = self._awaited.keys() & self.spec.leaving
         if not staying or not staying <= logs.keys():
-            # Without a catalog, as in a shared cluster that was emptied, a new node never reports.
+            # Without a catalog, a new node never reports.
+            if not all(logs[node].members for node in staying & logs.keys()):
+                return False
             has_died_with_records = any(self._awaited[node] for node in awaited - logs.keys())
             return not (has_died_with_records or any(log.total for log in logs.values()))
         for copyset in (each for node in awaited for each in self._awaited[node]):

@@ -26,6 +26,7 @@ from cluster.supervisor.children.ports import Ports
 from cluster.supervisor.children.processes import NodeProcess
 from cluster.supervisor.events import EventLog
 from cluster.supervisor.observe.observer import Observer
+from cluster.supervisor.observe.replay import until_replayed
 from cluster.system.early_acks import end_early_acks
 from cluster.system.exits import (
     CommandError,
@@ -110,6 +111,11 @@ class Operations:
             waiting -= {n for n in waiting if not self.processes[n].alive}
         return self.observer.newest_frame(os.getpid())
 
+    def replayed(self) -> Operation:
+        """See `until_replayed`."""
+        if self.spec.kind.runs_raft:
+            yield from until_replayed(self.fresh_frame, self.observer.groups_of)
+
     # --- acting on a selection --------------------------------------------------------
 
     def _select(self, request: ActionRequest, verb: Action) -> Operation:
@@ -140,6 +146,8 @@ class Operations:
         if not self.spec.kafka:
             for selector in (request.selector, *(options.get(name, "") for name in SELECTING)):
                 refuse_coordinators(str(selector))
+        if action in self.checks:
+            yield from self.replayed()
         frame, selection = yield from self._select(request, verb)
         request = replace(request, options=with_peers(options, frame, request.seed))
         needs_process = verb.group not in ("net", "clock", "client") and verb.word != "heal"

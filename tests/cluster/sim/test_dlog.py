@@ -41,3 +41,9 @@ def test_a_planted_bug_is_found(bug):
 def test_transactions_keep_their_promises(seed):
     outcome = run_seed(seed, profile="transactions")
     assert not isinstance(outcome, SeedFailure), outcome
+
+
+@pytest.mark.parametrize("seed", first_by_default(range(3)))
+def test_no_node_acts_on_old_settings(seed):
+    outcome = run_seed(seed, profile="settings")
+    assert not isinstance(outcome, SeedFailure), outcome

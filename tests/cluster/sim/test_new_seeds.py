@@ -6,7 +6,7 @@ import pytest
 
 from cluster.sim.campaigns.parallel import Task, run_task
 
-SEEDS = {"lite": 120, "swarm": 80, "dlog": 15, "transactions": 10}
+SEEDS = {"lite": 120, "swarm": 80, "dlog": 15, "transactions": 10, "settings": 12}
 """Together about two minutes of one slow core."""
 
 

@@ -7,8 +7,10 @@ import pytest
 
 from cluster import ClusterSpec
 from cluster.supervisor.members import Members
+from cluster.supervisor.observe.replay import until_replayed
 from cluster.view.frames import ProcessState
 from node.dlog.status import DlogSnapshot
+from node.status.metrics import GroupSnapshot
 
 DONE = DlogSnapshot(total=1, members=(2, 3, 4, 5), leaving=(1,))
 PARTITION = 7
@@ -68,3 +70,30 @@ def test_a_node_that_was_dead_before_the_change_is_given_up(change):
     change.kill_first()
     change.logs[2] = replace(DONE, moving=(PARTITION,), blocked=(PARTITION,), needed=(1,))
     assert change.is_complete()
+
+
+def leading(commit, applied):
+    row = GroupSnapshot(0, "leader", 1, 0, 0, 9, 9, 9, 9, 0, voters=DONE.members, settled=True)
+    return [replace(row, commit=commit, applied=applied)]
+
+
+def test_nodes_that_replay_group_0_are_not_taken_for_nodes_without_logs(change):
+    members, observer = change.members, change.members._operations.observer
+    members.spec = replace(members.spec, dlog_groups=0)
+    change.logs.clear()
+    observer.tell = observer.poll = lambda *_: None
+    for rows, leaves in ((leading(900, 5), False), (leading(990, 900), True)):
+        observer.groups_of, members._look_at = lambda _, rows=rows: rows, 0
+        members.step()
+        assert bool(members._retiring) == leaves
+
+
+def test_a_change_is_checked_only_after_the_replay():
+    statuses = [leading(900, 5), leading(950, 899), leading(990, 900)]
+
+    def fresh_frame():
+        yield
+        return SimpleNamespace(nodes=[SimpleNamespace(node=1, fresh=False)])
+
+    list(until_replayed(fresh_frame, lambda _: statuses.pop(0)))
+    assert not statuses

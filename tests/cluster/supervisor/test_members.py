@@ -120,7 +120,7 @@ def test_a_node_joins_only_if_the_logs_go_on_or_may_stop(verb, given, monkeypatc
     monkeypatch.setattr("cluster.supervisor.log_guard.reports", lambda _: {1: report})
     monkeypatch.setattr("cluster.supervisor.members.lost_quorum", lambda _: "")
     observer = SimpleNamespace(newest_frame=lambda _: frame)
-    operations = SimpleNamespace(further={}, checks={}, observer=observer, fresh_frame=tuple)
+    operations = SimpleNamespace(further={}, checks={}, observer=observer, replayed=tuple)
     spec = SimpleNamespace(
         node_ids=report.members, leaving=(), kind=SimpleNamespace(runs_raft=True)
     )

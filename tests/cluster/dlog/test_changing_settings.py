@@ -1,0 +1,111 @@
+"""Retention, trims and repair while settings, members and transactions change, on real processes."""
+
+from __future__ import annotations
+
+import time
+
+import pytest
+from confluent_kafka import admin as kafka
+
+from cluster import Admin, ClusterSpec, LocalCluster, TransactionalProducer
+from cluster.view import dlog
+from cluster.view.conditions import parse_conditions
+from dashboard.cli.main import main
+from node.dlog.catalog import CATALOG_KEY
+from tests.support.dlog import WAIT_S, launched, numbered, read, settled_leaders, write
+
+pytestmark = pytest.mark.process
+CAUGHT_UP = parse_conditions("caughtup=all")
+
+
+def run(cluster, command):
+    assert main([*command.split(), "-c", str(cluster.spec.data_dir)]) == 0
+
+
+def retain(cluster, admin, seconds):
+    if not cluster.spec.kafka:
+        admin.alter("log", retain_s=seconds)
+        return
+    client = kafka.AdminClient({"bootstrap.servers": cluster.kafka_bootstrap()})
+    value, how = str(1000 * seconds or -1), kafka.AlterConfigOpType.SET
+    entry = kafka.ConfigEntry("retention.ms", value, incremental_operation=how)
+    resource = kafka.ConfigResource("topic", "log", incremental_configs=[entry])
+    client.incremental_alter_configs([resource])[resource].result(WAIT_S)
+
+
+@pytest.mark.long("extended")
+@pytest.mark.parametrize("port", [{}, {"kafka": True, "kafka_port": 0}], ids=["own", "kafka"])
+def test_a_restart_with_a_backlog_ignores_a_retention_that_was_switched_off(home, port):
+    spec = ClusterSpec("retention", home / "data", 3, **port)
+    with LocalCluster.launch(spec) as cluster, Admin(cluster.endpoints(), WAIT_S) as admin:
+        admin.create("log", 4)
+        retain(cluster, admin, 1)
+        run(
+            cluster, "load --ops 200000 --seconds 4 --bulk 100 --outstanding 1000 --value-bytes 100"
+        )
+        retain(cluster, admin, 0)
+        write(admin, numbered(0, 200))
+        time.sleep(1.5)  # the records must be older than the former retention
+    with LocalCluster.launch(spec) as cluster, Admin(cluster.endpoints(), WAIT_S) as admin:
+        cluster.wait_for(CAUGHT_UP, WAIT_S)
+        assert sorted(read(admin)) == list(range(200))
+
+
+def test_no_trim_passes_an_open_transaction(home):
+    with (
+        launched(home, 1, dlog_groups=1) as (cluster, admin),
+        TransactionalProducer(admin.endpoints, "p", expire_s=WAIT_S, timeout=WAIT_S) as producer,
+    ):
+        admin.create("log")
+        write(admin, numbered(0, 1))
+        with producer.transaction():
+            producer.send("log", b"1".ljust(2_000)).result()
+            assert admin.trim("log", 0, 2) == 1
+            producer.send("log", b"2".ljust(2_000)).result()
+            admin.alter("log", retain_bytes=1_000)
+            cluster.wait_for(lambda x: "open transaction" in str(dlog.troubles(x)), WAIT_S)
+        # Two rounds of retention in another log give this one the time for a round.
+        admin.create("clock", retain_bytes=1)
+        write(admin, numbered(0, 1), "clock")
+        for start in (1, 2):
+            write(admin, numbered(0, 1), "clock")
+            cluster.wait_for(lambda _, x=start: admin.offsets("clock")[0].start == x, WAIT_S)
+        assert read(admin) == [1, 2]
+        write(admin, numbered(3, 4, 2_000))
+        cluster.wait_for(lambda _: admin.offsets("log")[0].start == 4, WAIT_S)
+
+
+@pytest.mark.long("extended")
+def test_a_new_node_is_caught_up_when_it_has_the_records_of_the_smaller_cluster(home):
+    with launched(home, dlog_groups=1) as (cluster, admin):
+        admin.create("log")
+        run(cluster, "node remove n3")
+        write(admin, numbered(0, 10))
+        run(cluster, "node add")
+        assert dlog.reports(cluster.wait_for(CAUGHT_UP, WAIT_S))[4].copysets == (((1, 2), 10),)
+
+
+def test_records_outlive_a_damaged_catalog_and_keep_their_node(home, capsys):
+    with launched(home, 1, dlog_groups=1) as (cluster, admin):
+        admin.create("log")
+        write(admin, numbered(0, 2))
+        catalog = admin.catalog().encode()
+        admin.map.put(CATALOG_KEY, b"oops")
+        cluster.wait_for(lambda x: [y.total for y in dlog.reports(x).values()] == [0], WAIT_S)
+        assert main(["node", "replace", "n1", "-c", str(cluster.spec.data_dir)])
+        assert "lists no log" in capsys.readouterr().err
+        admin.map.put(CATALOG_KEY, catalog)
+        write(admin, numbered(2, 4))
+        assert read(admin) == [0, 1, 2, 3]
+
+
+@pytest.mark.long("extended")
+def test_a_sequencer_that_cannot_reach_the_leader_of_group_0_hands_over(home):
+    with launched(home, dlog_groups=1) as (cluster, admin):
+        admin.create("log")
+        assert settled_leaders(cluster, admin, "log") == [2]
+        run(cluster, "node lead n1")
+        run(cluster, "net cut n1 --to n2 --for 5m")
+        admin.seal("log")
+        write(admin, numbered(0, 2))
+        assert read(admin) == [0, 1]
