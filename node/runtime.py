@@ -120,6 +120,7 @@ class GroupRuntime:
         self._applying: Iterator[None] | None = None
         """The remaining steps of the batch after `applied`, if it has begun."""
         self._next_context = 0
+        self._time_base_term = 0
         self._led_term = Term(0)
         self._led_since_ns = 0
         self._time_base_ms = 0
@@ -493,10 +494,11 @@ class GroupRuntime:
         """At the first write as a new leader, connect replicated time to our monotonic clock.
 
         It continues from what we have applied. So it may stand for a while, but it never jumps ahead,
-        and no lease ends early.
+        and no lease ends early. It stands until we have applied a batch of our term: before, we answer no renewal.
         """
-        if self._led_term != self.core.term:
-            self._led_term = self.core.term
+        self._led_term = self.core.term
+        if self._time_base_term != self.core.term:
+            self._time_base_term = self.machine.state.term
             self._led_since_ns = now
             self._time_base_ms = self.machine.leader_time_ms
 

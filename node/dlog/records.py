@@ -23,6 +23,8 @@ RECORDS_MAX: Final = 1 << 15
 """Records in one batch. A sequencer checks them in 5 ms."""
 SEQUENCES: Final = 1 << 31
 """The sequence of a producer begins again at 0 here, as in Kafka."""
+TIME_ZERO: Final = -1
+"""How a record from Kafka's clients stores the Unix time 0, because 0 means "no time" here."""
 _LENGTH_BYTES: Final = 4
 
 Natural = Annotated[int, msgspec.Meta(ge=0, le=(1 << 63) - 1)]
@@ -39,7 +41,7 @@ class Record(Value, frozen=True):
 
     value: bytes | None
     key: bytes | None = None
-    time_ms: Natural = 0
+    time_ms: Annotated[int, msgspec.Meta(ge=TIME_ZERO, le=(1 << 63) - 1)] = 0
     """Unix time. 0: the time of the append."""
     headers: tuple[tuple[str, bytes | None], ...] = ()
     schema: Natural = 0
