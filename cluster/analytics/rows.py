@@ -67,6 +67,7 @@ def base_rows(batches: Iterable[Batch], partition: int, start: int = 0) -> pa.Ta
     (key, odd_key), (value, odd_value) = (_text(column(x, pa.binary())) for x in ("key", "value"))
     times, stamps = column("time_ms", pa.int64()), pa.array(appended, pa.int64())
     times = pc.min_element_wise(pc.if_else(pc.equal(times, 0), stamps, times), _TIME_MS_MAX)
+    times = pc.max_element_wise(times, 0)  # see TIME_ZERO
     headers = [msgspec.msgpack.encode(x.headers) if x.headers else None for x in records]
     arrays = (
         pa.repeat(pa.scalar(partition, pa.int32()), len(records)), offsets, times.cast(_TIME), stamps.cast(_TIME),

@@ -256,6 +256,8 @@ def _sizes_of(records: list[Record]) -> list[int]:
                 raise TypeError("key and value must be bytes or None")
             packed = pack([record])
             unpack_records(packed)
+            if record.time_ms < 0:
+                raise ValueError("time_ms must not be negative")
         except (ValueError, OverflowError) as error:
             raise TypeError(f"a wrong record: {error}") from None
         sizes.append(RECORD_OVERHEAD_BYTES + len(packed))

@@ -53,7 +53,10 @@ def entries_of(batch: Batch, partition: int, start: int = 0) -> list[Entry]:
     """Decode a batch from an offset on. Compaction may have removed some records."""
     head, appended_ms = batch.head, batch.head.totals.appended_ms
     return [
-        Entry(partition, offset, head.epoch, x.value, x.key, x.time_ms or appended_ms, x.headers, x.schema)
+        Entry(
+            partition, offset, head.epoch, x.value, x.key,
+            0 if x.time_ms < 0 else x.time_ms or appended_ms, x.headers, x.schema,  # see TIME_ZERO
+        )
         for offset, x in enumerate(unpack_records(batch.payload), head.offset)
         if x is not None and offset >= start
     ]  # fmt: skip
