@@ -94,7 +94,7 @@ class Dlog:
         self._news = Signal()
         self._outbox: dict[int, list[Buffer]] = {}
         self._outbox_bytes = self._catalog_revision = self._readers = 0
-        self._has_begun = False
+        self._has_begun = self._lacks_catalog = False
         self._root_applied, self._look_at = -1, -FOREVER
         self._followed: dict[GroupId, tuple[int, int]] = {}
         """For each group with partitions: its applied index, and the term in which we lead (or 0)."""
@@ -167,9 +167,14 @@ class Dlog:
             self._has_begun = True
             self.loop.spawn(self._keep_house())
         self._catalog_revision, catalog = revision, Catalog()
-        # Any client can write this key; `Admin` reports it.
-        with contextlib.suppress(ValueError, NewerFormatError):
-            catalog = Catalog.decode(bytes(item.value)) if item else catalog
+        if item is None:
+            is_live = self._repair is not None and self._repair.has_begun
+            self._lacks_catalog |= is_live and bool(self.partitions)
+        else:
+            try:
+                catalog, self._lacks_catalog = Catalog.decode(bytes(item.value)), False
+            except (ValueError, NewerFormatError):
+                self._lacks_catalog = True  # any client can write this key; `Admin` reports it
         self._take_catalog(catalog)
 
     def _catalog_item(self) -> Item | None:
@@ -556,6 +561,7 @@ class Dlog:
             leaving=self.leaving,
             moving=tuple(sorted(moving)),
             repairing=sum(map(repair.may_lack_copies, everything)),
+            lacks_catalog=self._lacks_catalog,
             held=tuple(n for n, x in self.sequencers.items() if x.retention.is_held),
             blocked=tuple(blocked),
             needed=tuple(sorted(needed)),

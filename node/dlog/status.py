@@ -122,3 +122,5 @@ class DlogSnapshot:
     """In how many partitions it may lack copies from earlier epochs, or from before a change of the members."""
     held: tuple[int, ...] = field(default=(), kw_only=True)
     """The partitions that it leads, and whose retention waits for an open transaction."""
+    lacks_catalog: bool = field(default=False, kw_only=True)
+    """Whether the catalog is damaged, or was deleted with logs in it while this process ran."""

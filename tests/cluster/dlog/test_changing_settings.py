@@ -85,12 +85,16 @@ def test_a_new_node_is_caught_up_when_it_has_the_records_of_the_smaller_cluster(
         assert dlog.reports(cluster.wait_for(CAUGHT_UP, WAIT_S))[4].copysets == (((1, 2), 10),)
 
 
-def test_records_outlive_a_damaged_catalog_and_keep_their_node(home, capsys):
+@pytest.mark.parametrize("value", [b"oops", None])
+def test_records_outlive_a_lost_catalog_and_keep_their_node(home, capsys, value):
     with launched(home, 1, dlog_groups=1) as (cluster, admin):
         admin.create("log")
         write(admin, numbered(0, 2))
         catalog = admin.catalog().encode()
-        admin.map.put(CATALOG_KEY, b"oops")
+        if value:
+            admin.map.put(CATALOG_KEY, value)
+        else:
+            admin.map.delete(CATALOG_KEY)
         cluster.wait_for(lambda x: [y.total for y in dlog.reports(x).values()] == [0], WAIT_S)
         assert main(["node", "replace", "n1", "-c", str(cluster.spec.data_dir)])
         assert "lists no log" in capsys.readouterr().err
@@ -105,7 +109,7 @@ def test_a_sequencer_that_cannot_reach_the_leader_of_group_0_hands_over(home):
         admin.create("log")
         assert settled_leaders(cluster, admin, "log") == [2]
         run(cluster, "node lead n1")
-        run(cluster, "net cut n1 --to n2 --for 5m")
+        run(cluster, "net cut n1 --peer n2 --for 5m")
         admin.seal("log")
         write(admin, numbered(0, 2))
         assert read(admin) == [0, 1]
