@@ -14,6 +14,7 @@ from cluster.faults.apis import ERRORS, REQUESTS
 from cluster.faults.options import OPTIONS, Options
 from cluster.faults.outcome import outcome
 from cluster.system.names import NUMBERED, NodeNames
+from cluster.view.hosts import crowded_hosts
 from cluster.view.selectors import describe_selectors
 from dashboard.cli.common import completers
 from dashboard.cli.common.clusters import attach
@@ -191,11 +192,14 @@ node = group_of(
 @json_option
 def add(count: int, cluster: str | None, as_json: bool, *, logs: str) -> None:
     """Add COUNT new nodes to a cluster [1]. They get the data first, and vote then."""
-    added = with_news(attach(cluster), lambda own: own.add_nodes(count, logs=logs))
+    found = attach(cluster)
+    added = with_news(found, lambda own: own.add_nodes(count, logs=logs))
     if as_json:
         print_json({"schema": "raftdeck.members/1", "added": list(added)})
     else:
         click.echo("add: " + ", ".join(f"{NUMBERED(node)} running" for node in added))
+    for line in crowded_hosts(found.frame()):
+        note(f"WARNING: {line}")
 
 
 node.add_command(add)
