@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, wait
 from ctypes import c_bool
 from dataclasses import asdict, dataclass, fields
+from functools import partial
 from itertools import islice, takewhile
 from multiprocessing import RawValue, parent_process
 from pathlib import Path
@@ -24,10 +25,12 @@ from typing import Any, Final, Protocol, TypeVar
 
 from cluster.sim.campaigns.campaign import Campaign, SeedFailure, outcome_of, plan_of
 from cluster.sim.campaigns.conversion import read_document, write_document
+from cluster.sim.campaigns.manifest import Manifest
 from cluster.sim.campaigns.programs import GuestProfile, run_seeds
 from cluster.sim.checks.coverage import Coverage
 from cluster.sim.world.plan import Profile
 from cluster.sim.world.world import World
+from node.guest.program import Command
 
 CHUNK: Final = 25
 PROGRESS_SCHEMA: Final = "raftdeck.sim-progress/2"
@@ -155,7 +158,7 @@ def spread(
     `take` gets them in their order. So the result does not depend on which worker was faster.
     """
     if not isinstance(jobs, int):
-        _spread(iter(chunks), jobs.submit, jobs.size, take)
+        _spread(iter(chunks), partial(_submit_to_host, jobs, {}), jobs.size, take)
     elif jobs == 1:
         for chunk in chunks:
             if not take(chunk[1], run_chunk(*chunk)):
@@ -164,12 +167,29 @@ def spread(
         is_over = RawValue(c_bool)
         with ProcessPoolExecutor(jobs, initializer=_end_with_campaign, initargs=(is_over,)) as pool:
             try:
-                _spread(iter(chunks), pool.submit, jobs * _AHEAD, take)
+                _spread(iter(chunks), partial(pool.submit, run_chunk), jobs * _AHEAD, take)
             except BaseException:
                 pool.shutdown(wait=False, cancel_futures=True)
                 raise
             finally:
                 is_over.value = True  # nobody takes the other chunks, so they end after their seed
+
+
+def _submit_to_host(
+    pool: Pool, manifests: dict[Command, Manifest], profile: Profile | GuestProfile, *rest: Any
+) -> Future[Campaign]:
+    if not isinstance(profile, GuestProfile):
+        return pool.submit(run_chunk, profile, *rest)
+    if profile.command not in manifests:
+        manifests[profile.command] = Manifest.of(profile)
+    return pool.submit(_run_checked, manifests[profile.command], profile, *rest)
+
+
+def _run_checked(manifest: Manifest, *chunk: Any) -> Campaign:
+    manifest.check()
+    campaign = run_chunk(*chunk)
+    campaign.warn(list(manifest.warnings))
+    return campaign
 
 
 def _end_with_campaign(is_over: c_bool) -> None:
@@ -201,7 +221,7 @@ def _spread(
     running: set[Future[Campaign]] = set()
     while True:
         for chunk in islice(left, min(size - len(running), size * _BEHIND - len(begun))):
-            begun.append((chunk[1], submit(run_chunk, *chunk)))
+            begun.append((chunk[1], submit(*chunk)))
             running.add(begun[-1][1])
         if not begun:
             return
