@@ -4,8 +4,11 @@ Theory of operation. The supervisor stays on the user's machine, and must never 
 thread here. It takes orders from a queue, calls the node's keeper (`cluster.supervisor.hosts.keeper`), and stores the
 report. The supervisor reads only what is stored. Writes and statuses do not pass through Ray.
 
-If a keeper does not answer, its node counts as crashed. The next start makes a new keeper on the same host.
-If the old process still runs there, the lock of its log keeps a second one out.
+A silent keeper says nothing about its node, which may still serve a majority. So the thread waits, and orders
+stay queued. The node counts as crashed only when Ray reports the keeper dead, after `SILENT_S`, or when somebody
+waits for a kill. Unless the node was told to end, the thread then tries to open a new keeper on the same host, and
+the supervisor starts the node again. While the old process still runs there, the lock of its log keeps a second
+one out.
 
 Each host has its own monotonic clock. The thread estimates the difference as NTP does: from the call with
 the shortest round trip among the last ones.
@@ -19,15 +22,26 @@ import signal
 import threading
 import time
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from concurrent.futures import wait
 from dataclasses import replace
+from itertools import count
 from pathlib import Path
 from typing import Any, Final
 
 from cluster.spec import HOSTS_FILE, KEEPERS_S, ClusterSpec
 from cluster.supervisor.children.home import Usage
 from cluster.supervisor.children.nodelog import NodeLog
-from cluster.supervisor.hosts.connection import connect, hosts_of, last_line, on_host, within
+from cluster.supervisor.hosts.code import code_digest
+from cluster.supervisor.hosts.connection import (
+    WATCH_S,
+    connect,
+    hosts_of,
+    in_thread,
+    last_line,
+    on_host,
+    within,
+)
 from cluster.supervisor.hosts.keeper import Keeper, Order
 from cluster.supervisor.hosts.placement import TASK_S, Placement, owner_of, remove_from_hosts
 from cluster.system.exits import UnfitEnvironmentError
@@ -43,12 +57,18 @@ HURRY_S: Final = 0.01
 HURRY_STEPS: Final = 5
 """A thread asks its keeper ten times a second, and more often just after an order."""
 ANSWER_S: Final = 8.0
-"""A keeper that is silent for this time is lost. That is less than an operation waits for a kill."""
+"""How long a kill or a fault waits for a silent keeper. That is less than an operation waits for a kill."""
+SUSPECT_S: Final = 3.0
+"""A host whose keepers are silent for this time gets no new node."""
+SILENT_S: Final = 50.0
+"""A keeper that is silent for this time is lost. Without its head Ray never says so, and ends it after 60 s."""
+RETRY_S: Final = 3.0
+"""The pause between attempts to reach a lost host."""
 CLOCK_SAMPLES: Final = 100
 
 
 class Hosts:
-    """The hosts of one cluster. `home` and `close` are for the supervisor's main thread."""
+    """The hosts of one cluster. `home`, `returned` and `close` are for the supervisor's main thread."""
 
     def __init__(self, spec: ClusterSpec, run_dir: Path) -> None:
         """Connect to Ray. Raises `CommandError`, OSError."""
@@ -81,8 +101,9 @@ class Hosts:
             placement = self._placement
             if node not in placement.hosts:
                 # Ray needs up to half a minute to call a host dead. Our keepers have noticed it before.
-                lost = {home.host for home in self._homes.values() if home.is_lost}
-                lost -= {home.host for home in self._homes.values() if home.pid}
+                homes = self._homes.values()
+                lost = {home.host for home in homes if home.is_suspect}
+                lost -= {home.host for home in homes if home.pid and not home.is_suspect}
                 hosts = [host for host in self._alive if host not in lost] or self._alive
                 staying = [each for each in spec.node_ids if each not in spec.leaving]
                 placement.hosts[node] = placement.emptiest(hosts, staying)
@@ -100,14 +121,23 @@ class Hosts:
         self._homes[node] = RemoteHome(self, spec.node_config(node, self.run_dir), known[node])
         return self._homes[node]
 
-    def open_keeper(self, config: NodeConfig, host: str) -> Any:
-        """Return a new keeper on a host. For the threads of the homes. Raises Ray's errors, OSError."""
+    def returned(self) -> list[int]:
+        """Return the nodes that were lost with their host, and can start again. SIGCHLD announces them."""
+        return [node for node, home in self._homes.items() if home.is_back and not home.has_process]
+
+    def require(self, host: str) -> None:
+        """Raise ConnectionError unless Ray has this host."""
         if host not in self._alive:
             raise ConnectionError("Ray does not have this host")
+
+    def open_keeper(self, config: NodeConfig, host: str) -> Any:
+        """Return a new keeper on a host. For the threads of the homes. Raises Ray's errors, OSError."""
+        self.require(host)
         has_run = config.node in self._placement.have_run
 
         def opened() -> Any:
-            new = self.ray.remote(Keeper).options(**on_host(host)).remote()
+            new = self.ray.remote(Keeper).options(max_task_retries=-1, **on_host(host)).remote()
+            self.ray.get(new.check_code.remote(code_digest()), timeout=KEEPERS_S)
             self.ray.get(
                 new.open.remote(config, owner_of(self._spec), has_run=has_run), timeout=KEEPERS_S
             )
@@ -146,7 +176,7 @@ class Hosts:
 
     def _watch(self) -> None:
         """Know the hosts for new nodes, so that the main thread need not ask Ray."""
-        while not self._closing.wait(1):
+        while not self._closing.wait(WATCH_S):
             with contextlib.suppress(Exception):  # Ray is lost; the keepers' threads report that
                 self._alive = hosts_of(self.ray) or self._alive
 
@@ -161,6 +191,11 @@ class RemoteHome:
         self.has_process = False
         self.clock_ahead_ns = 0
         self.is_lost = False
+        self.is_back = False
+        """Whether the node was lost, and waits for the supervisor to start it."""
+        self._shall_run = False
+        self._silent_s = 0.0
+        self._numbers = count(1)
         self._hosts, self._config = hosts, config
         self._config_path = config.run_dir / f"n{config.node}.json"
         self._changed = threading.Condition()
@@ -177,8 +212,14 @@ class RemoteHome:
 
     # --- the main thread ----------------------------------------------------------------
 
+    @property
+    def is_suspect(self) -> bool:
+        """Whether the host is lost, or slow to answer."""
+        return self.is_lost or self._silent_s > SUSPECT_S
+
     def spawn(self) -> None:
         """See `Home`. If the host cannot start it, the process ends at once, with the reason."""
+        self._shall_run, self.is_back = True, False
         write_atomically(self._config_path, self._config.to_json())
         self._config.data_dir.mkdir(exist_ok=True, mode=0o700)
         os.close(self.log.open())
@@ -188,6 +229,8 @@ class RemoteHome:
 
     def signal(self, number: signal.Signals) -> None:
         """See `Home`."""
+        if number in (signal.SIGTERM, signal.SIGKILL):
+            self._shall_run = self.is_back = False
         self._order("signal", number)
 
     def limit(self, kind: int, soft: int | None) -> None:
@@ -208,12 +251,13 @@ class RemoteHome:
             return code
 
     def share_rules(self, rules: Sequence[Rule]) -> bool:
-        """See `Home`. A host without a process, or without a keeper, gets them before the node starts."""
+        """See `Home`. A host without a process, or whose keeper is missing or silent, gets them later."""
         self._hosts.rules = rules
         with self._changed:
             if self._shared != self._files():
                 self._changed.notify()
-            return not self._is_alive or self._keeper is None or self._shared == self._files()
+            is_away = self._keeper is None or self._silent_s > ANSWER_S
+            return not self._is_alive or is_away or self._shared == self._files()
 
     def leave(self) -> None:
         """See `Home`."""
@@ -243,12 +287,15 @@ class RemoteHome:
         while True:
             with self._changed:
                 if not self._orders and not self._is_leaving:
-                    self._changed.wait(None if not self._is_alive else HURRY_S if hurry else LOOK_S)
+                    idle_s, busy_s = RETRY_S if self.is_lost else None, HURRY_S if hurry else LOOK_S
+                    self._changed.wait(busy_s if self._is_alive else idle_s)
                 if self._is_leaving:
                     break
-                if not self._is_alive:
-                    continue
-                orders = list(self._orders)
+                is_alive, orders = self._is_alive, list(self._orders)
+            if not is_alive:
+                if self.is_lost:
+                    self._try_to_return()
+                continue
             hurry = HURRY_STEPS if orders else max(0, hurry - 1)
             try:
                 self._step(orders)
@@ -258,6 +305,26 @@ class RemoteHome:
             self._hosts.ray.get(self._keeper.close.remote(), timeout=ANSWER_S)
         self._keeper = None  # without a handle, Ray ends it
 
+    def _try_to_return(self) -> None:
+        try:
+            self._open()
+        except Exception as error:  # Ray raises many kinds
+            self._drop_keeper()
+            if not self._is_refusal(error):  # the next start reports a refusal to the user
+                return
+        with self._changed:
+            self.is_lost, self.is_back = False, self._shall_run and not self._is_alive
+        _wake_supervisor()
+
+    def _open(self) -> None:
+        host = self.host or ""
+        self._keeper = self._await(KEEPERS_S, lambda: self._hosts.open_keeper(self._config, host))
+        self._shared = None
+        self._clocks.clear()  # the host may have booted
+        for _ in range(5):
+            self._call([])
+        self.is_lost = False
+
     def _step(self, orders: list[Order]) -> None:
         if self._keeper is not None and ("spawn",) in orders:
             try:
@@ -265,13 +332,7 @@ class RemoteHome:
             except Exception:  # it has died while the node was down, and nobody asked it
                 self._drop_keeper()
         if self._keeper is None:
-            self._keeper = within(
-                KEEPERS_S, lambda: self._hosts.open_keeper(self._config, self.host or "")
-            )
-            self._shared, self.is_lost = None, False
-            self._clocks.clear()  # the host may have booted
-            for _ in range(5):
-                self._call([])
+            self._open()
         files, share = self._files(), list[Order]()
         if files != self._shared:
             ahead = self.clock_ahead_ns
@@ -290,19 +351,45 @@ class RemoteHome:
 
     def _call(self, orders: list[Order]) -> Any:
         began_ns = time.monotonic_ns()
-        ray, keeper = self._hosts.ray, self._keeper
-        report = within(ANSWER_S, lambda: ray.get(keeper.step.remote(orders), timeout=ANSWER_S))
+        ray, keeper, number = self._hosts.ray, self._keeper, next(self._numbers)
+        report = self._await(SILENT_S, lambda: ray.get(keeper.step.remote(orders, number)))
         trip_ns = time.monotonic_ns() - began_ns
         self._clocks.append((trip_ns, report.now_ns - began_ns - trip_ns // 2))
         self.clock_ahead_ns = min(self._clocks)[1]
         return report
 
+    def _await(self, limit_s: float, call: Callable[[], Any]) -> Any:
+        """Return the result of a call to Ray. Raises its errors, ConnectionError, TimeoutError."""
+        done, waited_s = in_thread(call), 0.0
+        try:
+            while not wait([done], LOOK_S).done:
+                waited_s += LOOK_S  # time during which this process was suspended does not count
+                if self._keeper is not None:  # a new keeper is slow also on a healthy host
+                    self._silent_s = waited_s
+                self._hosts.require(self.host or "")
+                with self._changed:
+                    is_urgent = self._is_leaving or ("signal", signal.SIGKILL) in self._orders
+                if waited_s > (ANSWER_S if is_urgent else limit_s):
+                    raise TimeoutError(f"no answer in {waited_s:.0f} s")
+        finally:
+            self._silent_s = 0.0
+        return done.result()
+
+    def _is_refusal(self, error: Exception) -> bool:
+        """Tell whether the host has answered with an error that waiting does not mend."""
+        if isinstance(
+            error, BlockingIOError
+        ):  # the node runs; after a loss, Ray is about to end it
+            return not self.is_lost
+        return isinstance(error, OSError) and not isinstance(error, ConnectionError | TimeoutError)
+
     def _lose(self, error: Exception) -> None:
-        is_refused = isinstance(error, OSError) and not isinstance(
-            error, ConnectionError | TimeoutError
-        )
+        is_refused = self._is_refusal(error)
         self.is_lost = not is_refused
-        advice = f"; start Ray there, or: raftdeck node replace n{self._config.node}"
+        remedy = (
+            "the node starts again when Ray runs there" if self._shall_run else "start Ray there"
+        )
+        advice = f"; {remedy}, or: raftdeck node replace n{self._config.node}"
         self._append(
             f"host {self.host}: {last_line(error)}{'' if is_refused else advice}\n".encode()
         )
@@ -312,15 +399,20 @@ class RemoteHome:
 
     def _drop_keeper(self) -> None:
         keeper, self._keeper = self._keeper, None
-        with contextlib.suppress(Exception):  # there is none, or Ray is lost
-            within(1, lambda: self._hosts.ray.kill(keeper))
+        if keeper is not None:
+            with contextlib.suppress(Exception):  # Ray is lost
+                within(1, lambda: self._hosts.ray.kill(keeper))
 
     def _end(self, code: int) -> None:
         self._orders.clear()
         self._ended = code
-        os.kill(os.getpid(), signal.SIGCHLD)  # wakes the supervisor, as the end of a child does
+        _wake_supervisor()
 
     def _append(self, output: bytes) -> None:
         if output:
             with contextlib.suppress(OSError), self.log.path.open("ab") as file:  # a full disk
                 file.write(output)
+
+
+def _wake_supervisor() -> None:
+    os.kill(os.getpid(), signal.SIGCHLD)  # as the end of a child does

@@ -20,6 +20,7 @@ from typing import Any, Final, NamedTuple
 
 from cluster.supervisor.children.home import LocalHome, Usage
 from cluster.supervisor.children.starter import Starter
+from cluster.supervisor.hosts.code import require_code
 from cluster.system.paths import FileLock, default_data_dir, make_private, run_root
 from node.config import NodeConfig
 from node.fault_rules import Rule, write_rules
@@ -54,6 +55,10 @@ def hosted_dir(cluster_id: str) -> Path:
 class Keeper:
     """A Ray actor. Ray runs its methods on the main thread, one after the other."""
 
+    def check_code(self, digest: str) -> None:
+        """See `require_code`."""
+        require_code(digest)
+
     def open(self, config: NodeConfig, owner: str, *, has_run: bool) -> None:
         """Make the directories of a node. Raises OSError, also if it runs already, or `has_run` and has no data."""
         self._data_dir = data_dir = hosted_dir(config.cluster_id) / f"n{config.node}"
@@ -64,7 +69,9 @@ class Keeper:
                 raise OSError(str(error)) from None
         self._require_past()
         if FileLock.is_held(data_dir / "wal" / "LOCK"):
-            raise OSError(f"{data_dir} is in use; end the cluster that runs this node first")
+            raise BlockingIOError(
+                f"{data_dir} is in use; end the cluster that runs this node first"
+            )
         if _owner_of(data_dir.parent) != owner:  # the user may have moved the data directory
             write_atomically(data_dir.parent / OWNER, owner)
         for directory in list(data_dir.parents)[:4]:
@@ -76,16 +83,24 @@ class Keeper:
         self._starter = Starter()
         self._home = LocalHome(config, "node", (), self._starter)
         self._told_bytes = 0
+        self._last: tuple[int, Report] | None = None
         with contextlib.suppress(FileNotFoundError):  # it is the first start
             self._told_bytes = self._home.log.path.stat().st_size
 
-    def step(self, orders: Sequence[Order]) -> Report:
-        """Carry out orders, and report. Raises OSError."""
+    def step(self, orders: Sequence[Order], number: int = 0) -> Report:
+        """Carry out orders, and report. Raises OSError.
+
+        Ray repeats a call whose connection broke. So calls are numbered from 1, and a repeated one only
+        gets its report again.
+        """
+        if self._last is not None and 0 < number <= self._last[0]:
+            return self._last[1]
         for name, *arguments in orders:
             getattr(self, name)(*arguments)
         self._starter.reap()
         pid, usage, ended = self._home.pid, self._home.usage(), self._home.reap()
-        return Report(time.monotonic_ns(), pid, usage, ended, self._new_output())
+        self._last = number, Report(time.monotonic_ns(), pid, usage, ended, self._new_output())
+        return self._last[1]
 
     def share(self, addresses: Addresses, rules: list[Rule]) -> None:
         """Write the files that a node reads from its run directory."""
@@ -156,6 +171,8 @@ def remove_data(cluster_id: str, owner: str) -> int | None:
     freed = sum(path.lstat().st_blocks * 512 for path in directory.rglob("*"))
     with contextlib.suppress(FileNotFoundError):  # no node was ever here
         shutil.rmtree(directory)
+    for run_dir in run_root().glob(f"hosted.{cluster_id[:8]}.n*"):
+        shutil.rmtree(run_dir, ignore_errors=True)  # a keeper that was killed has left the key here
     return freed
 
 

@@ -16,7 +16,14 @@ import msgspec
 from cluster.check.verdict import Finding, Verdict
 from cluster.spec import HOSTS_FILE, ClusterSpec
 from cluster.supervisor.hosts import keeper
-from cluster.supervisor.hosts.connection import connected, hosts_of, last_line, on_host
+from cluster.supervisor.hosts.code import code_digest
+from cluster.supervisor.hosts.connection import (
+    call_checked,
+    connected,
+    hosts_of,
+    last_line,
+    on_host,
+)
 from cluster.system.exits import CommandError, UnfitEnvironmentError
 from node.identity import write_atomically
 
@@ -85,7 +92,10 @@ def _on_hosts(
 ) -> list[Any]:
     """Run a function on hosts, each time with its arguments. Raises `CommandError`."""
     try:
-        tasks = [ray.remote(function).options(**on_host(host)).remote(*its) for host, its in calls]
+        task, digest = ray.remote(call_checked), code_digest()
+        tasks = [
+            task.options(**on_host(host)).remote(digest, function, *its) for host, its in calls
+        ]
         return list(ray.get(tasks, timeout=TASK_S))
     except Exception as error:  # Ray raises many kinds
         raise UnfitEnvironmentError(f"a task on a host failed: {last_line(error)}") from None

@@ -1,0 +1,34 @@
+"""raftdeck's own code on the hosts: what Ray ships, and the check that a host runs it."""
+
+from __future__ import annotations
+
+import hashlib
+import importlib
+import socket
+from functools import cache
+from pathlib import Path
+
+
+def packages() -> list[Path]:
+    """Return the directories from which this process imports the packages that a host needs."""
+    modules = map(importlib.import_module, ("cluster", "node", "wal"))
+    return [Path(module.__path__[0]).resolve() for module in modules]
+
+
+@cache
+def code_digest() -> str:
+    """Return a hash of the source of `packages`, as it was at the first call."""
+    digest = hashlib.sha256()
+    for package in packages():
+        for path in sorted(package.rglob("[!.]*.py")):
+            digest.update(bytes(path.relative_to(package)) + b"\0" + path.read_bytes())
+    return digest.hexdigest()
+
+
+def require_code(digest: str) -> None:
+    """Raise OSError unless this process runs the code with the caller's `code_digest`."""
+    if code_digest() != digest:
+        raise OSError(
+            f"{socket.gethostname()} loads raftdeck from {packages()[0].parent}, which differs from yours;"
+            " install your version there, and run the command again"
+        )
