@@ -265,6 +265,7 @@ class RemoteHome:
         self.log.close()
         with self._changed:
             self._is_leaving = True
+            self._shall_run = self.is_back = False
             self._changed.notify()
 
     @property
