@@ -237,9 +237,16 @@ class Admin(Closing):
         return {number: done.offset for number, done in found.items()}
 
     def trim(self, log: str | LogSpec, partition: int, offset: int) -> int:
-        """Give up the records below an offset. Return the first offset that is left."""
+        """Give up the records below an offset, up to the oldest open transaction. Return the first offset that is left."""
         spec = self.log(log) if isinstance(log, str) else log
-        return self._ask(spec, [partition], lambda x: Trim(x, offset), Done)[partition].offset
+
+        def ask() -> int:
+            return self._ask(spec, [partition], lambda x: Trim(x, offset), Done)[partition].offset
+
+        if (start := ask()) >= offset:
+            return start
+        self.settled(spec, [partition])  # the transaction may have expired
+        return ask()
 
     def compact(self, name: str, partitions: Iterable[int] | None = None) -> dict[int, int]:
         """Compact a log now, regardless of Kafka's segments and lags, and wait until every replica is done.

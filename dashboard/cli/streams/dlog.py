@@ -236,7 +236,11 @@ def trim(
                 raise LogError(f"partition {number} ends at offset {end}; nothing was trimmed")
         wanted = {n: before or 0 if keep is None else max(0, end - keep) for n, end in ends.items()}
         starts = {number: admin.trim(log, number, offset) for number, offset in wanted.items()}
-    lines = (f"partition {number} begins at offset {start}" for number, start in starts.items())
+    held = ", because a transaction is open there; trim again when it has ended"
+    lines = (
+        f"partition {number} begins at offset {start}{held if start < wanted[number] else ''}"
+        for number, start in starts.items()
+    )
     show(options, "\n".join(lines), starts=starts)
 
 

@@ -56,7 +56,7 @@ def transactions(**options: Any) -> None:
     """List the transactional ids, each with its newest transaction.
 
     EPOCH grows whenever a producer takes the id, and TRANSACTION counts its transactions.
-    An expired transaction is aborted as soon as a consumer meets it, or its producer comes back.
+    An expired transaction is aborted as soon as a consumer meets it, or else by the supervisor.
     """
     with open_admin(options) as admin:
         states, now_ms = admin.session.run(admin.transactions.states), time.time_ns() // 1_000_000

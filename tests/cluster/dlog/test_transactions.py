@@ -467,3 +467,11 @@ def test_the_lock_of_a_dead_client_expires_although_its_clock_was_ahead(admin, s
     begin = percolating(admin, source)
     commit(admin, begin(), dead=b"free")
     assert admin.session.run(begin().get, b"dead") == b"free"
+
+
+@pytest.mark.long("extended")
+def test_a_trim_passes_a_transaction_only_when_it_has_expired(admin, producer_for):
+    with left_open(producer_for(), b"1"):
+        assert admin.trim("log", 0, 1) == 0
+    with pytest.raises(AbortedError), left_open(producer_for(expire_s=1), b"2"):
+        until(lambda: admin.trim("log", 0, 3) == 3)
