@@ -28,6 +28,7 @@ from cluster.system.exits import CommandError, UnavailableError, UnfitEnvironmen
 from cluster.system.paths import SPEC_FILE
 from cluster.view.dlog import troubles
 from cluster.view.frames import ClusterFrame, Obstacle, ProcessState
+from cluster.view.hosts import crowded_hosts
 from cluster.view.tables import lost_quorum
 from cluster.view.voters import groups_with
 from node.config import NODES_MAX
@@ -103,9 +104,9 @@ class Members:
         return str(self.spec.node_dir(node))
 
     def _warning(self) -> str:
-        """Say if the logs have not survived the change."""
+        """Say if the logs have not survived the change, or if one host now has too many voters."""
         frame = self._operations.observer.newest_frame(os.getpid())
-        return "".join(f"; WARNING: {line}" for line in troubles(frame))
+        return "".join(f"; WARNING: {line}" for line in [*troubles(frame), *crowded_hosts(frame)])
 
     def change(self, count: int, leaving: tuple[int, ...]) -> tuple[int, ...]:
         """Write down the wish and start the new nodes. Return their numbers."""

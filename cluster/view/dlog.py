@@ -108,7 +108,7 @@ def troubles(frame: ClusterFrame) -> list[str]:
     held = {partition for report in reports(frame).values() for partition in report.held}
     lines += [
         f"log {row.log}, partition {row.number}: retention waits for an open transaction;"
-        f" if it has expired, `raftdeck dlog consume {row.log}` aborts it"
+        " see: raftdeck dlog transactions"
         for row in (partitions(frame) if held else ())
         if row.id in held
     ][:1]

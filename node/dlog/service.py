@@ -18,6 +18,7 @@ from node.dlog import messages as m
 from node.dlog.barrier import ReadBarrier
 from node.dlog.catalog import CATALOG_KEY, Catalog
 from node.dlog.cleaner import Cleaner
+from node.dlog.ends import follow, locate
 from node.dlog.epochs import PartitionState, pack_state, unpack_state
 from node.dlog.groups import GroupWatch
 from node.dlog.handover import Handovers
@@ -50,8 +51,6 @@ _PARCEL_BYTES: Final = MIB
 _READS_PER_TURN: Final = 4
 _LOOK_NS: Final = 20 * MS
 """While group 0 applies entries, the node looks at the catalog so often."""
-_READY_NS: Final = SECOND // 2
-"""`Follow` waits this long for a new sequencer to finish its recovery."""
 _FIRST_GROUP: Final = GroupId(0)
 
 
@@ -383,9 +382,9 @@ class Dlog:
             elif isinstance(request, m.Compact):
                 respond(await self._compact(request))
             elif isinstance(request, m.Locate):
-                respond(await self._locate(request))
+                respond(await locate(self, self.sequencers, request))
             elif isinstance(request, m.Follow):
-                respond(await self._tell_ends(request))
+                respond(await follow(self, self.sequencers, request))
             else:
                 respond(await self._ask_sequencer(request))
         except RefusalError as error:
@@ -462,64 +461,6 @@ class Dlog:
         cause = self._raft.groups[self._group_of(request.partition)].core.cause
         began = {"electing": cause.at} | sequencer.began_ns
         return m.Report(self._row(known), known.state.epochs, self.members, began)
-
-    async def _locate(self, request: m.Locate) -> m.Place:
-        """Every node waits, because it may become the sequencer meanwhile."""
-        known, offset = self.partitions.get(request.partition), request.offset
-        if known is None:
-            raise RefusalError(Problem.NOT_SEQUENCER)
-
-        def has_answer() -> bool:
-            sequencer = self.sequencers.get(request.partition)
-            if sequencer is not None and sequencer.knows_end:
-                end = sequencer.stable if request.committed else sequencer.released
-                return (
-                    offset is None or not end <= offset <= sequencer.released or known.state.ended
-                )
-            checkpoint = known.state.checkpoint
-            end = checkpoint.stable if request.committed else checkpoint.offset
-            return offset is not None and offset < end
-
-        answers = await self.loop.until(has_answer, known.changed, request.wait_ms * MS)
-        state, sequencer = known.state, self.sequencers.get(request.partition)
-        if sequencer is not None and sequencer.knows_end:
-            released, node, oldest = sequencer.released, self.node, sequencer.oldest
-        elif answers:
-            released, node, oldest = (
-                state.checkpoint.offset,
-                0,
-                next(iter(state.checkpoint.open), None),
-            )
-        elif sequencer is not None:
-            raise RefusalError(Problem.NOT_READY, sequencer.problem)
-        else:
-            raise RefusalError(Problem.NOT_SEQUENCER)
-        epoch = None if offset is None else state.epoch_at(offset)
-        return m.Place(state.start, released, epoch, self.members, state.ended, node, oldest)
-
-    async def _tell_ends(self, request: m.Follow) -> m.Ends:
-        sequencer = self.sequencers.get(request.partition)
-        if sequencer is None:
-            raise RefusalError(Problem.NOT_SEQUENCER)
-        known = self.partitions[request.partition]
-
-        def is_deposed() -> bool:
-            return self.sequencers.get(request.partition) is not sequencer
-
-        def has_news() -> bool:
-            version = sequencer.term, known.state.start, sequencer.released
-            return is_deposed() or version != request.seen
-
-        await self.loop.until(lambda: is_deposed() or sequencer.knows_end, known.changed, _READY_NS)
-        await self.loop.until(has_news, known.changed, request.wait_ms * MS)
-        if is_deposed():
-            raise RefusalError(Problem.NOT_SEQUENCER)
-        if not sequencer.knows_end:
-            raise RefusalError(Problem.NOT_READY, sequencer.problem)
-        ends = sequencer.ends()
-        if request.confirm:
-            await sequencer.confirm_term(request.wait_ms * MS)
-        return ends
 
     # ---- status ---------------------------------------------------------------------------
 

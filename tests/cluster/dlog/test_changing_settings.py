@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import time
-
 import pytest
 from confluent_kafka import admin as kafka
 
@@ -45,7 +43,9 @@ def test_a_restart_with_a_backlog_ignores_a_retention_that_was_switched_off(home
         )
         retain(cluster, admin, 0)
         write(admin, numbered(0, 200))
-        time.sleep(1.5)  # the records must be older than the former retention
+        admin.create("clock", retain_s=1)  # tells when the former retention has run out
+        write(admin, numbered(0, 1), "clock")
+        cluster.wait_for(lambda _: not admin.offsets("clock")[0], WAIT_S)
     with LocalCluster.launch(spec) as cluster, Admin(cluster.endpoints(), WAIT_S) as admin:
         cluster.wait_for(CAUGHT_UP, WAIT_S)
         assert sorted(read(admin)) == list(range(200))

@@ -2,11 +2,17 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
+import msgspec
 import pytest
 
 from cluster.sim.campaigns.campaign import SeedFailure, run_seed, trace_of
+from cluster.sim.world.plan import draw_plan
+from cluster.sim.world.world import World
 from tests.planted.dlog_bugs import PROFILES, planted
 from tests.support.suites import first_by_default
+from wal.common.quantities import SECOND
 
 
 @pytest.mark.parametrize("seed", first_by_default(range(6)))
@@ -47,3 +53,15 @@ def test_transactions_keep_their_promises(seed):
 def test_no_node_acts_on_old_settings(seed):
     outcome = run_seed(seed, profile="settings")
     assert not isinstance(outcome, SeedFailure), outcome
+
+
+def test_retention_and_compaction_leave_an_idle_group_0_quiescent():
+    world = World(replace(draw_plan(0, "dlog"), faults=()))
+    settings = {"retain_s": 3_600, "retain_bytes": 1 << 30, "compact": True}
+    world.log._log = msgspec.structs.replace(world.log._log, **settings)
+    world.run()
+    turns = []
+    for _ in range(2):
+        world.heap.run_until(world.heap.now + 10 * SECOND)
+        turns.append([node.multi.groups[0].turns for node in world.members()])
+    assert turns[0] == turns[1]

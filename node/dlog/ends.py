@@ -1,0 +1,74 @@
+"""Answers the readers that ask, or wait, for the end of a partition. `sequencers` may change while they wait."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+from node.dlog import messages as m
+from node.dlog.host import Host
+from node.dlog.refusals import Problem, RefusalError
+from node.dlog.sequencer import Sequencer
+from wal.common.quantities import MS, SECOND
+
+_READY_NS: Final = SECOND // 2
+"""`Follow` waits this long for a new sequencer to finish its recovery."""
+
+
+async def locate(host: Host, sequencers: Mapping[int, Sequencer], request: m.Locate) -> m.Place:
+    """See `Locate`. Every node waits, because it may become the sequencer meanwhile."""
+    known, offset = host.partitions.get(request.partition), request.offset
+    if known is None:
+        raise RefusalError(Problem.NOT_SEQUENCER)
+
+    def has_answer() -> bool:
+        sequencer = sequencers.get(request.partition)
+        if sequencer is not None and sequencer.knows_end:
+            end = sequencer.stable if request.committed else sequencer.released
+            return offset is None or not end <= offset <= sequencer.released or known.state.ended
+        checkpoint = known.state.checkpoint
+        end = checkpoint.stable if request.committed else checkpoint.offset
+        return offset is not None and offset < end
+
+    answers = await host.loop.until(has_answer, known.changed, request.wait_ms * MS)
+    state, sequencer = known.state, sequencers.get(request.partition)
+    if sequencer is not None and sequencer.knows_end:
+        released, node, oldest = sequencer.released, host.node, sequencer.oldest
+    elif answers:
+        released, node, oldest = (
+            state.checkpoint.offset,
+            0,
+            next(iter(state.checkpoint.open), None),
+        )
+    elif sequencer is not None:
+        raise RefusalError(Problem.NOT_READY, sequencer.problem)
+    else:
+        raise RefusalError(Problem.NOT_SEQUENCER)
+    epoch = None if offset is None else state.epoch_at(offset)
+    return m.Place(state.start, released, epoch, host.members, state.ended, node, oldest)
+
+
+async def follow(host: Host, sequencers: Mapping[int, Sequencer], request: m.Follow) -> m.Ends:
+    """See `Follow`. Raises `RefusalError`."""
+    sequencer = sequencers.get(request.partition)
+    if sequencer is None:
+        raise RefusalError(Problem.NOT_SEQUENCER)
+    known = host.partitions[request.partition]
+
+    def is_deposed() -> bool:
+        return sequencers.get(request.partition) is not sequencer
+
+    def has_news() -> bool:
+        version = sequencer.term, known.state.start, sequencer.released
+        return is_deposed() or version != request.seen
+
+    await host.loop.until(lambda: is_deposed() or sequencer.knows_end, known.changed, _READY_NS)
+    await host.loop.until(has_news, known.changed, request.wait_ms * MS)
+    if is_deposed():
+        raise RefusalError(Problem.NOT_SEQUENCER)
+    if not sequencer.knows_end:
+        raise RefusalError(Problem.NOT_READY, sequencer.problem)
+    ends = sequencer.ends()
+    if request.confirm:
+        await sequencer.confirm_term(request.wait_ms * MS)
+    return ends
