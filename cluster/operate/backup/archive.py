@@ -1,29 +1,43 @@
 """The file that `raftdeck snapshot save` writes: a tar archive, so every tar program can list it.
 
-    BACKUP.json                    {"format": 1, "unix_ms": 1766430000000, "cluster": {…}, "crc32c": "8a9136aa"}
+    BACKUP.json                    {"format": 2, "unix_ms": 1766430000000, "cluster": {…}, "crc32c": "8a9136aa"}
     000000-0000000000001234.snap   the snapshot of group 0, as a node wrote it (`node.storage.snapshots`)
-    000001-…                       one file for each group
+    000001-…                       one file for each group of keys
+    LOGS                           the `Manifest` of the distributed logs
+    records/000000 …               [[head, payload], …], about 4 MiB each
+    archive/NAME.parquet …         the segments that the manifest lists, with their checksums
+
+`LOGS` and `records/…` are a u32 CRC-32C over their name and content, and then msgpack. Format 1 ends after
+the snapshots.
 
 `cluster` is the content of `CLUSTER.json`. `crc32c` covers the other fields. Every snapshot has checksums of
-its own, for its header, each chunk and the whole. So a backup is complete if every group has a snapshot and
-all of these checksums match.
+its own, for its header, each chunk and the whole. So a backup is complete if every group has a snapshot,
+everything in the manifest is there, and all checksums match.
 
 A new file gets its name when it is complete, was read back, and is durable.
 """
 
 from __future__ import annotations
 
-import io
 import json
 import os
 import tarfile
 import time
-from collections.abc import Iterable, Iterator
-from contextlib import closing, contextmanager
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
+from functools import cached_property, partial
+from itertools import chain, count
 from pathlib import Path
-from typing import BinaryIO, Final
+from typing import BinaryIO, Final, TypeVar
 
+import msgspec
+
+from cluster.analytics.catalog import Segment, id_of
+from cluster.operate.backup.logs import Logs, LogTotals, Loss, Manifest
+from cluster.operate.backup.own_keys import OwnKeys, archive_root
+from cluster.operate.backup.segments import is_plain_name, pieces_of
+from cluster.operate.backup.unfinished import new_file
 from cluster.spec import SPEC_BYTES_MAX, ClusterSpec
 from cluster.system.exits import (
     CommandError,
@@ -31,16 +45,24 @@ from cluster.system.exits import (
     UnfitEnvironmentError,
     UsageError,
 )
+from node.dlog.records import Batch, Head
 from node.kv.chunks import SnapshotTotals
-from node.raft.types import LogStart
-from node.storage.snapshots import open_snapshot
+from node.limits import MIB
+from node.raft.types import Buffer, LogStart
+from node.storage.snapshots import SYNC_BYTES, open_snapshot
 from wal import OsFilesystem
 from wal.checksum import crc32c
 from wal.common.system.sync import sync
 from wal.errors import CorruptLogError, OtherFormatError
 from wal.filesystem import ReadFile
 
-FORMAT: Final = 1
+T = TypeVar("T")
+FORMAT: Final = 2
+_MANIFEST: Final = "LOGS"
+_PART_BYTES: Final = 4 * MIB
+_HEAD_BYTES: Final = 500
+"""In memory. A part of small batches is full sooner."""
+_CRC_BYTES: Final = 4
 _TITLE: Final = "BACKUP.json"
 
 
@@ -97,16 +119,16 @@ class Backup:
         self.path = path
         self._fs = fs or OsFilesystem()
         with self._errors():
-            try:
-                with tarfile.open(path, "r:") as archive:
-                    members = [_Member(m.name, m.offset_data, m.size) for m in archive]
-            except tarfile.TarError:
-                members = []
+            members: list[_Member] = []
+            # After damage, the reader of each missing member reports it.
+            with suppress(tarfile.TarError), tarfile.open(path, "r:") as archive:
+                members.extend(_Member(m.name, m.offset_data, m.size) for m in archive)
             if not members or members[0].name != _TITLE:
                 raise UsageError(f"{path}: no backup of raftdeck's, or its beginning is damaged")
             title, self._members = members[0], members[1:]
+            self._named = {member.name: member for member in members}
             with closing(self._open(title)) as file:
-                self.spec, self.unix_ms = self._decoded(file.pread(SPEC_BYTES_MAX, 0))
+                self.spec, self.unix_ms, self._format = self._decoded(file.pread(SPEC_BYTES_MAX, 0))
 
     @property
     def size(self) -> int:
@@ -130,7 +152,65 @@ class Backup:
                     self._members[state.group].size,
                 )
             )
+        for _ in chain(self.logs.batches(), *map(self._content, self.logs.manifest.files)):
+            pass
         return found
+
+    @cached_property
+    def own(self) -> OwnKeys:
+        """The keys of the logs and the archive."""
+        with self._errors():
+            return OwnKeys(next(self.states()).chunks)
+
+    @cached_property
+    def logs(self) -> Logs:
+        """The distributed logs and their archive. Reading them checks them."""
+        if self._format == 1:
+            return Logs(self._without_records())
+        manifest = self._unpacked(_MANIFEST, Manifest)
+        if not all(is_plain_name(segment.file) for segment in manifest.files):
+            raise self._damaged(f"{_MANIFEST} lists a file outside the archive")
+        return Logs(manifest, self._batches, self._content)
+
+    def _without_records(self) -> Manifest:
+        manifest, why = Manifest(), "backups of releases before 0.3.0 have none"
+        for log in self.own.catalog.logs:
+            manifest.totals.append(LogTotals(log.name, len(log.partitions), 0, 0))
+            manifest.losses.append(
+                Loss("records", f"all records of log {log.name}: {why}", log.name)
+            )
+            if self.own.below(archive_root(self.spec.cluster_id) + b"segments/%d/" % id_of(log)):
+                text = f"the archived rows of log {log.name}: {why}"
+                manifest.losses.append(Loss("archive", text, log.name))
+        return manifest
+
+    def _batches(self) -> Iterator[Batch]:
+        left, numbers = self.logs.manifest.batches, count()
+        while left > 0:
+            part = self._unpacked(_part_name(next(numbers)), list[tuple[Head, bytes]])
+            left -= len(part)
+            yield from (Batch(*each) for each in part)
+
+    def _content(self, segment: Segment) -> Iterator[bytes]:
+        name, crc = _segment_name(segment), 0
+        with self._errors():
+            for piece in pieces_of(self._open(self._member(name))):
+                crc = crc32c(piece, crc)
+                yield piece
+        if crc != segment.crc:
+            raise self._damaged(f"the CRC of {name} does not match")
+
+    def _unpacked(self, name: str, kind: type[T]) -> T:
+        with self._errors():
+            content = memoryview(b"".join(pieces_of(self._open(self._member(name)))))
+            if content[:_CRC_BYTES] != _crc_of(name, content[_CRC_BYTES:]):
+                raise self._damaged(f"the CRC of {name} does not match")
+            return msgspec.msgpack.decode(content[_CRC_BYTES:], type=kind)
+
+    def _member(self, name: str) -> _Member:
+        if name not in self._named:
+            raise self._damaged(f"{name} is missing; the file is cut off")
+        return self._named[name]
 
     def states(self) -> Iterator[GroupState]:
         """Yield the state of every group, in order."""
@@ -153,7 +233,7 @@ class Backup:
     def _open(self, member: _Member) -> ReadFile:
         return _MemberFile(self._fs.open_read(str(self.path)), member)
 
-    def _decoded(self, text: bytes) -> tuple[ClusterSpec, int]:
+    def _decoded(self, text: bytes) -> tuple[ClusterSpec, int, int]:
         try:
             document = json.loads(text)
             version, stored = document["format"], document.pop("crc32c")
@@ -167,7 +247,7 @@ class Backup:
         if stored != _checksum(document):
             raise self._damaged(f"the CRC of {_TITLE} does not match")
         spec = ClusterSpec.from_json(json.dumps(document["cluster"]), self.path.parent)
-        return spec, document["unix_ms"]
+        return spec, document["unix_ms"], version
 
     def _damaged(self, reason: str) -> CommandError:
         return OperationFailedError(f"{self.path}: damaged: {reason}; use another backup")
@@ -181,51 +261,93 @@ class Backup:
             raise UnfitEnvironmentError(f"{self.path}: {error}") from None
         except CorruptLogError as error:
             raise self._damaged(f"{error.directory}: {error.reason}") from None
-        except ValueError as error:
+        except (ValueError, msgspec.DecodeError) as error:
             raise self._damaged(str(error)) from None
         except OSError as error:
             raise UsageError(f"{self.path}: {error.strerror}") from None
 
 
+def require_new(path: Path) -> None:
+    """Raise `UsageError` if a backup would replace something."""
+    if os.path.lexists(path):
+        raise UsageError(f"{path} exists; remove it, or choose another name")
+
+
 def write_backup(
-    path: Path, spec: ClusterSpec, snapshots: Iterable[tuple[str, BinaryIO]]
+    path: Path,
+    spec: ClusterSpec,
+    snapshots: Iterable[tuple[str, BinaryIO]],
+    logs: Callable[[], Logs] = Logs,
+    fs: OsFilesystem | None = None,
 ) -> list[GroupTotals]:
     """Write a backup from the snapshot files of all groups, and return what it has.
 
-    `path` must not exist yet. After an error or an interruption, nothing is left. Closes the files.
+    `logs` is called after the last snapshot, and `fs` reads the result back. `path` must not exist yet.
+    After an error or an interruption, nothing is left. Closes the files.
     """
-    temporary = path.with_name(f".{path.name}.{os.getpid()}.tmp")
+    require_new(path)
     try:
-        if path.exists():
-            raise UsageError(f"{path} exists; remove it, or choose another name")
-        with open(temporary, "xb", opener=_private) as file:
-            with tarfile.open(fileobj=file, mode="w") as archive:
-                _add(archive, _TITLE, io.BytesIO(_title(spec)))
-                for name, snapshot in snapshots:
-                    with snapshot:
-                        _add(archive, name, snapshot)
+        with new_file(path) as (file, readable):
+            title = _title(spec)
+            _add(file, _TITLE, len(title), [title])
+            for name, snapshot in snapshots:
+                with snapshot:
+                    size = snapshot.seek(0, os.SEEK_END)
+                    snapshot.seek(0)
+                    _add(file, name, size, iter(partial(snapshot.read, MIB), b""))
+            _add_logs(file, logs())
+            file.write(bytes(2 * tarfile.BLOCKSIZE))
             file.flush()
-            sync(file.fileno())
-        totals = Backup(temporary).check()
-        temporary.rename(path)
-        OsFilesystem().sync_dir(str(path.parent))
+            return Backup(readable, fs).check()
     except OSError as error:
         raise UnfitEnvironmentError(f"{path}: {error.strerror}; nothing was saved") from None
-    finally:
-        temporary.unlink(missing_ok=True)
-    return totals
 
 
-def _private(path: str, flags: int) -> int:
-    return os.open(path, flags, 0o600)
+def _add_logs(file: BinaryIO, logs: Logs) -> None:
+    _add_packed(file, _MANIFEST, logs.manifest)
+    for number, part in enumerate(_parts(logs.batches())):
+        _add_packed(file, _part_name(number), part)
+    for segment in logs.manifest.files:
+        _add(file, _segment_name(segment), segment.size, logs.content(segment))
 
 
-def _add(archive: tarfile.TarFile, name: str, content: BinaryIO) -> None:
+def _parts(batches: Iterable[Batch]) -> Iterator[list[tuple[Head, Buffer]]]:
+    part, size = [], 0
+    for batch in batches:
+        part.append((batch.head, batch.payload))
+        size += batch.head.size + _HEAD_BYTES
+        if size >= _PART_BYTES:
+            yield part
+            part, size = [], 0
+    if part:
+        yield part
+
+
+def _part_name(number: int) -> str:
+    return f"records/{number:06d}"
+
+
+def _segment_name(segment: Segment) -> str:
+    return f"archive/{segment.file}"
+
+
+def _crc_of(name: str, packed: Buffer) -> bytes:
+    return crc32c(packed, crc32c(name.encode())).to_bytes(_CRC_BYTES, "little")
+
+
+def _add_packed(file: BinaryIO, name: str, content: object) -> None:
+    packed = msgspec.msgpack.encode(content)
+    _add(file, name, _CRC_BYTES + len(packed), [_crc_of(name, packed), packed])
+
+
+def _add(file: BinaryIO, name: str, size: int, pieces: Iterable[bytes]) -> None:
+    """Append a member. Sync as it grows: the nodes' logs may share the disk, and would wait behind one large sync."""
     info = tarfile.TarInfo(name)
-    info.size = content.seek(0, os.SEEK_END)
-    info.mode, info.mtime = 0o600, int(time.time())
-    content.seek(0)
-    archive.addfile(info, content)
+    info.size, info.mode, info.mtime = size, 0o600, int(time.time())
+    for piece in chain([info.tobuf()], pieces, [bytes(-size % tarfile.BLOCKSIZE)]):
+        file.write(piece)
+        if file.tell() % SYNC_BYTES < len(piece):
+            sync(file.fileno())
 
 
 def _title(spec: ClusterSpec) -> bytes:

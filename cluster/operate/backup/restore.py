@@ -6,7 +6,9 @@ snapshot. Three things are new:
 
 * The cluster's id. Nodes of the old cluster, and clients that know only that one, are refused.
 * The membership: nodes 1 to n vote. So nobody needs the old nodes.
-* The term: it begins at 1. No vote of the old cluster counts here.
+* The term of the groups of keys: it begins at 1. No vote of the old cluster counts here.
+
+Records get all their copies at once, on copysets of the new nodes (`cluster.operate.backup.adapt`).
 
 The index goes on from the old log, because sessions without a nonce are named by it (`node.kv.ids`).
 
@@ -15,25 +17,49 @@ The directory is made beside its place, as `.NAME.PID.tmp`, and renamed when it 
 
 from __future__ import annotations
 
-import os
 import secrets
 import shutil
-from collections.abc import Iterable, Sequence
-from contextlib import ExitStack, closing
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import replace
 from pathlib import Path
+from typing import Protocol
 
+from cluster.analytics.catalog import DIRECTORY
+from cluster.operate.backup.adapt import Adaptation
 from cluster.operate.backup.archive import GroupState
+from cluster.operate.backup.logs import Logs, Loss
+from cluster.operate.backup.own_keys import OwnKeys
+from cluster.operate.backup.record_files import write_store
+from cluster.operate.backup.unfinished import temporary_name
 from cluster.spec import ClusterSpec
 from cluster.system.exits import UnfitEnvironmentError, UsageError
 from cluster.system.paths import SPEC_FILE
 from node.identity import IDENTITY_FILE, Identity, encode_identity, write_atomically
 from node.raft.types import GroupId, LogStart, Membership, NodeId, Term
 from node.storage.snapshots import SNAPSHOT_DIRECTORY, Done, SnapshotStore, SnapshotWriter
-from wal import LogIdentity, OsFilesystem, SegmentIO
+from wal import LogIdentity, OsFilesystem, SegmentIO, WalError
+from wal.common.system.sync import sync, sync_path
 from wal.operations import Operation
 
 FIRST_TERM = Term(1)
+
+
+class Source(Protocol):
+    """A backup, or what is left of a cluster."""
+
+    spec: ClusterSpec
+
+    @property
+    def own(self) -> OwnKeys:
+        """The keys of the logs and the archive."""
+
+    @property
+    def logs(self) -> Logs:
+        """The distributed logs and their archive."""
+
+    def states(self) -> Iterator[GroupState]:
+        """Yield the state of every group of keys."""
 
 
 class _AtOnce:
@@ -70,19 +96,60 @@ def new_cluster(old: ClusterSpec, name: str, data_dir: Path, nodes: int) -> Clus
     )
 
 
+def losses_of(source: Source, spec: ClusterSpec) -> list[Loss]:
+    """Return what `restore_cluster` does not keep."""
+    manifest = source.logs.manifest
+    return manifest.losses + Adaptation(source.spec, spec, source.own, manifest).losses
+
+
+def restore_cluster(source: Source, spec: ClusterSpec) -> None:
+    """Create the data directory of a new cluster with all data of `source`. See `create_cluster`."""
+    with _new_directory(spec) as directory:
+        own, logs = source.own, source.logs
+        adapted = Adaptation(source.spec, spec, own, logs.manifest)
+        for state in source.states():
+            chunks = own.changed(state.chunks, {} if state.group else adapted.changes)
+            _write_group(spec, directory, replace(state, chunks=chunks))
+        for state in adapted.partition_groups():
+            _write_group(spec, directory, state)
+        for node in spec.node_ids if logs.manifest.batches else ():
+            owner = LogIdentity(bytes.fromhex(spec.cluster_id), node)
+            write_store(directory / f"n{node}", owner, adapted.batches_of(node, logs.batches()))
+        if logs.manifest.files:
+            _write_archive(directory / DIRECTORY, logs)
+
+
+def _write_archive(directory: Path, logs: Logs) -> None:
+    directory.mkdir()
+    for segment in logs.manifest.files:
+        with (directory / segment.file).open("wb") as file:
+            file.writelines(logs.content(segment))
+            file.flush()
+            sync(file.fileno())
+    sync_path(directory)
+
+
 def create_cluster(spec: ClusterSpec, states: Iterable[GroupState]) -> None:
-    """Create the data directory of a new cluster, with these states. It must not exist, or be empty.
+    """Create the data directory of a new cluster, with only these states. It must not exist, or be empty.
 
     After an error or an interruption, nothing is left.
     """
+    with _new_directory(spec) as directory:
+        for state in states:
+            _write_group(spec, directory, state)
+
+
+@contextmanager
+def _new_directory(spec: ClusterSpec) -> Iterator[Path]:
     place = spec.data_dir
-    temporary = place.with_name(f".{place.name}.{os.getpid()}.tmp")
+    temporary = temporary_name(place)
     try:
         if place.exists() and (not place.is_dir() or any(place.iterdir())):
             raise UsageError(f"{place} exists and is not empty; choose another --name or --data")
         temporary.mkdir(parents=True, mode=0o700)
-        for state in states:
-            _write_group(spec, temporary, state)
+        for node in spec.node_ids:
+            OsFilesystem().mkdirs(str(temporary / f"n{node}"))
+        yield temporary
         for node in spec.node_ids:
             identity = encode_identity(Identity(spec.cluster_id, node))
             write_atomically(temporary / f"n{node}" / IDENTITY_FILE, identity)
@@ -91,6 +158,8 @@ def create_cluster(spec: ClusterSpec, states: Iterable[GroupState]) -> None:
         OsFilesystem().sync_dir(str(place.parent))
     except OSError as error:
         raise UnfitEnvironmentError(f"{place}: {error.strerror}; nothing was restored") from None
+    except WalError as error:
+        raise UnfitEnvironmentError(f"{place}: {error}; nothing was restored") from None
     finally:
         shutil.rmtree(temporary, ignore_errors=True)
 
@@ -98,7 +167,7 @@ def create_cluster(spec: ClusterSpec, states: Iterable[GroupState]) -> None:
 def _write_group(spec: ClusterSpec, data_dir: Path, state: GroupState) -> None:
     """Write the snapshot of a group for every node. The state is read once."""
     voters = tuple(NodeId(node) for node in spec.node_ids)
-    place = LogStart(state.place.index, FIRST_TERM)
+    place = LogStart(state.place.index, FIRST_TERM) if state.group < spec.groups else state.place
     fs = OsFilesystem()
     with ExitStack() as opened:
         writers: list[SnapshotWriter] = []

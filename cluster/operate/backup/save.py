@@ -6,49 +6,85 @@ by now, which is copied when the node has written it. A snapshot of a lower revi
 no longer the leader: it is not taken, and the new leader is asked.
 
 So each group is saved as it was at one moment after the command began. The moments differ between groups.
+
+The moment of group 0 also decides about the logs, because it has the catalog, the offsets of consumer groups,
+the outcomes of transactions and the list of the archive. The order of the steps makes the rest agree with it:
+
+1. Hold the files (`node.storage.hold`), so that nothing that is trimmed or compacted from now on disappears.
+2. Read the states of the partitions. They begin at or before every offset that group 0 will need.
+3. Save the groups of keys.
+4. Read the record files of all nodes, also of stopped ones. They end at or after every offset in group 0.
 """
 
 from __future__ import annotations
 
 import time
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, suppress
+from functools import partial
 from pathlib import Path
-from typing import BinaryIO, Final
+from typing import BinaryIO, Final, TypeVar
 
 from cluster.client.types import ClientError, Range
+from cluster.dlog.admin import Admin
+from cluster.dlog.errors import LogError
 from cluster.local import LocalCluster
-from cluster.operate.backup.archive import GroupTotals, write_backup
+from cluster.operate.backup.archive import GroupTotals, require_new, write_backup
+from cluster.operate.backup.gather import (
+    PERCOLATOR_LOSS,
+    Sources,
+    gather,
+    has_percolator_rows,
+    partition_states,
+)
+from cluster.operate.backup.logs import Logs, Loss
+from cluster.operate.backup.own_keys import OwnKeys
+from cluster.operate.backup.record_files import RecordFiles
+from cluster.spec import load_spec
 from cluster.supervisor.control import Control
 from cluster.system.closing import Closing
 from cluster.system.exits import CommandError, UnavailableError
+from node.dlog.epochs import PartitionState
+from node.dlog.messages import Failed, Follow, Inspect, Report
+from node.dlog.refusals import Problem
 from node.kv.chunks import SnapshotTotals
+from node.storage.hold import hold_files
 from node.storage.snapshots import SNAPSHOT_DIRECTORY, open_snapshot
-from wal import OsFilesystem
+from wal import LogIdentity, OsFilesystem, WalError
+from wal.common.quantities import SECOND
 
+T = TypeVar("T")
 ASK_S: Final = 2.0
 """A healthy node answers in a ms."""
 LOOK_S: Final = 0.02
 
 
-def save(cluster: LocalCluster, path: Path, timeout_s: float) -> list[GroupTotals]:
-    """Write a backup to `path`.
+def save(
+    cluster: LocalCluster, path: Path, timeout_s: float, fs: OsFilesystem | None = None
+) -> list[GroupTotals]:
+    """Write a backup to `path`. The cluster's files are read through `fs`.
 
     `UnavailableError` if no node answers, or writes a snapshot, for `timeout_s`.
     """
     cluster.spec.require_local("snapshot save")
+    require_new(path)
     try:
-        with cluster.client() as client:
-            revisions = client.range(Range(limit=1), timeout_s).revisions
+        with hold_files(cluster.spec.data_dir), _Nodes(cluster, timeout_s, fs) as nodes:
+            return write_backup(path, nodes.spec, nodes.snapshots(), nodes.logs, fs)
     except ClientError as error:
         raise UnavailableError(f"{error}; nothing was saved") from None
-    with _Nodes(cluster, timeout_s) as nodes:
-        found = (nodes.snapshot(group, revision) for group, revision in enumerate(revisions))
-        return write_backup(path, cluster.spec, found)
 
 
 class _Nodes(Closing):
-    """Asks the nodes of a cluster for their snapshots."""
+    """Asks the nodes of a cluster for their snapshots, and reads their records."""
 
-    def __init__(self, cluster: LocalCluster, timeout_s: float) -> None:
+    def __init__(self, cluster: LocalCluster, timeout_s: float, fs: OsFilesystem | None) -> None:
+        self.spec = load_spec(cluster.spec.data_dir) or cluster.spec
+        self._fs = fs or OsFilesystem()
+        self._states: dict[int, PartitionState] = {}
+        self._own = OwnKeys(None)
+        self._losses: set[Loss] = set()
         self._cluster = cluster
         self._timeout_s = timeout_s
         self._deadline = time.monotonic() + timeout_s
@@ -60,24 +96,78 @@ class _Nodes(Closing):
         for control in self._controls.values():
             control.close()
 
-    def snapshot(self, group: int, revision: int) -> tuple[str, BinaryIO]:
-        """Return the name and the open file of a new snapshot that has at least `revision`."""
+    def snapshots(self) -> Iterator[tuple[str, BinaryIO]]:
+        """Do steps 2 and 3. Yield the name and the open file of a snapshot for each group of keys."""
+        with self._cluster.client() as client:
+            revisions = client.range(Range(limit=1), self._timeout_s).revisions
+        with Admin(self._cluster.endpoints(), self._timeout_s) as admin:
+            for group, partitions in self._partitions(admin).items():
+                self._states |= self._retried(group, partial(self._states_of, admin, partitions))
+        for group, revision in enumerate(revisions):
+            yield self._retried(group, partial(self._snapshot, revision))
+
+    def logs(self) -> Logs:
+        """Do step 4."""
+        spec, files = self.spec, RecordFiles(self._fs)
+        for node in sorted({*spec.node_ids, *(load_spec(spec.data_dir) or spec).node_ids}):
+            files.add(spec.node_dir(node), LogIdentity(bytes.fromhex(spec.cluster_id), node))
+        sources = Sources(spec, self._states, self._own, files, live=True)
+        return gather(sources, self._fs, self._losses)
+
+    def _partitions(self, admin: Admin) -> dict[int, list[int]]:
+        """Return the ids of the partitions by their groups."""
+        groups = defaultdict[int, list[int]](list)
+        with suppress(LogError):  # the catalog is overwritten; `gather` reports the records
+            for partition in (x.id for log in admin.logs() for x in log.partitions):
+                groups[self.spec.groups + partition % self.spec.dlog_groups].append(partition)
+        return groups
+
+    def _retried(self, group: int, attempt: Callable[[int], T]) -> T:
+        """Repeat a step for a group. Its leader may end, or replace its snapshot."""
+        self._deadline = time.monotonic() + self._timeout_s
         while True:
-            leader = self._frame.leader(group)
-            trouble = "it has no leader"
-            if leader is not None:
-                try:
-                    path = self._taken(leader, group)
-                    if _revision(path) >= revision:
-                        self._deadline = time.monotonic() + self._timeout_s
-                        return path.name, path.open("rb")
-                    trouble = f"n{leader} no longer leads"
-                except FileNotFoundError:
-                    trouble = f"n{leader} has replaced its snapshot"
-                except CommandError as error:  # the node may have ended: ask the next leader
-                    trouble = str(error)
-            self._wait(f"group {group} cannot be saved: {trouble}")
-            self._frame = self._cluster.frame()
+            try:
+                return attempt(group)
+            except (CommandError, WalError, FileNotFoundError) as error:
+                self._wait(f"group {group} cannot be saved: {error}")
+                self._frame = self._cluster.frame()
+
+    def _states_of(
+        self, admin: Admin, partitions: Sequence[int], group: int
+    ) -> dict[int, PartitionState]:
+        """Take a snapshot on the sequencer: unlike a mere leader, it has applied all earlier terms."""
+        run, router = admin.session.run, admin.session.router
+        for partition in partitions:
+            reply = run(router.ask, Inspect(partition), time.monotonic_ns() + SECOND)
+            node = reply.now.sequencer if isinstance(reply, Report) else 0
+            if isinstance(reply, Report) and reply.now.phase in ("active", "ended"):
+                reply = run(router.ask, Follow(partition, confirm=True), time.monotonic_ns())
+            if not isinstance(reply, Failed):
+                return partition_states(self._chunks(self._taken(node, group)))
+            if reply.problem is not Problem.REMOVED:
+                raise UnavailableError(str(reply))
+        return {}
+
+    def _snapshot(self, revision: int, group: int) -> tuple[str, BinaryIO]:
+        """Return the name and the open file of a new snapshot that has at least `revision`."""
+        leader = self._frame.leader(group)
+        if leader is None:
+            raise UnavailableError("it has no leader")
+        path = self._taken(leader, group)
+        with ExitStack() as undo:  # open all readers now, because the node may replace the file
+            file = undo.enter_context(path.open("rb"))
+            totals, keys, rows = (self._chunks(path) for _ in range(3))
+            if SnapshotTotals.of_chunk(next(totals, b"")).revision < revision:
+                raise UnavailableError(f"n{leader} no longer leads")
+            if group == 0:
+                self._own = OwnKeys(keys)
+            if self.spec.groups > 1 and has_percolator_rows(rows, revision):
+                self._losses.add(PERCOLATOR_LOSS)
+            undo.pop_all()
+        return path.name, file
+
+    def _chunks(self, path: Path) -> Iterator[bytes]:
+        return open_snapshot(self._fs.open_read(str(path)), str(path))[1].chunks
 
     def _taken(self, node: int, group: int) -> Path:
         """Let a node write a snapshot of all that it has applied. Return the file."""
@@ -105,8 +195,3 @@ def newest_file(node_dir: Path, group: int) -> Path:
     if not files:
         raise FileNotFoundError(f"{node_dir}: no snapshot of group {group}")
     return files[-1]
-
-
-def _revision(path: Path) -> int:
-    _, loaded = open_snapshot(OsFilesystem().open_read(str(path)), str(path))
-    return SnapshotTotals.of_chunk(next(loaded.chunks, b"")).revision

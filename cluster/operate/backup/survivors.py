@@ -6,7 +6,8 @@ may decide to go on with what is left.
 
 Of the nodes that are left, the one with the latest log has everything that any of them knows to be committed:
 the log whose last entry has the highest term, and of these the longest (Raft §5.4.1). It is chosen for each
-group. All of its log is taken, because its last entries may have been committed.
+group. All of its log is taken, because its last entries may have been committed. Records come from all
+nodes, also from the undamaged parts of damaged files.
 
 The result is a new cluster, as after a restore (`cluster.operate.backup.restore`). If the survivors only voted for
 themselves in the old cluster, the lost nodes could come back, still be a majority of the old members, and elect
@@ -22,12 +23,23 @@ import tempfile
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, field, replace
+from functools import cached_property
 from itertools import chain, count
 from pathlib import Path
 from typing import Final
 
 from cluster.operate.backup.archive import GroupState
-from cluster.operate.backup.restore import create_cluster, new_cluster
+from cluster.operate.backup.gather import (
+    PERCOLATOR_LOSS,
+    Sources,
+    gather,
+    has_percolator_rows,
+    partition_states,
+)
+from cluster.operate.backup.logs import Logs
+from cluster.operate.backup.own_keys import OwnKeys, chunks_of
+from cluster.operate.backup.record_files import RecordFiles
+from cluster.operate.backup.restore import new_cluster, restore_cluster
 from cluster.operate.backup.save import newest_file
 from cluster.spec import load_spec, require_extra
 from cluster.system.closing import Closing
@@ -36,13 +48,13 @@ from cluster.system.paths import DATA_LOCK_FILE, FileLock, Holder, holder_of_dat
 from node.compression import BatchCompression
 from node.config import DISK_ENGINES
 from node.console import say
+from node.dlog.epochs import PartitionState
 from node.engines.directory import EngineDirectory
 from node.exits import StartError
 from node.kv.machine import KeyValueMachine
 from node.ports import Loaded, SnapshotError
 from node.raft.quorum import is_quorum
 from node.raft.types import Index, LogStart, Membership, NodeId, Term
-from node.storage.compaction import CHUNK_BYTES
 from node.storage.guard import read_end
 from node.storage.snapshots import SNAPSHOT_DIRECTORY, open_snapshot
 from node.storage.store import batch_of_record, hard_state_of
@@ -97,6 +109,7 @@ class LostCluster(Closing):
             )
         with ExitStack() as undo:
             undo.callback(self.close)
+            self._files = RecordFiles(self._fs)
             self.nodes = tuple(self._look_at(node) for node in spec.node_ids)
             undo.pop_all()
 
@@ -142,7 +155,7 @@ class LostCluster(Closing):
         made = _free_name(place.with_name(f"{place.name}.recovered"))
         aside = _free_name(place.with_name(f"{place.name}.{ASIDE}"))
         try:
-            create_cluster(new_cluster(self.spec, self.spec.name, made, nodes), self._states())
+            restore_cluster(self, new_cluster(self.spec, self.spec.name, made, nodes))
             place.rename(aside)
             made.rename(place)
         except BaseException as error:  # also Ctrl-C between the two
@@ -162,8 +175,9 @@ class LostCluster(Closing):
     # ---- reading ---------------------------------------------------------------------------
 
     def _look_at(self, node: int) -> Survivor:
-        """Read the log and the snapshots of a node, and check them as a start does."""
+        """Read the log, the snapshots and the records of a node, and check them as a start does."""
         directory = self.spec.node_dir(node)
+        self._files.add(directory, self._owner(node))
         wal = str(directory / "wal")
         files = [*directory.glob("wal/*.wal"), *directory.glob(f"{SNAPSHOT_DIRECTORY}/*.snap")]
         if not files:
@@ -172,10 +186,11 @@ class LostCluster(Closing):
             log = recovered(self._fs, wal) if self._fs.exists(wal) else Recovered(wal, {})
             if log.identity not in (self._owner(node), None):
                 return Survivor(node, None, "the data of another node or cluster")
-            ends = {group: self._end(node, log, group) for group in range(self.spec.groups)}
+            groups = range(self.spec.groups + self.spec.dlog_groups)
+            ends = {group: self._end(node, log, group) for group in groups}
         except (WalError, OSError) as error:
             return Survivor(node, None, str(error))
-        trouble = ""
+        trouble = self._files.troubles.get(node, "")
         try:
             refuse_lost(log, read_end(directory))
         except (LostLogError, StartError) as error:
@@ -213,19 +228,41 @@ class LostCluster(Closing):
             raise SnapshotError(path, f"the log is released up to {log.released_index}")
         return loaded
 
-    def _states(self) -> Iterator[GroupState]:
-        """Yield the state of every group after the last entry of its latest log."""
-        for group in range(self.spec.groups):
+    @cached_property
+    def own(self) -> OwnKeys:
+        """The keys of the logs and the archive."""
+        found = [OwnKeys(state.chunks) for state in self._states(range(1))]
+        return found[0] if found else OwnKeys(None)
+
+    @cached_property
+    def logs(self) -> Logs:
+        """What is left of the distributed logs and their archive."""
+        spec, states = self.spec, dict[int, PartitionState]()
+        for state in self._states(range(spec.groups, spec.groups + spec.dlog_groups)):
+            states |= partition_states(state.chunks)
+        is_torn = spec.groups > 1 and any(has_percolator_rows(x.chunks) for x in self.states())
+        sources = Sources(spec, states, self.own, self._files, live=False)
+        return gather(sources, self._fs, [PERCOLATOR_LOSS] if is_torn else [])
+
+    def states(self) -> Iterator[GroupState]:
+        """Yield the state of every group of keys."""
+        return self._states(range(self.spec.groups))
+
+    def _states(self, groups: range) -> Iterator[GroupState]:
+        """Yield the state of each group after the last entry of its latest log."""
+        for group in groups:
             survivor = self.latest(group)
             end = survivor.ends[group]
             if end.index:  # otherwise the group has never had an entry
                 with self._engine(group) as disk:
-                    yield GroupState(group, end, _chunks_of(self._machine(survivor, group, disk)))
+                    yield GroupState(
+                        group, end, chunks_of(self._machine(survivor, group, disk).freeze())
+                    )
 
     @contextmanager
     def _engine(self, group: int) -> Iterator[EngineDirectory | None]:
         """Yield an empty engine of the cluster's kind: the state may be large, or be a ledger."""
-        if self.spec.engine not in DISK_ENGINES:
+        if self.spec.engine not in DISK_ENGINES or group >= self.spec.groups:
             yield None
             return
         require_extra("engines", DISK_ENGINES[self.spec.engine][2])
@@ -263,12 +300,6 @@ def _behind(place: LogStart, log: GroupLog) -> list[BatchRef]:
     if place.index > log.released_index and (place.index, place.term) not in ends:
         return []
     return [batch for batch in log.batches if batch.base_index > place.index]
-
-
-def _chunks_of(machine: KeyValueMachine) -> Iterator[bytes]:
-    frozen = machine.freeze()
-    while (chunk := frozen.next_chunk(CHUNK_BYTES)) is not None:
-        yield chunk
 
 
 def _free_name(path: Path) -> Path:

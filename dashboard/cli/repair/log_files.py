@@ -119,6 +119,10 @@ class WatchedFilesystem(OsFilesystem):
         return self
 
     def __exit__(self, *_: object) -> None:
+        """See `clear`."""
+        self.clear()
+
+    def clear(self) -> None:
         """Take the line away."""
         if self._shown:
             sys.stderr.write("\r\x1b[K")

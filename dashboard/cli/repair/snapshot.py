@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from cluster.system.exits import CommandError, Exit
+from cluster.system.text import printable
 from dashboard.cli.common import completers
 from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import verb, verb_group
@@ -20,6 +21,7 @@ from dashboard.cli.repair.log_files import WatchedFilesystem
 
 if TYPE_CHECKING:
     from cluster.operate.backup.archive import Backup, GroupTotals
+    from cluster.operate.backup.logs import Loss, Manifest
     from cluster.operate.backup.survivors import LostCluster
     from cluster.spec import ClusterSpec
 
@@ -45,19 +47,18 @@ def snapshot() -> None:
 @cluster_option
 @json_option
 def save(file: Path, timeout: float, cluster: str | None, as_json: bool) -> None:
-    """Save all keys of a running cluster to FILE, which must not exist.
+    """Save the keys, logs and archive of a running cluster to FILE, which must not exist.
 
     The file has every write that was acknowledged before the command. Writes go on meanwhile. Each group
-    is saved as it was at one moment; with several groups, these moments differ.
+    is saved as it was at one moment; with several groups, these moments differ. Records, group offsets,
+    transactions, the archive and views agree with each other. The command lists what it could not keep.
     """
     from cluster.operate.backup.archive import Backup
     from cluster.operate.backup.save import save as save_cluster
-    from cluster.view.dlog import reports
 
     running = attach(cluster)
-    if any(each.total for each in reports(running.last_frame()).values()):
-        note("warning: a backup has no records of distributed logs; see: raftdeck dlog consume")
-    totals = save_cluster(running, file.absolute(), timeout)
+    with WatchedFilesystem("saving") as fs:
+        totals = save_cluster(running, file.absolute(), timeout, fs)
     _print_backup(Backup(file), totals, as_json=as_json)
 
 
@@ -80,7 +81,7 @@ def status(file: Path, as_json: bool) -> None:
 def _print_backup(backup: Backup, totals: list[GroupTotals], *, as_json: bool) -> None:
     from dataclasses import asdict
 
-    spec = backup.spec
+    spec, manifest = backup.spec, backup.logs.manifest
     if as_json:
         document = {
             "schema": "raftdeck.snapshot/1",
@@ -93,7 +94,7 @@ def _print_backup(backup: Backup, totals: list[GroupTotals], *, as_json: bool) -
             "keys": sum(each.keys for each in totals),
             "groups": [asdict(each) for each in totals],
         }
-        print_json(document)
+        print_json(document | _logs_document(manifest, manifest.losses))
         return
     at = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(backup.unix_ms / 1000))
     keys = sum(each.keys for each in totals)
@@ -105,6 +106,21 @@ def _print_backup(backup: Backup, totals: list[GroupTotals], *, as_json: bool) -
             f"{len(totals)} groups, revisions {', '.join(f'{each.revision:,}' for each in totals)}"
         )
     click.echo(f"{keys:,} keys, {where}")
+    _print_logs(manifest, manifest.losses)
+
+
+def _logs_document(manifest: Manifest, losses: list[Loss]) -> dict[str, Any]:
+    from msgspec import to_builtins
+
+    return {"logs": to_builtins(manifest.totals), "not_kept": to_builtins(losses)}
+
+
+def _print_logs(manifest: Manifest, losses: list[Loss]) -> None:
+    for log in manifest.totals:
+        archived = f", {log.archived_rows:,} archived rows" if log.archived_rows else ""
+        click.echo(printable(f"log {log.name}: {log.records:,} records{archived}"))
+    for loss in losses:
+        click.echo(printable(f"not kept: {loss.text}"))
 
 
 @verb(
@@ -125,11 +141,11 @@ def restore(
 ) -> None:
     """Make a new, stopped cluster from a backup. `raftdeck up` starts it.
 
-    It has the keys and settings of the old cluster, and an id of its own. So nodes and clients of the old
-    cluster can't connect to it, and both may run.
+    It has the keys, logs, archive and settings of the old cluster, and an id of its own. So nodes and clients
+    of the old cluster can't connect to it, and both may run. The command lists what it could not keep.
     """
     from cluster.operate.backup.archive import Backup
-    from cluster.operate.backup.restore import create_cluster, new_cluster
+    from cluster.operate.backup.restore import losses_of, new_cluster, restore_cluster
     from cluster.system.paths import default_data_dir
 
     with WatchedFilesystem("restoring") as fs:
@@ -138,11 +154,19 @@ def restore(
         place = data.expanduser().absolute() if data else default_data_dir(name)
         count = len(backup.spec.node_ids) if nodes is None else nodes
         spec = new_cluster(backup.spec, name, place, count)
-        create_cluster(spec, backup.states())
-    _print_made(spec, "restored", as_json=as_json)
+        restore_cluster(backup, spec)
+    _print_made(spec, "restored", backup.logs.manifest, losses_of(backup, spec), as_json=as_json)
 
 
-def _print_made(spec: ClusterSpec, what: str, *, as_json: bool, **more: Any) -> None:
+def _print_made(
+    spec: ClusterSpec,
+    what: str,
+    manifest: Manifest,
+    losses: list[Loss],
+    *,
+    as_json: bool,
+    **more: Any,
+) -> None:
     from cluster.system.paths import default_data_dir
 
     if as_json:
@@ -153,12 +177,13 @@ def _print_made(spec: ClusterSpec, what: str, *, as_json: bool, **more: Any) -> 
             "nodes": spec.nodes,
             "data_dir": str(spec.data_dir),
         }
-        print_json(document | more)
+        print_json(document | more | _logs_document(manifest, losses))
         return
     usual = spec.data_dir == default_data_dir(spec.name)
     where = f"--name {spec.name}" if usual else f"--data {shlex.quote(str(spec.data_dir))}"
     click.echo(f"cluster {spec.name}: {what}, {spec.nodes} nodes, new id {spec.cluster_id}")
     click.echo(f"data: {spec.data_dir}")
+    _print_logs(manifest, losses)
     note(f"start it: raftdeck up {where}")
 
 
@@ -181,9 +206,10 @@ def recover(cluster: str, nodes: int | None, yes: bool, as_json: bool) -> None:
     directories, and for a backup.
 
     The command shows which nodes are left and where their logs end, and asks. Then it makes a new
-    cluster in place of the old one, from the latest log that is left. Lost nodes that come back can't join
-    it. The old data stays in DIR.before-recovery.
+    cluster in place of the old one, from the latest log that is left, all readable records, and the archive.
+    It lists what it could not keep. Lost nodes that come back can't join it. The old data stays in DIR.before-recovery.
     """
+    from cluster.operate.backup.restore import losses_of, new_cluster
     from cluster.operate.backup.survivors import LostCluster
     from cluster.operate.stored import find_stored
     from cluster.spec import load_spec
@@ -197,14 +223,27 @@ def recover(cluster: str, nodes: int | None, yes: bool, as_json: bool) -> None:
                 f"{len(lost.able)} of {len(members)} nodes can start, so nothing needs to be given up:"
                 f" raftdeck up --most --data {shlex.quote(str(place))}",
             )
+        count = len(members) - len(lost.spec.leaving) if nodes is None else nodes
+        losses = losses_of(lost, new_cluster(lost.spec, lost.spec.name, place, count))
+        fs.clear()
         _warn(lost)
         if not yes:
+            for loss in losses:
+                note(printable(f"will not be kept: {loss.text}"))
             _ask()
-        aside = lost.recover(len(members) - len(lost.spec.leaving) if nodes is None else nodes)
+        aside = lost.recover(count)
         made = load_spec(place)
     assert made is not None, "it was just made"
     left = [each.node for each in lost.nodes if each.log is not None]
-    _print_made(made, "recovered", as_json=as_json, left=left, old_data_dir=str(aside))
+    _print_made(
+        made,
+        "recovered",
+        lost.logs.manifest,
+        losses,
+        as_json=as_json,
+        left=left,
+        old_data_dir=str(aside),
+    )
     note("Writes that only the lost nodes had are lost. Tell those who use this cluster.")
     note(f"When you no longer need the old data: raftdeck rm {shlex.quote(str(aside))}")
 
@@ -238,12 +277,6 @@ def _warn(lost: LostCluster) -> None:
         "That entry may be much older than the time when the node last ran.\n"
         "If you can get the directory of a lost node back, do that instead.\n"
     )
-    if any(lost.spec.data_dir.glob("n*/dlog")):
-        note("ALL records of the distributed logs are LOST too. The logs come back empty.\n")
-    if any(lost.spec.data_dir.glob("archive/*.parquet")):
-        note(
-            "The archive stays with the old data. Copy its Parquet files before you remove that.\n"
-        )
 
 
 def _ask() -> None:

@@ -11,7 +11,7 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.operate.backup.archive import Backup, GroupState, write_backup
+from cluster.operate.backup.archive import FORMAT, Backup, GroupState, write_backup
 from cluster.operate.backup.restore import create_cluster, new_cluster
 from cluster.spec import ClusterSpec, load_spec
 from cluster.system.exits import CommandError, Exit
@@ -122,7 +122,7 @@ def test_a_foreign_file_is_no_backup(tmp_path, call):
 
 
 def test_a_backup_of_a_newer_version_is_refused(backup, tmp_path):
-    document = {"format": 2, "crc32c": "whatever it means then"}
+    document = {"format": FORMAT + 1, "crc32c": "whatever it means then"}
     with tarfile.open(tmp_path / "newer", "w") as archive:
         content = json.dumps(document).encode()
         info = tarfile.TarInfo("BACKUP.json")

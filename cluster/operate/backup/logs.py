@@ -1,0 +1,71 @@
+"""The distributed logs and their archive, as a backup or a recovery passes them to a new cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from typing import Literal
+
+import msgspec
+
+from cluster.analytics.catalog import Segment
+from node.dlog.catalog import LogSpec
+from node.dlog.epochs import PartitionState
+from node.dlog.records import Batch
+
+Kind = Literal["records", "tail", "transaction", "offset", "archive", "view", "setting"]
+
+
+class Loss(msgspec.Struct, frozen=True, omit_defaults=True):
+    """Something that was not kept. With the kind "tail", nobody knows whether it existed."""
+
+    kind: Kind
+    text: str
+    log: str | None = None
+    partition: int | None = None
+    start: int | None = None
+    end: int | None = None
+    """The offset after the last one."""
+
+
+def loss_in(log: LogSpec, number: int, kind: Kind, span: range, why: str) -> Loss:
+    """Describe the loss of some offsets of a partition."""
+    text = f"log {log.name}, partition {number}, offsets {span.start} to {span.stop - 1}: {why}"
+    return Loss(kind, text, log.name, number, span.start, span.stop)
+
+
+class LogTotals(msgspec.Struct, frozen=True):
+    """What is kept of one log. `records` counts offsets, except those of transaction markers."""
+
+    name: str
+    partitions: int
+    records: int
+    archived_rows: int
+
+
+class Manifest(msgspec.Struct, frozen=True):
+    """Everything but the records and files themselves. No epoch and no transaction is open."""
+
+    partitions: dict[int, PartitionState] = {}
+    """By id. A partition that is not here is empty."""
+    segments: dict[int, list[Segment]] = {}
+    """The archive, by the id of a log's first partition."""
+    batches: int = 0
+    totals: list[LogTotals] = []
+    losses: list[Loss] = []
+
+    @property
+    def files(self) -> list[Segment]:
+        """The segments of all logs."""
+        return [segment for own in self.segments.values() for segment in own]
+
+
+@dataclass(frozen=True, slots=True)
+class Logs:
+    """A manifest with readers of what it lists. They may be called repeatedly, and raise `CommandError`."""
+
+    manifest: Manifest = field(default_factory=Manifest)
+    batches: Callable[[], Iterable[Batch]] = tuple
+    """In the order of their offsets within each partition."""
+    content: Callable[[Segment], Iterable[bytes]] = lambda _: ()
+    """The file of a segment, in pieces."""
