@@ -36,6 +36,7 @@ from cluster.spec import load_spec
 from cluster.system.exits import UnfitEnvironmentError
 from node.exits import StartError
 from node.storage.guard import LOG_ENDS, read_end
+from node.storage.snapshots import SNAPSHOT_DIRECTORY
 from wal import BatchRef, FrameError, GroupLog, OsFilesystem, RecordHeader, Recovered, WalError
 from wal.filesystem import ReadFilesystem
 from wal.frame import HEADER_BYTES, PREFIX_BYTES
@@ -76,11 +77,11 @@ def node_directories(directory: Path) -> list[Path]:
 
     This includes nodes that had a log once and have none now, but no removed nodes.
     """
-    if (directory / "wal").is_dir():
+    if _is_node(directory):
         return [directory]
     if not directory.is_dir():
         return []
-    found = {path for path in directory.iterdir() if (path / "wal").is_dir()}
+    found = {path for path in directory.iterdir() if _is_node(path)}
     found |= {directory / path.stem for path in (directory / LOG_ENDS).glob("n*")}
     spec = load_spec(directory)
     if spec is not None:  # the directories of removed nodes may still be there
@@ -88,6 +89,11 @@ def node_directories(directory: Path) -> list[Path]:
         names = {spec.node_dir(node).name for node in spec.node_ids}
         found = {path for path in found if path.name in names}
     return sorted(found, key=lambda path: (len(path.name), path.name))
+
+
+def _is_node(directory: Path) -> bool:
+    """A restored node has only snapshots until its first start."""
+    return (directory / "wal").is_dir() or any(directory.glob(f"{SNAPSHOT_DIRECTORY}/*.snap"))
 
 
 def check_directory(directory: Path) -> list[Finding]:

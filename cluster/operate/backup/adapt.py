@@ -106,7 +106,7 @@ class Adaptation:
     def _move_archive(self, old: bytes, new: bytes) -> None:
         for key, value in self._own.below(old).items():
             self.changes[old + key] = None
-            if not key.startswith(b"segments/"):
+            if not key.startswith((b"segments/", b"trims/")):
                 self.changes[new + key] = value
         for log, segments in self._kept.segments.items():
             for segment in segments:

@@ -124,6 +124,7 @@ def _follow_view(view: View, logs: Mapping[int, list[Rebuilt]], outcomes: Outcom
     if not view.ids or not logs.keys() >= set(view.ids):
         return []  # the view reports that one of its logs was removed
     _, (states, *_), *sources = (logs[log] for log in view.ids)
+    _reach(sources, [dict(enumerate(starts)) for starts in view.starts])
     origins = [*(copy.head.origin for copy in states.copies), *outcomes.markers(states)]
     newest = max((x.transaction for x in origins if x.marker == "commit"), default=None)
     if newest is None and not (states.start or states.gaps):
@@ -142,7 +143,11 @@ def _follow_view(view: View, logs: Mapping[int, list[Rebuilt]], outcomes: Outcom
         positions = msgspec.json.decode(encoded, type=_ViewState).offsets
     except msgspec.DecodeError:
         return lost
-    for partitions, offsets in zip(sources, positions, strict=False):
+    _reach(sources, positions)
+    return lost if states.gaps and states.gaps[-1].stop > states.start else []
+
+
+def _reach(logs: list[list[Rebuilt]], positions: list[dict[int, int]]) -> None:
+    for partitions, offsets in zip(logs, positions, strict=False):
         for partition in partitions:
             partition.reach(offsets.get(partition.number, 0))
-    return lost if states.gaps and states.gaps[-1].stop > states.start else []

@@ -40,6 +40,7 @@ from cluster.operate.backup.gather import (
 )
 from cluster.operate.backup.logs import Logs, Loss
 from cluster.operate.backup.own_keys import OwnKeys
+from cluster.operate.backup.raft_files import newest_file
 from cluster.operate.backup.record_files import RecordFiles
 from cluster.spec import load_spec
 from cluster.supervisor.control import Control
@@ -50,7 +51,7 @@ from node.dlog.messages import Failed, Follow, Inspect, Report
 from node.dlog.refusals import Problem
 from node.kv.chunks import SnapshotTotals
 from node.storage.hold import hold_files
-from node.storage.snapshots import SNAPSHOT_DIRECTORY, open_snapshot
+from node.storage.snapshots import open_snapshot
 from wal import LogIdentity, OsFilesystem, WalError
 from wal.common.quantities import SECOND
 
@@ -187,11 +188,3 @@ class _Nodes(Closing):
         if time.monotonic() > self._deadline:
             raise UnavailableError(f"{complaint}; nothing was saved")
         time.sleep(LOOK_S)
-
-
-def newest_file(node_dir: Path, group: int) -> Path:
-    """Return a node's newest snapshot of a group. Raises FileNotFoundError if there is none."""
-    files = sorted((node_dir / SNAPSHOT_DIRECTORY).glob(f"{group:06d}-*.snap"))
-    if not files:
-        raise FileNotFoundError(f"{node_dir}: no snapshot of group {group}")
-    return files[-1]

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from cluster.analytics.catalog import DIRECTORY, Segment, id_of
+from cluster.analytics.catalog import DIRECTORY, Segment, Table, id_of
 from cluster.dlog.errors import LogError
 from cluster.operate.backup.logs import Loss, loss_in
 from cluster.operate.backup.own_keys import OwnKeys, archive_root
@@ -48,7 +48,7 @@ class ArchiveFiles:
         self.losses: list[Loss] = []
         self._directory, self._fs = spec.data_dir / DIRECTORY, fs
         root = archive_root(spec.cluster_id)
-        tables = own.below(root + b"tables/")
+        self._tables = tables = own.decoded(root + b"tables/", Table)
         self._logs = {id_of(x): x for x in own.catalog.logs if b"%d" % id_of(x) in tables}
         self._segments = defaultdict[tuple[int, int], list[Segment]](list)
         for log in self._logs:
@@ -102,6 +102,9 @@ class ArchiveFiles:
         """Return intact segments of a partition that follow each other. Note the rest in `losses`."""
         log, number, kept = partition.log, partition.number, list[Segment]()
         found = sorted(self._segments[id_of(log), number], key=lambda x: (x.start, -x.end))
+        table = self._tables.get(b"%d" % id_of(log))
+        if table and table.starts and number < len(table.starts):
+            partition.reach(table.starts[number])
         if not found:
             return []
         damages = {segment: self.damage(segment) for segment in found}
@@ -111,7 +114,7 @@ class ArchiveFiles:
             why = (text for x, text in damages.items() if text and x.start < stop and end < x.end)
             text = f"the archive lacks them ({next(why, 'no file is listed')})"
             self.losses.append(loss_in(log, number, "archive", range(end, stop), text))
-            kept[-1:] = [replace(before, end=stop) for before in kept[-1:]]
+            kept[-1:] = [replace(x, end=stop, gaps=(*x.gaps, (end, stop))) for x in kept[-1:]]
 
         last = max(segment.end for segment in found)
         partition.reach(last)

@@ -38,30 +38,25 @@ from cluster.operate.backup.gather import (
 )
 from cluster.operate.backup.logs import Logs
 from cluster.operate.backup.own_keys import OwnKeys, chunks_of
+from cluster.operate.backup.raft_files import RaftFiles
 from cluster.operate.backup.record_files import RecordFiles
 from cluster.operate.backup.restore import new_cluster, restore_cluster
-from cluster.operate.backup.save import newest_file
 from cluster.spec import load_spec, require_extra
 from cluster.system.closing import Closing
 from cluster.system.exits import OperationFailedError, UnfitEnvironmentError, UsageError
 from cluster.system.paths import DATA_LOCK_FILE, FileLock, Holder, holder_of_data, how_to_end
-from node.compression import BatchCompression
 from node.config import DISK_ENGINES
 from node.console import say
 from node.dlog.epochs import PartitionState
 from node.engines.directory import EngineDirectory
 from node.exits import StartError
-from node.kv.machine import KeyValueMachine
-from node.ports import Loaded, SnapshotError
 from node.raft.quorum import is_quorum
-from node.raft.types import Index, LogStart, Membership, NodeId, Term
+from node.raft.types import LogStart, Membership, NodeId
 from node.storage.guard import read_end
-from node.storage.snapshots import SNAPSHOT_DIRECTORY, open_snapshot
-from node.storage.store import batch_of_record, hard_state_of
-from wal import BatchRef, GroupLog, LogIdentity, LostLogError, OsFilesystem, Recovered, WalError
-from wal.compression import Codec
+from node.storage.snapshots import SNAPSHOT_DIRECTORY
+from node.storage.store import hard_state_of
+from wal import GroupLog, LogIdentity, LostLogError, OsFilesystem, Recovered, WalError
 from wal.recovery import refuse_lost
-from wal.tools.excerpt import record_at
 from wal.tools.survey import recovered
 
 ASIDE: Final = "before-recovery"
@@ -133,7 +128,7 @@ class LostCluster(Closing):
         survivor = self.latest(group)
         assert survivor.log is not None
         log = survivor.log.groups.get(group, GroupLog())
-        snapshot = self._snapshot(survivor.node, log, group)
+        snapshot = self._raft(survivor.node, survivor.log).snapshot(group)
         start = 0 if snapshot is None else snapshot.place.index
         for change in reversed(hard_state_of(log.term, log.vote, log.config).changes):
             if start < change.index <= survivor.ends[group].index:
@@ -187,7 +182,7 @@ class LostCluster(Closing):
             if log.identity not in (self._owner(node), None):
                 return Survivor(node, None, "the data of another node or cluster")
             groups = range(self.spec.groups + self.spec.dlog_groups)
-            ends = {group: self._end(node, log, group) for group in groups}
+            ends = {group: self._raft(node, log).end(group) for group in groups}
         except (WalError, OSError) as error:
             return Survivor(node, None, str(error))
         trouble = self._files.troubles.get(node, "")
@@ -200,33 +195,8 @@ class LostCluster(Closing):
     def _owner(self, node: int) -> LogIdentity:
         return LogIdentity(bytes.fromhex(self.spec.cluster_id), node)
 
-    def _end(self, node: int, log: Recovered, group: int) -> LogStart:
-        """Return the last entry of a group. Checks its snapshot."""
-        found = log.groups.get(group, GroupLog())
-        snapshot = self._snapshot(node, found, group)
-        end = LogStart()
-        if snapshot is not None:
-            end = snapshot.place
-            for _ in snapshot.chunks:
-                pass
-        for batch in _behind(end, found):
-            end = LogStart(Index(batch.last_index), Term(batch.term))
-        return end
-
-    def _snapshot(self, node: int, log: GroupLog, group: int) -> Loaded | None:
-        """Open the newest snapshot of a group; None if the log has everything."""
-        try:
-            path = str(newest_file(self.spec.node_dir(node), group))
-        except FileNotFoundError:
-            if log.released_index:
-                raise
-            return None
-        header, loaded = open_snapshot(self._fs.open_read(path), path)
-        if header.owner != self._owner(node):
-            raise SnapshotError(path, "it belongs to another node or cluster")
-        if loaded.place.index < log.released_index:
-            raise SnapshotError(path, f"the log is released up to {log.released_index}")
-        return loaded
+    def _raft(self, node: int, log: Recovered) -> RaftFiles:
+        return RaftFiles(self._fs, self.spec.node_dir(node), self._owner(node), log)
 
     @cached_property
     def own(self) -> OwnKeys:
@@ -255,9 +225,9 @@ class LostCluster(Closing):
             end = survivor.ends[group]
             if end.index:  # otherwise the group has never had an entry
                 with self._engine(group) as disk:
-                    yield GroupState(
-                        group, end, chunks_of(self._machine(survivor, group, disk).freeze())
-                    )
+                    assert survivor.log is not None
+                    machine = self._raft(survivor.node, survivor.log).machine(group, disk)
+                    yield GroupState(group, end, chunks_of(machine.freeze()))
 
     @contextmanager
     def _engine(self, group: int) -> Iterator[EngineDirectory | None]:
@@ -270,36 +240,6 @@ class LostCluster(Closing):
             config = replace(self.spec.node_config(1, Path(directory)), data_dir=Path(directory))
             with closing(EngineDirectory(config, group, say)) as disk:
                 yield disk
-
-    def _machine(
-        self, survivor: Survivor, group: int, disk: EngineDirectory | None
-    ) -> KeyValueMachine:
-        """Load a group's snapshot, and apply the log behind it."""
-        assert survivor.log is not None
-        log = survivor.log.groups.get(group, GroupLog())
-        snapshot = self._snapshot(survivor.node, log, group)
-        machine = (
-            KeyValueMachine(disk=disk)
-            if snapshot is None
-            else KeyValueMachine.restore(snapshot.chunks, disk=disk)
-        )
-        compression = BatchCompression(Codec.NONE, lambda: 0)
-        for ref in _behind(LogStart() if snapshot is None else snapshot.place, log):
-            batch = batch_of_record(record_at(self._fs, survivor.log.directory, ref.position))
-            machine.apply(batch.meta, batch.leader_time_ms, compression.plain(batch))
-        return machine
-
-
-def _behind(place: LogStart, log: GroupLog) -> list[BatchRef]:
-    """Return the batches of a log that continue a snapshot which ends at `place`.
-
-    There are none if the log does not have the last entry of the snapshot: then the node died while it took
-    over a snapshot of another node, which was about to replace this log (`Follower.install`).
-    """
-    ends = {(batch.last_index, batch.term) for batch in log.batches}
-    if place.index > log.released_index and (place.index, place.term) not in ends:
-        return []
-    return [batch for batch in log.batches if batch.base_index > place.index]
 
 
 def _free_name(path: Path) -> Path:

@@ -110,9 +110,9 @@ def check(
     FILE is JSON (ours, elle-cli's, Porcupine-style), Jepsen's EDN, or the log text of jepsen.util.
     Operations whose outcome is unknown may have happened at any time, or never.
 
-    If you give a cluster's data directory, raftdeck checks the log of each node and compares the
-    logs. The cluster may be running. If you give the directory of a run of `raftdeck test`, it
-    checks that run again.
+    If you give a cluster's data directory, raftdeck checks the log, snapshots, records and engine
+    of each node, compares the logs, and checks the archive. The cluster may be running. If you give
+    the directory of a run of `raftdeck test`, it checks that run again.
 
     Exit codes: 0 pass, 1 fail, 2 no such file or no history, 3 unknown.
     """
@@ -261,11 +261,12 @@ def _check_logs(directory: Path, budget: Budget, *, as_json: bool) -> int:
     from cluster.check.fsck import check_directory
     from cluster.check.judge import undecided
     from cluster.check.verdict import worst
+    from cluster.operate.stores import check_stores
 
     budget.doing = lambda: f"judging the logs in {directory}"
     try:
         with budget.enforced():
-            findings = check_directory(directory)
+            findings = check_directory(directory) + check_stores(directory)
     except OutOfBudgetError as error:
         findings = undecided(str(error)).findings
     except OSError as error:

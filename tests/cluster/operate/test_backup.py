@@ -5,6 +5,9 @@ import json
 import os
 import resource
 import shutil
+import signal
+import subprocess
+import sys
 import tarfile
 from contextlib import contextmanager
 from dataclasses import replace
@@ -186,6 +189,33 @@ def test_an_interruption_leaves_nothing_half_made(spec, tmp_path):
     with pytest.raises(KeyboardInterrupt):
         create_cluster(new_cluster(spec, "new", tmp_path / "new", 3), interrupted(states()))
     assert sorted(tmp_path.iterdir()) == before
+
+
+KILLED = """
+import os, signal, sys
+from pathlib import Path
+from cluster.operate.backup.archive import write_backup
+from cluster.spec import load_spec
+if sys.argv[1] == "named":
+    vars(os).pop("O_TMPFILE", None)
+write_backup(Path("backup"), load_spec(Path("deck").absolute()), [], lambda: signal.raise_signal(signal.SIGKILL))
+"""
+
+
+@pytest.mark.process
+@pytest.mark.parametrize("how", ["unnamed", "named"])
+def test_a_killed_save_leaves_at_most_a_file_that_the_next_one_removes(spec, tmp_path, how):
+    if how == "unnamed":
+        try:
+            os.close(os.open(tmp_path, os.O_TMPFILE | os.O_WRONLY))
+        except (AttributeError, OSError):
+            pytest.skip("this file system has no unnamed files")
+    before = set(tmp_path.iterdir())
+    done = subprocess.run([sys.executable, "-c", KILLED, how], cwd=tmp_path, check=False)
+    assert done.returncode == -signal.SIGKILL
+    assert [x.suffix for x in set(tmp_path.iterdir()) - before] == [".tmp"] * (how == "named")
+    write_backup(tmp_path / "backup", spec, files_of(spec))
+    assert set(tmp_path.iterdir()) - before == {tmp_path / "backup"}
 
 
 def damage(path):

@@ -1,0 +1,120 @@
+"""Checks what a cluster stores besides its Raft logs: snapshots, records, engines and the archive."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Iterator
+from functools import partial
+from pathlib import Path
+from typing import Final, TypeVar
+
+from cluster.analytics.catalog import DIRECTORY
+from cluster.check.fsck import node_directories
+from cluster.check.verdict import Finding, Verdict
+from cluster.operate.backup.own_keys import OwnKeys, chunks_of
+from cluster.operate.backup.raft_files import RaftFiles
+from cluster.operate.backup.record_files import read_store
+from cluster.operate.backup.segments import ArchiveFiles
+from cluster.spec import ClusterSpec, load_spec, require_extra
+from cluster.system.paths import FileLock
+from node.config import DISK_ENGINES
+from node.engines.verify import engine_damage
+from node.exits import StartError
+from node.storage.hold import hold_files
+from node.storage.snapshots import SNAPSHOT_DIRECTORY
+from wal import OsFilesystem, Recovered, WalError
+from wal.segment import LOCK_NAME
+from wal.tools.survey import recovered
+
+T = TypeVar("T")
+_ATTEMPTS: Final = 3
+_DAMAGE: Final = (WalError, StartError, FileNotFoundError)
+
+
+def check_stores(directory: Path) -> list[Finding]:
+    """Check the directory of a cluster or a node, which may be running. Raises OSError, `CommandError`."""
+    nodes = node_directories(directory)
+    if not nodes:
+        return []
+    spec = load_spec(nodes[0].absolute().parent)
+    findings = [finding for node in nodes for finding in _check_node(node.absolute(), spec)]
+    if spec and nodes != [directory] and (spec.archive or (directory / DIRECTORY).exists()):
+        with hold_files(directory):
+            findings.append(_check_archive(spec, nodes))
+    return findings
+
+
+def _check_node(node: Path, spec: ClusterSpec | None) -> Iterator[Finding]:
+    files = _raft_files(node)
+    for store, read in (("snapshots", _read_snapshots), ("records", _read_records)):
+        try:
+            if summary := _repeated(partial(read, files)):
+                yield Finding(f"{store} of {node.name}", Verdict.PASS, summary)
+        except _DAMAGE as error:
+            yield Finding(f"{store} of {node.name}", Verdict.FAIL, str(error))
+    if spec and spec.engine in DISK_ENGINES:
+        name = f"engine of {node.name}"
+        if FileLock.is_held(node / "wal" / LOCK_NAME):
+            yield Finding(name, Verdict.PASS, "not read: its running node verifies what it reads")
+        else:
+            require_extra("engines", DISK_ENGINES[spec.engine][2])
+            yield _judged(
+                name, engine_damage(spec.engine, node), "no damage that a start would meet"
+            )
+
+
+def _repeated(read: Callable[[], T]) -> T:
+    """A running node may replace a file while it is read. Real damage stays."""
+    for _ in range(1, _ATTEMPTS):
+        with contextlib.suppress(*_DAMAGE):
+            return read()
+    return read()
+
+
+def _raft_files(node: Path) -> RaftFiles:
+    """A damaged log counts as empty here. `cluster.check.fsck` reports it."""
+    fs, log = OsFilesystem(), Recovered(str(node / "wal"), {})
+    with contextlib.suppress(*_DAMAGE):
+        log = recovered(fs, log.directory)
+    return RaftFiles(fs, node, log.identity, log)
+
+
+def _read_snapshots(files: RaftFiles) -> str:
+    names = (x.name.partition("-")[0] for x in files.node_dir.glob(f"{SNAPSHOT_DIRECTORY}/*.snap"))
+    groups = {int(name) for name in names if name.isdecimal()}
+    groups |= {group for group, log in files.log.groups.items() if log.released_index}
+    for group in sorted(groups):
+        files.end(group)
+    return f"{len(groups)} groups" if groups else ""
+
+
+def _read_records(files: RaftFiles) -> str:
+    found = read_store(files.fs, files.node_dir, files.owner)
+    return f"{found.frames} frames in {len(found.segments)} segments" if found.frames else ""
+
+
+def _check_archive(spec: ClusterSpec, nodes: list[Path]) -> Finding:
+    try:
+        archive = ArchiveFiles(spec, _repeated(partial(_latest_keys, nodes)), OsFilesystem())
+    except _DAMAGE as error:
+        return Finding("archive", Verdict.UNKNOWN, f"its list of files cannot be read: {error}")
+    damage = [text for text in map(archive.damage, archive.listed) if text]
+    return _judged("archive", damage, f"{len(archive.listed)} files")
+
+
+def _latest_keys(nodes: list[Path]) -> OwnKeys:
+    readable: dict[tuple[int, int], RaftFiles] = {}
+    for files in map(_raft_files, nodes):
+        with contextlib.suppress(*_DAMAGE):  # that node's findings report it
+            end = files.end(0)
+            if end.index:
+                readable[end.term, end.index] = files
+    if not readable:
+        raise WalError("no node has group 0")
+    return OwnKeys(chunks_of(readable[max(readable)].machine(0).freeze()))
+
+
+def _judged(name: str, damage: list[str], summary: str) -> Finding:
+    if damage:
+        return Finding(name, Verdict.FAIL, damage[0], damage[1:])
+    return Finding(name, Verdict.PASS, summary)
