@@ -203,6 +203,11 @@ class FaultTruth:
     sign: str = ""
     """What it does to them, in four characters."""
 
+    def cuts_appends(self, sender: int, receiver: int) -> bool:
+        """Tell whether it cuts some types of messages on a link, and Append is one of them."""
+        is_cut = self.sign == "some" and (sender, receiver) in self.links
+        return is_cut and "Append" in self.text.replace(",", " ").split()
+
     def __str__(self) -> str:
         """Return one line with the proof."""
         state = "stands" if self.ended_unix_ms is None else "over"

@@ -2,6 +2,7 @@
 
 One frame cannot tell, because a follower under load always lacks some entries. So `ProgressWatch` compares
 frames. A wait continues across elections: if no Append arrives anywhere, no leader lasts for a second.
+A stuck node stays so until it confirms an entry, or until another node confirms one to it as the leader.
 """
 
 from __future__ import annotations
@@ -22,13 +23,13 @@ _Members = list[tuple[NodeFrame, GroupSnapshot]]
 
 
 class _Wait(NamedTuple):
-    """When a node last made progress, and its state at that time."""
+    """When a node last made progress, and its state at that time. `match` is the latest one."""
 
     since_ms: int
     starts: int
     term: int
     match: int
-    commit: int
+    last: int
     is_stuck: bool = False
 
 
@@ -53,59 +54,66 @@ class ProgressWatch:
         for group, members in groups.items():
             claims = [member for member in members if member[1].role == "leader"]
             if not claims and len(members) < quorum_size(len(members[0][1].voters or frame.nodes)):
+                self._waits |= {
+                    key: x for key, x in before.items() if x.is_stuck and key[0] == group
+                }
                 continue
             lead, leading = max(claims or members, key=lambda x: (x[1].term, x[1].last))
             for part, state in members:
-                match = _awaited_match(part, state, lead, leading)
+                match = _awaited_match(part, lead, leading)
                 if match is None or part.node in held or lead.node in held:
                     continue
                 ages = part.snapshot_age_ms or 0, lead.snapshot_age_ms or 0
-                now = _Wait(
-                    now_ms - min(ages), part.process.starts, state.term, match, state.commit
-                )
+                now = _Wait(now_ms - min(ages), part.process.starts, state.term, match, state.last)
                 wait = before.get((group, part.node))
-                if wait is None or _has_moved(wait, now):
+                if wait is None or _has_moved(wait, now, state.commit):
                     if part is lead or (not claims and state.last >= leading.last):
                         continue  # it lacks nothing, so it only keeps a wait of an earlier term
                     wait = now
-                self._waits[group, part.node] = wait
-                # Only the time counts in which both nodes ran, as their statuses prove.
-                is_late = now_ms - max(ages) - wait.since_ms >= _limit_ms(lead)
-                follows = (state.leader, state.term) == (lead.node, leading.term)
-                if is_late and follows and claims and part is not lead:
+                follows = part is not lead and (state.leader, state.term) == (
+                    lead.node,
+                    leading.term,
+                )
+                if claims and follows and not wait.is_stuck:
+                    if _is_writing(part, state) and not lead.misses(part.node):
+                        continue  # a slow disk has its own obstacle
+                    # Only the time counts in which both nodes ran, as their statuses prove.
+                    is_late = now_ms - max(ages) - wait.since_ms >= _limit_ms(lead)
+                    is_cut = any(x.cuts_appends(lead.node, part.node) for x in frame.faults)
+                    wait = wait._replace(is_stuck=is_late or is_cut)
+                self._waits[group, part.node] = wait._replace(match=match) if claims else wait
+                if wait.is_stuck and claims:
                     stuck[part.node].append(group)
-                    self._waits[group, part.node] = wait._replace(is_stuck=True)
         if not stuck:
             return frame
         nodes = tuple(replace(part, stuck=tuple(stuck[part.node])) for part in frame.nodes)
         return replace(frame, nodes=nodes)
 
 
-def _awaited_match(
-    part: NodeFrame, state: GroupSnapshot, lead: NodeFrame, leading: GroupSnapshot
-) -> int | None:
+def _awaited_match(part: NodeFrame, lead: NodeFrame, leading: GroupSnapshot) -> int | None:
     """Return the index that a node has confirmed to the leader; None if nobody waits for the node."""
     if leading.role != "leader":
         return 0
     if part is lead:
-        return None if any(peer.match for peer in leading.peers) else 0
+        is_confirmed = leading.commit >= leading.last or any(peer.match for peer in leading.peers)
+        return None if is_confirmed else 0
     match = next((peer.match for peer in leading.peers if peer.node == part.node), None)
     if match is None or lead.misses(part.node):
         return match
+    return None if match >= leading.last else match
+
+
+def _is_writing(part: NodeFrame, state: GroupSnapshot) -> bool:
     assert part.snapshot is not None
-    is_writing = state.last > state.durable and part.snapshot.wal.stalled_ns > 0
-    return (
-        None if match >= leading.last or is_writing else match
-    )  # a slow disk has its own obstacle
+    return state.last > state.durable and part.snapshot.wal.stalled_ns > 0
 
 
-def _has_moved(before: _Wait, now: _Wait) -> bool:
-    """A new leader knows no match index yet, so the commit index shows the progress across terms."""
-    return (
-        now.match > before.match
-        or now.starts != before.starts
-        or (now.term != before.term and now.commit > before.commit)
-    )
+def _has_moved(before: _Wait, now: _Wait, commit: int) -> bool:
+    """A new leader knows no match index yet, so new committed entries show the progress across terms."""
+    if now.match > before.match:
+        return True
+    has_more = now.term != before.term and commit > before.last
+    return not before.is_stuck and (has_more or now.starts != before.starts)
 
 
 def _limit_ms(lead: NodeFrame) -> int:

@@ -9,7 +9,7 @@ import pytest
 from cluster.gateways.metrics.families import OBSTACLE, STOPPED, own_points
 from cluster.view.conditions import parse_conditions
 from cluster.view.dlog import troubles
-from cluster.view.frames import ClusterFrame, Obstacle
+from cluster.view.frames import ClusterFrame, FaultTruth, Obstacle
 from cluster.view.progress import ProgressWatch
 from cluster.view.signs import standings
 from cluster.view.tables import status_table
@@ -79,7 +79,38 @@ def test_followers_that_always_lag_and_move_stay_healthy_also_through_an_electio
 
 def test_elections_do_not_hide_that_no_entry_arrives():
     frames = [cluster(21, (0, 0), leader=1 + n % 2, term=4 + n) for n in range(5)]
-    assert healthy(*frames) == [3, 3, 1, 1, 1]
+    assert healthy(*frames) == [3, 3, 1, 0, 0]
+
+
+@pytest.mark.parametrize(("messages", "count"), [("Vote,Append", 2), ("Vote", 3)])
+def test_a_follower_whose_appends_a_fault_cuts_is_stuck_at_once(messages, count):
+    text = f"net cut n1 --messages {messages}"
+    fault = FaultTruth(1, "net-cut", (), text, 0, None, None, 1, "", links=((1, 3),), sign="some")
+    assert healthy(replace(cluster(), faults=(fault,))) == [count]
+
+
+def test_a_commit_of_entries_that_a_node_already_had_is_no_progress():
+    first = cluster(21, (20, 20), commit=19)
+    later = cluster(22, (0, 0), term=9, commit=20)
+    assert healthy(first, later, later) == [3, 3, 1]
+
+
+@pytest.mark.parametrize("event", ["term", "lead", "restart", "timers", "write", "no quorum"])
+def test_only_a_confirmed_entry_makes_a_stuck_node_healthy(event):
+    frame = cluster()
+    part = frame.node(3)
+    after = {
+        "term": cluster(22, (22, 0), term=9, commit=21),
+        "lead": cluster(22, (0, 0), leader=3, term=9),
+        "restart": changed(frame, replace(part, process=replace(part.process, starts=9))),
+        "timers": changed(frame, reporting(frame.node(1), election_timeout_ns=2 * S)),
+        "write": changed(frame, reporting(node_frame(3, last=21), wal=WalSnapshot(stalled_ns=1))),
+        "no quorum": frame_of(*(replace(x, snapshot_age_ms=5_000) for x in frame.nodes[:2]), part),
+    }[event]
+    frames = watched(
+        *[frame] * 3, after, cluster(23, (23, 0), term=10), cluster(23, (23, 22), term=10)
+    )
+    assert [3 in x.healthy() for x in frames] == [True, True, False, False, False, True]
 
 
 def test_a_busy_machine_does_not_make_a_follower_stuck():
