@@ -36,6 +36,7 @@ from node.lanes.client_wire import (
     encode_write_reply,
 )
 from node.lanes.codec import build_batch
+from node.lanes.retries import Retries, WriteKey
 from node.lanes.waits import TooManyWaitsError, Waits
 from node.limits import (
     BATCH_BYTES_TARGET,
@@ -62,10 +63,10 @@ _WORDS = {
 
 
 class _Waiting(msgspec.Struct, frozen=True):
-    """The clients that wait for a batch: (client, request id, entries), in the order of the batch."""
+    """The clients that wait for a batch: (client, request id, entries, key of retries), in its order."""
 
     term: Term
-    requests: tuple[tuple[bytes, int, int], ...]
+    requests: tuple[tuple[bytes, int, int, WriteKey | None], ...]
 
 
 class GroupRuntime:
@@ -110,6 +111,7 @@ class GroupRuntime:
         self._gathered: list[WriteRequest] = []
         self._gathered_bytes = 0
         self._waiting: dict[Index, _Waiting] = {}
+        self._retries = Retries()
         self._reads: dict[object, ReadRequest] = {}
         """The reads that wait for the core, by their contexts."""
         self._own_reads: dict[object, Callable[[ReadGrant], None]] = {}
@@ -207,6 +209,8 @@ class GroupRuntime:
 
     def write(self, request: WriteRequest) -> None:
         """Add a write to the batch of this turn, or refuse it at once (definite)."""
+        if self._retries.pending and self._retries.join(request):
+            return
         status = self._refusal(request)
         if status is not None:
             self._refuse(request.client, request.request_id, status)
@@ -288,7 +292,9 @@ class GroupRuntime:
 
     def _propose(self, requests: Sequence[WriteRequest], now: int) -> None:
         base = self._append([(request.count, request.body) for request in requests], now)
-        waiting = tuple((request.client, request.request_id, request.count) for request in requests)
+        waiting = tuple(
+            (x.client, x.request_id, x.count, self._retries.expect(x)) for x in requests
+        )
         self._waiting[base] = _Waiting(self.core.term, waiting)
 
     def _append(self, parts: Sequence[tuple[int, Buffer]], now: int) -> Index:
@@ -440,14 +446,18 @@ class GroupRuntime:
                 self._answer_lost(self._waiting.pop(base))
 
     def _answer_lost(self, waiting: _Waiting) -> None:
-        for client, request_id, _ in waiting.requests:
+        for client, request_id, _, key in waiting.requests:
             self._refuse(client, request_id, Status.LEAD_LOST)
+            for retry in self._retries.take(key) if key else ():
+                self._refuse(*retry, Status.LEAD_LOST)
 
     def _answer_batch(self, waiting: _Waiting, outcomes: Outcomes) -> None:
-        parts = outcomes.split([count for _, _, count in waiting.requests])
-        for (client, request_id, count), part in zip(waiting.requests, parts, strict=True):
+        parts = outcomes.split([count for _, _, count, _ in waiting.requests])
+        for (client, request_id, count, key), part in zip(waiting.requests, parts, strict=True):
             self.entries_acked += count
             self._replies.reply(client, encode_write_reply(self._origin(request_id), part))
+            for again, its_id in self._retries.take(key) if key else ():
+                self._replies.reply(again, encode_write_reply(self._origin(its_id), part))
 
     def _serve_granted(self) -> None:
         if self.waits.ended:

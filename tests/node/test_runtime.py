@@ -170,13 +170,40 @@ def test_a_write_that_was_gathered_by_a_leader_that_falls_in_that_turn_is_defini
     assert leader.core.log.last_index == last
 
 
+@pytest.mark.parametrize(("again", "entries"), [(b"a", 1), (b"b", 2)])
+def test_the_retry_of_a_large_write_waits_for_the_first_attempt(alone, again, entries):
+    session = session_of(alone)
+    before = alone.core.log.last_index
+    for number, value in enumerate((b"a", again), 1):
+        alone.runtime.write(write_of(put_entry(session, 1, b"k", value * 9_000), request_id=number))
+        alone.turn()
+    alone.run_until_idle()
+    assert statuses(alone) == [(1, Status.OK), (2, Status.OK)]
+    assert alone.core.log.last_index == before + entries
+
+
+def test_a_waiting_retry_learns_that_the_lead_is_lost(three):
+    leader, entry = three[1], put_entry(9, 1, b"k", bytes(9_000))
+    for number in (1, 2):
+        leader.runtime.write(write_of(entry, request_id=number))
+        leader.turn()
+    leader.core.step(new_leader_append(9, (1, 1)), leader.clock.now)
+    leader.turn()
+    leader.runtime.write(write_of(entry, request_id=3))
+    assert statuses(leader) == [
+        (1, Status.LEAD_LOST),
+        (2, Status.LEAD_LOST),
+        (3, Status.NOT_LEADER),
+    ]
+
+
 def test_more_than_the_uncommitted_budget_is_refused_as_busy(three):
     """What this turn has gathered counts as well."""
     leader = three[1]
     three.cut = {2, 3}
     budget = leader.core.config.uncommitted_bytes_max
-    entry = b"x" * ((4 << 20) - 1_000)
     for number in range(1, 40):
+        entry = bytes([number]) * ((4 << 20) - 1_000)
         leader.runtime.write(write_of(entry, request_id=number))
         if number % 3 == 0:
             leader.turn()
@@ -232,7 +259,7 @@ def test_a_log_with_too_much_queued_refuses_more_as_busy(alone, monkeypatch):
     monkeypatch.setattr(node.runtime, "QUEUED_BYTES_MAX", 100_000)
     alone.runtime.write(write_of(b"x" * 60_000, request_id=1))
     alone.turn()
-    alone.runtime.write(write_of(b"x" * 60_000, request_id=2))
+    alone.runtime.write(write_of(b"y" * 60_000, request_id=2))
     assert statuses(alone) == [(2, Status.BUSY)]
     alone.run_until_idle()
     assert statuses(alone) == [(1, Status.OK)]

@@ -1,0 +1,58 @@
+"""Lets the retry of a large write wait for the batch that already has it. Pure.
+
+A client repeats a write after 250 ms. Its session makes a second entry harmless, but on a narrow link each copy
+would take as long as the first, and delay all later writes.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import Final
+
+from node.kv.commands import unpack_header
+from node.lanes.client_wire import WriteRequest
+from node.limits import KIB
+from node.raft.types import Buffer
+
+LARGE_BYTES: Final = 4 * KIB
+"""A smaller write is simply appended again. It takes 33 ms at 125 kB/s."""
+_RETRIES_MAX: Final = 16
+"""Of one write. Older attempts get no answer; the client needs only one."""
+
+WriteKey = tuple[int, int, int]
+"""Session, first sequence number and count."""
+
+
+def _key_of(request: WriteRequest) -> WriteKey | None:
+    start = 4 * request.count
+    if len(request.body) - start < LARGE_BYTES:
+        return None
+    _, _, _, _, session, seq, _ = unpack_header(request.body, start)
+    return (session, seq, request.count) if session else None
+
+
+class Retries:
+    """The large writes of one group that are proposed and not answered yet."""
+
+    def __init__(self) -> None:
+        self.pending: dict[WriteKey, tuple[Buffer, deque[tuple[bytes, int]]]] = {}
+
+    def expect(self, request: WriteRequest) -> WriteKey | None:
+        """Note a proposed write. If this returns a key, the caller must `take` it with the answer."""
+        key = _key_of(request)
+        if key is None or key in self.pending:
+            return None
+        self.pending[key] = request.body, deque(maxlen=_RETRIES_MAX)
+        return key
+
+    def join(self, request: WriteRequest) -> bool:
+        """Tell whether the same write is pending. Then this request gets its answer too."""
+        key = _key_of(request)
+        if key not in self.pending or bytes(self.pending[key][0]) != bytes(request.body):
+            return False
+        self.pending[key][1].append((request.client, request.request_id))
+        return True
+
+    def take(self, key: WriteKey) -> deque[tuple[bytes, int]]:
+        """Forget a write, and return client and request id of its retries."""
+        return self.pending.pop(key)[1]
