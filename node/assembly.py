@@ -15,6 +15,7 @@ from node.engines.directory import EngineDirectory
 from node.kv.commands import as_first_of_term, encode_noop
 from node.kv.machine import KeyValueMachine
 from node.lanes.codec import batch_builder
+from node.lanes.pacer import IsCrossing, never_crossing
 from node.multiraft import MultiRaft
 from node.ports import Clock, LogStore, ReplySink, SnapshotError, StoredGroup, Transport
 from node.raft.core import Core
@@ -118,6 +119,7 @@ class Ports(msgspec.Struct, frozen=True):
     dlog: DlogPorts | None = None
     say: Callable[[str], None] = lambda _: None
     """See `GroupRuntime.say`."""
+    is_crossing: IsCrossing = never_crossing
 
 
 def assemble(member: Member, stored: Mapping[GroupId, StoredGroup], ports: Ports) -> MultiRaft:
@@ -146,11 +148,13 @@ def assemble(member: Member, stored: Mapping[GroupId, StoredGroup], ports: Ports
     numbers = map(GroupId, range(member.groups))
     groups = {group: create(group, member.noop, stored.get(group)) for group in numbers}
     node = MultiRaft(groups, ports.store, ports.transport, ports.clock, contacts)
-    node.compression = compression
+    node.compression, node.is_crossing = compression, ports.is_crossing
     if ports.snapshots is not None:
         needs = CompactionPorts(ports.store, ports.snapshots, ports.clock)
         node.compactor = Compactor(node.groups, needs, member.compaction)
-        node.snapshot_transfer = SnapshotTransfer(member.node, ports.snapshots, member.piece_bytes)
+        node.snapshot_transfer = SnapshotTransfer(
+            member.node, ports.snapshots, member.piece_bytes, ports.is_crossing
+        )
     if ports.dlog is not None and member.dlog_groups:
         further = range(member.groups, member.groups + member.dlog_groups)
         for group in map(GroupId, further):

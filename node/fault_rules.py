@@ -61,6 +61,10 @@ class Rule:
         is_pause = self.every_ns and (now - self.from_ns) // self.every_ns % 2
         return self.from_ns <= now < self.until_ns and not is_pause
 
+    def hits(self, kind: str, now: int) -> bool:
+        """Tell whether a link's rule applies to a type of message at this time."""
+        return self.is_on(now) and (not self.messages or kind in self.messages)
+
     def gain(self, now: int) -> int:
         """Return how many ns a clock has gained by this rule until `now`; negative if it has lost."""
         passed = max(0, min(now, self.until_ns) - self.from_ns)
@@ -171,12 +175,15 @@ class FaultRules:
         self.offset_ns = self.read_ns - now
         return self.read_ns
 
-    def fate(self, peer: int, kind: str, size: int) -> Fate:
-        """Decide what happens to a message of the type `kind` and of `size` bytes."""
+    def fate(self, peer: int, kind: str, size: int, *, is_paced: bool = False) -> Fate:
+        """Decide what happens to a message of the type `kind` and of `size` bytes.
+
+        A paced message meets a limit of the bandwidth later, in `crossed_at`.
+        """
         now = self.true_ns()
         leaves, bit, faults = [now], None, set()
         for rule in self.links.get(peer, ()):
-            if not rule.is_on(now) or (rule.messages and kind not in rule.messages):
+            if not rule.hits(kind, now):
                 continue
             draws = self._draws[rule.fault]
             if draws.below(100) >= rule.odds or not (leaves or rule.effect == "cut"):
@@ -185,10 +192,30 @@ class FaultRules:
             faults.add(rule.fault)
             if rule.effect == "corrupt":
                 bit = draws.below(8 * size)
-            else:
+            elif not (is_paced and rule.effect == "bandwidth"):
                 leaves = [at for one in leaves for at in self._moved(rule, one, peer, size)]
                 del leaves[_COPIES_MAX:]
         return Fate(leaves, bit, faults)
+
+    def narrows(self, peer: int, kind: str) -> bool:
+        """Tell whether a rule limits the bandwidth for a type of message."""
+        now = self.true_ns()
+        return any(x.effect == "bandwidth" and x.hits(kind, now) for x in self.links.get(peer, ()))
+
+    def crossed_at(self, peer: int, kind: str, size: int) -> int | None:
+        """Return when a piece of a paced message has crossed its link; 0: at once; None: the link is cut."""
+        now, at = self.true_ns(), 0
+        for rule in self.links.get(peer, ()):
+            if rule.effect == "cut" and rule.hits(kind, now):
+                return None
+            if rule.effect == "bandwidth" and rule.hits(kind, now):
+                at = self._occupy(rule, max(at, now), peer, size)
+        return at
+
+    def _occupy(self, rule: Rule, at: int, peer: int, size: int) -> int:
+        begin = max(at, self._free_ns.get((rule.fault, peer), 0))
+        end = self._free_ns[rule.fault, peer] = begin + size * 1_000_000_000 // rule.rate
+        return end
 
     def _moved(self, rule: Rule, at: int, peer: int, size: int) -> list[int]:
         """Return the new times of a message. Without this rule, it would leave at `at`."""
@@ -206,7 +233,7 @@ class FaultRules:
             case "jitter":
                 self._free_ns[key] = max(free, at + draws.below(rule.by_ns))
             case "bandwidth" if free < at + _QUEUE_NS:
-                self._free_ns[key] = max(free, at) + size * 1_000_000_000 // rule.rate
+                self._occupy(rule, at, peer, size)
             case _:
                 return []
         return [self._free_ns[key]]

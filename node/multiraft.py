@@ -29,6 +29,7 @@ from msgspec.structs import replace
 
 from node.compression import BatchCompression
 from node.lanes.client_wire import DlogRequest, Request, RequestError, WriteRequest
+from node.lanes.pacer import IsCrossing, never_crossing
 from node.lanes.ring import MessageRing
 from node.limits import LATE_MESSAGES_MAX, LATE_TURN_NS
 from node.ports import Clock, GroupWrite, LogStore, Transport
@@ -121,6 +122,7 @@ class MultiRaft:
         self.disk_full = False
         """Whether the disk was full when the last turn began."""
         self._transport = transport
+        self.is_crossing: IsCrossing = never_crossing
         self._clock = clock
         self._in_flight: deque[_Stored] = deque()
         self._last_turn_ns: int | None = None
@@ -322,6 +324,12 @@ class MultiRaft:
                     self.dropped += 1
                     continue
                 message = fitting  # noqa: PLW2901  # without batches it is still answered
+            elif (
+                type(message) is HeartbeatReply
+                and group.core.leadership is not None
+                and self.is_crossing(message.sender, (Append, message.group))
+            ):
+                group.core.leadership.appends_are_crossing(message.sender, now)
             group.core.step(message, now)
             self._awake[message.group] = group
 

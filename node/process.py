@@ -182,6 +182,7 @@ class NodeProcess:
             self._engines,
             dlog,
             say,
+            is_crossing=self._transport.is_crossing,
         )
 
     def _group(self, number: GroupId) -> GroupRuntime | None:
@@ -242,7 +243,7 @@ class NodeProcess:
             node.turn(clock.now_ns(), messages, APPLY_SLICE_NS)
             self._store.await_writes(awaited=node.awaits_disk)
             clients.end_turn()
-            transport.faulty.release()
+            transport.release()
             if admin.report_notes():
                 waiter.touched(("admin",))
             self._follow_members()
@@ -284,9 +285,7 @@ class NodeProcess:
         timeout_s = 0.0
         if not self._node.has_backlog:
             due -= self._clock.offset_ns
-            left = (
-                min(due, self._admin.next_ns, self._transport.faulty.next_ns) - time.monotonic_ns()
-            )
+            left = min(due, self._admin.next_ns, self._transport.next_ns) - time.monotonic_ns()
             timeout_s = (
                 _WRONG_CLOCK_S
                 if self._clock.clock_rules

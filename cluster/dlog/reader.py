@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterable
-from itertools import islice, takewhile
+from itertools import accumulate, islice, takewhile
 from typing import cast
 
 import msgspec
@@ -30,9 +30,11 @@ from node.dlog.catalog import LogSpec
 from node.dlog.copies import Found, Gap
 from node.dlog.epochs import Epoch
 from node.dlog.host import names
-from node.dlog.loop import patience
+from node.dlog.loop import LATE_NS, patience
 from node.dlog.messages import HEADS_MAX, Describe, Ends, Failed, Follow, Place
-from node.dlog.records import Batch, Head, unpack_records
+from node.dlog.records import PAYLOAD_BYTES_MAX, Batch, Head, unpack_records
+from node.lanes.pacer import Window
+from node.limits import KIB
 from wal.common.quantities import MS, SECOND
 
 
@@ -143,7 +145,11 @@ class Reader:
         self._number, self._id, self._copies = number, log.partitions[number].id, log.replication.r
         self._committed = transactions is not None
         self._ahead = _Ahead(committed=self._committed)
-        self._pace = copies.PacedFetch(self._loop, copies.READ_BYTES)
+        self._window = Window(16 * KIB, SECOND)
+        self._window.size = (
+            copies.READ_BYTES
+        )  # no heartbeat waits behind a first fetch that is too large
+        self._fetch_ns = 0
         self._last_read: tuple[Epoch, int] | None = None
         """An epoch, and an offset that the reader has read in it."""
         self._trusted: tuple[int, int] | None = None
@@ -163,7 +169,7 @@ class Reader:
                 trouble = await self._look_ahead(timeout, deadline)
             if not trouble:
                 wanted = self._ahead.wanted()
-                batches = await self._pace.fetch(wanted, timeout, deadline) if wanted else []
+                batches = await self._fetch(wanted, timeout, deadline) if wanted else []
                 if batches or not wanted:
                     self.offset = self._ahead.drop(len(batches), self.offset)
                     if batches:
@@ -179,6 +185,21 @@ class Reader:
                     f"partition {self._number}, offset {self.offset}: {trouble}"
                 )
             await self._loop.sleep(timeout // 32)
+
+    async def _fetch(self, wanted: list[Found], timeout: int, deadline: int) -> list[Batch]:
+        """Fetch a window of batches, or one that is larger. After a slow fetch, the next one gets more time."""
+        window, began = self._window, self._loop.now
+        sizes = list(accumulate(found.head.size for found in wanted))
+        count = max(1, sum(size <= window.size for size in sizes))
+        slowest_ns = LATE_NS * sizes[count - 1] // PAYLOAD_BYTES_MAX
+        timeout += min(2 * self._fetch_ns, slowest_ns, max(0, deadline - began - timeout))
+        batches = await copies.fetch(self._loop, wanted[:count], timeout)
+        self._fetch_ns = self._loop.now - began
+        if batches:
+            window.measure(sizes[len(batches) - 1], sizes[len(batches) - 1], self._fetch_ns)
+        else:
+            window.size = window.size_min
+        return batches
 
     def _move_to(self, offset: int) -> None:
         self.offset, self._ahead = offset, _Ahead(committed=self._committed)

@@ -7,24 +7,18 @@ a closing record cannot hand out a batch which that record excludes.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence, Set
-from itertools import accumulate, islice
+from itertools import islice
 from typing import Final
 
 import msgspec
 
-from node.dlog.loop import LATE_NS, Loop, Replies, only
+from node.dlog.loop import Loop, Replies, only
 from node.dlog.messages import HEADS_MAX, Batches, Describe, Done, Heads, Read, Reply, Store
-from node.dlog.records import PAYLOAD_BYTES_MAX, Batch, Head
-from node.limits import KIB, MIB
-from node.raft.types import FOREVER
-from wal.common.quantities import SECOND
+from node.dlog.records import Batch, Head
+from node.limits import MIB
 
 READ_BYTES: Final = 2 * MIB
 """A fetch ends with the batch that reaches this size."""
-_READ_BYTES_MIN: Final = 16 * KIB
-"""The first fetch of a node, which does not know its links yet. It takes 0.16 s at 100 kB/s."""
-_LATENCY_NS_MAX: Final = 2 * SECOND
-"""A smallest fetch that takes longer probably has a large batch."""
 
 
 class Found(msgspec.Struct, frozen=True):
@@ -111,40 +105,6 @@ async def fetch(loop: Loop, wanted: Sequence[Found], timeout: int) -> list[Batch
     return batches
 
 
-class PacedFetch:
-    """Fetches as much at a time as the links carry. A batch cannot be divided, so a large one gets more time."""
-
-    def __init__(self, loop: Loop, first_bytes: int = _READ_BYTES_MIN) -> None:
-        self._loop = loop
-        self._size_max = first_bytes
-        self._extra_ns = 0
-        self._latency_ns = 0
-        """The time of the latest smallest fetch. On a link with a long delay, a large one takes no longer."""
-
-    async def fetch(
-        self, wanted: Sequence[Found], timeout: int, deadline: int = FOREVER
-    ) -> list[Batch]:
-        """See `fetch`. The time beyond `timeout` ends at `deadline`."""
-        sizes = accumulate(found.head.size for found in wanted)
-        fitting = wanted[: 1 + sum(size < self._size_max for size in sizes)]
-        slowest_ns = LATE_NS * sum(found.head.size for found in fitting) // PAYLOAD_BYTES_MAX
-        began = self._loop.now
-        extra_ns = min(self._extra_ns, slowest_ns, max(0, deadline - began - timeout))
-        batches = await fetch(self._loop, fitting, timeout + extra_ns)
-        took = self._loop.now - began
-        self._extra_ns = 2 * took
-        if batches and self._size_max == _READ_BYTES_MIN:
-            self._latency_ns = min(took, _LATENCY_NS_MAX)
-        allowed_ns = max(SECOND, 3 * self._latency_ns)
-        if not batches:
-            self._size_max = _READ_BYTES_MIN
-        elif took > allowed_ns:
-            self._size_max = max(_READ_BYTES_MIN, self._size_max // 2)
-        elif took < allowed_ns // 2 and len(fitting) < len(wanted):
-            self._size_max = min(READ_BYTES, 2 * self._size_max)
-        return batches
-
-
 async def store(
     loop: Loop,
     nodes: Set[int],
@@ -156,7 +116,7 @@ async def store(
 ) -> Replies:
     """Send a batch to nodes. Wait until it is durable on `needed` of them, or all have answered.
 
-    A node that confirms it after the timeout is added to `late`. On a narrow link, every attempt is late.
+    A node that confirms it after the timeout is added to `late`. With a very slow disk, every attempt is late.
     """
 
     def take_late(node: int, reply: Reply) -> None:

@@ -28,6 +28,7 @@ Replies = dict[int, Reply]
 _SILENT: Final = Failed(Problem.SILENT)
 LATE_NS: Final = 600 * SECOND
 """The longest time that a batch may travel: 5 MiB at 10 kB/s."""
+_LOOK_AGAIN_NS: Final = 250 * MS
 
 
 def patience(first: int = 250 * MS) -> Iterator[int]:
@@ -89,14 +90,24 @@ class Signal:
 class Loop:
     """The coroutines of one node or client. An exception in one of them leaves `run`."""
 
-    def __init__(self, send: Callable[[int, int, Request], None], first_number: int = 1) -> None:
-        """`send` gets node, number and request. An earlier process must not have used these numbers."""
+    def __init__(
+        self,
+        send: Callable[[int, int, Request], None],
+        first_number: int = 1,
+        is_crossing: Callable[[int], bool] = lambda _: False,
+    ) -> None:
+        """`send` gets node, number and request. An earlier process must not have used these numbers.
+
+        No request to a node times out while messages are still crossing a narrow link to or from it.
+        """
         self.now = 0
         self._send = send
+        self._is_crossing = is_crossing
         self._numbers = count(first_number)
         self._tasks: dict[Task, object] = {}
         self._ready: deque[Task] = deque()
-        self._timers: list[tuple[int, int]] = []
+        self._timers: list[tuple[int, int, int]] = []
+        """When to look at a number, the number, and when its timeout ends."""
         self._pending: dict[int, tuple[int | None, Later[Any]]] = {}
         """By number: the node that was asked (None for a timer), and who waits."""
 
@@ -121,8 +132,13 @@ class Loop:
         """Run all coroutines that can continue."""
         self.now = now
         while self._timers and self._timers[0][0] <= now:
-            due = self._pending.pop(heappop(self._timers)[1], None)
-            if due is not None:
+            _, number, end = heappop(self._timers)
+            if (due := self._pending.get(number)) is None:
+                continue
+            if due[0] is not None and now < end + LATE_NS and self._is_crossing(due[0]):
+                heappush(self._timers, (now + _LOOK_AGAIN_NS, number, end))
+            else:
+                del self._pending[number]
                 due[1].set(None if due[0] is None else _SILENT)
         while self._ready:
             task = self._ready.popleft()
@@ -243,5 +259,5 @@ class Loop:
         later: Later[Any] = Later()
         self._pending[number] = node, later
         if timeout is not None:
-            heappush(self._timers, (self.now + timeout, number))
+            heappush(self._timers, (self.now + timeout, number, self.now + timeout))
         return number, later

@@ -34,7 +34,6 @@ class Recovery:
         self.accepts_loss = False
         """Whether nodes that have left the cluster count as sealed and empty."""
         self._host = host
-        self._pace = copies.PacedFetch(host.loop)
         self._seal = Seal(partition, term, epoch.number, start)
         self._placement = epoch.placement
 
@@ -84,7 +83,7 @@ class Recovery:
         quorum = min(self._placement.replication.w, len(self._host.members))
         weak = [found for found in tail if found.end > released and len(found.holders) < quorum]
         while weak:
-            batches = await self._pace.fetch(weak, timeout)
+            batches = await copies.fetch(self._host.loop, weak, timeout)
             if not batches:
                 return False
             for batch in batches:

@@ -50,7 +50,6 @@ class Repair:
         self.has_begun = False
         """Whether the members are confirmed. A node that replays old ones must not copy for them."""
         self._host, self._storage = host, storage
-        self._pace = copies.PacedFetch(host.loop)
         self._walks: defaultdict[int, _Walk] = defaultdict(_Walk)
 
     def behind(self, known: Known) -> int:
@@ -169,7 +168,7 @@ class Repair:
         """Copy the first of some batches. Return how many."""
         loop, writes = self._host.loop, []
         try:
-            for batch in await self._pace.fetch(wanted, _TIMEOUT_NS):
+            for batch in await copies.fetch(loop, wanted, _TIMEOUT_NS):
                 writes.append(self._storage.keep(batch))
                 self.repaired += batch.head.count
         except RefusalError:

@@ -76,7 +76,9 @@ class Dlog:
     ) -> None:
         """`groups` are the Raft groups of the partitions."""
         self.node: int = raft.pulse.node
-        self.loop = Loop(self._send, ports.incarnation + 1)
+        self.loop = Loop(
+            self._send, ports.incarnation + 1, lambda node: raft.is_crossing(node, (Parcel, 0))
+        )
         self.members: Nodes = ()
         self.leaving: Nodes = ()
         self.partitions: dict[int, Known] = {}

@@ -52,8 +52,12 @@ class FaultyLinks:
         send: Callable[[Message, Sequence[Buffer]], bool | None],
         *,
         can_send: Callable[[Message], bool] = lambda _: True,
+        is_paced: Callable[[Message], bool] = lambda _: False,
     ) -> None:
-        """`send` puts the frame of a message on the wire, or returns False. `can_send` predicts that."""
+        """`send` puts the frame of a message on the wire, or returns False. `can_send` predicts that.
+
+        For a message that `is_paced`, `send` applies the limits of the bandwidth.
+        """
         self.rules = rules
         self.ring = MessageRing(rules.true_ns)
         self.latency_ns = 0
@@ -61,6 +65,7 @@ class FaultyLinks:
         self.is_holding = False
         self._send = send
         self._can_send = can_send
+        self._is_paced = is_paced
         self._held = HeldMessages[_Frame]()
         self._queue: list[_Queued] = []
         self._queued_bytes = 0
@@ -164,7 +169,8 @@ class FaultyLinks:
     def _route(self, frame: _Frame, latency_ns: int) -> None:
         """Apply the faults of the frame's link."""
         message, parts = frame.message, frame.parts
-        fate = self.rules.fate(message.to, kind_of(message), sum(map(len, parts)))
+        size, is_paced = sum(map(len, parts)), self._is_paced(message)
+        fate = self.rules.fate(message.to, kind_of(message), size, is_paced=is_paced)
         now = self.rules.true_ns()
         is_lost = not fate.leaves or fate.bit is not None
         if is_lost:

@@ -8,7 +8,7 @@ The lanes are separate connections. So entries never delay a vote, and snapshots
 never block: a full queue drops the message and counts it, and Raft sends again. IMMEDIATE keeps a
 DEALER from queueing for a dead peer and delivering to its next incarnation. Frames of foreign
 clusters, of older incarnations, and those that were received before, are dropped and counted as
-well (see `lives`).
+well (see `lives`). On a link that may be narrow, large frames travel in pieces (see `paced`).
 A monitor on each control DEALER reports DISCONNECTED: over ipc the kernel closes a dead process's
 sockets at once.
 """
@@ -36,6 +36,8 @@ from node.lanes.codec import (
 )
 from node.lanes.faulty import FaultyLinks
 from node.lanes.lives import Freshness, PeerLives
+from node.lanes.paced import PacedLinks
+from node.lanes.pacer import IsCrossing
 from node.lanes.ring import NO_ROUTE
 from node.lanes.tcp import UnknownHostError
 from node.limits import (
@@ -135,7 +137,7 @@ class PeerTransport:
     ) -> None:
         """Take the bound ROUTER of each lane. `endpoint_of` says where a peer listens.
 
-        `set_peers` opens the connections. `credentials` are options for their sockets. `now_ns` measures
+        `set_peers` opens the connections. `credentials` are options for sockets over TCP. `now_ns` measures
         for how long a peer has been silent.
         """
         self.dropped = 0
@@ -143,9 +145,12 @@ class PeerTransport:
         self.unread: list[str] = []
         """The lanes on which the last `receive` reached a limit, and may have left messages."""
         self.monitors: dict[Socket, NodeId] = {}
+        rules = FaultRules(me.node, time.monotonic_ns)
+        self.paced = PacedLinks(me, rules, self._send, paces_all=bool(credentials))
         self.faulty = FaultyLinks(
-            FaultRules(me.node, time.monotonic_ns), self._send_frame_of, can_send=self._can_send
+            rules, self._send_frame_of, can_send=self._can_send, is_paced=self._is_paced
         )
+        self.is_crossing: IsCrossing = self.paced.is_crossing
         self.ring = self.faulty.ring
         self._credentials = credentials or {}
         self._now_ns = now_ns
@@ -160,6 +165,18 @@ class PeerTransport:
         self._lives = PeerLives()
         self._numbers = count(1)
 
+    @property
+    def next_ns(self) -> int:
+        """When `release` has something to do, on the machine's clock."""
+        due = self.faulty.next_ns
+        return min(due, self.paced.next_ns) if self.paced.is_used else due
+
+    def release(self) -> None:
+        """Send the frames and pieces whose time has come."""
+        self.faulty.release()
+        if self.paced.is_used:
+            self.paced.release()
+
     def counters(self, lane: PeerLane) -> LaneCounters:
         """Return the traffic of a lane."""
         return self._lanes[lane].counters
@@ -173,6 +190,7 @@ class PeerTransport:
             self._lanes["control"].out[peer].disable_monitor()
             monitor.close(0)
             del self.monitors[monitor]
+            self.paced.forget(peer)
             for lane in self._lanes.values():
                 lane.out.pop(peer).close(0)
         for peer in [peer for peer in self._lives.current if peer not in peers]:
@@ -207,7 +225,7 @@ class PeerTransport:
                 self.faulty.take(message, encode_alone(self._me, message))
             elif isinstance(message, Bulk):
                 parts = encode_bulk(self._me, message, next(self._numbers))
-                if not self._send(self._lanes[_LANE_OF[type(message)]], message.to, parts):
+                if not self._send_frame_of(message, parts):
                     ring.update(noted.get(id(message), 0), "lost", NO_ROUTE)
             else:
                 control.setdefault(message.to, []).append(message)
@@ -215,7 +233,7 @@ class PeerTransport:
             for start in range(0, len(queued), MESSAGES_PER_FRAME_MAX):
                 some = queued[start : start + MESSAGES_PER_FRAME_MAX]
                 frame = encode_control(self._me, some, next(self._numbers))
-                if not self._send(self._lanes["control"], peer, [frame]):
+                if not self._send("control", peer, [frame]):
                     for message in some:
                         ring.update(noted.get(id(message), 0), "lost", NO_ROUTE)
 
@@ -255,6 +273,7 @@ class PeerTransport:
             except zmq.Again:
                 return lost
             lost = self.monitors[monitor]
+            self.paced.forget(lost)
 
     def close(self) -> None:
         """Close all sending sockets and monitors. Unsent messages are dropped."""
@@ -269,19 +288,21 @@ class PeerTransport:
     def _decode(self, parts: Sequence[Buffer], name: PeerLane) -> list[Message]:
         """Decode a frame of one lane. A frame that is not valid is counted and gives no messages."""
         counters = self._lanes[name].counters
+        is_piece = bool(parts) and not parts[0]
         try:
+            if is_piece and not (parts := self._joined(parts)):
+                return []
             sender, messages = decode_peer_frame(self._me.node, parts)
         except WireError:
             counters.malformed += 1
             return []
-        node, heard = sender.node, self._lives.current
-        known = node in heard or len(heard) < PEERS_MAX
-        known &= node not in (NO_NODE, self._me.node)
-        if sender.cluster_id != self._me.cluster_id or not known:
+        if sender.cluster_id != self._me.cluster_id or not self._may_send_to_us(sender.node):
             counters.foreign += 1
             return []
         lanes = {*map(_LANE_OF.get, map(type, messages))} or {"control"}
-        if lanes != {name}:
+        if is_piece:
+            sender.number = 0  # the flows take turns, so their frames overtake each other
+        elif lanes != {name}:
             counters.malformed += 1  # the same number may be used on another lane
             return []
         freshness = self._lives.admit(sender, name, self._now_ns())
@@ -293,6 +314,22 @@ class PeerTransport:
             counters.replayed += 1
         return []
 
+    def _may_send_to_us(self, node: NodeId) -> bool:
+        heard = self._lives.current
+        return (node in heard or len(heard) < PEERS_MAX) and node not in (NO_NODE, self._me.node)
+
+    def _joined(self, parts: Sequence[Buffer]) -> Sequence[Buffer]:
+        """Take a piece or a receipt, and return the frame that it completes. Raises `WireError`."""
+        header = self.paced.header_of(parts)
+        is_connected = header.sender in self._lanes["control"].out  # a receipt opens a connection
+        has_place = len(self.monitors) < PEERS_MAX and self._may_send_to_us(header.sender)
+        if not (is_connected or has_place):
+            raise WireError(f"piece: node {header.sender} is no peer")
+        return self.paced.receive(header, parts)
+
+    def _is_paced(self, message: Message) -> bool:
+        return isinstance(message, Bulk) and self.paced.takes(message)
+
     def _can_send(self, message: Message) -> bool:
         if message.to not in self._lanes["control"].out:
             with contextlib.suppress(UnknownHostError):
@@ -301,10 +338,16 @@ class PeerTransport:
         return socket is not None and has_room(socket)
 
     def _send_frame_of(self, message: Message, parts: Sequence[Buffer]) -> bool:
-        return self._send(self._lanes[_LANE_OF[type(message)]], message.to, parts)
+        lane = _LANE_OF[type(message)]
+        if not ((self.paced.is_used or self.faulty.rules.links) and self._is_paced(message)):
+            return self._send(lane, message.to, parts)
+        is_sent = self._can_send(message) and self.paced.send(lane, message, parts)
+        self.dropped += not is_sent
+        return is_sent
 
-    def _send(self, lane: _Lane, peer: NodeId, parts: Sequence[Any]) -> bool:
+    def _send(self, name: PeerLane, peer: NodeId, parts: Sequence[Any]) -> bool:
         """Send one frame, or count that it was dropped and return False."""
+        lane = self._lanes[name]
         try:
             if peer not in lane.out:
                 self._connect(peer)

@@ -10,6 +10,9 @@ The address travels with the request, so no node keeps a table of open requests,
 time. It holds the identity of the client's connection and the life of the relaying process. A process never
 uses an identity twice, and drops the replies that are meant for another life.
 
+A client repeats a request after 250 ms. While the first attempt or its answer is still crossing a narrow link,
+the node drops such a copy. The client accepts the late answer.
+
 A direct client sees its connection break. Here the node tells it, with UNREACHABLE: for one request if there
 is no connection to the target, and with request id 0 when that connection breaks.
 
@@ -29,18 +32,22 @@ from msgspec.structs import replace
 
 from node.lanes.client_wire import (
     TARGET,
+    DlogRequest,
     ReplyOrigin,
+    Request,
     Status,
     WriteRequest,
     encode_refusal,
 )
 from node.lanes.clients import ClientLane, RequestSink
 from node.lanes.codec import Sender
+from node.lanes.pacer import Flow, IsCrossing
 from node.limits import MIB, PEER_FRAME_BYTES_MAX
 from node.raft.core import Core
-from node.raft.messages import Message, Relay, RelayReply
+from node.raft.messages import Append, Message, Relay, RelayReply
 from node.raft.types import NO_INDEX, NO_TERM, Buffer, GroupId, Index, NodeId, Term
 from node.sockets import Socket
+from wal.checksum import crc32c
 
 USERS_MAX: Final = 4_096
 """Connections that learn when a target is lost: twice the clients of a node. Older ones time out."""
@@ -52,6 +59,8 @@ _FRAME_BYTES: Final = MIB
 """A frame leaves at this size. Otherwise a turn sends one frame to each peer, to spare the lane's queue."""
 _PIECE_BYTES: Final = PEER_FRAME_BYTES_MAX // 2
 """A frame is cut into such parts, because a reply may be larger than a part of a peer frame."""
+_UNANSWERED_MAX: Final = 8
+"""Requests of one client whose copies are recognized: four writes and four reads."""
 _NO_GROUP: Final = GroupId(0)
 
 
@@ -89,6 +98,8 @@ class _Return(bytes):
 class Links(Protocol):
     """The links to the peers: `node.lanes.peers.PeerTransport`."""
 
+    is_crossing: IsCrossing
+
     def reaches(self, peer: NodeId) -> bool:
         """Tell whether the data lane to a peer is connected and has room."""
 
@@ -123,8 +134,9 @@ class RelayingLane(ClientLane):
         self._me, self._links, self._group_of = me, links, group_of
         self._outbox: dict[tuple[type[Relay | RelayReply], NodeId], list[_Item]] = {}
         self._outbox_bytes = 0
-        self._users: dict[NodeId, dict[bytes, None]] = {}
-        """For each target, the connections that have used it, the most recent last."""
+        self._users: dict[NodeId, dict[bytes, deque[int]]] = {}
+        """For each target, the connections that have used it, the most recent last. Each has the CRCs
+        of its requests since the last answer."""
         self._held: dict[GroupId, deque[_Held]] = {}
         self._held_bytes = 0
 
@@ -149,6 +161,8 @@ class RelayingLane(ClientLane):
                 continue
             for item in items:
                 if type(message) is RelayReply:
+                    if unanswered := self._users.get(message.sender, {}).get(item.client):
+                        unanswered.clear()
                     self._pass_on(item)
                     continue
                 address = _Return.of(message.sender, item.life, item.client)
@@ -207,18 +221,29 @@ class RelayingLane(ClientLane):
                 request = replace(request, client=address)
             self._hand_over(node, request)
         elif self._links.reaches(target):
-            self._note_user(target, client)
+            unanswered, crc = self._note_user(target, client), crc32c(parts[-1])
+            if crc in unanswered and self._is_crossing(target, request):
+                return
+            unanswered.append(crc)
             self._queue(Relay, target, _Item(client, me.incarnation, [*map(bytes, parts[1:])]))
         else:
             text = f"node {me.node} has no connection to node {target}"
             self._refuse(client, (request.request_id, request.group), Status.UNREACHABLE, text)
 
-    def _note_user(self, target: NodeId, client: bytes) -> None:
+    def _note_user(self, target: NodeId, client: bytes) -> deque[int]:
         users = self._users.setdefault(target, {})
-        users.pop(client, None)
-        users[client] = None
+        users[client] = users.pop(client) if client in users else deque(maxlen=_UNANSWERED_MAX)
         if len(users) > USERS_MAX:
             del users[next(iter(users))]
+        return users[client]
+
+    def _is_crossing(self, target: NodeId, request: Request) -> bool:
+        if isinstance(request, DlogRequest):
+            return False  # its client takes no late answer
+        flows: list[Flow] = [(Relay, _NO_GROUP), (RelayReply, _NO_GROUP)]
+        if isinstance(request, WriteRequest):
+            flows.append((Append, request.group))
+        return any(self._links.is_crossing(target, flow) for flow in flows)
 
     def _pass_on(self, item: _Item) -> None:
         """Give a reply to its client, now or when this node has applied its write."""

@@ -27,7 +27,6 @@ from collections.abc import Mapping
 
 from node.raft.cause import Reason, reason_of
 from node.raft.follower import Follower
-from node.raft.grace import AppendGrace
 from node.raft.leader import Leadership
 from node.raft.log_view import LogView
 from node.raft.membership import first_step, next_step
@@ -95,7 +94,6 @@ class Core(Follower):
         self._asks = PendingReads(life=config.life)
         """Reads for which we ask the leader. A leader has its own: `Leadership.reads`."""
         self._build = build
-        self._grace = AppendGrace()
         self._preferred_at = NEVER
         """When we last began a transfer to the preferred node, in any term."""
         self.stays = False
@@ -345,7 +343,6 @@ class Core(Follower):
             case SnapshotOffer():
                 self._on_offer(message, now)
             case TimeoutNow() if self.role is Role.FOLLOWER and self.leader == message.sender:
-                self._grace = AppendGrace()
                 self._take_over(reason_of(message.reason), now)
 
     def persisted(self, token: PersistToken, now: int) -> None:
@@ -450,7 +447,7 @@ class Core(Follower):
 
     def _tick_leader(self, leadership: Leadership, now: int) -> None:
         if now >= leadership.quorum_check.at:
-            if not leadership.may_go_on(self._grace, now, self.timeouts.high):
+            if not leadership.may_go_on():
                 self._step_down(Reason.NO_QUORUM, now, self.timeouts.high)
                 if leadership.hears_quorum:  # it would elect us again, so the others campaign first
                     self._reset_election_timer(now + self.timeouts.high)

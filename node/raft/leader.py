@@ -14,7 +14,6 @@ from operator import attrgetter
 
 from node.raft.cause import Reason
 from node.raft.election import Deadline
-from node.raft.grace import AppendGrace
 from node.raft.log_view import LogView
 from node.raft.messages import (
     Append,
@@ -91,8 +90,6 @@ class Leadership:
         """Whether `TimeoutNow` was ever sent. It may arrive late, and then the voters heed no lease."""
         self.heartbeat_at = self._next_beat(now)
         self.quorum_check = Deadline()
-        self._waited_ns = 0
-        """For how long the quorum checks have failed."""
         self.hears_quorum = True
         """Whether a quorum answered before the latest failed check, so that only Appends were missing."""
         self._level_at = now
@@ -157,16 +154,19 @@ class Leadership:
         alive = {peer for peer, progress in self.progress.items() if progress.is_alive()}
         return is_quorum(self._membership, alive | {self._config.node})
 
-    def may_go_on(self, grace: AppendGrace, now: int, interval: int) -> bool:
-        """Do the quorum check, once per `interval`. A quorum that is heard may get time for a large Append."""
-        heard = {peer: its.awaited_bytes for peer, its in self.progress.items() if its.active}
+    def may_go_on(self) -> bool:
+        """Do the quorum check. If it fails, the leader must step down."""
+        heard = {peer for peer, its in self.progress.items() if its.active}
         self._recent_end = self._log.last_index
         if self.has_quorum():
-            self._waited_ns = 0
             return True
-        self._waited_ns += interval
         self.hears_quorum = is_quorum(self._membership, {*heard, self._config.node})
-        return self.hears_quorum and grace.allows(max(heard.values()), self._waited_ns, now)
+        return False
+
+    def appends_are_crossing(self, peer: NodeId, now: int) -> None:
+        """Note, before a peer's heartbeat reply, that a narrow link is still delivering our Appends to it."""
+        if peer in self.progress:
+            self.progress[peer].crossing(now)
 
     def all_quiescent(self, heard: set[NodeId]) -> bool:
         """Tell whether all live peers agreed to be quiescent. With us they must be a quorum.

@@ -46,7 +46,6 @@ class Progress:
         "next",
         "offered",
         "paused",
-        "probe_bytes",
         "received",
         "restarted",
         "round",
@@ -60,7 +59,6 @@ class Progress:
         self.next = next_index
         self.state = _PROBE
         self.paused = False
-        self.probe_bytes = 0
         self.active = False
         """Whether any message arrived since the last quorum check."""
         self.answered = False
@@ -107,12 +105,10 @@ class Progress:
             return self.next
         return NO_INDEX
 
-    @property
-    def awaited_bytes(self) -> int:
-        """The size of the oldest Append that has no answer; 0 if there is none."""
-        if self.state is _PROBE:
-            return self.probe_bytes
-        return self.inflight[0][1] if self.inflight else 0
+    def crossing(self, now: int) -> None:
+        """Record that pieces of an Append arrive. That counts as an answer, and nothing is repeated now."""
+        self.answered = True
+        self._repeated_at = now
 
     def may_send(self, messages_max: int, bytes_max: int) -> bool:
         """Tell whether another Append may be sent now."""
@@ -126,7 +122,7 @@ class Progress:
         """Record an Append of `size` bytes that ends at `last_index`."""
         assert last_index >= self.next, "an Append begins at the next index"
         if self.state is _PROBE:
-            self.paused, self.probe_bytes = True, size
+            self.paused = True
             return
         self.next = Index(last_index + 1)
         self.inflight.append((last_index, size))

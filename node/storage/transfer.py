@@ -4,8 +4,8 @@ Theory of operation
 -------------------
 The leader only offers its newest snapshot (`SnapshotOffer`). The node that needs it fetches the file
 piece by piece and decides the pace: it asks for more only while few pieces are under way and few
-wait for its disk. So a slow disk slows down the copying and nothing else. The size of the pieces follows
-the link (`node.storage.pieces`), and they have their own connection (`node.lanes.peers`).
+wait for its disk. So a slow disk slows down the copying and nothing else. A piece that is still crossing
+a narrow link (`node.lanes.pacer`) counts as no silence, at either end.
 
 The sender keeps the file open. So it can send the rest of a snapshot that a newer one has replaced,
 and also when it no longer leads. The receiver stays with a file as long as its sender is heard.
@@ -26,6 +26,7 @@ from collections import deque
 from dataclasses import dataclass
 from typing import Final
 
+from node.lanes.pacer import IsCrossing, never_crossing
 from node.ports import Loaded, SnapshotDone, SnapshotError, Snapshots, SnapshotSink
 from node.raft.messages import Message, SnapshotFetch, SnapshotOffer, SnapshotPart
 from node.raft.types import NEVER, GroupId, Index, LogStart, NodeId, Term
@@ -87,7 +88,13 @@ class Fetch:
 class SnapshotTransfer:
     """Lends snapshots to other nodes, and fetches one. Main thread; called by `multiraft`."""
 
-    def __init__(self, node: NodeId, snapshots: Snapshots, piece_bytes: int = PIECE_BYTES) -> None:
+    def __init__(
+        self,
+        node: NodeId,
+        snapshots: Snapshots,
+        piece_bytes: int = PIECE_BYTES,
+        is_crossing: IsCrossing = never_crossing,
+    ) -> None:
         """Use the snapshots of `node`. `piece_bytes`: the most that a message carries."""
         self.fetch: Fetch | None = None
         """What is being fetched now."""
@@ -102,6 +109,7 @@ class SnapshotTransfer:
         self._node = node
         self.snapshots = snapshots
         self._piece_bytes = piece_bytes
+        self._is_crossing = is_crossing
         self._lent: dict[NodeId, _Lent] = {}
         self._begin_at = self._offered_at = NEVER
         self._refusal = ""
@@ -185,7 +193,7 @@ class SnapshotTransfer:
             self.fetch = None
             return
         try:
-            for piece in fetch.window.take(part.offset, bytes(part.content), now):
+            for piece in fetch.window.take(part.offset, bytes(part.content)):
                 fetch.sink.write(piece)
         except WalError as error:
             self._failed(SnapshotDone(fetch.group, fetch.place, error), now)
@@ -198,8 +206,11 @@ class SnapshotTransfer:
     def step(self, now: int) -> list[Message]:
         """Return the requests for further pieces, and close files that nobody needs. Once per turn."""
         if self._lent:
-            for peer in [peer for peer, its in self._lent.items() if now - its.asked_at > LENT_NS]:
-                self._take_back(peer)
+            for peer, lent in list(self._lent.items()):
+                if self._is_crossing(peer, (SnapshotPart, lent.group)):
+                    lent.asked_at = now
+                elif now - lent.asked_at > LENT_NS:
+                    self._take_back(peer)
         fetch = self.fetch
         if fetch is None or fetch.finished:
             return []
@@ -209,7 +220,9 @@ class SnapshotTransfer:
         if fetch.sink.queued_bytes > QUEUED_BYTES_MAX:
             fetch.heard_at = now  # the silence is ours
             return []
-        wanted = fetch.window.requests(fetch.size, now)
+        if self._is_crossing(fetch.source, (SnapshotPart, fetch.group)):
+            fetch.heard_at = now
+        wanted = fetch.window.requests(fetch.size)
         if not wanted and now - max(fetch.heard_at, fetch.repeated_at) >= REPEAT_NS:
             wanted, fetch.repeated_at = [fetch.window.probe()], now
         head = (fetch.group, self._node, fetch.source, Term(0), fetch.place.index)

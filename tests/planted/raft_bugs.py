@@ -237,17 +237,18 @@ def ack_overtakes_its_fsync() -> AbstractContextManager[object]:
 
 @contextmanager
 def slow_fetch_begins_anew() -> Iterator[None]:
-    """Pieces of a snapshot have a fixed size, and a fetch begins anew if one takes more than 2 s."""
+    """A fetch does not see that a piece is crossing, and begins anew if one takes more than 2 s."""
     take_offer = SnapshotTransfer.take_offer
 
     def planted(self, offer, now):
+        self._is_crossing = lambda *_: False
         if self.fetch and not self.fetch.finished and now - self.fetch.heard_at >= GIVE_UP_NS:
             self.fetch.sink.drop()
             self.fetch = None
         take_offer(self, offer, now)
 
     with (
-        patch.multiple("node.storage.pieces", PIECE_BYTES_MIN=PIECE_BYTES, PROBE_BYTES=PIECE_BYTES),
+        patch.multiple("node.storage.pieces", FIRST_BYTES=PIECE_BYTES, PROBE_BYTES=PIECE_BYTES),
         patch.object(SnapshotTransfer, "take_offer", planted),
     ):
         yield

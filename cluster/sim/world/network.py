@@ -15,6 +15,8 @@ from dataclasses import dataclass, field, replace
 
 from cluster.sim.world.heap import EventHeap
 from node.lanes.faulty import with_flipped_bit
+from node.lanes.paced import HEADER_BYTES
+from node.lanes.pacer import Flow, Pacer, Piece
 from node.raft.messages import Bulk, Message, SnapshotPart
 from wal.common.quantities import SECOND
 from wal.faults.draws import Stream
@@ -29,6 +31,8 @@ _SLOW_ONE_IN = 64
 """One frame in so many waits in a queue and takes `delay_tail` longer."""
 _QUEUE_NS = SECOND
 """A narrow link drops a frame that would wait longer, as `net bandwidth` does."""
+_Wire = tuple[int, int, bool]
+"""A narrow link: source, target, and whether it is for snapshots."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,8 +94,9 @@ class Network:
         self._deliver = deliver
         self._links: dict[tuple[int, int], Link] = {}
         self._generation = 0
-        self._free_at: dict[tuple[int, int, bool], int] = {}
-        """When a narrow link has sent its queue. By source, target, and whether it is for snapshots."""
+        self._free_at: dict[_Wire, int] = {}
+        """When a narrow link has sent its queue."""
+        self._pacers: dict[_Wire, Pacer[Callable[[], None]]] = {}
 
     def link(self, source: int, target: int) -> Link:
         """Return the link from `source` to `target`."""
@@ -124,6 +129,7 @@ class Network:
     def drop_all(self) -> None:
         """Lose all frames that are under way."""
         self._generation += 1
+        self._pacers.clear()
 
     def send(self, source: int, target: int, frame: object, bulk: bool = False) -> None:
         """Send a frame. `bulk` frames have their own lane."""
@@ -149,25 +155,66 @@ class Network:
             self._schedule(link, frame, link.stream.bits() >> 10, bulk)
 
     def send_narrow(self, message: Message, frame: object, size: int) -> None:
-        """Send the frame of a message when its `size` bytes have passed the link, behind earlier ones."""
-        profile, now, generation = self._profile, self._heap.now, self._generation
-        is_apart = type(message) is SnapshotPart and profile.snapshot_rate > 0
-        rate = profile.snapshot_rate if is_apart else profile.rate
-        key = message.sender, message.to, is_apart
-        begin = max(now, self._free_at.get(key, 0))
+        """Send the frame of a message when its `size` bytes have passed the link. Bulk frames are paced."""
+        now, generation, is_bulk = self._heap.now, self._generation, isinstance(message, Bulk)
+        wire = self._wire(message.sender, message.to, type(message))
 
         def leave() -> None:
             if generation == self._generation:
-                self.send(message.sender, message.to, frame, isinstance(message, Bulk))
+                self.send(message.sender, message.to, frame, is_bulk)
 
-        if not rate:
+        if not self._rate(wire):
             leave()
-        elif begin >= now + _QUEUE_NS:
+            return
+        if is_bulk and not (pacer := self._pacer(wire)).lets_pass(size, now):
+            has_room = pacer.add(message, leave, size, now)
+        elif has_room := self._free_at.get(wire, 0) < now + _QUEUE_NS:
+            self._heap.at(self._occupy(wire, size), leave)
+        if not has_room:
             self.sent += 1
             self._drop(frame, "the queue of the narrow link is full")
-        else:
-            self._free_at[key] = begin + size * SECOND // rate
-            self._heap.at(self._free_at[key], leave)
+
+    def is_crossing(self, node: int, peer: int, flow: Flow) -> bool:
+        """See `node.lanes.pacer.IsCrossing`."""
+        if not self._pacers:
+            return False
+        wires = self._wire(node, peer, flow[0]), self._wire(peer, node, flow[0])
+        pacers = filter(None, map(self._pacers.get, wires))
+        return any(pacer.is_crossing(flow, self._heap.now) for pacer in pacers)
+
+    def disconnect(self, node: int) -> None:
+        """Lose the frames that wait for a narrow link to or from a process that has ended."""
+        self._pacers = {wire: x for wire, x in self._pacers.items() if node not in wire[:2]}
+
+    def _wire(self, source: int, target: int, kind: type[Message]) -> _Wire:
+        return source, target, kind is SnapshotPart and self._profile.snapshot_rate > 0
+
+    def _rate(self, wire: _Wire) -> int:
+        return self._profile.snapshot_rate if wire[2] else self._profile.rate
+
+    def _occupy(self, wire: _Wire, size: int) -> int:
+        """Return when `size` further bytes have passed."""
+        begin, rate = max(self._heap.now, self._free_at.get(wire, 0)), self._rate(wire)
+        self._free_at[wire] = begin + (size * SECOND // rate if rate else 0)
+        return self._free_at[wire]
+
+    def _pacer(self, wire: _Wire) -> Pacer[Callable[[], None]]:
+        """Pieces and receipts are never lost, as in a connection. Faults strike the joined frame."""
+        if wire in self._pacers:
+            return self._pacers[wire]
+
+        def send(piece: Piece[Callable[[], None]]) -> bool:
+            if self._pacers.get(wire) is not pacer or self.link(*wire[:2]).cuts:
+                return False
+            at = self._occupy(wire, HEADER_BYTES + piece.end - piece.start)
+            if piece.content is not None and piece.end == piece.size:
+                self._heap.at(at, piece.content)
+            at += 2 * self._profile.delay_min
+            self._heap.at(at, pacer.confirm, piece.number, at)
+            return True
+
+        pacer = self._pacers[wire] = Pacer(send)
+        return pacer
 
     def _drop(self, frame: object, why: str) -> None:
         self.dropped += 1

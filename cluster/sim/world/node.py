@@ -308,7 +308,16 @@ class SimNode:
             life=self.life,
         )
         dlog = self._open_records() if plan.dlog_groups else None
-        ports = Ports(self.clock, self, self.store, self, self._open_snapshots(), dlog=dlog)
+        is_crossing = partial(self._world.network.is_crossing, self.node)
+        ports = Ports(
+            self.clock,
+            self,
+            self.store,
+            self,
+            self._open_snapshots(),
+            dlog=dlog,
+            is_crossing=is_crossing,
+        )
         multi = self._build(member, stored_groups(found), ports)
         for number in list(multi.unused):  # the invariants watch all groups from their beginning
             multi.start_group(number)
@@ -545,6 +554,7 @@ class SimNode:
     def _forget(self) -> None:
         """Drop everything that was in the process's memory."""
         self._world.stopped(self)
+        self._world.network.disconnect(self.node)
         self.up = False
         self.paused = False
         for driver in self._drivers:

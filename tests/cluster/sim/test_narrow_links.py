@@ -1,7 +1,7 @@
 """Snapshots, entries and the batches of a log cross a narrow link, in about the time that their bytes need."""
 
+from collections import Counter
 from dataclasses import replace
-from types import SimpleNamespace
 
 import pytest
 
@@ -9,10 +9,7 @@ from cluster.dlog.reader import Reader
 from cluster.sim.world.network import LinkProfile
 from cluster.sim.world.plan import draw_plan
 from cluster.sim.world.world import World
-from node.dlog import copies
-from node.dlog.loop import Loop
 from node.kv import commands
-from node.raft.grace import FORGET_NS, AppendGrace
 from node.raft.messages import Append, Bulk, Parcel
 from node.storage.compaction import CompactionPolicy
 from node.storage.transfer import PIECE_BYTES
@@ -35,10 +32,12 @@ class Story(World):
     def __init__(self, plan, rate):
         super().__init__(replace(plan, links=LinkProfile(in_order=True, rate=rate)))
         self.is_narrow = lambda _: False
+        self.sent = Counter()
         send_narrow = self.network.send_narrow
 
         def send(message, frame, size):
             if self.is_narrow(message):
+                self.sent[type(message), message.to] += size if self.nodes[message.to].up else 0
                 send_narrow(message, frame, size)
             else:
                 self.network.send(message.sender, message.to, frame, isinstance(message, Bulk))
@@ -102,17 +101,27 @@ def test_an_append_that_takes_many_election_timeouts_reaches_the_quorum():
     last = story.write(300_000)
     story.other.kill()
     story.late.boot()
-    story.is_narrow = lambda message: type(message) is Append
-    story.wait(lambda: group(story.late).applied >= last, 30)
+    story.is_narrow, term = lambda _: True, group(story.lead).core.term
+    story.wait(lambda: group(story.late).applied >= last, 4)
+    assert group(story.lead).core.term == term
+    assert story.sent[Append, story.late.node] < 310_000
 
 
-def test_only_a_large_append_that_was_recently_late_gets_more_time():
-    grace = AppendGrace()
-    assert not any(grace.allows(100, SECOND, 0) for _ in range(3))
-    assert not grace.allows(1 << 20, SECOND, 0)
-    assert grace.allows(1 << 20, SECOND, 0)
-    assert grace.allows(100, SECOND, 0), "it may wait behind the large one"
-    assert not grace.allows(1 << 20, SECOND, FORGET_NS + 1)
+@pytest.mark.parametrize(
+    ("rate", "size", "groups"),
+    [(125_000, 200_000, 1), (125_000, 1 << 20, 1), (20_000, 100_000, 1), (125_000, 100_000, 9)],
+)
+def test_a_large_put_commits_in_the_time_of_its_bytes_and_crosses_once(rate, size, groups):
+    story = Story(replace(QUIET, groups=groups), rate)
+    story.heap.run_until(story.heap.now + SECOND)
+    led = [own for own in story.lead.multi.groups.values() if own.core.leadership]
+    terms, total = [own.core.term for own in led], size * len(led)
+    story.is_narrow = lambda _: True
+    for own in led:
+        own.write_own([commands.put(b"key", bytes(size))], story.lead.clock.now_ns())
+    story.wait(lambda: all(x.applied == x.core.log.last_index for x in led), 1.3 * total / rate)
+    assert [own.core.term for own in led] == terms
+    assert total < story.sent[Append, story.late.node] < 1.05 * total
 
 
 @pytest.mark.parametrize("size", [10, 500_000])
@@ -148,11 +157,13 @@ def test_a_learner_gets_no_vote_while_the_log_is_still_on_its_way():
 def test_batches_of_a_log_that_outlast_every_timeout_are_stored_and_repaired():
     plan = replace(LOG, operations=1, value_bytes=(100_000,))
     story = Story(plan, 20_000)
-    story.is_narrow = lambda message: type(message) is Parcel
+    story.is_narrow = lambda _: True
     story.late.kill()
     story.wait(lambda: story.log.history.reads[0], 60)
     story.late.boot()
     story.wait(lambda: story.late.records.live_bytes, 60)
+    for node in story.nodes:
+        assert story.sent[Parcel, node] < 1.2 * story.lead.records.live_bytes
 
 
 @pytest.mark.parametrize(("writes", "value_bytes"), [(6, 10_000), (1, 100_000)])
@@ -174,27 +185,3 @@ def test_a_consumer_reads_over_a_narrow_link(writes, value_bytes):
     users._loop.spawn(reader.read(story.heap.now + 120 * SECOND))
     users._run()
     story.wait(lambda: reader.offset, 120)
-
-
-@pytest.mark.parametrize(
-    ("round_trip_ms", "rate", "kib"),
-    [(1, 10**8, 2048), (600, 10**8, 2048), (1500, 10**8, 2048), (1, 100_000, 64), (1, 20_000, 32)],
-)
-def test_the_size_of_a_fetch_follows_the_rate_and_not_the_delay(
-    round_trip_ms, rate, kib, monkeypatch
-):
-    wanted, sizes = [SimpleNamespace(head=SimpleNamespace(size=1024))] * 4096, []
-
-    async def fetch(loop, fitting, _timeout):
-        sizes.append(len(fitting))
-        await loop.sleep(round_trip_ms * MS + len(fitting) * 1024 * SECOND // rate)
-        return fitting
-
-    monkeypatch.setattr(copies, "fetch", fetch)
-    loop = Loop(lambda *_: None, 0)
-    pace = copies.PacedFetch(loop)
-    for _ in range(10):
-        loop.spawn(pace.fetch(wanted, 2 * SECOND))
-        while len(loop):
-            loop.run(loop.next_deadline)
-    assert sizes[-3:] == [kib] * 3

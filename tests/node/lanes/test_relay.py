@@ -49,6 +49,9 @@ class Node:
         self.me = Sender(CLUSTER, self.number, life)
         self.lane = RelayingLane(self.socket, self.me, self, lambda _: self)
 
+    def is_crossing(self, _peer, _flow):
+        return False
+
     def reaches(self, _):
         return self.connected
 
@@ -61,6 +64,9 @@ class Node:
         client = self.context.socket(zmq.DEALER)
         self.clients.append(client)
         client.connect(f"inproc://n{self.number}")
+        return self.repeat(client, target, request_id)
+
+    def repeat(self, client, target, request_id):
         write = WriteRequest(request_id, CLUSTER, 0, 1, b"\x50\0\0\0" + bytes(80))
         client.send_multipart([TARGET.pack(target), *encode_write_request(write)])
         assert self.socket.poll(5_000)
@@ -112,6 +118,20 @@ def test_a_reply_for_an_earlier_life_of_the_relaying_node_is_dropped(nodes):
     target.answer()
     target.deliver(own)
     assert (reply_of(client), own.lane.dropped) == (None, 1)
+
+
+def test_a_retry_is_not_relayed_while_the_first_attempt_crosses_a_narrow_link(nodes):
+    own, target = nodes
+    client = own.ask(2, 1)
+    own.repeat(client, 2, 2)
+    own.is_crossing = lambda *_: True
+    own.repeat(client, 2, 3)
+    own.deliver(target)
+    target.answer()
+    target.deliver(own)
+    own.repeat(client, 2, 4)
+    own.deliver(target)
+    assert [request.request_id for request in target.requests] == [1, 2, 4]
 
 
 def test_a_link_that_duplicates_delivers_a_request_once(nodes):

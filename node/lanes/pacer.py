@@ -1,0 +1,228 @@
+"""Paces the bulk frames of one link, so that a narrow link stays full and heartbeats still pass. Pure; in ns.
+
+Theory of operation
+-------------------
+A frame that takes seconds to cross would hold up every heartbeat behind it. So frames wait in the sender, and
+leave in *pieces*. The receiver confirms each piece. Only a `Window` of bytes is unconfirmed: as many as delay a
+heartbeat by `QUEUE_NS`. Each *flow*, a type of message in one group, keeps its order, and the flows take turns.
+
+The pacer sends nothing twice, because a connection loses bytes only when it breaks. Raft, snapshots and logs
+repeat their own messages after a timeout, but not while `is_crossing` says that the flow is only slow.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from dataclasses import dataclass
+from itertools import count
+from typing import Final, Generic, NamedTuple, TypeVar
+
+from node.limits import KIB, MIB, PEER_HIGH_WATER_MARK
+from node.raft.messages import Message
+from node.raft.types import FOREVER, NEVER
+from wal.common.quantities import MS
+
+QUEUE_NS: Final = 40 * MS
+"""By default, a heartbeat may be 75 ms late before a follower campaigns."""
+PIECE_BYTES_MIN: Final = 512
+"""It takes 50 ms at 10 kB/s."""
+PIECE_BYTES_MAX: Final = MIB
+PIECES_MAX: Final = PEER_HIGH_WATER_MARK // 2
+"""Unconfirmed pieces. They must fit into the queue of the socket."""
+WAITING_BYTES_MAX: Final = 64 * MIB
+"""Four windows of Appends. Beyond that, a flow that already has a frame waiting loses further ones."""
+SILENCE_NS: Final = 250 * MS
+"""After this time and two round trips without a receipt, a link counts as stopped."""
+_HALF_LIFE_NS: Final = 250 * MS
+"""Of a window that is not measured. The link may have become narrow meanwhile."""
+_FRAME_BYTES: Final = 512
+"""The Python objects of one waiting frame."""
+
+Flow = tuple[type[Message], int]
+IsCrossing = Callable[[int, Flow], bool]
+"""Tells whether a flow to or from a peer is slow, but moves."""
+T = TypeVar("T")
+
+
+def never_crossing(_peer: int, _flow: Flow) -> bool:
+    """Stand for links without a pacer."""
+    return False
+
+
+def flow_of(message: Message) -> Flow:
+    """Return the flow of a message."""
+    return type(message), message.group
+
+
+class Window:
+    """The bytes that may be under way, so that a round trip takes `queue_ns` longer than on an idle link."""
+
+    def __init__(self, size_min: int, queue_ns: int) -> None:
+        self.size = self.size_min = size_min
+        self.latency_ns = 0
+        """A round trip that a smaller window would not shorten."""
+        self._queue_ns = queue_ns
+
+    def measure(self, confirmed: int, under_way: int, took_ns: int) -> None:
+        """Note the round trip of `confirmed` bytes, which were the last of `under_way` bytes."""
+        if under_way <= self.size_min or took_ns < self.latency_ns:
+            self.latency_ns = took_ns
+        waited_ns = took_ns - self.latency_ns
+        fitting = under_way * (self.latency_ns + self._queue_ns) // max(1, took_ns)
+        if waited_ns > self._queue_ns:
+            self.size = max(min(self.size, fitting), self.size // 2, self.size_min)
+            return
+        if waited_ns < self._queue_ns // 4:  # with a long latency, `fitting` grows too slowly
+            fitting = max(fitting, 2 * under_way)
+        # At most fourfold per round trip, because a shaper lets the first bytes pass at full speed.
+        self.size = max(self.size, min(fitting, self.size + 3 * confirmed))
+
+
+@dataclass(slots=True)
+class _Waiting(Generic[T]):
+    content: T
+    size: int
+    term: int
+    since: int
+    sent: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class Piece(Generic[T]):
+    """The bytes from `start` to `end` of a frame of `size` bytes. Without a frame, it only asks for a receipt."""
+
+    number: int
+    flow: Flow
+    content: T | None = None
+    start: int = 0
+    end: int = 0
+    size: int = 0
+    is_late: bool = False
+    """Whether its frame has waited for longer than `QUEUE_NS`."""
+
+
+class _Sent(NamedTuple):
+    number: int
+    flow: Flow
+    length: int
+    under_way: int
+    at: int
+
+
+class Pacer(Generic[T]):
+    """The sending end of one link."""
+
+    def __init__(self, send: Callable[[Piece[T]], bool], first_number: int = 1) -> None:
+        """`send` returns False if a piece cannot leave. Then the waiting frames of its flow are lost."""
+        self._send = send
+        self._numbers = count(first_number)
+        self._window = Window(KIB, QUEUE_NS)
+        self._flows: dict[Flow, deque[_Waiting[T]]] = {}
+        """In the order of their turns."""
+        self._sent: deque[_Sent] = deque()
+        self._late_at: dict[Flow, int] = {}
+        self._waiting_bytes = self._under_way = self._passed_bytes = 0
+        self._moved_at = self._halved_at = self._period_at = NEVER
+        self._silence_ns = SILENCE_NS
+
+    @property
+    def next_ns(self) -> int:
+        """When `pump` must ask for a receipt again. The pauses double."""
+        if not self._sent:
+            return FOREVER
+        last = max(self._sent[-1].at, self._moved_at)
+        return last + min(max(self._silence_ns, last - self._moved_at), 8 * self._silence_ns)
+
+    def holds(self, flow: Flow) -> bool:
+        """Tell whether frames of a flow wait. A further one must not overtake them."""
+        return flow in self._flows
+
+    def is_crossing(self, flow: Flow, now: int) -> bool:
+        """Tell whether the link moves, and a flow waits for it or has just done so. An answer needs time too."""
+        at = self._moved_at if flow in self._flows else self._late_at.get(flow, NEVER)
+        return now - at < self._silence_ns
+
+    def lets_pass(self, size: int, now: int) -> bool:
+        """Tell whether a frame may leave whole and without a receipt, because the link is at most half used."""
+        if self._sent or self._flows:
+            return False
+        window = self._window
+        if halvings := (now - self._halved_at) // _HALF_LIFE_NS:
+            window.size, self._halved_at = max(window.size >> halvings, window.size_min), now
+        if now - self._period_at >= window.latency_ns + QUEUE_NS:
+            self._period_at, self._passed_bytes = now, 0
+        if self._passed_bytes + size > window.size // 2:
+            return False
+        self._passed_bytes += size
+        return True
+
+    def add(self, message: Message, content: T, size: int, now: int) -> bool:
+        """Send the frame of a message in its turn. Return False if too much is waiting."""
+        flow = flow_of(message)
+        if flow in self._flows and self._flows[flow][0].term < message.term:
+            self._drop(flow)  # the receiver would refuse them
+        if flow in self._flows and self._waiting_bytes + size > WAITING_BYTES_MAX:
+            return False
+        if not self._sent:
+            self._moved_at = now
+        self._flows.setdefault(flow, deque()).append(_Waiting(content, size, message.term, now))
+        self._waiting_bytes += size + _FRAME_BYTES
+        self.pump(now)
+        return True
+
+    def confirm(self, number: int, now: int) -> None:
+        """Take the receipt of a piece. It also stands for all earlier ones."""
+        if not self._sent or not self._sent[0].number <= number <= self._sent[-1].number:
+            return
+        while self._sent and self._sent[0].number <= number:
+            sent = self._sent.popleft()
+            self._under_way -= sent.length
+        if sent.length:
+            self._window.measure(sent.length, sent.under_way, now - sent.at)
+            self._silence_ns = SILENCE_NS + 2 * min(now - sent.at, 4 * SILENCE_NS)
+            if now - sent.at > SILENCE_NS:  # the link has narrowed under a large window
+                self._late_at[sent.flow] = now
+        self._moved_at = self._halved_at = now
+        self.pump(now)
+
+    def pump(self, now: int) -> None:
+        """Send the pieces for which the window has room."""
+        if now >= self.next_ns:
+            probe: Piece[T] = Piece(next(self._numbers), self._sent[-1].flow)
+            if not self._leave(probe, now):
+                self._sent.clear()
+                self._under_way = 0
+        window = self._window.size
+        length = min(max(window // 4, PIECE_BYTES_MIN), PIECE_BYTES_MAX)
+        while self._flows and self._under_way + length <= window and len(self._sent) < PIECES_MAX:
+            self._send_next(length, now)
+
+    def _send_next(self, length: int, now: int) -> None:
+        flow, frames = next(iter(self._flows.items()))
+        frame = frames[0]
+        start, frame.sent = frame.sent, min(frame.sent + length, frame.size)
+        number, is_late = next(self._numbers), now - frame.since > QUEUE_NS
+        piece = Piece(number, flow, frame.content, start, frame.sent, frame.size, is_late)
+        if not self._leave(piece, now):
+            self._drop(flow)
+            return
+        if is_late:
+            self._late_at[flow] = now
+        if frame.sent == frame.size:
+            self._waiting_bytes -= frames.popleft().size + _FRAME_BYTES
+        del self._flows[flow]
+        if frames:
+            self._flows[flow] = frames
+
+    def _leave(self, piece: Piece[T], now: int) -> bool:
+        if not self._send(piece):
+            return False
+        length = piece.end - piece.start
+        self._under_way += length
+        self._sent.append(_Sent(piece.number, piece.flow, length, self._under_way, now))
+        return True
+
+    def _drop(self, flow: Flow) -> None:
+        self._waiting_bytes -= sum(frame.size + _FRAME_BYTES for frame in self._flows.pop(flow))
+        self._late_at.pop(flow, None)
