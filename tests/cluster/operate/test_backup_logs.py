@@ -24,6 +24,7 @@ from cluster.analytics.views import create_view
 from cluster.dlog.errors import DataLossError
 from cluster.operate.backup import save as saving
 from cluster.spec import load_spec
+from cluster.view.dlog import reports
 from node.dlog.quorums import Replication
 from tests.releases.history import unpack
 from tests.support.dlog import WAIT_S, launched, numbered, read, write
@@ -115,8 +116,9 @@ def spans(document, kind):
 
 def await_copies(cluster, admin):
     for log in admin.logs():
-        admin.checkpoint(log)
+        admin.checkpoint(log, [0])
     cluster.wait_for(lambda frame: len(frame.caught_up()) == 3, WAIT_S)
+    until(lambda: len({x.stored_bytes for x in reports(cluster.frame()).values()}) == 1)
 
 
 @pytest.fixture(scope="module")
