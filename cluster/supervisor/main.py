@@ -55,6 +55,7 @@ from cluster.supervisor.inject.faults import Faults
 from cluster.supervisor.inject.procedures import PROCEDURES
 from cluster.supervisor.launch import start_failure
 from cluster.supervisor.members import Members
+from cluster.supervisor.observe.abandoned import AbandonedTransactions
 from cluster.supervisor.observe.messages import MessageCollector
 from cluster.supervisor.observe.observer import Observer
 from cluster.supervisor.observe.publisher import Publisher, recorder_of
@@ -154,6 +155,9 @@ class Supervisor:
         self._operations = Operations(spec, self._processes, self._observer, self._events, ports)
         self._members = Members(spec, self._operations, self._add_node, self._remove_node)
         self._faults = Faults(self._operations, self._members, run_dir, PROCEDURES)
+        self._abandoned = AbandonedTransactions(
+            lambda: self._observer.frame(os.getpid()), self._faults.endpoints
+        )
         self._guests = Guests(spec, run_dir, self._processes, self._events)
         describe = guests.describe if spec.kind.names_messages else raft_messages.describe
         self._messages = MessageCollector(
@@ -361,6 +365,7 @@ class Supervisor:
             return
         self._polled_s = None
         self._publisher.publish()
+        self._abandoned.step()
 
     # --- requests ---------------------------------------------------------------------
 
