@@ -11,7 +11,6 @@ import shlex
 import subprocess
 import sys
 import threading
-import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 
@@ -20,13 +19,13 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from cluster import GroupConsumer, Producer, Record, Store, TransactionalProducer, Warehouse
+from cluster import Producer, Record, Store, TransactionalProducer, Warehouse
 from cluster.analytics import archiver
 from cluster.analytics.archiver import Archiver
 from cluster.analytics.catalog import DIRECTORY, Catalog, View, id_of
 from cluster.analytics.main import Work
 from cluster.analytics.tables import archive
-from cluster.analytics.views import Runner, create_view, drop_view, state_of
+from cluster.analytics.views import create_view, state_of
 from cluster.client.store import with_prefix
 from cluster.client.types import ClientError
 from cluster.dlog.errors import QueryError
@@ -38,66 +37,15 @@ from dashboard.presenter.view import View as Screen
 from dashboard.sources.queries import Queries
 from node.kv.model import Delete
 from node.kv.reserved import Scope
+from tests.cluster.analytics.orders import drain, numbers, orders
 from tests.support.commands import RAFTDECK
-from tests.support.dlog import WAIT_S, launched, settled_leaders, write
+from tests.support.dlog import WAIT_S, launched, write
 from tests.support.suites import EXTENDED
-from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
 
 long = pytest.mark.long("dlog")
 exhaustive = pytest.mark.long("scenarios")
-WORDS = ("hot pizza", "cold soup", "pizza, not hot")
-
-
-@pytest.fixture(scope="module")
-def shared(module_home):
-    (odd := module_home / "[a]?").mkdir()  # the engines must not take it for a pattern
-    with launched(odd, dlog_groups=3) as (cluster, admin):
-        (cluster.spec.data_dir / DIRECTORY).mkdir()
-        yield cluster, admin
-
-
-@pytest.fixture
-def cluster(shared):
-    return shared[0]
-
-
-@pytest.fixture
-def admin(shared):
-    admin = shared[1]
-    admin.create("log", 2)
-    yield admin
-    for view in Catalog(admin).views():
-        Catalog(admin).drop_view(view.name)
-    for log in admin.logs():
-        admin.remove(log.name)
-
-
-@pytest.fixture
-def work(cluster, admin):
-    with contextlib.closing(Work(admin, cluster.spec.data_dir / DIRECTORY, pytest.fail)) as work:
-        yield work
-
-
-@pytest.fixture
-def warehouse(cluster):
-    with Warehouse(cluster, timeout=WAIT_S) as warehouse:
-        yield warehouse
-
-
-def orders(start, stop):
-    values = {n: json.dumps({"n": n, "dish": WORDS[n % 3]}) for n in range(start, stop)}
-    return [Record(x.encode(), b"k%d" % (n % 7), 1_000 + 100 * n) for n, x in values.items()]
-
-
-def numbers(warehouse, table="log", where="true"):
-    return warehouse.sql(f"SELECT n FROM {table} WHERE {where} ORDER BY n")["n"].to_pylist()
-
-
-def drain(work):
-    while work.turn():
-        pass
 
 
 @pytest.mark.parametrize(
@@ -477,155 +425,3 @@ def test_a_recovered_cluster_does_not_take_the_old_archive_for_its_own(admin):
     other = copy.copy(admin)
     other.endpoints = dataclasses.replace(admin.endpoints, cluster_id=bytes(16))
     assert id_of(admin.log("log")) in Catalog(admin).tables().keys() - Catalog(other).tables()
-
-
-def on_nodes(admin):
-    return sum(map(len, admin.offsets("log").values()))
-
-
-def append(admin, records):
-    with Producer(admin.endpoints, "log", timeout=WAIT_S) as producer:
-        producer.send_many(records, 0)
-
-
-@EXTENDED
-def test_an_archiver_with_outdated_settings_does_not_trim(cluster, admin):
-    log, outdated = admin.log("log"), archive(admin, "log", {"n": "int"}, segment_s=0)
-    archive(admin, "log", trim=False)
-    append(admin, orders(0, 10))
-    frozen = Archiver(admin, cluster.spec.data_dir / DIRECTORY)
-    while frozen.step(log, outdated):
-        pass
-    assert on_nodes(admin) == 10
-
-
-@EXTENDED
-def test_a_trim_that_arrives_after_no_trim_deletes_nothing(admin, work, monkeypatch):
-    archive(admin, "log", segment_s=0)
-    append(admin, orders(0, 10))
-    delayed = []
-    with monkeypatch.context() as patch:
-        patch.setattr(admin, "trim", lambda *request: delayed.append(request))
-        drain(work)
-    append(admin, orders(10, 15))
-    archive(admin, "log", trim=False)
-    before = on_nodes(admin)
-    admin.trim(*delayed[0])
-    assert on_nodes(admin) == before == 5
-
-
-@EXTENDED
-def test_a_group_holds_trimming_back_before_its_first_commit(admin, work):
-    archive(admin, "log", segment_s=0)
-    append(admin, orders(0, 10))
-    with GroupConsumer(admin.endpoints, "log", "slow", session_s=WAIT_S) as consumer:
-        drain(work)
-        assert on_nodes(admin) == 10
-        until(consumer.poll)
-        consumer.commit()
-    drain(work)
-    assert on_nodes(admin) == 0
-
-
-@EXTENDED
-def test_records_trimmed_before_the_archiver_came_are_reported(
-    cluster, admin, work, warehouse, capfd
-):
-    append(admin, orders(0, 3))
-    admin.trim("log", 0, 3)  # before the archive begins, so this is no gap
-    archive(admin, "log", {"n": "int"}, segment_s=0)
-    view = create_view(admin, View("counts", "tumble", ("log",), 1_000))
-    for turn in range(1, 9):  # the last one merges the segments
-        append(admin, orders(3 * turn, 3 * turn + 3))
-        admin.trim("log", 0, 3 * turn + 2)
-        for _ in ("tail", "segments"):
-            assert len(numbers(warehouse)) == turn
-            assert f"(offsets: {2 * turn}, first: partition 0, 3 to 4)" in str(warehouse.warnings)
-            drain(work)
-    assert main(["archive", "ls", "--json", "-c", cluster.spec.name]) == 0
-    (table,) = json.loads(capfd.readouterr().out)["tables"]
-    assert (table["segments"], table["missed"], state_of(admin, view).missed) == (1, 16, 16)
-    assert len([*(cluster.spec.data_dir / DIRECTORY).glob(f"log-{view.ids[2]}-*.parquet")]) == 1
-
-
-@EXTENDED
-@pytest.mark.parametrize(("age_ms", "ahead_ms"), [(10**9, 10**9), (0, 10**9), (0, 50_000)])
-def test_a_future_timestamp_makes_no_record_late(admin, work, age_ms, ahead_ms):
-    view = create_view(admin, View("counts", "tumble", ("log",), 1_000))
-    for shift_ms in (-age_ms, ahead_ms, -age_ms):
-        append(admin, [Record(b"{}", time_ms=int(1000 * time.time()) + shift_ms)])
-        drain(work)
-    state = state_of(admin, view)
-    assert (state.late, "in the future" in str(state.warnings(""))) == (0, ahead_ms > 60_000)
-
-
-@EXTENDED
-def test_future_timestamps_close_windows_if_the_view_expects_them(cluster, admin, work, warehouse):
-    line = f"view create counts --from log --window 1s --ahead 2d -c {cluster.spec.name}"
-    assert main(line.split()) == 0
-    tomorrow_ms = int(1000 * time.time()) + 86_400_000
-    append(admin, [Record(b"{}", time_ms=tomorrow_ms + x) for x in (0, 0, 5_000)])
-    drain(work)
-    assert warehouse.sql("SELECT count FROM counts")[0].to_pylist() == [2]
-
-
-@EXTENDED
-def test_a_removed_view_writes_nothing_into_a_new_one_of_its_name(cluster, admin):
-    append(admin, orders(0, 30))
-    view = create_view(admin, View("counts", "tumble", ("log",), 1_000))
-    with Runner(admin, cluster.spec.data_dir / DIRECTORY, view) as frozen:
-        drop_view(admin, "counts")
-        create_view(admin, View("counts", "tumble", ("log",), 60_000))
-        with pytest.raises(ClientError, match="removed and created again"):
-            frozen.step()
-    assert not admin.offsets("counts")[0]
-
-
-@EXTENDED
-def test_removing_a_view_spares_a_new_log_of_its_name(admin):
-    create_view(admin, View("counts", "tumble", ("log",), 1_000))
-    admin.remove("counts")
-    admin.create("counts")
-    drop_view(admin, "counts")
-    assert [log.name for log in admin.logs()] == ["log", "counts"]
-
-
-@long
-@pytest.mark.parametrize("reader", ["archive", "view", "group and query"])
-def test_no_reader_skips_the_records_after_an_accepted_loss(home, reader):
-    """The sequencer dies with the only copy, usually before its next periodic checkpoint."""
-    with contextlib.ExitStack() as stack:
-        cluster, admin = stack.enter_context(launched(home, dlog_groups=1))
-        (directory := cluster.spec.data_dir / DIRECTORY).mkdir()
-        work = stack.enter_context(contextlib.closing(Work(admin, directory, pytest.fail)))
-        warehouse = stack.enter_context(Warehouse(cluster, timeout=WAIT_S))
-        admin.create("first")
-        (victim,) = settled_leaders(cluster, admin, "first")
-        admin.create("log", nodes=(victim,))
-        member = stack.enter_context(GroupConsumer(admin.endpoints, "log", "g", timeout=WAIT_S))
-        if reader == "archive":
-            archive(admin, "log", {"n": "int"}, segment_s=0, trim=False)
-        elif reader == "view":
-            view = create_view(admin, View("counts", "tumble", ("log",), 60_000))
-        append(admin, orders(0, 5))
-        drain(work)
-        until(member.poll)
-        member.commit()
-        member.rewind()
-        assert numbers(warehouse) == [*range(5)]
-        cluster.node.kill(f"n{victim}")
-        cluster.node.replace(f"n{victim}", logs="stop")
-        admin.seal("log", accept_loss=True)
-        append(admin, orders(5, 12))
-        drain(work)
-        assert numbers(warehouse, where="n >= 5") == [*range(5, 12)]
-        assert [json.loads(x.value)["n"] for x in until(member.poll)] == [*range(5, 12)]
-        if reader == "view":
-            assert state_of(admin, view).windows["[]"][0].rows == 12
-            # An archive and a view that begin now meet the lost records.
-            late = create_view(admin, View("late", "tumble", ("log",), 60_000))
-            drain(work)
-            archive(admin, "log", segment_s=0)
-            drain(work)
-            assert (numbers(warehouse), state_of(admin, late).missed) == ([*range(5, 12)], 5)
-            assert "offsets: 5, first: partition 0, 0 to 4" in str(warehouse.warnings)
