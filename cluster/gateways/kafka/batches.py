@@ -28,7 +28,7 @@ from kafka.record.default_records import DefaultRecordBase as Format
 from msgspec.structs import replace
 
 from cluster.gateways.kafka.wire import CodeError, holder_of
-from node.dlog.records import PAYLOAD_BYTES_MAX, RECORDS_MAX, Origin, Record
+from node.dlog.records import PAYLOAD_BYTES_MAX, RECORDS_MAX, TIME_ZERO, Origin, Record
 from wal.checksum import crc32c
 
 _FORMAT_AT: Final = 16
@@ -157,6 +157,11 @@ def _field(body: bytes, at: int) -> tuple[bytes | None, int]:
     return (None, at) if size < 0 else (body[at : at + size], at + size)
 
 
+def _stored(time_ms: int) -> int:
+    """Return `Record.time_ms` for a timestamp of Kafka, where a negative one means "none"."""
+    return max(0, time_ms) if time_ms else TIME_ZERO
+
+
 def _records(body: bytes, at: int, base_time_ms: int) -> list[Record]:
     """This loop is most of the CPU time of a broker that takes records. So it avoids calls."""
     records: list[Record] = []
@@ -179,7 +184,7 @@ def _records(body: bytes, at: int, base_time_ms: int) -> list[Record]:
         headers, at = _headers(body, at) if body[at] else ((), at + 1)
         if at != end:
             raise ValueError(f"record {len(records)} has a wrong size")
-        records.append(Record(value, key, time_ms if time_ms > 0 else 0, headers))
+        records.append(Record(value, key, time_ms if time_ms > 0 else _stored(time_ms), headers))
         if at >= len(body):
             break
     if at != len(body):
@@ -228,13 +233,13 @@ def _messages(body: bytes) -> Iterator[tuple[int, int, Record]]:
         _, size, crc, version, attributes = _MESSAGE.unpack(stream.read(_MESSAGE.size))
         if version not in (0, 1):
             raise ValueError(f"a message has the format {version}")
-        (time_ms,) = struct.unpack(">q", stream.read(8)) if version else (0,)
+        (time_ms,) = struct.unpack(">q", stream.read(8)) if version else (-1,)
         key, value = field(), field()
         if stream.tell() != start + Format.AFTER_LEN_OFFSET + size:
             raise ValueError("a message has a wrong size")
         if zlib.crc32(body[start + _FORMAT_AT : stream.tell()]) != crc:
             raise CodeError(errors.CorruptRecordError)
-        yield version, attributes & Format.CODEC_MASK, Record(value, key, max(0, time_ms))
+        yield version, attributes & Format.CODEC_MASK, Record(value, key, _stored(time_ms))
 
 
 def _mended_lz4(frame: bytes) -> bytes:

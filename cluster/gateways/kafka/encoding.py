@@ -16,7 +16,7 @@ import zstandard
 from kafka.codec import snappy_encode
 from kafka.record.default_records import DefaultRecordBase as Format
 
-from node.dlog.records import Batch, Record, unpack_records
+from node.dlog.records import TIME_ZERO, Batch, Record, unpack_records
 from wal.checksum import crc32c
 
 _PLACE: Final = struct.Struct(">qiibI")
@@ -61,7 +61,9 @@ def _batch(
     place: tuple[int, int], attributes: int, records: Sequence[Record | None], default_ms: int
 ) -> bytes:
     times = [x.time_ms or default_ms for x in records if x is not None]
-    first_ms = times[0]
+    if TIME_ZERO in times:
+        times = [max(0, each) for each in times]
+    first_ms, each_ms = times[0], iter(times)
     pieces = [
         _CONTENT.pack(attributes, len(records) - 1, first_ms, max(times), -1, -1, -1, len(times))
     ]
@@ -69,7 +71,7 @@ def _batch(
         if record is not None:
             key, value = record.key, record.value
             before = b"\0%b%b%b%b" % (
-                _varint((record.time_ms or default_ms) - first_ms),
+                _varint(next(each_ms) - first_ms),
                 _varint(delta),
                 _NULL if key is None else _varint(len(key)) + key,
                 _NULL if value is None else _varint(len(value)),
