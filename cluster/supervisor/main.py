@@ -310,6 +310,9 @@ class Supervisor:
         self._guests.step()  # a host's last report comes before its end
         for process in self._processes.values():
             self._reap(process)
+        if self._hosts is not None and self._leaving is None:
+            for node in self._hosts.returned():
+                self._operations.begin(node)
         for companion in self._companions:
             companion.step()
 
