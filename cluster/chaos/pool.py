@@ -28,6 +28,7 @@ from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec, load_spec
 from cluster.system.closing import Closing
 from cluster.system.exits import CommandError
+from cluster.view.dlog import reports
 from cluster.view.frames import Event, FaultTruth
 from cluster.view.messages import MessageRecord
 from node.kv.model import (
@@ -187,6 +188,7 @@ def _empty(cluster: LocalCluster) -> str:
             for log in logs:
                 admin.remove(log.name)
             await_all(cluster)  # a node must read the removals before the catalog is deleted
+            cluster.wait_for(lambda x: not any(y.total for y in reports(x).values()), RECOVERY_S)
         _empty_map(store, client)
         await_all(cluster)
         if client.range(Range(limit=1)).items or store.do(ReadSummary(leases=True)).leases:
