@@ -196,6 +196,8 @@ class Reader:
         batches = await copies.fetch(self._loop, wanted[:count], timeout)
         self._fetch_ns = self._loop.now - began
         if batches:
+            if window.size == window.size_min:  # even one batch may be larger than that
+                window.latency_ns = min(self._fetch_ns, 2 * SECOND)
             window.measure(sizes[len(batches) - 1], sizes[len(batches) - 1], self._fetch_ns)
         else:
             window.size = window.size_min
