@@ -65,7 +65,7 @@ from wal.job import AppendHandle, Head, Job
 from wal.operations import Create, Operation, Rename, Sync, SyncDir, Write
 from wal.policy import SyncPolicy
 from wal.pool import SparePool
-from wal.reserve import Reserve
+from wal.reserve import Queue, Reserve
 from wal.segment import LogIdentity, SegmentCheckpoint, position_at, segment_name
 from wal.surroundings import drop_behind, drop_rest, prepare_ahead, write_behind
 
@@ -117,7 +117,6 @@ class Committer:
         self.head = head
         self.groups = groups
         self.pool = SparePool(policy)
-        self.reserve = Reserve(head, self.pool)
         self._segment_end = policy.segment_bytes
         """The maximum for the current segment, as the last job used it."""
         self.queued_bytes = 0
@@ -128,7 +127,8 @@ class Committer:
         self.segment_sizes: dict[int, int] = {}
         """Bytes of each older segment that can be overwritten in place when it is a spare file."""
         self._draw_uid = draw_uid
-        self._queue: deque[tuple[Record, Fields, AppendHandle]] = deque()
+        self._queue: Queue = deque()
+        self.reserve = Reserve(head, self.pool, self._queue, groups)
         self._bounds = {
             group: (log.released_index, log.last_index + 1) for group, log in groups.items()
         }
@@ -237,7 +237,8 @@ class Committer:
         if self._may_retire and not under_way:
             # Release one segment at a time, with appends in between, so that many releases do not delay
             # them.
-            found = None if self._retired_last and self._queue else self._retirement()
+            appends_next = self._retired_last and self._queue and not self.reserve.cramped
+            found = None if appends_next else self._retirement()
             self._retired_last = found is not None
         reserve = self.reserve
         if found is None and reserve.is_short(min(self._unbuilt_bytes, self._bytes_max)):
@@ -245,12 +246,10 @@ class Committer:
                 return None  # a file grows alone
             found = self._job([*reserve.grow(self.policy)], self.head.durable, alone=True)
         if found is None and self._queue and (not self.policy.gather_us or self._is_due(now_ns)):
-            # Read this once per job, because it may change. Prepared space is used in any case.
-            end = 0 if reserve.cramped else self.pool.segment_bytes
-            self._segment_end = max(end, self.head.filled_to)
-            if reserve.cramped and not reserve.takes(frame_size(len(self._queue[0][0].body))):
+            if reserve.cramped and not reserve.admit():
                 self.state = CommitterState.FULL
                 return None
+            self._segment_end = reserve.segment_end()  # once per job, because it may change
             if under_way and self._rolls():
                 return None  # a segment ends durable
             found = self._build()
@@ -266,6 +265,7 @@ class Committer:
         assert job in self._outstanding, "only an outstanding job is done"
         head = self.head
         self.reserve.grown()
+        self._may_retire |= 2 * self.reserve.ahead < self.pool.reserve_bytes  # as in `retry`
         finished = [self._outstanding.popleft()]
         while finished[-1] is not job:
             finished.append(self._outstanding.popleft())
@@ -542,8 +542,8 @@ class Committer:
         head.dropped_to = head.dirty = 0
         self._may_retire = True
         head.filled_to = spare.size if spare is not None else 0
-        if self.reserve.cramped:
-            self._segment_end = head.filled_to
+        if spare is not None and self.pool.reserve_bytes:
+            self._segment_end = self.reserve.prepared_end()
         recycled = spare is not None and spare.recycled
         self.segments_recycled += recycled
         if previous == 0:
@@ -579,7 +579,7 @@ class Committer:
         consecutive. The records that made it unnecessary are durable before.
         """
         head = self.head
-        if (excess := self.pool.excess()) is not None:
+        if (excess := self.pool.excess(self.reserve.opening_bytes())) is not None:
             return self._job([excess], durable=head.durable, alone=True)
         if head.oldest >= head.number:
             self._may_retire = False  # until a segment begins

@@ -55,6 +55,10 @@ class Space(NamedTuple):
         """Bytes for clients' writes: everything except the reserve."""
         return max(0, self.free - self.reserve)
 
+    def room_beside(self, working_bytes: int) -> int:
+        """Return the `room` if freeing space first takes `working_bytes`. Half of the reserve is for that."""
+        return max(0, min(self.room, self.spare - working_bytes))
+
     @property
     def spare(self) -> int:
         """Bytes for the log that a returning node lacks: everything except half of the reserve."""

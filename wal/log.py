@@ -300,6 +300,11 @@ class Log:
         return self._committer.pool.segment_bytes
 
     @property
+    def older_bytes(self) -> int:
+        """Size of the files of all segments before the current one."""
+        return sum(self._committer.segment_sizes.copy().values())
+
+    @property
     def head_number(self) -> int:
         """Number of the current segment; 0 before the first."""
         return self._committer.head.number
@@ -314,15 +319,15 @@ class Log:
         """Bytes that were submitted and are not durable yet."""
         return self._committer.queued_bytes
 
-    def look_at_disk(self) -> Space:
+    def look_at_disk(self, working_bytes: int = 0) -> Space:
         """Return the free space of the disk, and use smaller segments at once if it is little.
 
-        Call this often. `open` calls it once.
+        Call this often. `open` calls it once. `working_bytes`: see `Space.room_beside`.
         """
         if self._readers:
             self._close_released()
         space = self._fs.space(self.directory)
-        self._committer.pool.fit(space.room)
+        self._committer.pool.fit(space.room_beside(working_bytes))
         return space
 
     def retry(self) -> None:

@@ -15,7 +15,7 @@ from typing import Final
 
 import msgspec
 
-from wal.operations import Rename, Unlink
+from wal.operations import Rename, Truncate, Unlink
 from wal.policy import SyncPolicy
 from wal.segment import segment_name, spare_name
 
@@ -50,6 +50,7 @@ class SparePool:
         """Maximum length of a segment. It is below the policy's value while the disk has little space.
         Any thread."""
         self.fill_step_bytes = policy.fill_step_bytes
+        self.has_room = True
         self.bytes = 0
         """Size of all spares."""
         self._policy = policy
@@ -67,6 +68,7 @@ class SparePool:
         spare is kept, as the reserve.
         """
         policy = self._policy
+        self.has_room = room > 0
         share = 1 << (room // SEGMENTS_IN_ROOM).bit_length() >> 1
         self.segment_bytes = min(policy.segment_bytes, max(SEGMENT_BYTES_MIN, share))
         self.fill_step_bytes = policy.fill_step_bytes if room else self.reserve_bytes
@@ -76,7 +78,8 @@ class SparePool:
 
     def add(self, spare: Spare) -> bool:
         """Keep a file for reuse. False if there are enough, or if an oversized record made it."""
-        if len(self._spares) >= self._spares_kept or spare.size > self.segment_bytes:
+        is_too_long = self.has_room and spare.size > self.segment_bytes  # else `excess` cuts it
+        if len(self._spares) >= self._spares_kept or is_too_long:
             return False
         self.put(spare)
         return True
@@ -94,10 +97,27 @@ class SparePool:
         self.bytes -= spare.size
         return spare
 
-    def excess(self) -> Unlink | None:
-        """Give up the oldest spare for which the disk has no room any more; None: there is none."""
+    @property
+    def first(self) -> Spare | None:
+        """The spare that `take` returns next."""
+        return self._spares[0] if self._spares else None
+
+    def resize_first(self, size: int) -> None:
+        """Note the new size of that spare."""
+        self.bytes += size - self._spares[0].size
+        self._spares[0] = msgspec.structs.replace(self._spares[0], size=size)
+
+    def excess(self, needed_bytes: int) -> Unlink | Truncate | None:
+        """Give up a spare for which the disk has no room, or cut the last one to the reserve.
+
+        It keeps the `needed_bytes` of the next record.
+        """
         if len(self._spares) <= self._spares_kept:
-            return None
+            last, kept = self.first, max(self.reserve_bytes, needed_bytes)
+            if self.has_room or last is None or last.size <= kept:
+                return None
+            self.resize_first(kept)
+            return Truncate(last.name, kept)
         spare = self.take()
         assert spare is not None
         return Unlink(spare.name)

@@ -9,27 +9,45 @@ segment or in the next spare file. The owner of the log then accepts only what f
 `Committer.retry` from time to time, and the preparation is tried again.
 
 The reserve is real space on the disk, and not a number: what other programs write cannot use it.
+
+Two rules let a log free its own space. A release overtakes records that wait for space. And without room, a long
+segment ends early, because the current segment is never released; its successor is prepared in time.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections import deque
+from collections.abc import Mapping, Sequence
+from typing import Final
 
-from wal.job import Head
+from wal.frame import Fields, Kind, Record, frame_size
+from wal.group_log import GroupLog
+from wal.job import AppendHandle, Head
 from wal.operations import Create, Operation, ZeroFill
 from wal.policy import SyncPolicy
 from wal.pool import Spare, SparePool
-from wal.segment import spare_name
+from wal.segment import checkpoint_bytes, spare_name
 from wal.surroundings import preparation
+
+LONG_BYTES: Final = 4 << 20
+"""A segment's file above this size, and above twice the reserve, is worth ending early."""
+_RELEASES_SHARE: Final = 512
+"""Batches leave this part of the reserve: 4 KiB, for about 40 releases and votes."""
+
+Queue = deque[tuple[Record, Fields, AppendHandle]]
 
 
 class Reserve:
     """What is prepared ahead of the head of one log. The committer calls it."""
 
-    def __init__(self, head: Head, pool: SparePool) -> None:
+    def __init__(
+        self, head: Head, pool: SparePool, queue: Queue, groups: Mapping[int, GroupLog]
+    ) -> None:
         """Start with what recovery found."""
         self._head = head
         self._pool = pool
+        self._queue, self._groups = queue, groups
+        self._long_bytes = max(LONG_BYTES, 2 * pool.reserve_bytes)
         self.cramped = False
         """Whether the disk had no space for the reserve."""
         self._may_grow = True
@@ -48,12 +66,58 @@ class Reserve:
         """Bytes that are prepared. Any thread, roughly."""
         return self._head.filled_to - self._head.offset + self._pool.bytes
 
-    def takes(self, size: int) -> bool:
-        """Tell whether a record may use the reserve: at most half of what is left.
+    def segment_end(self) -> int:
+        """Return the offset up to which the next job may write. Prepared space is used in any case."""
+        head, pool = self._head, self._pool
+        is_overdue = not pool.has_room and head.filled_to > self._long_bytes
+        if is_overdue and pool.reserve_bytes and self._fits_spare():
+            return 0
+        if self.cramped or (pool.reserve_bytes and head.filled_to):
+            return self.prepared_end()
+        return max(pool.segment_bytes, head.filled_to)
 
-        So a large one leaves enough for the terms and votes after the next start.
-        """
-        return 2 * size <= self.ahead
+    def prepared_end(self) -> int:
+        """Return the offset up to which the next job needs no new space."""
+        if self.cramped and not self._pool and self._queue[0][1][0] == Kind.BATCH:
+            return self._head.filled_to - self._pool.reserve_bytes // _RELEASES_SHARE
+        return self._head.filled_to
+
+    def admit(self) -> bool:
+        """Tell whether a cramped log can write its next record. If not, try to put a release first."""
+        return self._takes_next() or (self._advance_release() and self._takes_next())
+
+    def _takes_next(self) -> bool:
+        """A record may use half of what is left. The rest is for terms and votes after the next start."""
+        size = self._next_bytes()
+        fits = self._head.offset + size <= self.prepared_end() or self._fits_spare()
+        return fits and 2 * size <= self.ahead
+
+    def _advance_release(self) -> bool:
+        """Move the first release of written entries to the front, unless an earlier record concerns them."""
+        concerned = set()
+        for place, item in enumerate(self._queue):
+            _, (kind, group, _, _, index, _), handle = item
+            if kind == Kind.RELEASE and group not in concerned and len(handle.records) == 1:
+                log = self._groups.get(group)
+                if log is not None and index <= log.last_index:
+                    del self._queue[place]
+                    self._queue.appendleft(item)
+                    return True
+            if handle.again or kind in (Kind.RELEASE, Kind.TRUNCATE):
+                concerned.add(group)
+        return False
+
+    def _next_bytes(self) -> int:
+        return frame_size(self._queue[0][1][5]) if self._queue else 0
+
+    def opening_bytes(self) -> int:
+        """Return the size of a segment with only the next record."""
+        configs = sum(len(log.config) for log in self._groups.values())
+        return frame_size(checkpoint_bytes(len(self._groups), configs)) + self._next_bytes()
+
+    def _fits_spare(self) -> bool:
+        spare = self._pool.first
+        return spare is not None and spare.size >= self.opening_bytes()
 
     def is_short(self, queued_bytes: int) -> bool:
         """Tell whether to call `grow` before the next `queued_bytes` are written."""
@@ -61,9 +125,16 @@ class Reserve:
         if not self._may_grow or not pool.reserve_bytes or not head.number:
             return False
         self._write_bytes = queued_bytes or self._write_bytes
-        self._wanted = head.offset + max(pool.reserve_bytes, queued_bytes)
+        following = self._next_bytes()
+        half = pool.reserve_bytes // 2  # it must remain after a large write
+        self._wanted = head.offset + half + max(half, queued_bytes, following)
         self._segment_bytes = pool.segment_bytes
-        if self._wanted > head.filled_to and (head.filled_to < self._segment_bytes or not pool):
+        if self._wanted > head.filled_to:
+            if head.filled_to < self._segment_bytes or not pool:
+                return True
+            if head.offset + following > head.filled_to and not self._fits_spare():
+                return True
+        elif head.filled_to > self._long_bytes and not pool:
             return True
         self.cramped = False
         return False
@@ -75,11 +146,14 @@ class Reserve:
         segment takes this file.
         """
         head, pool = self._head, self._pool
-        if head.filled_to < self._segment_bytes:
+        if head.filled_to < min(self._wanted, self._segment_bytes):
             end = min(max(self._wanted, head.filled_to + pool.fill_step_bytes), self._segment_bytes)
             self._growing = end
             return (preparation(policy, head, end, self._write_bytes),)
-        assert not pool, "the new spare would take the name of one that waits"
+        if (first := pool.first) is not None:
+            size = self.opening_bytes()
+            self._growing = Spare(first.name, size)
+            return (ZeroFill(first.name, first.size, size - first.size),)
         spare = Spare(spare_name(0), pool.reserve_bytes, recycled=False)
         self._growing = spare
         return Create(spare.name), ZeroFill(spare.name, 0, spare.size)
@@ -89,7 +163,9 @@ class Reserve:
         growing = self._growing
         if growing is None:
             return
-        if isinstance(growing, Spare):
+        if isinstance(growing, Spare) and self._pool:
+            self._pool.resize_first(growing.size)
+        elif isinstance(growing, Spare):
             self._pool.put(growing)
         else:
             self._head.filled_to = growing

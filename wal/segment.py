@@ -98,6 +98,11 @@ class GroupCheckpoint(msgspec.Struct, frozen=True):
     config: bytes = b""
 
 
+def checkpoint_bytes(groups: int, config_bytes: int) -> int:
+    """Return the size of a checkpoint's body. `config_bytes` is the sum over its groups."""
+    return _HEAD.size + groups * _GROUP.size + config_bytes
+
+
 class SegmentCheckpoint(msgspec.Struct, frozen=True):
     """The first record of a segment. `previous_end` links it to the segment before."""
 

@@ -368,7 +368,8 @@ def test_a_release_is_taken_behind_a_full_queue_because_it_frees_space() -> None
     with pytest.raises(DiskFullError):
         log.append([batch(2)], context="refused")
     release = log.release(0, 1, 1)
-    assert driver.pump()
+    while driver.pump():
+        pass
     assert release.durable
 
 

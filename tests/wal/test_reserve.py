@@ -140,3 +140,58 @@ def test_the_writer_begins_with_the_segment_size_that_the_free_space_allows(monk
 
     Log.open(fs, DIRECTORY, IDENTITY, OpenOptions(make_driver=make_driver))
     assert sizes == [SEGMENT_BYTES_MIN]
+
+
+@pytest.mark.parametrize("before", range(30, 39))
+@pytest.mark.parametrize("sizes", [[40_000], [100_000], [500] * 200], ids=["large", "huge", "many"])
+def test_a_release_overtakes_records_that_wait_for_its_space(before: int, sizes: list[int]) -> None:
+    fs = MemoryDisk()
+    log, _ = open_log(fs)
+    first = fill_segments(log, 1, before)
+    fill(fs)
+    waiting = [log.append([batch(index, size=size)]) for index, size in enumerate(sizes, first)]
+    assert not waiting[-1].durable
+    log.release(0, first - 1, 1)
+    for _ in range(3):
+        log.look_at_disk()
+        log.retry()
+    assert waiting[-1].durable
+    fs.kill()
+    assert spans(open_log(fs)[1]) == [(1, i, i) for i in range(first, first + len(sizes))]
+
+
+def test_a_release_does_not_overtake_the_entries_that_it_releases() -> None:
+    fs = MemoryDisk()
+    log, _ = open_log(fs)
+    index = use_up(fs, log, 1)
+    log.append([batch(index, size=40_000)])
+    release = log.release(0, index, 1)
+    log.retry()
+    assert not release.durable
+    fs.capacity = None
+    log.retry()
+    assert release.durable
+
+
+@pytest.mark.parametrize("mib", [7, 20], ids=["current segment", "spare"])
+def test_a_log_without_entries_keeps_only_its_reserve_on_a_full_disk(mib: int) -> None:
+    fs = MemoryDisk()
+    log, _ = open_log(fs, policy=SyncPolicy(segment_bytes=16 << 20))
+    for index in range(1, mib + 1):
+        log.append([batch(index, size=1 << 20)])
+    log.release(0, mib - 1, 1)
+    fill(fs)
+    log.look_at_disk()
+    log.release(0, mib, 1)
+    log.retry()
+    assert log.reserve_bytes <= log.prepared_bytes < fs.used() <= 2 * log.reserve_bytes
+    fs.kill()
+    assert open_log(fs)[1].groups[0].released_index == mib
+
+
+@pytest.mark.parametrize("size", [15_000, 31_000, 100_000])
+def test_a_large_record_does_not_leave_an_idle_log_without_its_reserve(size: int) -> None:
+    log, _ = open_log(MemoryDisk())
+    for index in range(1, 10):
+        log.append([batch(index, size=size)])
+        assert log.prepared_bytes >= SMALL.reserve // 2

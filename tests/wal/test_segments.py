@@ -241,7 +241,8 @@ def test_appends_are_not_delayed_by_the_freeing_of_many_segments() -> None:
     log, driver = step_log(MemoryDisk())
     for index in range(1, 60):
         log.append([batch(index, size=8000)], context=index)
-        driver.pump()
+        while driver.pump():
+            pass
     log.release(0, 58, 1)
     driver.pump()
     handle = log.append([batch(60)], context=60)
