@@ -74,6 +74,24 @@ class StoredGroup(msgspec.Struct, frozen=True):
     batches: tuple[BatchMeta, ...]
 
 
+class WorkingSpace(msgspec.Struct):
+    """What the stores of a node must write before they can free anything. Clients' writes leave it free."""
+
+    snapshot_bytes: int = 0
+    """The next snapshot of the largest group. Nodes that share a disk can take turns."""
+    moved_bytes: int = 0
+    """The live records of one segment of the distributed log."""
+    nodes: int = 1
+    """So many nodes may move their records on this disk at once."""
+    problem: str = ""
+    """Why deleted records still take space."""
+
+    @property
+    def total(self) -> int:
+        """All of it, in bytes."""
+        return self.snapshot_bytes + self.nodes * self.moved_bytes
+
+
 class LogStore(Protocol):
     """The log of all groups of a node (implemented with `wal`)."""
 
@@ -114,6 +132,18 @@ class LogStore(Protocol):
         """Check the free space, if the last check is old enough. Called once per turn."""
 
     @property
+    def working(self) -> WorkingSpace:
+        """The other stores of the node keep this up to date."""
+
+    @property
+    def older_bytes(self) -> int:
+        """Size of all segments before the current one."""
+
+    @property
+    def problem(self) -> str:
+        """Why deleting data cannot free space now, and what to do; else empty."""
+
+    @property
     def share_bytes(self) -> int:
         """How much a node may keep for later or accept at once: a small part of the free space."""
 
@@ -139,7 +169,7 @@ class LogStore(Protocol):
     def delete_bytes_max(self) -> int:
         """Largest write of deletes that is accepted although the disk is full.
 
-        The log keeps space for them (`wal.reserve`), and half of it for terms, votes and first entries.
+        The log keeps space for them (`wal.reserve`), and a quarter of it for terms, votes and first entries.
         """
 
     @property
@@ -185,7 +215,11 @@ class StateMachine(Protocol):
 
     @property
     def state_bytes(self) -> int:
-        """Approximate size of a snapshot."""
+        """Size of the keys and values. It decides how often snapshots are taken."""
+
+    @property
+    def snapshot_bytes(self) -> int:
+        """Approximate size of a snapshot, which also has the history, the leases and the sessions."""
 
     def freeze(self) -> FrozenState:
         """Return the current state for a snapshot. Only one can be open at a time."""
@@ -262,6 +296,9 @@ class Snapshots(Protocol):
 
     def begin(self, group: GroupId, place: LogStart, membership: Membership) -> SnapshotSink:
         """Start to write a snapshot of `group` at `place` (a batch end)."""
+
+    def refill_reserve(self) -> None:
+        """Take back the space for a snapshot on a full disk, if some of it was used."""
 
     def receive(self, group: GroupId, place: LogStart) -> SnapshotSink:
         """Start to write the file of another node's snapshot, piece by piece as it was sent."""

@@ -14,7 +14,7 @@ from bisect import bisect_left, bisect_right
 from collections import Counter, deque
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from itertools import pairwise
+from itertools import islice, pairwise
 from operator import attrgetter
 from typing import Final, cast
 
@@ -31,6 +31,7 @@ from node.ports import LogStore
 from wal import AppendHandle, BatchRef, Kind, Log, Record, RecordHeader, Recovered
 from wal.common.quantities import MS
 from wal.frame import hard_state_record, record_of
+from wal.segment import number_of_position
 
 QUEUED_BYTES_MAX: Final = 64 * MIB
 """If more waits for the disk, the node refuses batches. It repairs them later."""
@@ -49,6 +50,10 @@ class _Copy(msgspec.Struct, gc=False):
     @property
     def size(self) -> int:
         return self.head.size + _OVERHEAD_BYTES
+
+    @property
+    def segment(self) -> int:
+        return number_of_position(self.payload.position)
 
 
 class Storage:
@@ -73,6 +78,8 @@ class Storage:
         """By partition and epoch, in the order of the offsets."""
         self._on_disk: deque[_Copy] = deque()
         """In the order of the log, with the dead ones that are not released yet."""
+        self._live_in: Counter[int] = Counter()
+        """Bytes by segment. They must move before it can be released."""
         self._dead_bytes = self._look_at = 0
         self._writing: dict[tuple[int, int, int], Later[None]] = {}
         self._states: dict[int, PartitionState | None] = {}
@@ -100,9 +107,10 @@ class Storage:
             cast("Callable[[AppendHandle], None]", handle.context)(handle)
         if now >= self._look_at:
             self._look_at = now + _LOOK_NS
-            self.log.look_at_disk()
-            if self.log.disk_full:
-                self.log.retry()
+            self._disk.working.moved_bytes = max(self._live_in.values(), default=0)
+            self.log.look_at_disk(self._disk.working.total)
+            if self.log.disk_full or self._disk.disk_full:
+                self.log.retry()  # which also gives up spare files
 
     # ---- writing --------------------------------------------------------------------------
 
@@ -110,10 +118,13 @@ class Storage:
         """Return when the batch is durable. Raises `RefusalError`."""
         if request.term < self.seals.get(group, 0):
             raise RefusalError(Problem.SEALED)
-        await self.keep(Batch(request.head, request.payload))
+        await self._keep(Batch(request.head, request.payload), self._disk.free_bytes)
 
     def keep(self, batch: Batch) -> Later[None]:
-        """Write a batch, unless it is here. Raises `RefusalError` if there is no room."""
+        """Write a missing copy, but leave the space that `collect` needs. Raises `RefusalError`."""
+        return self._keep(batch, self._disk.free_bytes - self._disk.working.total)
+
+    def _keep(self, batch: Batch, free: int) -> Later[None]:
         head, queued = batch.head, self.log.queued_bytes
         name = head.partition, head.epoch, head.offset
         if name in self._writing:
@@ -122,7 +133,7 @@ class Storage:
             durable: Later[None] = Later()
             durable.set(None)
             return durable
-        if self.log.disk_full or head.size > self._disk.free_bytes // 4:
+        if self.log.disk_full or head.size > free // 4:
             raise RefusalError(Problem.DISK_FULL)
         if queued and queued + head.size > min(QUEUED_BYTES_MAX, self._disk.share_bytes):
             raise RefusalError(Problem.BUSY)
@@ -244,6 +255,7 @@ class Storage:
             copies.insert(at, copy)
         self._on_disk.append(copy)
         self.live_bytes += copy.size
+        self._live_in[copy.segment] += copy.size
         self.copysets[head.copyset] += head.count
 
     def _drop(self, copies: list[_Copy], which: slice) -> None:
@@ -255,6 +267,9 @@ class Storage:
         assert copy.live, "a copy dies once"
         copy.live = False
         self.live_bytes -= copy.size
+        self._live_in[copy.segment] -= copy.size
+        if not self._live_in[copy.segment]:
+            del self._live_in[copy.segment]
         self._dead_bytes += copy.size
         self.copysets[copy.head.copyset] -= copy.head.count
 
@@ -265,17 +280,31 @@ class Storage:
                 return  # a backup reads the files
             self._release()
             allowed = min(self.live_bytes, 4 * self._disk.share_bytes) + self.log.segment_bytes
-            if self._dead_bytes <= allowed or self.log.disk_full:
-                return
-            moved, room = [], min(READ_BYTES, self._disk.free_bytes // 8)
-            for copy, _ in zip(self._on_disk, range(HEADS_MAX), strict=False):
-                if copy.live and room > 0:
-                    room -= copy.size
-                    payload = self.log.read(_BATCHES, copy.payload).body
-                    moved.append(self.write(Batch(copy.head, payload)))
-            if not moved:
+            self._disk.working.problem = ""
+            if self._dead_bytes <= allowed or not (moved := self._move_oldest()):
                 return
             await moved[-1]
+
+    def _move_oldest(self) -> list[Later[None]]:
+        """Write some live batches of the oldest segment again, if there is space for all of them."""
+        log, oldest = self.log, self._on_disk[0].segment
+        needed, prepared = self._live_in[oldest], log.prepared_bytes - log.reserve_bytes // 4
+        free = self._disk.free_bytes + prepared - log.queued_bytes
+        if needed > free or (log.disk_full and self._on_disk[0].size > prepared // 2):
+            self._disk.working.problem = (
+                f"cannot free deleted records before it has moved {needed:,} bytes of others;"
+                " trim the logs with the oldest records, or free some space"
+            )
+            return []
+        moved: list[Later[None]] = []
+        room = min(READ_BYTES, free // 8)
+        for copy in islice(self._on_disk, HEADS_MAX):
+            if copy.live:
+                room -= copy.size
+                if moved and (room < 0 or copy.segment != oldest):
+                    break
+                moved.append(self.write(Batch(copy.head, log.read(_BATCHES, copy.payload).body)))
+        return moved
 
     def _release(self) -> None:
         last = None

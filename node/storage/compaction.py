@@ -20,8 +20,8 @@ log releases its prefix, and never beyond
 A segment is released when no group needs it and no group's policy keeps anything in it.
 
 What is kept for later, and the log between two snapshots, shrink with what the disk has free
-(`LogStore.share_bytes`), the latter down to the size of the state. What a voter needs does not: it would be
-lost for good.
+(`LogStore.share_bytes`), the latter down to the size of the state. `node.storage.shortage` decides what else
+goes when space is short.
 
 All groups share one log. A group that writes little has a small tail in an old segment, which keeps
 every segment behind it from being used again. One that pins more than `pinned_segments_max` of them
@@ -53,6 +53,7 @@ from node.limits import QUEUED_BYTES_MAX as LOG_QUEUED_BYTES_MAX
 from node.ports import Clock, FrozenState, LogStore, SnapshotDone, Snapshots, SnapshotSink
 from node.raft.types import GroupId, Index, LogStart
 from node.runtime import GroupRuntime
+from node.storage.shortage import Shortage
 
 _ALWAYS_DUE: Final = 1 << 62
 """More bytes than any state or log has."""
@@ -78,11 +79,9 @@ RETRY_NS_MAX: Final = 8_000_000_000
 the most frequent cause, a full disk, an attempt costs one look at the free space."""
 SMALL_BYTES: Final = 8 << 20
 """A state of this size is written even if the disk seems full. It may fit into the reserve for snapshots
-(`node.storage.reserve`), which is used only after an attempt."""
+(`node.storage.reserve`)."""
 RELEASED_BATCHES_MAX: Final = 8_192
 """Batches that a group releases in one turn. Each takes 0.5 µs, so all take 4 ms."""
-SHRUNK_BYTES_MIN: Final = 64 << 10
-"""A snapshot that frees less than this does not help a full disk."""
 COPY_BYTES_MAX: Final = 1 << 20
 """Bytes of a tail that are appended again in one slice: 1 ms to read, 1 ms to write."""
 COPY_BATCHES_MAX: Final = 256
@@ -201,6 +200,7 @@ class Compactor:
         self._store = ports.store
         self._snapshots = ports.snapshots
         self._clock = ports.clock
+        self._shortage = Shortage(groups, ports.store, ports.snapshots)
         self._policy = policy
         self._limits = policy
         """The policy, reduced to what the disk had room for at the last check."""
@@ -246,9 +246,9 @@ class Compactor:
 
     @property
     def problem(self) -> str:
-        """Why a snapshot failed, until every such group has written one; else empty."""
+        """Why a snapshot failed, until every such group has written one; else `LogStore.problem`."""
         if not self._retries or self.last_failure is None:
-            return ""
+            return self._store.problem
         return f"cannot write a snapshot: {self.last_failure.error}"
 
     def writes(self, group: GroupId) -> bool:
@@ -289,7 +289,10 @@ class Compactor:
         self.last_failure = done
         last_pause, _ = self._retries.get(done.group, (0, 0))
         pause = min(max(RETRY_NS_MIN, 2 * last_pause), RETRY_NS_MAX)
-        self._retries[done.group] = pause, self._clock.now_ns() + pause
+        # Nodes that share a full disk take turns: it may have space for only one of their snapshots.
+        node = self._groups[done.group].core.config.node
+        delay = pause * (node % 8) // 8 if self._store.disk_full else 0
+        self._retries[done.group] = pause, self._clock.now_ns() + pause + delay
 
     def take_again(self, group: GroupId) -> None:
         """Take a snapshot soon, because the last one was deleted or is damaged."""
@@ -306,6 +309,7 @@ class Compactor:
     def _look(self) -> None:
         """Release what no node needs, start a due snapshot, and find tails that keep old segments."""
         self._releasing = False
+        self._shortage.look(self._clock.now_ns())
         self._share_bytes = self._store.share_bytes // self._sharing
         self._limits = self._policy.within(self._share_bytes)
         if self._policy.retain_ns:
@@ -355,11 +359,8 @@ class Compactor:
             if given_up >= max(1, group.machine.state_bytes):
                 return True
         state_bytes = group.machine.state_bytes
-        replaced = grown + group.state_at_snapshot
-        if self._store.disk_full and replaced >= 2 * state_bytes + SHRUNK_BYTES_MIN:
-            return (
-                True  # keys were deleted: the new snapshot takes at most half of what it replaces
-            )
+        if self._shortage.wants_snapshot(group):
+            return True
         return grown >= min(policy.log_bytes(state_bytes), state_bytes + self._share_bytes)
 
     def _copy_slice(self) -> None:
@@ -380,7 +381,7 @@ class Compactor:
         assert term is not None
         place = LogStart(Index(group.applied), term)
         group_id = group.core.config.group
-        needed, free = group.machine.state_bytes, self._store.free_bytes
+        needed, free = group.machine.snapshot_bytes, self._store.free_bytes
         if needed > max(free, SMALL_BYTES):
             error = OSError(
                 errno.ENOSPC, f"it needs {needed:,} bytes, and the disk has {free:,} free"
@@ -392,7 +393,7 @@ class Compactor:
         frozen, before = group.machine.freeze(), group.bytes_at_snapshot
         self._active = _Active(group_id, place, frozen, writer, before)
         group.bytes_at_snapshot = group.bytes_applied
-        group.state_at_snapshot = group.machine.state_bytes
+        self._shortage.snapshot_begun(group)
 
     def _read_out(self, stop_at: int) -> None:
         active = self._active

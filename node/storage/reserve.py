@@ -1,18 +1,22 @@
 """Space for one small snapshot on a full disk.
 
 Only a snapshot releases log, and it needs space before it frees any. So `reserve.free` lies beside the
-snapshots: zeros that no other program can use. If a snapshot failed for lack of space, the next one overwrites
-this file. That is enough when people deleted most keys, because the state is small then. A larger state needs
-free space.
+snapshots: zeros that no other program can use. On a full disk, the next snapshot overwrites this file. That is
+enough when people deleted most keys, because the state is small then. A larger state needs free space.
+
+Space that returns to a full disk is gone at once, to the logs of all nodes or to another program. So a snapshot
+that fails, is dropped or is interrupted by a kill becomes the reserve again, one that succeeds returns what it
+did not need, and a reserve that cannot be completed keeps what it has.
 """
 
 from __future__ import annotations
 
+from contextlib import closing
 from typing import Final
 
 from wal import Filesystem
 from wal.errors import is_no_space
-from wal.operations import Create, Operation, Rename, ZeroFill
+from wal.operations import Create, Operation, Rename, Truncate, Unlink, ZeroFill
 
 RESERVE_FILE: Final = "reserve.free"
 
@@ -23,21 +27,47 @@ class SnapshotReserve:
     def __init__(self, fs: Filesystem, directory: str, size: int) -> None:
         """Keep `size` bytes; 0: none."""
         self._fs = fs
-        self._path = f"{directory}/{RESERVE_FILE}"
+        self._directory = directory
         self._size = size
         self._refused = False
 
-    def prepare(self) -> tuple[Operation, ...]:
-        """Return operations that create the reserve, if it is missing."""
-        if not self._size or self._fs.exists(self._path):
-            return ()
-        return Create(RESERVE_FILE), ZeroFill(RESERVE_FILE, 0, self._size)
+    def _length(self, name: str = RESERVE_FILE) -> int:
+        try:
+            with closing(self._fs.open_read(f"{self._directory}/{name}")) as file:
+                return file.size()
+        except OSError:
+            return 0
 
-    def begin(self, name: str) -> Operation:
-        """Return the operation that begins a snapshot's file."""
-        if self._refused and self._fs.exists(self._path):
-            return Rename(RESERVE_FILE, name)
-        return Create(name)
+    def refill(self) -> list[Operation]:
+        """Return operations that add what the reserve lacks."""
+        length = self._size and self._length()
+        if length >= self._size:
+            return []
+        fill = ZeroFill(RESERVE_FILE, length, self._size - length)
+        return [fill] if length else [Create(RESERVE_FILE), fill]
+
+    def begin(self, name: str) -> tuple[Operation, int]:
+        """Return the operation that begins a snapshot's file, and the bytes that it borrows."""
+        length = self._size and self._length()
+        if length and (self._refused or self._fs.space(self._directory).free < self._size):
+            return Rename(RESERVE_FILE, name), length
+        return Create(name), 0
+
+    def discard(self, name: str, borrowed: int) -> list[Operation]:
+        """Return operations that remove an unfinished snapshot, and keep what it has borrowed."""
+        if not borrowed:
+            return [Unlink(name)]
+        return [Truncate(name, borrowed), Rename(name, RESERVE_FILE)]
+
+    def reclaim(self, name: str) -> None:
+        """Remove an unfinished snapshot of an earlier process, or make it the reserve."""
+        path, length = f"{self._directory}/{name}", min(self._size, self._length(name))
+        if length <= self._length():
+            self._fs.unlink(path)
+            return
+        with closing(self._fs.open(path)) as file:
+            file.truncate(length)
+        self._fs.rename(path, f"{self._directory}/{RESERVE_FILE}")
 
     def ended(self, error: Exception | None) -> None:
         """Note how a snapshot ended."""

@@ -41,7 +41,7 @@ from node.kv.commands import pack_membership, unpack_membership
 from node.limits import SNAPSHOT_CHUNK_BYTES_MAX
 from node.ports import Loaded, SnapshotDone, SnapshotError
 from node.raft.types import GroupId, Index, LogStart, Membership, Term
-from node.storage.reserve import RESERVE_FILE, SnapshotReserve
+from node.storage.reserve import SnapshotReserve
 from wal import Filesystem, LogIdentity, OtherFormatError, SegmentIO
 from wal.checksum import crc32c
 from wal.filesystem import ReadFile
@@ -138,13 +138,16 @@ class SnapshotWriter:
         self._queued = 0
         self._written = 0
         self._unsynced = 0
+        self._borrowed = 0
+        """Bytes of the file that came from the reserve."""
         self.done: SnapshotDone | None = None
         """See `SnapshotSink.done`. Set on the runner's thread."""
         self._begin()
 
     def _begin(self) -> None:
         header = self._store.header(self._group, self._place)
-        self._write([self._store.reserve.begin(self._temporary)], header)
+        first, self._borrowed = self._store.reserve.begin(self._temporary)
+        self._write([first], header)
 
     @property
     def queued_bytes(self) -> int:
@@ -190,6 +193,9 @@ class SnapshotWriter:
         if self._failed is None:
             self._failed = self._store.fault_of(self._temporary, self._group)
         if self._failed is None:
+            if self._borrowed:  # before the sync, during which others would take the space
+                self._borrowed = 0
+                self._store.runner.run([operations[0], *self._store.reserve.refill()], None)
             self._store.runner.run(operations, self._finished)
         else:
             self._finished(self._failed)
@@ -197,7 +203,8 @@ class SnapshotWriter:
     def drop(self) -> None:
         """Give up, and remove what was written."""
         if self._offset:
-            self._store.runner.run([Unlink(self._temporary)], None)
+            operations = self._store.reserve.discard(self._temporary, self._borrowed)
+            self._store.runner.run(operations, None)
 
     def _write(
         self, before: list[Operation], *buffers: bytes, then: Callable[[], None] | None = None
@@ -221,8 +228,10 @@ class SnapshotWriter:
 
     def _finished(self, error: Exception | None) -> None:
         if error is not None:
-            self._store.runner.run([Unlink(self._temporary)], None)  # it takes space
-        self._store.ended(error)
+            self.drop()
+        self._store.reserve.ended(error)
+        if not self._borrowed:
+            self._store.refill_reserve()
         self.done = SnapshotDone(self._group, self._place, error)
         self._store.wake()
 
@@ -241,7 +250,7 @@ class ReceivedSnapshot(SnapshotWriter):
             self._write([], chunk)
         else:
             header = self._store.adopted_header(chunk, self._group, self._place)
-            first = self._store.reserve.begin(self._temporary)
+            first, self._borrowed = self._store.reserve.begin(self._temporary)
             self._write([first], header, chunk[len(header) :])
 
     def finish(self) -> None:
@@ -280,22 +289,16 @@ class SnapshotStore:
         self.wake = wake
         for name in fs.listdir(directory):
             if name.endswith(".tmp"):
-                fs.unlink(f"{directory}/{name}")
+                self.reserve.reclaim(name)
         # If a process died between rename and directory sync, a power cut could still remove the name.
         # It must be durable before the log releases the entries that the snapshot covers.
         fs.sync_dir(directory)
-        self.ended(None)
+        self.refill_reserve()
 
-    def ended(self, error: Exception | None) -> None:
-        """Note how a snapshot ended, and create the reserve if it is missing. On the runner's thread."""
-        self.reserve.ended(error)
-
-        def prepared(error: Exception | None) -> None:
-            if error is not None:
-                self.runner.run([Unlink(RESERVE_FILE)], None)
-
-        if operations := self.reserve.prepare():
-            self.runner.run(operations, prepared)
+    def refill_reserve(self) -> None:
+        """See `Snapshots.refill_reserve`. Without space it fails, and is repeated later."""
+        if operations := self.reserve.refill():
+            self.runner.run(operations, None)
 
     def begin(self, group: GroupId, place: LogStart, membership: Membership) -> SnapshotWriter:
         """Start writing a snapshot of `group` at `place` (a batch end)."""

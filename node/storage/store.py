@@ -26,7 +26,7 @@ import msgspec
 
 from node.kv.commands import holds_membership, membership_in, pack_membership, unpack_membership
 from node.limits import CACHE_BYTES_MAX, QUEUED_BYTES_MAX
-from node.ports import GroupWrite, StoredGroup, WriteDone
+from node.ports import GroupWrite, StoredGroup, WorkingSpace, WriteDone
 from node.raft.types import (
     Batch,
     BatchMeta,
@@ -205,6 +205,7 @@ class WalStore:
         self._starved = False
         self._space = Space(0, 0)
         self._room = 0
+        self.working = WorkingSpace()
         self._look_at = self._durable = self._moved_at = 0
         self.stalled_ns = 0
         """How long entries have waited for the disk, without any progress."""
@@ -227,10 +228,22 @@ class WalStore:
             return
         self._look_at = now + LOOK_NS
         try:
-            self._space = self._log.look_at_disk()
+            self._space = self._log.look_at_disk(self.working.total)
         except OSError:
             return  # the log will find the problem itself and report it
-        self._room = self._space.room
+        self._room = self._space.room_beside(self.working.total)
+
+    @property
+    def older_bytes(self) -> int:
+        """See `LogStore.older_bytes`."""
+        return self._log.older_bytes
+
+    @property
+    def problem(self) -> str:
+        """See `LogStore.problem`."""
+        if self._log.waits_for_space:
+            return f"cannot store {self.queued_bytes:,} bytes that were under way; free some space"
+        return self.working.problem
 
     @property
     def share_bytes(self) -> int:
@@ -241,7 +254,7 @@ class WalStore:
     def takes_bytes(self) -> int:
         """See `LogStore.takes_bytes`."""
         log, space = self._log, self._space
-        taken = log.prepared_bytes // 2
+        taken = (log.prepared_bytes - log.reserve_bytes // 16) // 2  # the rest is for releases
         if not log.disk_full:
             taken = max(taken, min(space.free // 4, max(SMALL_BYTES, space.spare // 4)))
         return min(QUEUED_BYTES_MAX, taken) - log.queued_bytes
@@ -265,7 +278,7 @@ class WalStore:
         log = self._log
         if log.waits_for_space:
             return 0
-        return max(0, log.prepared_bytes - log.reserve_bytes // 2) // 4
+        return max(0, log.prepared_bytes - log.reserve_bytes // 4) // 4
 
     @property
     def disk_full(self) -> bool:

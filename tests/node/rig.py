@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from node.assembly import Member, Ports, assemble
-from node.kv.commands import encode, encode_open_session, put
+from node.kv.commands import encode, encode_noop, encode_open_session, put
 from node.lanes.client_wire import Consistency, ReadRequest, Reply, WriteRequest, decode_reply
 from node.lanes.codec import Sender, build_batch, decode_peer_frame, encode_bulk, encode_control
 from node.raft.messages import Append, Message, SnapshotPart
@@ -196,6 +196,7 @@ class SnapshotNode(Node):
     compaction = CompactionPolicy()
     hold_bytes_max = HOLD_BYTES_MAX
     piece_bytes = PIECE_BYTES
+    history_bytes = 0
 
     def boot(self) -> None:
         super().boot()
@@ -219,6 +220,7 @@ class SnapshotNode(Node):
             compaction=self.compaction,
             hold_bytes_max=self.hold_bytes_max,
             piece_bytes=self.piece_bytes,
+            noop=encode_noop(self.history_bytes),
         )
         ports = Ports(self.clock, self.wire, self.store, self.replies, snapshots)
         self.multi = assemble(member, stored, ports)

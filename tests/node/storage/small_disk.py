@@ -1,4 +1,4 @@
-"""Three nodes on one small disk: `unshare --mount python -m tests.node.storage.small_disk PLACE MIB GROUPS`.
+"""Three nodes on one small disk: `unshare --mount python -m tests.node.storage.small_disk PLACE MIB PLAY OPTION`.
 
 Mounts a disk of so many MiB, in memory, at PLACE: it goes with this process. Prints a line per scene.
 """
@@ -6,11 +6,16 @@ Mounts a disk of so many MiB, in memory, at PLACE: it goes with this process. Pr
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
 import sys
 import time
+from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
+
+from raftdeck import Admin, Consumer, LogError, Producer
 
 from cluster import ClusterSpec, LocalCluster
 from cluster.client.types import ClientError, DefiniteError
@@ -21,15 +26,17 @@ WAIT_S = 60
 VALUE = os.urandom(20_000)
 
 
-def fill(cluster: LocalCluster) -> None:
-    """Overwrite some keys until the disk has been full for a second."""
-    taken, deadline = time.monotonic(), time.monotonic() + WAIT_S
+def fill(cluster: LocalCluster, place: Path) -> None:
+    """Overwrite some keys with half as many bytes as the disk has. Then another program takes the room."""
+    total = shutil.disk_usage(place).total
+    pairs = [(b"k%d" % number, VALUE) for number in range(32)]
     with cluster.client() as client:
-        while time.monotonic() < taken + 1:
-            assert time.monotonic() < deadline, "the disk never fills up"
+        for _ in range(total // 2 // (32 * len(VALUE))):
             with suppress(ClientError):
-                client.put_many([(b"k%d" % number, VALUE) for number in range(32)], 5)
-                taken = time.monotonic()
+                client.put_many(pairs, 5)
+    with (place / "other").open("wb") as file:
+        size = shutil.disk_usage(place).free - total // 12
+        os.posix_fallocate(file.fileno(), 0, max(1, size))
 
 
 def goes_on(cluster: LocalCluster) -> None:
@@ -94,16 +101,73 @@ def away(cluster: LocalCluster) -> str:
     return next(f"n{number}" for number in (1, 2, 3) if number != leader)
 
 
-def main(place: Path, mib: str, groups: str) -> None:
-    """Play the scenes."""
-    subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={mib}m", "tmpfs", place], check=True)
+def until_full(write: Callable[[int], object]) -> int:
+    """Write until the disk has been full for two seconds. Return the number of writes."""
+    count, taken = 0, time.monotonic()
+    while time.monotonic() < taken + 2:
+        try:
+            write(count)
+        except (ClientError, LogError):
+            time.sleep(0.1)
+        else:
+            count, taken = count + 1, time.monotonic()
+    return count
+
+
+def keys(place: Path, engine: str) -> None:
+    """Fill the disk with keys, and delete them."""
+    spec = ClusterSpec(name="small", data_dir=place / "data", engine=engine)
+    with LocalCluster.launch(spec) as cluster, cluster.client() as client:
+        cluster.wait_ready(WAIT_S)
+        for scene in ("own keys", "no free byte"):
+            count = until_full(lambda n: client.put(b"%d" % n, os.urandom(100_000), WAIT_S))
+            if scene == "no free byte":
+                take_all(place)
+            for number in range(count):
+                assert client.delete(b"%d" % number, WAIT_S).code == 0
+            goes_on(cluster)
+            print(scene, flush=True)
+
+
+def records(place: Path, how: str) -> None:
+    """Fill the disk with records between those of a small log, and `remove` or `trim` them."""
+    with LocalCluster.launch(ClusterSpec(name="small", data_dir=place / "data")) as cluster:
+        cluster.wait_ready(WAIT_S)
+        endpoints, kept = cluster.endpoints(), []
+
+        def write(name: str, number: int) -> None:
+            with Producer(endpoints, name) as large, Producer(endpoints, "kept") as small:
+                small.send(b"%d" % number).result()
+                kept.append(b"%d" % number)
+                for _ in range(4):
+                    large.send(os.urandom(250_000)).result()
+
+        with Admin(endpoints) as admin:
+            admin.create("kept")
+            for name, scene in (("first", "own records"), ("second", "no free byte")):
+                admin.create(name)
+                until_full(partial(write, name))
+                if scene == "no free byte":
+                    take_all(place)
+                if how == "remove":
+                    admin.remove(name)
+                else:
+                    admin.trim(name, 0, admin.offsets(name)[0].stop)
+                goes_on(cluster)
+                print(scene, flush=True)
+        with Consumer(endpoints, "kept", follow=False) as consumer:
+            assert [entry.value for entry in consumer] == kept
+
+
+def absent(place: Path, groups: str) -> None:
+    """Fill the disk while a node is frozen."""
     spec = ClusterSpec(name="small", data_dir=place / "data", groups=int(groups))
     with LocalCluster.launch(spec) as cluster:
         cluster.wait_ready(WAIT_S)
         for scene in ("resume", "restart", "leader dies"):
             frozen = away(cluster)
             cluster.act("pause", frozen)
-            fill(cluster)
+            fill(cluster, place)
             if scene == "restart":
                 cluster.act("kill", "all")
                 cluster.act("start", "all")
@@ -111,21 +175,33 @@ def main(place: Path, mib: str, groups: str) -> None:
                 cluster.wait_for(lambda frame: frame.leader() is not None, WAIT_S)
                 cluster.act("kill", "leader")
                 cluster.act("resume", frozen)
+                with cluster.client() as client:
+                    assert client.delete(b"k2", WAIT_S).code == 0
                 cluster.act("start", "down")
             else:
                 cluster.act("resume", frozen)
             with cluster.client() as client:
                 assert client.get(b"k1", WAIT_S).item is not None
             goes_on(cluster)
+            (place / "other").unlink()
             print(scene, flush=True)
         without_a_free_byte(cluster, place)
         goes_on(cluster)
         print("no free byte", flush=True)
 
 
+def main(place: Path, mib: str, play: str, option: str) -> None:
+    """Play the scenes."""
+    subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={mib}m", "tmpfs", place], check=True)
+    {"absent": absent, "keys": keys, "records": records}[play](place, option)
+
+
 if __name__ == "__main__":
     try:
         main(Path(sys.argv[1]), *sys.argv[2:])
     finally:  # the disk goes with this process
+        subprocess.run(
+            ["du", "-ak", "--threshold=200k", sys.argv[1]], stdout=sys.stderr, check=False
+        )
         for log in sorted(Path(sys.argv[1]).glob("data/n*/node.log")):
             print(log, *log.read_text().splitlines()[-8:], sep="\n", file=sys.stderr)

@@ -90,7 +90,7 @@ def test_a_snapshot_waits_for_a_disk_that_has_space_for_it(
     compactor = follower.compactor
     assert (compactor.snapshots_taken, compactor.snapshots_failed) == (0, 1)
     assert compactor.last_failure is not None
-    assert "needs 200,050 bytes, and the disk has" in str(compactor.last_failure.error)
+    assert "needs 200,578 bytes, and the disk has" in str(compactor.last_failure.error)
     assert follower.disk.used() <= full
     assert not [name for name in follower.disk.listdir(SNAPSHOTS) if name.endswith(".snap")]
     follower.disk.capacity = None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import closing
 from dataclasses import replace
 from typing import Any, ClassVar
 
@@ -11,7 +12,18 @@ from node.kv.commands import Operation, delete, encode, put
 from node.lanes.client_wire import ReadReply, Refusal, Reply, Status, WriteReply
 from node.raft.types import Role
 from node.storage.compaction import CompactionPolicy
-from tests.node.rig import MS, SESSION, Cluster, SnapshotNode, put_entry, read_of, write_of
+from node.storage.reserve import RESERVE_FILE
+from node.storage.store import SHARES
+from tests.node.rig import (
+    MS,
+    SESSION,
+    SNAPSHOTS,
+    Cluster,
+    SnapshotNode,
+    put_entry,
+    read_of,
+    write_of,
+)
 from tests.wal.support import SMALL
 from wal.faults.memory_disk import MemoryDisk
 
@@ -51,10 +63,10 @@ class Tenant(SnapshotNode):
 class House(Cluster):
     """Three tenants, a client of their leader, and time."""
 
-    def __init__(self) -> None:
+    def __init__(self, groups: int = 1) -> None:
         SharedDisk.tenants.clear()
         SharedDisk.others = 0
-        super().__init__(3, make=Tenant)
+        super().__init__(3, groups, make=Tenant)
         self.leader = self.elect(1)
         self.acknowledged = self.sent = 0
         self.leader.runtime.write(write_of(SESSION))
@@ -128,14 +140,10 @@ def house() -> House:
 
 
 @pytest.mark.long("extended")
-def test_a_cluster_goes_on_after_log_that_is_kept_for_a_frozen_node_has_filled_its_disk(
-    house: House,
-) -> None:
+def test_log_for_an_absent_node_does_not_fill_the_disk(house: House) -> None:
     for _ in range(2):
         house.cut = {3}
-        assert not house.write(CAPACITY), "the log that node 3 needs fills the disk"
-        house.pass_time(300)
-        assert not house.write(CAPACITY), "and is kept: nothing else could bring node 3 back"
+        assert house.write(CAPACITY), "node 3 can fetch a snapshot instead"
         house.heal()
         house.pass_time(100)
         assert house.versions() == [house.acknowledged] * 3
@@ -172,14 +180,15 @@ def test_nodes_that_start_on_a_full_disk_serve_reads(house: House) -> None:
 
 
 @pytest.mark.long("extended")
-def test_a_node_that_catches_up_leaves_space_for_the_others(house: House) -> None:
-    """Node 3 needs log that the others keep for node 1: they cannot make room."""
+def test_writes_commit_after_the_leader_dies_while_another_node_is_far_behind(house: House) -> None:
     house.cut = {3}
-    assert not house.write(CAPACITY)
+    house.write(CAPACITY)
+    house.take_all()
     house.cut = {1}
-    house[2].clock.now += 1_000 * MS
-    house.pass_time(300)
-    assert house[3].disk.space("").free > len(VALUE)
+    house.pass_time(500)
+    house.leader = next(node for node in (house[2], house[3]) if node.core.role is Role.LEADER)
+    assert isinstance(house.read(), ReadReply)
+    assert house.versions() == [house.acknowledged] * 3
     house.heal()
     house.pass_time(300)
     assert house.versions() == [house.acknowledged] * 3
@@ -188,8 +197,8 @@ def test_a_node_that_catches_up_leaves_space_for_the_others(house: House) -> Non
 def test_a_leader_takes_few_writes_at_once_while_little_is_free(house: House) -> None:
     """Each node on the disk writes them all, and the reserve is not for them."""
     house.cut = {3}
-    while house.leader.store.share_bytes > 3 * len(VALUE):
-        assert house.write(len(VALUE))
+    SharedDisk.others = house.leader.disk.space("").room - SHARES * 3 * len(VALUE)
+    house.pass_time(5)
     for seq in range(1, 9):
         entry = put_entry(house.session, house.acknowledged + seq, b"k", VALUE)
         house.leader.runtime.write(write_of(entry))
@@ -251,3 +260,100 @@ def test_a_cluster_frees_its_disk_by_itself_when_keys_are_deleted(house: House) 
         assert isinstance(house.replies()[0][1], WriteReply)
     house.pass_time(300)
     assert house.write(len(VALUE)), "the snapshots are small now, and the log is released"
+
+
+def accepts(house: House, operation: Operation) -> bool:
+    house.submit(operation)
+    return isinstance(house.replies()[0][1], WriteReply)
+
+
+def reserves(house: House) -> list[int]:
+    sizes = []
+    for node in house.nodes.values():
+        with closing(node.disk.open_read(f"{SNAPSHOTS}/{RESERVE_FILE}")) as file:
+            sizes.append(file.size())
+    return sizes
+
+
+def test_the_history_does_not_keep_the_disk_full(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Tenant, "history_bytes", CAPACITY // 16)
+    house = House()
+    assert house.write(CAPACITY // 4)
+    house.fill(0)
+    assert accepts(house, delete(b"k"))
+    house.pass_time(800)
+    assert house.write(len(VALUE))
+    histories = [node.runtime.machine.state.history for node in house.nodes.values()]
+    assert len({history.oldest for history in histories}) == 1
+    assert {history.bytes_max for history in histories} == {CAPACITY // 16}
+
+
+def test_deleting_a_third_of_the_keys_that_filled_the_disk_brings_puts_back(house: House) -> None:
+    count = 0
+    for _ in range(3):
+        while accepts(house, put(b"%d" % count, VALUE)):
+            count += 1
+        house.pass_time(200)
+    for number in range(count // 3):
+        assert accepts(house, delete(b"%d" % number))
+    house.pass_time(300)
+    assert house.write(count // 6 * len(VALUE))
+
+
+def test_quiet_groups_do_not_keep_the_disk_full_for_an_absent_node() -> None:
+    house = House(groups=2)
+    house.pass_time(100)
+    house.cut = {3}
+    house.pass_time(100)
+    for node in house.nodes.values():
+        if (quiet := node.multi.groups[1]).core.role is Role.LEADER:
+            assert quiet.write_own([put(b"quiet", bytes(1000))], node.clock.now)
+    assert house.write(CAPACITY // 8)
+    house.take_all()
+    house.pass_time(500)
+    assert house.write(len(VALUE))
+
+
+@pytest.mark.parametrize("left", ["000000-0000000000000009.snap.tmp", RESERVE_FILE])
+def test_a_kill_while_the_reserve_is_used_or_refilled_does_not_lose_it(
+    house: House, left: str
+) -> None:
+    """Space that a node returns to the disk goes to whoever writes next."""
+    for node in house.nodes.values():
+        node.disk.kill()
+        if left == RESERVE_FILE:
+            with closing(node.disk.open(f"{SNAPSHOTS}/{left}")) as file:
+                file.truncate(0)
+        else:
+            node.disk.rename(f"{SNAPSHOTS}/{RESERVE_FILE}", f"{SNAPSHOTS}/{left}")
+            node.disk.before = lambda *_: house.take_all()
+        node.boot()
+    assert reserves(house) == [SMALL.reserve] * 3
+
+
+def test_snapshots_that_fail_on_a_full_disk_do_not_lose_the_reserve(house: House) -> None:
+    assert accepts(house, put(b"more than the reserve", VALUE))
+    assert house.write(CAPACITY // 16)
+    for node in house.nodes.values():
+        node.disk.before = lambda *_: house.take_all()
+    house.take_all()
+    house.pass_time(400)
+    assert "cannot write a snapshot" in house.leader.multi.compactor.problem
+    for node in house.nodes.values():
+        node.disk.before = lambda *_: None
+    assert accepts(house, delete(b"more than the reserve"))
+    house.pass_time(700)
+    assert house.write(len(VALUE))
+    assert reserves(house) == [SMALL.reserve] * 3
+
+
+def test_a_large_put_under_way_commits_when_the_nodes_have_released_their_logs(
+    house: House,
+) -> None:
+    assert house.write(CAPACITY // 16)
+    house.submit(put(b"large", bytes(100_000)))
+    house.deliver()
+    house.deliver()
+    assert all(node.store.queued_bytes > 100_000 for node in house.nodes.values())
+    house.take_all()
+    assert isinstance(house.replies()[0][1], WriteReply)

@@ -1,4 +1,4 @@
-"""A disk that three real nodes share fills up with log that they keep for a frozen one."""
+"""A disk that three real nodes share fills up, and writes resume."""
 
 from __future__ import annotations
 
@@ -13,27 +13,35 @@ pytestmark = pytest.mark.process
 
 NAMESPACE = ("unshare", "--mount", "--propagation", "private")
 """What is mounted in it ends with the process."""
+SCENES = {
+    "absent": ["resume", "restart", "leader dies", "no free byte"],
+    "keys": ["own keys", "no free byte"],
+    "records": ["own records", "no free byte"],
+}
+SHORT = [(64, "absent", 1), (200, "records", "remove")]
+LONG = [
+    *[(200, "absent", 1), (500, "absent", 1), (300, "absent", 32), (200, "records", "trim")],
+    *[(200, "keys", engine) for engine in ("memory", "lmdb", "rocksdb")],
+]
 
 
 @pytest.mark.parametrize(
-    ("mib", "groups"),
+    ("mib", "play", "option"),
     [
-        pytest.param(64, 1, marks=pytest.mark.long("crashes")),
-        *(
-            pytest.param(*x, marks=pytest.mark.long("scale"))
-            for x in [(200, 1), (500, 1), (300, 32)]
-        ),
+        *(pytest.param(*x, marks=pytest.mark.long("crashes")) for x in SHORT),
+        *(pytest.param(*x, marks=pytest.mark.long("scale")) for x in LONG),
     ],
 )
 @pytest.mark.linux
-def test_a_cluster_comes_back_from_a_full_disk_by_itself(home: Path, mib: int, groups: int) -> None:
+def test_a_cluster_comes_back_from_a_full_disk(
+    home: Path, mib: int, play: str, option: object
+) -> None:
     place = home / "disk"
     place.mkdir()
     trial = [*NAMESPACE, "mount", "-t", "tmpfs", "tmpfs", str(place)]
     if os.geteuid() or subprocess.run(trial, capture_output=True, check=False).returncode:
         pytest.skip("a small disk cannot be mounted here")
     command = [*NAMESPACE, sys.executable, "-m", "tests.node.storage.small_disk", str(place)]
-    command += [str(mib), str(groups)]
+    command += [str(mib), play, str(option)]
     played = subprocess.run(command, capture_output=True, text=True, timeout=300, check=False)
-    scenes = ["resume", "restart", "leader dies", "no free byte"]
-    assert played.stdout.splitlines() == scenes, played.stderr
+    assert played.stdout.splitlines() == SCENES[play], played.stderr
