@@ -246,7 +246,7 @@ class Committer:
                 return None  # a file grows alone
             found = self._job([*reserve.grow(self.policy)], self.head.durable, alone=True)
         if found is None and self._queue and (not self.policy.gather_us or self._is_due(now_ns)):
-            if reserve.cramped and not reserve.admit():
+            if reserve.cramped and not reserve.admit(self._unbuilt_bytes):
                 self.state = CommitterState.FULL
                 return None
             self._segment_end = reserve.segment_end()  # once per job, because it may change

@@ -50,6 +50,8 @@ class Reserve:
         self._long_bytes = max(LONG_BYTES, 2 * pool.reserve_bytes)
         self.cramped = False
         """Whether the disk had no space for the reserve."""
+        self._overflows = False
+        """Whether more is queued than prepared, as `admit` found it."""
         self._may_grow = True
         """Whether to try it. Not after a failure, until `retry`."""
         self._wanted = 0
@@ -78,13 +80,21 @@ class Reserve:
 
     def prepared_end(self) -> int:
         """Return the offset up to which the next job needs no new space."""
-        if self.cramped and not self._pool and self._queue[0][1][0] == Kind.BATCH:
+        if self.cramped and self._overflows:  # only the next record, without the batches behind it
+            return min(self._head.filled_to, self._head.offset + self._next_bytes())
+        if self.cramped and not self._pool and self._is_batch_next():
             return self._head.filled_to - self._pool.reserve_bytes // _RELEASES_SHARE
         return self._head.filled_to
 
-    def admit(self) -> bool:
-        """Tell whether a cramped log can write its next record. If not, try to put a release first."""
-        return self._takes_next() or (self._advance_release() and self._takes_next())
+    def admit(self, queued_bytes: int) -> bool:
+        """Tell whether a cramped log can write its next record. If not, try to put a release first.
+
+        Batches that do not all fit would only use up the reserve, and then wait anyway.
+        """
+        self._overflows = queued_bytes > self.ahead
+        if not (self._overflows and self._is_batch_next()) and self._takes_next():
+            return True
+        return self._advance_release() and self._takes_next()
 
     def _takes_next(self) -> bool:
         """A record may use half of what is left. The rest is for terms and votes after the next start."""
@@ -106,6 +116,10 @@ class Reserve:
             if handle.again or kind in (Kind.RELEASE, Kind.TRUNCATE):
                 concerned.add(group)
         return False
+
+    def _is_batch_next(self) -> bool:
+        _, (kind, *_), _ = self._queue[0]
+        return kind == Kind.BATCH
 
     def _next_bytes(self) -> int:
         return frame_size(self._queue[0][1][5]) if self._queue else 0

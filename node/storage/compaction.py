@@ -291,7 +291,7 @@ class Compactor:
         pause = min(max(RETRY_NS_MIN, 2 * last_pause), RETRY_NS_MAX)
         # Nodes that share a full disk take turns: it may have space for only one of their snapshots.
         node = self._groups[done.group].core.config.node
-        delay = pause * (node % 8) // 8 if self._store.disk_full else 0
+        delay = last_pause * (node % 8) // 8 if self._store.disk_full else 0
         self._retries[done.group] = pause, self._clock.now_ns() + pause + delay
 
     def take_again(self, group: GroupId) -> None:

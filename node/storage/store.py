@@ -242,7 +242,10 @@ class WalStore:
     def problem(self) -> str:
         """See `LogStore.problem`."""
         if self._log.waits_for_space:
-            return f"cannot store {self.queued_bytes:,} bytes that were under way; free some space"
+            return (
+                f"cannot store {self.queued_bytes:,} bytes that were under way;"
+                " free some space, or restart the node"
+            )
         return self.working.problem
 
     @property

@@ -316,9 +316,15 @@ def test_quiet_groups_do_not_keep_the_disk_full_for_an_absent_node() -> None:
 
 @pytest.mark.parametrize("left", ["000000-0000000000000009.snap.tmp", RESERVE_FILE])
 def test_a_kill_while_the_reserve_is_used_or_refilled_does_not_lose_it(
-    house: House, left: str
+    house: House, left: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Space that a node returns to the disk goes to whoever writes next."""
+
+    def unlink(disk: SharedDisk, path: str) -> None:
+        MemoryDisk.unlink(disk, path)
+        house.take_all()
+
+    monkeypatch.setattr(SharedDisk, "unlink", unlink)
     for node in house.nodes.values():
         node.disk.kill()
         if left == RESERVE_FILE:
@@ -326,7 +332,6 @@ def test_a_kill_while_the_reserve_is_used_or_refilled_does_not_lose_it(
                 file.truncate(0)
         else:
             node.disk.rename(f"{SNAPSHOTS}/{RESERVE_FILE}", f"{SNAPSHOTS}/{left}")
-            node.disk.before = lambda *_: house.take_all()
         node.boot()
     assert reserves(house) == [SMALL.reserve] * 3
 
@@ -357,3 +362,18 @@ def test_a_large_put_under_way_commits_when_the_nodes_have_released_their_logs(
     assert all(node.store.queued_bytes > 100_000 for node in house.nodes.values())
     house.take_all()
     assert isinstance(house.replies()[0][1], WriteReply)
+
+
+@pytest.mark.parametrize("sizes", [[100_000], [3_000] * 30], ids=["large", "many"])
+def test_puts_under_way_that_find_no_space_are_reported_and_spare_the_reserve(
+    house: House, sizes: list[int]
+) -> None:
+    for size in sizes:
+        house.submit(put(b"large", bytes(size)))
+        house.deliver()
+    house.deliver()
+    house.take_all()
+    house.pass_time(5)
+    assert "bytes that were under way" in house.leader.multi.compactor.problem
+    start_without_a_free_byte(house)
+    assert accepts(house, delete(b"k"))
