@@ -7,6 +7,7 @@ GUARDS = {
     "etcd": "etcd's API under faults, and the comparison with a real etcd",
     "kafka": "Kafka's clients while brokers die",
     "dlog": "the distributed log and its transactions",
+    "walk": "an operator's actions in a seeded random order, compared with a model",
 }
 
 OTHERS = {

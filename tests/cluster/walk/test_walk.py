@@ -1,0 +1,18 @@
+"""The short run of the operator's walk (docs/contributing/testing.md)."""
+
+import pytest
+
+from tests.cluster.walk.run import best_disk, run_walk
+
+pytestmark = [pytest.mark.process, pytest.mark.long("walk"), pytest.mark.timeout(900)]
+
+
+@pytest.mark.parametrize("seed", [5, 55, 58])
+def test_a_cluster_holds_what_the_model_holds_after_an_operators_actions(seed, tmp_path):
+    if failure := run_walk(seed, tmp_path, best_disk()):
+        journal = "".join(path.read_text() for path in tmp_path.glob("journal.txt"))
+        again = f"python -m tests.cluster.walk.run {seed}"
+        pytest.fail(
+            f"{journal}\nseed {seed}, {failure}\nevidence: {tmp_path}\nto repeat: {again}",
+            pytrace=False,
+        )
