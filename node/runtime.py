@@ -85,8 +85,6 @@ class GroupRuntime:
         self.bytes_applied = 0
         self.bytes_at_snapshot = 0
         """`bytes_applied` when the latest snapshot began."""
-        self.state_at_snapshot = 0
-        """Size of the state at that time."""
         self.compression = BatchCompression(Codec.NONE, lambda: 0)
         """All groups of the node share it (see `node.assembly`)."""
         self.noop = encode_noop()
@@ -136,7 +134,6 @@ class GroupRuntime:
         """Set the applied index at start. The machine was loaded from `snapshot`."""
         self.core.restored(snapshot.place, snapshot.membership)
         self.applied = snapshot.place.index
-        self.state_at_snapshot = self.machine.state_bytes
 
     def resumed(self, index: Index) -> None:
         """Set the applied index at start. The machine has kept its state on disk up to `index`."""
