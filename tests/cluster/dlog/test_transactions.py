@@ -29,6 +29,7 @@ from cluster.dlog.percolator.transaction import Transaction
 from cluster.dlog.transactions import Transactions, producer_of
 from dashboard.cli.main import main
 from node.kv.model import Compact, Delete, Grant, Put, RefusedError, Txn
+from node.kv.reserved import Scope
 from tests.support.dlog import WAIT_S, launched, numbered, read, write
 from tests.support.waiting import until
 
@@ -351,7 +352,8 @@ def test_a_member_cannot_commit_in_another_generation_with_the_same_number(admin
     write(admin, numbered(0, 3))
     with GroupConsumer(admin.endpoints, "log", "again", session_s=WAIT_S) as old:
         assert polled(old, 3) == [0, 1, 2]
-        Store(admin.map).do(Delete(*with_prefix(key_of("again", ""))))  # as before its first member
+        store = Store(admin.map, scope=Scope.INTERNAL)
+        store.do(Delete(*with_prefix(key_of("again", ""))))  # as before its first member
         with GroupConsumer(admin.endpoints, "log", "again", session_s=WAIT_S) as new:
             assert new.generation == old.generation
             with pytest.raises(RebalancedError):
