@@ -62,16 +62,20 @@ LOOK_S: Final = 0.02
 
 
 def save(
-    cluster: LocalCluster, path: Path, timeout_s: float, fs: OsFilesystem | None = None
+    cluster: LocalCluster,
+    path: Path,
+    timeout_s: float,
+    fs: OsFilesystem | None = None,
+    show: Callable[[str], None] = lambda _: None,
 ) -> list[GroupTotals]:
-    """Write a backup to `path`. The cluster's files are read through `fs`.
+    """Write a backup to `path`. The cluster's files are read through `fs`; `show` is told of waits.
 
     `UnavailableError` if no node answers, or writes a snapshot, for `timeout_s`.
     """
     cluster.spec.require_local("snapshot save")
     require_new(path)
     try:
-        with hold_files(cluster.spec.data_dir), _Nodes(cluster, timeout_s, fs) as nodes:
+        with hold_files(cluster.spec.data_dir), _Nodes(cluster, timeout_s, fs, show) as nodes:
             return write_backup(path, nodes.spec, nodes.snapshots(), nodes.logs, fs)
     except ClientError as error:
         raise UnavailableError(f"{error}; nothing was saved") from None
@@ -80,7 +84,14 @@ def save(
 class _Nodes(Closing):
     """Asks the nodes of a cluster for their snapshots, and reads their records."""
 
-    def __init__(self, cluster: LocalCluster, timeout_s: float, fs: OsFilesystem | None) -> None:
+    def __init__(
+        self,
+        cluster: LocalCluster,
+        timeout_s: float,
+        fs: OsFilesystem | None,
+        show: Callable[[str], None],
+    ) -> None:
+        self._show = show
         self.spec = load_spec(cluster.spec.data_dir) or cluster.spec
         self._fs = fs or OsFilesystem()
         self._states: dict[int, PartitionState] = {}
@@ -176,8 +187,11 @@ class _Nodes(Closing):
         if control is None:
             control = self._controls[node] = Control(self._cluster.run_dir, node)
         answer = control.request("snapshot", {"group": group}, ASK_S)
-        index = answer["applied"]
+        index, began = answer["applied"], time.monotonic()
         while answer["snapshot"] < index:
+            self._show(
+                f"n{node} writes a snapshot of group {group}, {time.monotonic() - began:.0f} s"
+            )
             if answer["writing"]:  # a large state takes minutes
                 self._deadline = time.monotonic() + self._timeout_s
             self._wait(f"n{node} does not finish its snapshot of group {group}; see: raftdeck logs")

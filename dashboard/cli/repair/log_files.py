@@ -136,13 +136,19 @@ class WatchedFilesystem(OsFilesystem):
         """Count bytes."""
         self._bytes += count
         now = time.monotonic()
-        if now >= self._next and sys.stderr.isatty():
-            self._next = now + _EVERY_S
-            self._shown = True
+        if now >= self._next:
             megabytes = self._bytes / 1e6
-            speed = megabytes / (now - self._began)
-            sys.stderr.write(f"\r\x1b[K{self._what}: {megabytes:,.0f} MB, {speed:,.0f} MB/s")
-            sys.stderr.flush()
+            self.show(f"{megabytes:,.0f} MB, {megabytes / (now - self._began):,.0f} MB/s")
+
+    def show(self, text: str) -> None:
+        """Replace the line, unless that was done a moment ago."""
+        now = time.monotonic()
+        if now >= self._next:
+            self._next = now + _EVERY_S
+            if sys.stderr.isatty():
+                self._shown = True
+                sys.stderr.write(f"\r\x1b[K{self._what}: {text}")
+                sys.stderr.flush()
 
 
 class _WatchedFile:

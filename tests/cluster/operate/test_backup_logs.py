@@ -199,7 +199,9 @@ def test_recovery_names_a_damaged_segment_and_keeps_the_others(data, ask):
         shutil.rmtree(data / node)
     flip(next(data.glob("archive/*-0-4-7-*.parquet")))
     assert spans(ask("recover", data, "--yes", "-n", 1), "archive") == [("clicks", 4, 7)]
-    with started(data) as (cluster, _), pytest.warns(Warning, match="clicks"):
+    with started(data) as (cluster, _), Warehouse(cluster, timeout=WAIT_S) as warehouse:
+        warehouse.sql("SELECT n FROM clicks")
+        assert "partition 0, 4 to 6" in warehouse.warnings[0]
         assert column(cluster) == [0, 1, 2, 3, 7, 8, 9]
 
 
