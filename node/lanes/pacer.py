@@ -175,6 +175,7 @@ class Pacer(Generic[T]):
         """Take the receipt of a piece. It also stands for all earlier ones."""
         if not self._sent or not self._sent[0].number <= number <= self._sent[-1].number:
             return
+        sent = self._sent[0]
         while self._sent and self._sent[0].number <= number:
             sent = self._sent.popleft()
             self._under_way -= sent.length
