@@ -105,11 +105,8 @@ def until_full(write: Callable[[int], object]) -> int:
     """Write until the disk has been full for two seconds. Return the number of writes."""
     count, taken = 0, time.monotonic()
     while time.monotonic() < taken + 2:
-        try:
+        with suppress(ClientError, LogError):
             write(count)
-        except (ClientError, LogError):
-            time.sleep(0.1)
-        else:
             count, taken = count + 1, time.monotonic()
     return count
 
