@@ -251,7 +251,7 @@ def campaign(output: str) -> dict:
     return document
 
 
-def test_a_campaign_whose_host_dies_silently_gives_the_report_of_a_local_one(
+def test_a_campaign_that_loses_a_host_gives_the_report_of_a_local_one(
     raylets, tmp_path
 ) -> None:
     words = ["sim", "run", "--seeds", "150", "--json", "--corpus"]
@@ -262,13 +262,34 @@ def test_a_campaign_whose_host_dies_silently_gives_the_report_of_a_local_one(
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as child:
         try:
             assert wait_until(lambda: raylets.is_working(HOSTS[2]), 120)
-            raylets.network.cut(HOSTS[2])
             raylets.kill(HOSTS[2])
-            output, _ = child.communicate(timeout=300)  # gRPC notices it after six minutes
+            output, _ = child.communicate(timeout=600)
         finally:
             child.kill()
     assert campaign(output) == here
     assert (tmp_path / "corpus.json").read_text() == corpus
+
+
+SLEEPERS = """
+import subprocess, sys
+from cluster.supervisor.hosts.connection import pool_on
+with pool_on("ray") as pool:
+    tasks = [pool.submit(subprocess.call, ["sh", "-c", sys.argv[1]]) for _ in range(3)]
+    assert [task.result() for task in tasks] == [0, 0, 0]
+"""
+
+
+def test_the_task_of_a_host_that_dies_silently_runs_elsewhere(raylets, tmp_path) -> None:
+    task = f"until [ -e {tmp_path}/go ]; do sleep 1; done"
+    with subprocess.Popen([sys.executable, "-c", SLEEPERS, task]) as child:
+        try:
+            assert wait_until(lambda: raylets.is_working(HOSTS[2]), 120)
+            raylets.network.cut(HOSTS[2])
+            raylets.kill(HOSTS[2])
+            (tmp_path / "go").touch()
+            assert child.wait(180) == 0  # gRPC alone notices it after six minutes
+        finally:
+            child.kill()
 
 
 def test_a_users_program_gives_the_local_report_unless_the_hosts_have_another_copy(

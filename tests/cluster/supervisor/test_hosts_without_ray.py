@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import fcntl
 import signal
+import sys
 import threading
 from concurrent.futures import Future
+from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 from unittest.mock import Mock
@@ -17,7 +19,8 @@ from cluster.operate.stored import remove_data
 from cluster.sim.campaigns.campaign import Campaign
 from cluster.sim.campaigns.parallel import spread
 from cluster.spec import ClusterSpec, prepare_data_dir
-from cluster.supervisor.hosts import keeper
+from cluster.supervisor.hosts import code, keeper
+from cluster.supervisor.hosts.connection import RayPool, call_checked, connect
 from cluster.supervisor.hosts.homes import Hosts, RemoteHome
 from cluster.supervisor.hosts.keeper import Keeper
 from cluster.supervisor.hosts.placement import Placement, owner_of
@@ -184,3 +187,48 @@ def test_the_end_of_a_remote_node_wakes_the_supervisor_with_sigchld(tmp_path) ->
         signal.signal(signal.SIGCHLD, before)
         home.leave()
         home.thread.join()
+
+
+def test_removing_the_data_also_removes_the_key_that_a_killed_keeper_left(hosted, tmp_path):
+    assert list(tmp_path.glob("run/hosted.*"))
+    assert is_removed_by(hosted)
+    assert not list(tmp_path.glob("run/hosted.*"))
+
+
+def test_a_pool_submits_unfinished_tasks_again_when_ray_loses_a_host(monkeypatch, capfd):
+    monkeypatch.setattr("cluster.supervisor.hosts.connection.WATCH_S", 0.01)
+    tasks, ray = [Future() for _ in range(3)], Mock(cluster_resources=lambda: {"CPU": 2})
+    ray.nodes.return_value = hosts = [
+        {"NodeID": x, "NodeManagerAddress": x, "Alive": True, "Resources": {"CPU": 1}} for x in "ab"
+    ]
+    remote = ray.remote()().remote
+    remote.return_value.future.side_effect = tasks
+    with closing(RayPool(ray)) as pool:
+        finished, stuck = pool.submit(abs, -1), pool.submit(abs, -2)
+        tasks[0].set_result(1)
+        tasks[2].set_result(2)
+        until(lambda: ray.nodes.call_count > 1)
+        hosts[1]["Alive"] = False
+        assert (finished.result(60), stuck.result(60)) == (1, 2)
+    assert [call.args[-1] for call in remote.call_args_list] == [-1, -2, -2]
+    assert "Ray has lost b" in capfd.readouterr().err
+
+
+def test_a_host_with_other_code_of_raftdeck_runs_no_task_and_no_node(tmp_path, monkeypatch):
+    monkeypatch.setattr(code, "packages", lambda: [tmp_path])
+    monkeypatch.setattr(code, "code_digest", code.code_digest.__wrapped__)
+    (tmp_path / "raft.py").write_text("new")
+    ours = code.code_digest()
+    assert call_checked(ours, abs, -1) == 1
+    (tmp_path / "raft.py").write_text("old")
+    with pytest.raises(OSError, match="differs from yours"):
+        call_checked(ours, abs, -1)
+    with pytest.raises(OSError, match="differs from yours"):
+        Keeper().check_code(ours)
+
+
+def test_an_address_that_would_start_a_new_ray_is_refused(monkeypatch):
+    monkeypatch.setitem(sys.modules, "ray", None)
+    monkeypatch.setenv("RAY_ADDRESS", "local")
+    with pytest.raises(CommandError, match="would start a new Ray"):
+        connect("ray")
