@@ -178,7 +178,14 @@ class Hosts:
         """Know the hosts for new nodes, so that the main thread need not ask Ray."""
         while not self._closing.wait(WATCH_S):
             with contextlib.suppress(Exception):  # Ray is lost; the keepers' threads report that
-                self._alive = hosts_of(self.ray) or self._alive
+                alive = hosts_of(self.ray) or self._alive
+                joined = set(alive) - set(self._alive)
+                for home in list(self._homes.values()):
+                    if (
+                        home.host in joined and home.has_left
+                    ):  # its thread no longer probes the host
+                        home.is_lost = False
+                self._alive = alive
 
 
 class RemoteHome:
@@ -202,7 +209,7 @@ class RemoteHome:
         self._orders: list[Order] = []
         self._usage = Usage(False, None, None)
         self._ended: int | None = None
-        self._is_leaving = False
+        self.has_left = False
         self._keeper: Any = None
         self._shared: object = None
         """The addresses and rules that the host has."""
@@ -264,7 +271,7 @@ class RemoteHome:
         self._config_path.unlink(missing_ok=True)
         self.log.close()
         with self._changed:
-            self._is_leaving = True
+            self.has_left = True
             self._shall_run = self.is_back = False
             self._changed.notify()
 
@@ -287,10 +294,10 @@ class RemoteHome:
         hurry = 0
         while True:
             with self._changed:
-                if not self._orders and not self._is_leaving:
+                if not self._orders and not self.has_left:
                     idle_s, busy_s = RETRY_S if self.is_lost else None, HURRY_S if hurry else LOOK_S
                     self._changed.wait(busy_s if self._is_alive else idle_s)
-                if self._is_leaving:
+                if self.has_left:
                     break
                 is_alive, orders = self._is_alive, list(self._orders)
             if not is_alive:
@@ -369,7 +376,7 @@ class RemoteHome:
                     self._silent_s = waited_s
                 self._hosts.require(self.host or "")
                 with self._changed:
-                    is_urgent = self._is_leaving or ("signal", signal.SIGKILL) in self._orders
+                    is_urgent = self.has_left or ("signal", signal.SIGKILL) in self._orders
                 if waited_s > (ANSWER_S if is_urgent else limit_s):
                     raise TimeoutError(f"no answer in {waited_s:.0f} s")
         finally:

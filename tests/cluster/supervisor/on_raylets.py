@@ -251,9 +251,7 @@ def campaign(output: str) -> dict:
     return document
 
 
-def test_a_campaign_that_loses_a_host_gives_the_report_of_a_local_one(
-    raylets, tmp_path
-) -> None:
+def test_a_campaign_that_loses_a_host_gives_the_report_of_a_local_one(raylets, tmp_path) -> None:
     words = ["sim", "run", "--seeds", "150", "--json", "--corpus"]
     here = campaign(run(*words, tmp_path / "corpus.json"))
     corpus = (tmp_path / "corpus.json").read_text()
