@@ -64,7 +64,7 @@ def gathered(tmp_path):
     ],
 )
 def test_a_transaction_has_one_outcome_in_all_partitions(
-    gathered, state, second, live, markers, told
+    gathered, state, second, *, live, markers, told
 ):
     others = (batch(offset, origin, partition=1) for offset, origin in enumerate(second))
     logs = gathered([batch(0, DATA), batch(1, COMMIT), *others], state, live=live)
