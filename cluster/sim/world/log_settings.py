@@ -133,7 +133,8 @@ class SettingsUsers(LogUsers):
         else:
             self._others = changes.without_log(self._others, "scratch")
             if self._stream.chance(300):
-                await self._publish(self._log)
+                if self._stream.chance(500):  # otherwise no node sees the removal
+                    await self._publish(self._log)
                 self._others = Catalog()
         await self._publish(self._log)
 
