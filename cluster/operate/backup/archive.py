@@ -124,7 +124,9 @@ class Backup:
             with suppress(tarfile.TarError), tarfile.open(path, "r:") as archive:
                 members.extend(_Member(m.name, m.offset_data, m.size) for m in archive)
             if not members or members[0].name != _TITLE:
-                raise UsageError(f"{path}: no backup of raftdeck's, or its beginning is damaged")
+                raise UsageError(
+                    f"{path}: no backup of raftdeck's, or its beginning is damaged; if it is compressed, decompress it"
+                )
             title, self._members = members[0], members[1:]
             self._named = {member.name: member for member in members}
             with closing(self._open(title)) as file:
