@@ -246,6 +246,8 @@ class WalStore:
                 f"cannot store {self.queued_bytes:,} bytes that were under way;"
                 " free some space, or restart the node"
             )
+        if self.disk_full and not self.delete_bytes_max:
+            return "cannot store even a delete; free some space"
         return self.working.problem
 
     @property
@@ -254,10 +256,18 @@ class WalStore:
         return self._room // SHARES
 
     @property
+    def _last_bytes(self) -> int:
+        """Space for deletes on a full disk. A log without its own reserve uses that of the disk."""
+        log, space = self._log, self._space
+        if log.reserve_bytes or log.disk_full:
+            return log.prepared_bytes
+        return max(log.prepared_bytes, min(space.free, space.reserve) // SHARES)
+
+    @property
     def takes_bytes(self) -> int:
         """See `LogStore.takes_bytes`."""
         log, space = self._log, self._space
-        taken = (log.prepared_bytes - log.reserve_bytes // 16) // 2  # the rest is for releases
+        taken = (self._last_bytes - log.reserve_bytes // 16) // 2  # the rest is for releases
         if not log.disk_full:
             taken = max(taken, min(space.free // 4, max(SMALL_BYTES, space.spare // 4)))
         return min(QUEUED_BYTES_MAX, taken) - log.queued_bytes
@@ -281,7 +291,7 @@ class WalStore:
         log = self._log
         if log.waits_for_space:
             return 0
-        return max(0, log.prepared_bytes - log.reserve_bytes // 4) // 4
+        return max(0, self._last_bytes - log.reserve_bytes // 4) // 4
 
     @property
     def disk_full(self) -> bool:

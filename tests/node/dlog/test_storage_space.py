@@ -25,7 +25,9 @@ class Node:
 
     def __init__(self, kept_bytes: int, count: int) -> None:
         self.fs, self.now = MemoryDisk(), 0
-        self.disk, _, _ = open_store(self.fs)
+        self.disk, driver, _ = open_store(self.fs)
+        while driver.pump():
+            pass
         options = OpenOptions(SyncPolicy(segment_bytes=16 * MIB, driver="inline"))
         opened = Log.open(self.fs, "/dlog", IDENTITY, options)
         self.storage = Storage(opened, self.disk, lambda: None)

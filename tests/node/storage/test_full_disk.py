@@ -377,3 +377,17 @@ def test_puts_under_way_that_find_no_space_are_reported_and_spare_the_reserve(
     assert "bytes that were under way" in house.leader.multi.compactor.problem
     start_without_a_free_byte(house)
     assert accepts(house, delete(b"k"))
+
+
+@pytest.mark.parametrize("prepare", ["append", "fallocate", "zero_fill"])
+def test_a_log_without_prepared_space_takes_deletes_while_the_disk_has_some(
+    house: House, prepare: str
+) -> None:
+    for node in house.nodes.values():
+        node.policy = replace(SMALL, prepare=prepare)
+        node.boot()
+    house.leader = house.elect(1)
+    assert house.write(2 * SEGMENT)
+    house.fill()
+    for _ in range(20):
+        assert accepts(house, delete(b"k" * 1000))
