@@ -1,6 +1,7 @@
 """Steps that meet a disaster with what the manual advises: lost nodes, damaged files and full disks."""
 
 import copy
+import json
 import shutil
 from contextlib import suppress
 
@@ -110,6 +111,8 @@ def fill_disk(desk, rng):
         log_steps.send(desk, log, [Record(x) for x in heap])
     desk.settle()
     free_bytes = rng.choice([0, 1 << 20, 20 << 20])
+    if json.loads((desk.data / "CLUSTER.json").read_text())["wal"]["prepare"] == "append":
+        free_bytes = 20 << 20  # such a log holds no space in advance, so deletes need the reserve
     if desk.disk.is_mount():
         desk.note(f"  another program leaves {free_bytes} bytes of the disk")
         with disk.filled(desk.disk, free_bytes):
