@@ -181,9 +181,8 @@ class Hosts:
                 alive = hosts_of(self.ray) or self._alive
                 joined = set(alive) - set(self._alive)
                 for home in list(self._homes.values()):
-                    if (
-                        home.host in joined and home.has_left
-                    ):  # its thread no longer probes the host
+                    # The thread of a node that has left no longer probes its host.
+                    if home.host in joined and home.has_left:
                         home.is_lost = False
                 self._alive = alive
 
@@ -385,9 +384,8 @@ class RemoteHome:
 
     def _is_refusal(self, error: Exception) -> bool:
         """Tell whether the host has answered with an error that waiting does not mend."""
-        if isinstance(
-            error, BlockingIOError
-        ):  # the node runs; after a loss, Ray is about to end it
+        # The node still runs. After a loss, Ray is about to end it.
+        if isinstance(error, BlockingIOError):
             return not self.is_lost
         return isinstance(error, OSError) and not isinstance(error, ConnectionError | TimeoutError)
 

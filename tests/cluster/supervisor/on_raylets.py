@@ -56,7 +56,7 @@ def shared_raylets(module_home: Path) -> Iterator[Raylets]:
 def raylets(shared_raylets: Raylets) -> Raylets:
     """Three living hosts, also after a test that has killed one."""
     for host in HOSTS:
-        if host not in shared_raylets.hosts:
+        if host not in shared_raylets.hosts or shared_raylets.hosts[host].poll() is not None:
             shared_raylets.start(host)
     return shared_raylets
 
@@ -240,7 +240,7 @@ def test_a_bench_measures_nodes_on_the_hosts_and_judges_no_goal(raylets, words: 
     assert all(x["value"] is not None and x["goal"] is None for x in report["ratios"])
 
 
-def test_a_bench_refuses_a_part_that_needs_one_machine(shared_raylets) -> None:
+def test_a_bench_refuses_a_part_that_needs_one_machine() -> None:
     words = ["bench", "dlog", "--only", "failover", "--on", "ray"]
     assert "one clock" in run(*words, code=Exit.USAGE)
 
