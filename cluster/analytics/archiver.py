@@ -72,13 +72,16 @@ class Archiver:
 
     def tables(self) -> list[tuple[LogSpec, Table]]:
         """Return the logs to archive. Delete the archives of removed logs."""
-        self._take_over()
         tables, catalog = self._catalog.tables(), self._admin.catalog()
         removed = tables.keys() & catalog.removed
         if removed and not is_held(self._directory.parent):
             remove_segments(self._directory, lambda place, _: place.log in removed)
+            self._take_over()  # a put, for which a full disk may have space only now
             for log in removed:
                 self._catalog.drop_table(log)
+        if not self._is_owner:
+            self._take_over()
+            return self.tables()
         return [(log, tables[id_of(log)]) for log in catalog.logs if id_of(log) in tables]
 
     def step(self, log: LogSpec, table: Table) -> bool:

@@ -6,6 +6,7 @@ rows. That is the sparse index, for offsets and for times.
 
 from __future__ import annotations
 
+import errno
 import re
 import secrets
 import shutil
@@ -23,6 +24,7 @@ from cluster.analytics.fields import text_of
 from cluster.analytics.rows import values_in
 from cluster.dlog.errors import LogError
 from node.limits import MIB
+from wal import OsFilesystem
 from wal.checksum import crc32c
 from wal.common.system.sync import sync, sync_path
 
@@ -55,6 +57,24 @@ class FileName(NamedTuple):
 def write_segment(directory: Path, rows: pa.Table, table: Table, place: FileName) -> Segment:
     """Write the rows of some offsets durably, under a new name. Raises OSError."""
     name = "-".join([table.log[:100], *map(str, place), secrets.token_hex(4)]) + ".parquet"
+    try:
+        _require_room(directory)
+        segment = _write(directory, name, rows, table, place)
+        _require_room(directory)
+    except Exception:
+        shutil.rmtree(index_path(directory / name), ignore_errors=True)
+        (directory / name).unlink(missing_ok=True)
+        raise
+    return segment
+
+
+def _require_room(directory: Path) -> None:
+    """Leave the disk's reserve to the nodes. Without it, they would refuse to list the segment."""
+    if not OsFilesystem().space(str(directory)).room:
+        raise OSError(errno.ENOSPC, "the disk is full; remove a log, or free some space")
+
+
+def _write(directory: Path, name: str, rows: pa.Table, table: Table, place: FileName) -> Segment:
     order = [(column, "ascending") for column in (*table.sort_by, "offset")]
     rows = rows.sort_by(order) if table.sort_by or not _is_in_order(rows["offset"]) else rows
     plain = [x for x in rows.column_names if x not in (*_RISING, "value")]
