@@ -105,24 +105,64 @@ def run(config: NodeConfig, parsed: argparse.Namespace, disk: DiskFaults) -> int
     keep_freed_memory()
     sys.setswitchinterval(SWITCH_S)
     require(CODECS[config.compression])
-    with _starting(config):
-        guard = LogGuard(config.data_dir)
+    wake, signals = Wake(), _StopSignals()
     try:
-        return _run_guarded(config, parsed, disk, guard)
+        while True:
+            with _starting(config):
+                guard = LogGuard(config.data_dir)
+            code = _run_guarded(config, parsed, disk, guard, wake=wake, signals=signals)
+            if code is not None:
+                return code
+            say("the disk is full: restarting, to drop unacknowledged writes that do not fit")
+            signals.process = None
+            gc.unfreeze()
+            gc.collect()
     except LostLogError as error:
         raise StartError(NodeExit.CORRUPT_LOG, f"{error}; {guard.remedy}") from None
+    finally:
+        signals.ignore()
+
+
+class _StopSignals:
+    """Passes a signal on to the node. During a restart, it is kept until the node runs again."""
+
+    def __init__(self) -> None:
+        self.process: NodeProcess | None = None
+        self._received = False
+
+    def pass_to(self, process: NodeProcess) -> None:
+        self.process = process
+        for number in _STOP_SIGNALS:
+            signal.signal(number, self._receive)
+        if self._received:
+            process.request_stop()
+
+    def ignore(self) -> None:
+        """At its exit, Python removes the handlers. A further signal would then kill the process."""
+        for number in _STOP_SIGNALS if self.process is not None else ():
+            signal.signal(number, signal.SIG_IGN)
+
+    def _receive(self, *_: object) -> None:
+        self._received = True
+        if self.process is not None:
+            self.process.request_stop()
 
 
 def _run_guarded(
-    config: NodeConfig, parsed: argparse.Namespace, disk: DiskFaults, guard: LogGuard
-) -> int:
-    """Do the work of `run`. Raises LostLogError if the log is an old copy or was deleted."""
+    config: NodeConfig,
+    parsed: argparse.Namespace,
+    disk: DiskFaults,
+    guard: LogGuard,
+    *,
+    wake: Wake,
+    signals: _StopSignals,
+) -> int | None:
+    """Run the node once; None: it restarts. Raises LostLogError if the log is an old copy or was deleted."""
     own = Identity(config.cluster_id, config.node)
     if guard.known_end:
         recognise_directory(config.data_dir, own)
     else:
         claim_directory(config.data_dir, own)
-    wake = Wake()
     with _starting(config):
         incarnation = _starts_before(config.data_dir) + 1
         began_ns = time.monotonic_ns()
@@ -144,16 +184,12 @@ def _run_guarded(
         _report_recovery(recovered)
         with _starting(config):
             process = NodeProcess(config, start, (log, recovered), wake)
-        for number in _STOP_SIGNALS:
-            signal.signal(number, lambda *_: process.request_stop())
+        signals.pass_to(process)
         gc.collect()
         gc.freeze()
         try:
             code = process.run()
         finally:
-            # At its exit, Python removes the handlers. A further signal would then kill the process.
-            for number in _STOP_SIGNALS:
-                signal.signal(number, signal.SIG_IGN)
             process.close()
     except BaseException:
         log.abort()
@@ -165,8 +201,9 @@ def _run_guarded(
         failure = process.log_failure()
         if isinstance(failure, PoisonedLogError):
             raise failure
-        say("stopped without a seal: the disk is full; free space before the next start")
-    return code
+        if not process.restarts:
+            say("stopped without a seal: the disk is full; free space before the next start")
+    return None if process.restarts else code
 
 
 @contextlib.contextmanager

@@ -62,6 +62,7 @@ from node.status.status import StatusSource, group_row, row_key, snapshot
 from node.status.wire import RowTable, encode_status
 from node.storage.compaction import LOG_STATES, LOG_STATES_SMALL, CompactionPolicy
 from node.storage.guard import LogGuard
+from node.storage.relief import Relief
 from node.storage.snapshots import SNAPSHOT_DIRECTORY, OperationThread, SnapshotStore
 from node.storage.store import WalStore, stored_groups
 from node.waiter import Waiter
@@ -97,7 +98,7 @@ class Start(msgspec.Struct, frozen=True):
 
 
 class NodeProcess:
-    """One node: everything that exists as long as the process."""
+    """One node: everything that exists from its start to its stop."""
 
     def __init__(
         self, config: NodeConfig, start: Start, opened: tuple[Log, Recovered], wake: Wake
@@ -159,6 +160,7 @@ class NodeProcess:
             member = _member(config, self._life)
             self._node = assemble(member, stored_groups(recovered), self._ports())
             self._node.note_in(self._transport.ring)
+            self._relief = Relief(self._node, log, self._dlog, self._engines)
             self._groups_in_turn = cycle(map(GroupId, range(config.groups + config.dlog_groups)))
             self._waiter = self._make_waiter()
             opening.callback(self._waiter.close)
@@ -193,8 +195,13 @@ class NodeProcess:
         self._stopping = True
         self._wake()
 
+    @property
+    def restarts(self) -> bool:
+        """Whether the node must start again after `run` (`node.storage.relief`)."""
+        return self._relief.needs_restart and not (self._stopping or self._orphaned)
+
     def run(self) -> NodeExit:
-        """Run turns until a stop is requested or the log fails. Return the exit code."""
+        """Run turns until the node stops or `restarts`, or the log fails. Return the exit code."""
         try:
             self._run_turns()
             self._admin.report_notes(last=True)
@@ -226,6 +233,9 @@ class NodeProcess:
                 self._tell_stalls(now)
                 self._tell_failed_snapshots()
                 self._tell_failed_fetch()
+                self._relief.look(now)
+                if self.restarts:
+                    return
             if clock.now_ns() >= due:
                 ready |= _LANE_NAMES  # read all sockets before a timer counts as expired
             messages: Sequence[Message] = ()

@@ -285,6 +285,11 @@ class Log:
         return self._committer.state is CommitterState.FULL
 
     @property
+    def holds_back(self) -> bool:
+        """Whether records wait for space before any byte of them is written. A `retry` alone does not end it."""
+        return self._committer.reserve.holds_back
+
+    @property
     def prepared_bytes(self) -> int:
         """Bytes that can be appended even if other programs take all free space."""
         return self._committer.reserve.ahead

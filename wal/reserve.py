@@ -50,6 +50,8 @@ class Reserve:
         self._long_bytes = max(LONG_BYTES, 2 * pool.reserve_bytes)
         self.cramped = False
         """Whether the disk had no space for the reserve."""
+        self.holds_back = False
+        """Whether the log is cramped, and `admit` has refused the next record."""
         self._overflows = False
         """Whether more is queued than prepared, as `admit` found it."""
         self._may_grow = True
@@ -92,9 +94,9 @@ class Reserve:
         Batches that do not all fit would only use up the reserve, and then wait anyway.
         """
         self._overflows = queued_bytes > self.ahead
-        if not (self._overflows and self._is_batch_next()) and self._takes_next():
-            return True
-        return self._advance_release() and self._takes_next()
+        fits = not (self._overflows and self._is_batch_next()) and self._takes_next()
+        self.holds_back = not (fits or (self._advance_release() and self._takes_next()))
+        return not self.holds_back
 
     def _takes_next(self) -> bool:
         """A record may use half of what is left. The rest is for terms and votes after the next start."""
@@ -150,7 +152,7 @@ class Reserve:
                 return True
         elif head.filled_to > self._long_bytes and not pool:
             return True
-        self.cramped = False
+        self.cramped = self.holds_back = False
         return False
 
     def grow(self, policy: SyncPolicy) -> Sequence[Operation]:
@@ -183,7 +185,7 @@ class Reserve:
             self._pool.put(growing)
         else:
             self._head.filled_to = growing
-        self._growing, self.cramped = None, False
+        self._growing, self.cramped, self.holds_back = None, False, False
 
     def refused(self) -> bool:
         """Note that there was no space. False: the failed job was not one of `grow`."""

@@ -37,6 +37,11 @@ class DlogDirectory:
         if self._path.exists() or end_path(self._guarded).exists():
             self.storage()
 
+    @property
+    def log(self) -> Log | None:
+        """The log, if it is open."""
+        return None if self._storage is None else self._storage.log
+
     def storage(self) -> Storage | None:
         """See `DlogPorts.storage`."""
         try:

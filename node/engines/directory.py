@@ -42,6 +42,10 @@ ENGINE_DIRECTORY: Final = "engine"
 """In the data directory of a node. It has a directory for each group."""
 DAMAGED: Final = ".damaged"
 """The suffix of a damaged ledger. It is evidence, so it stays beside the rebuilt one."""
+SHRINK_BYTES_MAX: Final = 32 << 20
+"""The largest state that `shrink` rewrites. The node does nothing else meanwhile."""
+SHRINK_BYTES_MIN: Final = 512 << 10
+"""A smaller state counts as this much, because an empty engine has files too."""
 _OWNER_FILE: Final = "OWNER"
 _CLOSED: Final = "closed\n"
 
@@ -79,6 +83,8 @@ class EngineDirectory:
         boot = boot_id()
         self._in_use = "not synced\n" if config.power_loss or boot is None else boot
         self._tell = tell
+        self._overhead = 1.0
+        """Bytes in the files per byte of the state, after the last `shrink`."""
         self._owner = f"{config.cluster_id} {group}\n"
         self._path.parent.mkdir(exist_ok=True)
         is_known = has_known_format(self._path, FORMAT)
@@ -138,6 +144,25 @@ class EngineDirectory:
             self.engine.close()
         self._begin_anew(reason)
 
+    def shrink(self, state_bytes: int) -> bool:
+        """Rewrite the files if they are mostly dead data. Tell whether that was done.
+
+        LMDB never returns freed pages, and RocksDB compacts only after further writes and with free space.
+        No snapshot of the engine may be open.
+        """
+        if not isinstance(self.engine, OverflowEngine) or state_bytes > SHRINK_BYTES_MAX:
+            return False
+        size, state_bytes = _bytes_in(self._path), max(state_bytes, SHRINK_BYTES_MIN)
+        if size < 2 * self._overhead * state_bytes:
+            return False
+        self.distrust()
+        self.engine.rewrite()
+        self.trust()
+        left = _bytes_in(self._path)
+        self._overhead = max(1.0, left / state_bytes)
+        self._tell(f"the disk is full: engine {self._name} shrank from {size:,} to {left:,} bytes")
+        return True
+
     def close(self) -> None:
         """Sync and close the engine."""
         with self._unless_full():
@@ -186,6 +211,14 @@ class EngineDirectory:
             engine.keeps_backlog = True
             return engine
         return OverflowEngine(self._path.parent, engine, self._create)
+
+
+def _bytes_in(directory: Path) -> int:
+    """Return the size of the files; 0 if RocksDB is just removing one, or there is no directory."""
+    try:
+        return sum(path.stat().st_size for path in directory.iterdir())
+    except FileNotFoundError:
+        return 0
 
 
 def _text_of(path: Path) -> str:

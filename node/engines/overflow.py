@@ -7,6 +7,7 @@ order when there is space again. A node that ends before that applies them again
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import os
 import shutil
@@ -95,7 +96,9 @@ class OverflowEngine(Engine[bytes]):
     ) -> None:
         """Without `inner` it is empty, and calls `create` for its first write."""
         self._inner = inner
-        self._create = create
+        self._directory, self._create = directory, create
+        self._replaced = EngineStats()
+        """Of the files before the last `rewrite`."""
         self._backlog = Backlog(directory, self._write)
         self._newest = MemoryEngine[tuple[bytes | None]]()
         """The value of each key that changed since the backlog began."""
@@ -143,9 +146,21 @@ class OverflowEngine(Engine[bytes]):
             self._newest = MemoryEngine()
             self._inner.flush()
 
+    def rewrite(self) -> None:
+        """Replace the files by new ones with only the live rows. These are in memory meanwhile."""
+        rows = [(key, value) for key, value, _ in self.snapshot()]
+        stats = self.stats()
+        with contextlib.suppress(EngineError):  # its files are removed anyway
+            self.close()
+        self._replaced, self._inner = stats, None
+        self._backlog = Backlog(self._directory, self._write)
+        self._newest = MemoryEngine()
+        self.batch(rows)
+
     def stats(self) -> EngineStats:
         """See `Engine.stats`."""
-        return EngineStats() if self._inner is None else self._inner.stats()
+        old, new = self._replaced, EngineStats() if self._inner is None else self._inner.stats()
+        return EngineStats(old.user_bytes + new.user_bytes, old.written_bytes + new.written_bytes)
 
     def close(self) -> None:
         """See `Engine.close`."""

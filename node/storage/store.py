@@ -172,6 +172,11 @@ def stored_groups(recovered: Recovered) -> dict[GroupId, StoredGroup]:
     return groups
 
 
+def is_blocked(log: Log | None) -> bool:
+    """Tell whether a log would have space for deletes without the records that wait."""
+    return log is not None and log.holds_back and log.prepared_bytes > log.reserve_bytes // 4
+
+
 class WalStore:
     """The log of a node's groups. `wake` is called from the WAL thread after completions."""
 
@@ -241,10 +246,9 @@ class WalStore:
     @property
     def problem(self) -> str:
         """See `LogStore.problem`."""
-        if self._log.waits_for_space:
+        if is_blocked(self._log):
             return (
-                f"cannot store {self.queued_bytes:,} bytes that were under way;"
-                " free some space, or restart the node"
+                f"will drop {self.queued_bytes:,} bytes that were under way, unless space returns"
             )
         if self.disk_full and not self.delete_bytes_max:
             return "cannot store even a delete; free some space"

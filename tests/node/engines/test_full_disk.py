@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import resource
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, nullcontext
 from types import SimpleNamespace
 
 import pytest
@@ -139,3 +139,20 @@ def test_a_stop_directly_after_space_has_returned_is_clean(name, tmp_path):
     wanted = ITEMS if name.startswith("rocksdb") else LEFT
     with closing(opened(tmp_path, name)) as disk:
         assert content(disk.engine) == wanted
+
+
+@pytest.mark.parametrize("space", [nullcontext, full_disk])
+@pytest.mark.parametrize("name", ["lmdb", "rocksdb", "rocksdb-blob"])
+def test_files_of_mostly_dead_data_are_rewritten_once(name, space, tmp_path):
+    with closing(filled(tmp_path, name)) as disk:
+        disk.engine.put(b"large", bytes(4 << 20))
+        assert not disk.shrink(4 << 20)
+        with space():
+            disk.engine.delete(b"large")
+            shrink(disk.engine)
+            assert disk.shrink(30_000)
+            assert not disk.shrink(30_000)
+            assert sum(path.stat().st_size for path in tmp_path.rglob("*")) < 1 << 20
+            assert content(disk.engine) == LEFT
+    with closing(opened(tmp_path, name)) as disk:
+        assert content(disk.engine) == LEFT

@@ -5,22 +5,27 @@ Mounts a disk of so many MiB, in memory, at PLACE: it goes with this process. Pr
 
 from __future__ import annotations
 
+import http.client
 import os
 import shutil
 import subprocess
 import sys
 import time
 from collections.abc import Callable
-from contextlib import suppress
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
 
+from confluent_kafka.admin import AdminClient
 from raftdeck import Admin, Consumer, LogError, Producer
 
 from cluster import ClusterSpec, LocalCluster
+from cluster.analytics.tables import archive
 from cluster.client.types import ClientError, DefiniteError
 from cluster.view.frames import ClusterFrame
 from node.lanes.client_wire import Status
+from tests.cluster.walk.ports import ALL_KEYS
 
 WAIT_S = 60
 VALUE = os.urandom(20_000)
@@ -156,6 +161,144 @@ def records(place: Path, how: str) -> None:
             assert [entry.value for entry in consumer] == kept
 
 
+def bytes_in(place: Path, pattern: str) -> int:
+    total = 0
+    with suppress(FileNotFoundError):
+        for path in place.glob(pattern):
+            total += path.stat().st_size
+    return total
+
+
+def leave_free(place: Path, size: int) -> None:
+    """Let another program take all but `size` bytes."""
+    with (place / "other").open("ab") as file, suppress(OSError):
+        os.posix_fallocate(file.fileno(), file.tell(), shutil.disk_usage(place).free - size)
+
+
+def garbage(place: Path, engine: str) -> None:
+    """Fill the disk while only the engines' files still hold the deleted values."""
+    spec = ClusterSpec(name="small", data_dir=place / "data", engine=engine)
+    with LocalCluster.launch(spec) as cluster, cluster.client() as client:
+        cluster.wait_ready(WAIT_S)
+        client.put(b"kept", VALUE, WAIT_S)
+        for number in range(30):
+            client.put(b"%d" % number, os.urandom(200_000), WAIT_S)
+        assert bytes_in(place, "data/n*/engine/0/*") > 10 << 20
+        for number in range(30):
+            assert client.delete(b"%d" % number, WAIT_S).code == 0
+
+        def have_shrunk(_: ClusterFrame) -> bool:
+            leave_free(place, 8 << 20)
+            return bytes_in(place, "data/n*/engine/0/*") < 4 << 20
+
+        cluster.wait_for(have_shrunk, WAIT_S, "the engines keep deleted values")
+        (place / "other").unlink()
+        goes_on(cluster)
+        assert client.get(b"kept", WAIT_S).item.value == VALUE
+        cluster.act("kill", "all")
+        cluster.act("start", "all")
+        assert client.get(b"kept", WAIT_S).item.value == VALUE
+        assert client.get(b"0", WAIT_S).item is None
+        print("shrunk", flush=True)
+
+
+def in_flight(place: Path, stalled: str) -> None:
+    """Take the last byte while the `stalled` nodes have accepted a large put, but not written it."""
+    with (
+        LocalCluster.launch(ClusterSpec(name="small", data_dir=place / "data")) as cluster,
+        cluster.client() as client,
+        cluster.client() as writer,
+        ThreadPoolExecutor() as pool,
+    ):
+        cluster.wait_ready(WAIT_S)
+        writer.put_many([(b"k1", VALUE), (b"k2", VALUE)], WAIT_S)
+
+        def have_accepted(frame: ClusterFrame) -> bool:
+            queued = [x.snapshot.wal.queued_bytes > 1 << 20 for x in frame.nodes if x.snapshot]
+            return sum(queued) == (3 if stalled == "all" else 2)
+
+        cluster.disk.stall(stalled, seconds=WAIT_S)
+        pool.submit(client.put, b"first", b"", 5)  # the log's thread stalls in its sync
+        cluster.wait_for(
+            lambda x: sum(n.snapshot.wal.queued_bytes > 0 for n in x.nodes) > 1, WAIT_S
+        )
+        pool.submit(writer.put, b"large", os.urandom(4 << 20), 5)
+        cluster.wait_for(have_accepted, WAIT_S, "the put is not in flight")
+        pool.shutdown()
+        take_all(place)
+        cluster.disk.heal("all")
+
+        def takes_a_delete(_: ClusterFrame) -> bool:
+            take_all(place)
+            with suppress(ClientError):
+                return client.delete(b"k1", 2).code == 0
+            return False
+
+        cluster.wait_for(takes_a_delete, WAIT_S, "deletes wait behind the put")
+        assert client.get(b"k2", WAIT_S).item.value == VALUE
+        assert client.get(b"large", WAIT_S).item is None
+        (place / "other").unlink()
+        goes_on(cluster)
+        print("dropped", flush=True)
+
+
+def ports(place: Path, _: str) -> None:
+    """Fill the disk, and empty it through the ports."""
+    spec = ClusterSpec("small", place / "data", etcd=True, etcd_port=0, kafka=True, kafka_port=0)
+    with LocalCluster.launch(spec) as cluster, cluster.client() as client:
+        cluster.wait_ready(WAIT_S)
+        brokers = ",".join(cluster.api_endpoints("kafka", WAIT_S).values())
+        address = cluster.api_endpoints("etcd", WAIT_S)[1]
+        with Admin(cluster.endpoints()) as admin:
+            admin.create("topic")
+        until_full(partial(append, cluster, "topic"))
+        take_all(place)
+        kafka = AdminClient({"bootstrap.servers": brokers, "log_level": 0})
+        kafka.delete_topics(["topic"])["topic"].result(WAIT_S)
+        goes_on(cluster)
+        print("DeleteTopics", flush=True)
+        (place / "other").unlink()
+        until_full(lambda n: client.put(b"%d" % n, os.urandom(100_000), WAIT_S))
+        take_all(place)
+        with closing(http.client.HTTPConnection(address, timeout=WAIT_S)) as link:
+            link.request("POST", "/v3/kv/deleterange", ALL_KEYS)
+            reply = link.getresponse()
+            assert reply.status == http.HTTPStatus.OK, reply.read()
+        goes_on(cluster)
+        print("DeleteRange", flush=True)
+
+
+def append(cluster: LocalCluster, log: str, _: int) -> None:
+    with Producer(cluster.endpoints(), log) as producer:
+        producer.send(os.urandom(500_000)).result()
+
+
+def archived(place: Path, _: str) -> None:
+    """Start on a full disk that holds an archive, and remove its log."""
+    spec = ClusterSpec(name="small", data_dir=place / "data", archive=True)
+    with LocalCluster.launch(spec) as cluster, Admin(cluster.endpoints()) as admin:
+        cluster.wait_ready(WAIT_S)
+        admin.create("events")
+        archive(admin, "events", segment_s=1, trim=True)
+        for number in range(8):
+            append(cluster, "events", number)
+        cluster.wait_for(lambda _: admin.offsets("events")[0].start >= 8, WAIT_S, "no archive")
+    assert bytes_in(place, "data/archive/*.parquet") > 4_000_000
+    leave_free(place, 4 << 20)
+    with LocalCluster.launch(spec) as cluster, Admin(cluster.endpoints()) as admin:
+
+        def is_gone(_: ClusterFrame) -> bool:
+            leave_free(place, 4 << 20)
+            return not bytes_in(place, "data/archive/*.parquet")
+
+        cluster.wait_for(lambda frame: is_gone(frame) or frame.leader() is not None, WAIT_S)
+        admin.remove("events")
+        cluster.wait_for(is_gone, WAIT_S, "the archive stays")
+        (place / "other").unlink()
+        goes_on(cluster)
+        print("removed", flush=True)
+
+
 def absent(place: Path, groups: str) -> None:
     """Fill the disk while a node is frozen."""
     spec = ClusterSpec(name="small", data_dir=place / "data", groups=int(groups))
@@ -190,7 +333,8 @@ def absent(place: Path, groups: str) -> None:
 def main(place: Path, mib: str, play: str, option: str) -> None:
     """Play the scenes."""
     subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={mib}m", "tmpfs", place], check=True)
-    {"absent": absent, "keys": keys, "records": records}[play](place, option)
+    plays = (absent, keys, records, garbage, in_flight, ports, archived)
+    {each.__name__: each for each in plays}[play](place, option)
 
 
 if __name__ == "__main__":

@@ -17,11 +17,17 @@ SCENES = {
     "absent": ["resume", "restart", "leader dies", "no free byte"],
     "keys": ["own keys", "no free byte"],
     "records": ["own records", "no free byte"],
+    "garbage": ["shrunk"],
+    "in_flight": ["dropped"],
+    "ports": ["DeleteTopics", "DeleteRange"],
+    "archived": ["removed"],
 }
-SHORT = [(64, "absent", 1), (200, "records", "remove")]
+SHORT = [(64, "absent", 1), (200, "records", "remove"), (120, "in_flight", "all")]
 LONG = [
     *[(200, "absent", 1), (500, "absent", 1), (300, "absent", 32), (200, "records", "trim")],
-    *[(200, "keys", engine) for engine in ("memory", "lmdb", "rocksdb")],
+    *[(200, "keys", engine) for engine in ("memory", "lmdb", "rocksdb", "rocksdb-blob")],
+    *[(200, "garbage", engine) for engine in ("lmdb", "rocksdb", "rocksdb-blob")],
+    *[(120, "in_flight", "followers"), (100, "ports", ""), (200, "archived", "")],
 ]
 
 
