@@ -11,7 +11,8 @@ time. It holds the identity of the client's connection and the life of the relay
 uses an identity twice, and drops the replies that are meant for another life.
 
 A client repeats a request after 250 ms. While the first attempt or its answer is still crossing a narrow link,
-the node drops such a copy. The client accepts the late answer.
+the node drops such a copy, also one that seeks the leader elsewhere. The client accepts the late answer. This spares
+the link to the target; `retries` spares the leader's log, for direct clients too.
 
 A direct client sees its connection break. Here the node tells it, with UNREACHABLE: for one request if there
 is no connection to the target, and with request id 0 when that connection breaks.
@@ -161,7 +162,9 @@ class RelayingLane(ClientLane):
                 continue
             for item in items:
                 if type(message) is RelayReply:
-                    if unanswered := self._users.get(message.sender, {}).get(item.client):
+                    is_held = item.index and not self._has_applied(item)
+                    unanswered = self._users.get(message.sender, {}).get(item.client)
+                    if unanswered and not is_held:
                         unanswered.clear()
                     self._pass_on(item)
                     continue
@@ -182,6 +185,9 @@ class RelayingLane(ClientLane):
             while queue and self._has_applied(queue[0].item):
                 item, size = queue.popleft()
                 self._held_bytes -= size
+                for users in self._users.values():
+                    if item.client in users:
+                        users[item.client].clear()
                 super().reply(item.client, item.parts)
             if not queue:
                 del self._held[group]
@@ -222,7 +228,7 @@ class RelayingLane(ClientLane):
             self._hand_over(node, request)
         elif self._links.reaches(target):
             unanswered, crc = self._note_user(target, client), crc32c(parts[-1])
-            if crc in unanswered and self._is_crossing(target, request):
+            if self._is_under_way(request, crc, target):
                 return
             unanswered.append(crc)
             self._queue(Relay, target, _Item(client, me.incarnation, [*map(bytes, parts[1:])]))
@@ -236,6 +242,15 @@ class RelayingLane(ClientLane):
         if len(users) > USERS_MAX:
             del users[next(iter(users))]
         return users[client]
+
+    def _is_under_way(self, request: Request, crc: int, target: NodeId) -> bool:
+        """Tell whether an earlier attempt is crossing. One to another node counts only while that one leads."""
+        for node, users in self._users.items():
+            if crc in users.get(request.client, ()) and self._is_crossing(node, request):
+                group = self._group_of(request.group) if type(request) is WriteRequest else None
+                if node == target or (group is not None and group.core.leader == node):
+                    return True
+        return False
 
     def _is_crossing(self, target: NodeId, request: Request) -> bool:
         if isinstance(request, DlogRequest):

@@ -134,6 +134,31 @@ def test_a_retry_is_not_relayed_while_the_first_attempt_crosses_a_narrow_link(no
     assert [request.request_id for request in target.requests] == [1, 2, 4]
 
 
+@pytest.mark.parametrize(("leader", "frames"), [(2, 1), (3, 2)])
+def test_a_retry_for_another_node_is_not_relayed_while_the_first_target_leads(
+    nodes, leader, frames
+):
+    own, _ = nodes
+    own.core.leader, own.is_crossing = leader, lambda peer, _: peer == 2
+    own.repeat(own.ask(2, 1), 3, 2)
+    assert len(own.frames) == frames
+
+
+def test_a_retry_is_not_relayed_while_its_answer_waits_for_a_crossing_append(nodes):
+    own, target = nodes
+    own.is_crossing, target.applied = lambda *_: True, 9
+    client = own.ask(2, 1)
+    own.deliver(target)
+    target.answer()
+    target.deliver(own)
+    own.repeat(client, 2, 2)
+    own.core.durable_index = own.applied = 9
+    own.deliver(target)
+    own.repeat(client, 2, 3)
+    own.deliver(target)
+    assert [request.request_id for request in target.requests] == [1, 3]
+
+
 def test_a_link_that_duplicates_delivers_a_request_once(nodes):
     own, target = nodes
     own.links.replace([Rule(1, "duplicate", 0, FOREVER, links=((1, 2),))])
