@@ -145,10 +145,8 @@ class Reader:
         self._number, self._id, self._copies = number, log.partitions[number].id, log.replication.r
         self._committed = transactions is not None
         self._ahead = _Ahead(committed=self._committed)
-        self._window = Window(16 * KIB, SECOND)
-        self._window.size = (
-            copies.READ_BYTES
-        )  # no heartbeat waits behind a first fetch that is too large
+        # It starts wide, because no heartbeat waits behind a first fetch that is too large.
+        self._window = Window(16 * KIB, SECOND, copies.READ_BYTES)
         self._fetch_ns = 0
         self._last_read: tuple[Epoch, int] | None = None
         """An epoch, and an offset that the reader has read in it."""
@@ -196,11 +194,10 @@ class Reader:
         batches = await copies.fetch(self._loop, wanted[:count], timeout)
         self._fetch_ns = self._loop.now - began
         if batches:
-            if window.size == window.size_min:  # even one batch may be larger than that
-                window.latency_ns = min(self._fetch_ns, 2 * SECOND)
-            window.measure(sizes[len(batches) - 1], sizes[len(batches) - 1], self._fetch_ns)
+            size = sizes[len(batches) - 1]
+            window.measure(size, size, self._fetch_ns, self._loop.now)
         else:
-            window.size = window.size_min
+            window.restart()
         return batches
 
     def _move_to(self, offset: int) -> None:

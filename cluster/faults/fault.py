@@ -104,6 +104,7 @@ class ActiveFault:
             unnoticed=self.unnoticed,
             links=tuple(link for rule in rules for link in rule.links),
             sign=_sign(rules[0]) if rules else "",
+            cut_messages=rules[0].messages if rules and rules[0].effect == "cut" else (),
         )
 
     def rules(self, members: Sequence[int]) -> list[Rule]:

@@ -202,11 +202,12 @@ class FaultTruth:
     """Sender and receiver of the links that it affects now."""
     sign: str = ""
     """What it does to them, in four characters."""
+    cut_messages: tuple[str, ...] = field(default=(), kw_only=True)
+    """The types of messages that it cuts, if it lets the others pass."""
 
     def cuts_appends(self, sender: int, receiver: int) -> bool:
         """Tell whether it cuts some types of messages on a link, and Append is one of them."""
-        is_cut = self.sign == "some" and (sender, receiver) in self.links
-        return is_cut and "Append" in self.text.replace(",", " ").split()
+        return "Append" in self.cut_messages and (sender, receiver) in self.links
 
     def __str__(self) -> str:
         """Return one line with the proof."""

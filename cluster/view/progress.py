@@ -3,6 +3,8 @@
 One frame cannot tell, because a follower under load always lacks some entries. So `ProgressWatch` compares
 frames. A wait continues across elections: if no Append arrives anywhere, no leader lasts for a second.
 A stuck node stays so until it confirms an entry, or until another node confirms one to it as the leader.
+The time in which an Append crosses a narrow link does not count. It does not end the wait either, because a follower
+may drop every Append that arrives.
 """
 
 from __future__ import annotations
@@ -39,11 +41,13 @@ class ProgressWatch:
     def __init__(self) -> None:
         self._waits: dict[tuple[int, int], _Wait] = {}
         """By group and node. A node that does not answer begins again when it returns, unless it was stuck."""
+        self._marked_ms = 0
 
     def marked(self, frame: ClusterFrame, now_ms: int) -> ClusterFrame:
         """Return the frame with `NodeFrame.stuck`. `now_ms` is the frame's time on a monotonic clock."""
         groups: defaultdict[int, _Members] = defaultdict(list)
-        held = frame.held()
+        held, crossing = frame.held(), _crossing(frame)
+        step_ms, self._marked_ms = now_ms - self._marked_ms, now_ms
         for part in frame.nodes:
             for state in part.snapshot.groups if part.fresh and part.snapshot else ():
                 if not (state.quiescent and state.group):  # group 0 shows who is not heard
@@ -70,6 +74,8 @@ class ProgressWatch:
                     if part is lead or (not claims and state.last >= leading.last):
                         continue  # it lacks nothing, so it only keeps a wait of an earlier term
                     wait = now
+                if (lead.node, part.node, group) in crossing:
+                    wait = wait._replace(since_ms=min(now_ms, wait.since_ms + step_ms))
                 follows = part is not lead and (state.leader, state.term) == (
                     lead.node,
                     leading.term,
@@ -88,6 +94,16 @@ class ProgressWatch:
             return frame
         nodes = tuple(replace(part, stuck=tuple(stuck[part.node])) for part in frame.nodes)
         return replace(frame, nodes=nodes)
+
+
+def _crossing(frame: ClusterFrame) -> set[tuple[int, int, int]]:
+    """Return sender, receiver and group of the Appends that are crossing narrow links."""
+    return {
+        (part.node, link.node, group)
+        for part in frame.nodes
+        for link in (part.snapshot.links if part.snapshot else ())
+        for group in link.crossing
+    }
 
 
 def _awaited_match(part: NodeFrame, lead: NodeFrame, leading: GroupSnapshot) -> int | None:

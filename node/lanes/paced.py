@@ -1,9 +1,10 @@
 """Carries the pieces of `node.lanes.pacer` between processes, and joins them again.
 
     piece     data lane      an empty part, a header, some bytes of the frame (its parts as a msgpack array)
-    receipt   control lane   an empty part, a header in which only sender and number count
-    header    34 bytes       u32 CRC-32C of the cluster id and the rest · u32 sender · u64 number
+    receipt   control lane   an empty part, a header in which only sender, number and lag count
+    header    36 bytes       u32 CRC-32C of the cluster id and the rest · u32 sender · u64 number
                              · u8 message type · u8 late · u64 group · u32 start · u32 size of the frame
+                             · u16 loop lag of the sender in ms
 
 Links over TCP are always paced. A local socket is never narrow by itself, so it is paced only under
 `net bandwidth`. That fault delays the pieces, as a wire does. All other faults act on whole messages before.
@@ -24,15 +25,18 @@ from node.config import PeerLane
 from node.fault_rules import FaultRules
 from node.lanes.codec import Sender, WireError
 from node.lanes.pacer import SILENCE_NS, WAITING_BYTES_MAX, Flow, Pacer, Piece, flow_of
-from node.raft.messages import MESSAGE_TYPES, Message
+from node.raft.messages import MESSAGE_TYPES, Append, Message
 from node.raft.types import FOREVER, NEVER, Buffer, NodeId
 from wal.checksum import crc32c
+from wal.common.quantities import MS, SECOND
 
-_FIELDS: Final = Struct("<IQB?QII")
+_FIELDS: Final = Struct("<IQB?QIIH")
 _CRC_BYTES: Final = 4
 HEADER_BYTES: Final = _CRC_BYTES + _FIELDS.size
 _TYPE_NUMBERS: Final = {kind: number for number, kind in MESSAGE_TYPES.items()}
 _PARTS: Final = msgspec.msgpack.Decoder(list[memoryview])
+_OWN_LAG_NS_MAX: Final = 20 * MS
+"""Our own lag does not stretch the peer's election timeout, so it may widen the window only a little."""
 _FLOWS_MAX: Final = 8_192
 """Of one peer: Appends and snapshots of 2,048 groups, twice."""
 _JOINING_BYTES_MAX: Final = 4 * WAITING_BYTES_MAX
@@ -49,6 +53,7 @@ class Header(NamedTuple):
     group: int = 0
     start: int = 0
     size: int = 0
+    lag_ms: int = 0
 
 
 @dataclass(slots=True)
@@ -94,6 +99,8 @@ class PacedLinks:
         """`send` puts a frame on a socket, or returns False."""
         self.is_used = self._paces_all = paces_all
         """False: only a message on a link with a fault may need `takes`."""
+        self.lag_ns: Callable[[], int] = lambda: 0
+        """Returns the loop lag by which this node stretches its election timeout."""
         self._me, self._rules, self._send = me, rules, send
         self._out: dict[int, _Outgoing] = {}
         self._in: dict[int, _Incoming] = {}
@@ -113,7 +120,13 @@ class PacedLinks:
             return True
         if peer not in self._in:
             return False
-        return self._rules.true_ns() - self._in[peer].late_at.get(flow, NEVER) < 2 * SILENCE_NS
+        silent_ns = self._rules.true_ns() - self._in[peer].late_at.get(flow, NEVER)
+        return silent_ns < 2 * (SILENCE_NS + self.lag_ns())
+
+    def crossing_appends(self, peer: int) -> tuple[int, ...]:
+        """Return the groups whose Appends to a peer are slow, but move."""
+        flows = self._out[peer].pacer.crossing(self._rules.true_ns()) if peer in self._out else ()
+        return tuple(sorted(group for kind, group in flows if kind is Append))
 
     def forget(self, peer: NodeId) -> None:
         """Drop what is under way to and from a peer whose connection has ended."""
@@ -197,9 +210,11 @@ class PacedLinks:
         peer, now = header.sender, self._rules.true_ns()
         if len(parts) == 2:
             if peer in self._out:
-                self._out[peer].pacer.confirm(header.number, now)
+                lag_ns = max(header.lag_ms * MS, min(self.lag_ns(), _OWN_LAG_NS_MAX))
+                self._out[peer].pacer.confirm(header.number, now, lag_ns)
             return ()
-        self._send("control", peer, [b"", self._packed(Header(self._me.node, header.number))])
+        receipt = Header(self._me.node, header.number, lag_ms=min(self.lag_ns(), SECOND) // MS)
+        self._send("control", peer, [b"", self._packed(receipt)])
         if not header.size:
             return ()
         link, flow = self._in.get(peer), (MESSAGE_TYPES[header.kind], header.group)

@@ -6,6 +6,9 @@ A frame that takes seconds to cross would hold up every heartbeat behind it. So 
 leave in *pieces*. The receiver confirms each piece. Only a `Window` of bytes is unconfirmed: as many as delay a
 heartbeat by `QUEUE_NS`. Each *flow*, a type of message in one group, keeps its order, and the flows take turns.
 
+On a busy machine, receipts are late although the link is idle. So each receipt tells the loop lag of its node,
+and the window allows for it. That is safe, because the same lag stretches the node's election timeout tenfold.
+
 The pacer sends nothing twice, because a connection loses bytes only when it breaks. Raft, snapshots and logs
 repeat their own messages after a timeout, but not while `is_crossing` says that the flow is only slow.
 """
@@ -25,6 +28,8 @@ from wal.common.quantities import MS
 
 QUEUE_NS: Final = 40 * MS
 """By default, a heartbeat may be 75 ms late before a follower campaigns."""
+QUEUE_NS_MAX: Final = 300 * MS
+"""On a busy machine."""
 PIECE_BYTES_MIN: Final = 512
 """It takes 50 ms at 10 kB/s."""
 PIECE_BYTES_MAX: Final = MIB
@@ -58,22 +63,32 @@ def flow_of(message: Message) -> Flow:
 class Window:
     """The bytes that may be under way, so that a round trip takes `queue_ns` longer than on an idle link."""
 
-    def __init__(self, size_min: int, queue_ns: int) -> None:
-        self.size = self.size_min = size_min
+    def __init__(self, size_min: int, queue_ns: int, size: int = 0) -> None:
+        self.size, self.size_min = size or size_min, size_min
+        self.queue_ns = queue_ns
         self.latency_ns = 0
         """A round trip that a smaller window would not shorten."""
-        self._queue_ns = queue_ns
+        self._shrunk_at = NEVER
 
-    def measure(self, confirmed: int, under_way: int, took_ns: int) -> None:
+    def restart(self) -> None:
+        """Begin again with the smallest size."""
+        self.size = self.size_min
+
+    def measure(self, confirmed: int, under_way: int, took_ns: int, now: int) -> None:
         """Note the round trip of `confirmed` bytes, which were the last of `under_way` bytes."""
         if under_way <= self.size_min or took_ns < self.latency_ns:
             self.latency_ns = took_ns
+        elif self.size == self.size_min and confirmed == under_way:  # one indivisible batch
+            self.latency_ns = min(took_ns, 2 * self.queue_ns)
         waited_ns = took_ns - self.latency_ns
-        fitting = under_way * (self.latency_ns + self._queue_ns) // max(1, took_ns)
-        if waited_ns > self._queue_ns:
-            self.size = max(min(self.size, fitting), self.size // 2, self.size_min)
+        fitting = under_way * (self.latency_ns + self.queue_ns) // max(1, took_ns)
+        if waited_ns > self.queue_ns:
+            # One stall of a process delays many receipts. They arrive together, and count once.
+            if now - self._shrunk_at >= self.queue_ns // 4:
+                self.size = max(min(self.size, fitting), self.size // 2, self.size_min)
+                self._shrunk_at = now
             return
-        if waited_ns < self._queue_ns // 4:  # with a long latency, `fitting` grows too slowly
+        if waited_ns < self.queue_ns // 4:  # with a long latency, `fitting` grows too slowly
             fitting = max(fitting, 2 * under_way)
         # At most fourfold per round trip, because a shaper lets the first bytes pass at full speed.
         self.size = max(self.size, min(fitting, self.size + 3 * confirmed))
@@ -143,6 +158,10 @@ class Pacer(Generic[T]):
         at = self._moved_at if flow in self._flows else self._late_at.get(flow, NEVER)
         return now - at < self._silence_ns
 
+    def crossing(self, now: int) -> list[Flow]:
+        """Return the flows that have had to wait, and are crossing."""
+        return [flow for flow in {*self._flows, *self._late_at} if self.is_crossing(flow, now)]
+
     def lets_pass(self, size: int, now: int) -> bool:
         """Tell whether a frame may leave whole and without a receipt, because the link is at most half used."""
         if self._sent or self._flows:
@@ -150,7 +169,7 @@ class Pacer(Generic[T]):
         window = self._window
         if halvings := (now - self._halved_at) // _HALF_LIFE_NS:
             window.size, self._halved_at = max(window.size >> halvings, window.size_min), now
-        if now - self._period_at >= window.latency_ns + QUEUE_NS:
+        if now - self._period_at >= window.latency_ns + window.queue_ns:
             self._period_at, self._passed_bytes = now, 0
         if self._passed_bytes + size > window.size // 2:
             return False
@@ -171,8 +190,8 @@ class Pacer(Generic[T]):
         self.pump(now)
         return True
 
-    def confirm(self, number: int, now: int) -> None:
-        """Take the receipt of a piece. It also stands for all earlier ones."""
+    def confirm(self, number: int, now: int, lag_ns: int = 0) -> None:
+        """Take the receipt of a piece, and so of all earlier ones. `lag_ns` is the loop lag to allow for."""
         if not self._sent or not self._sent[0].number <= number <= self._sent[-1].number:
             return
         sent = self._sent[0]
@@ -180,8 +199,9 @@ class Pacer(Generic[T]):
             sent = self._sent.popleft()
             self._under_way -= sent.length
         if sent.length:
-            self._window.measure(sent.length, sent.under_way, now - sent.at)
-            self._silence_ns = SILENCE_NS + 2 * min(now - sent.at, 4 * SILENCE_NS)
+            self._window.queue_ns = min(max(QUEUE_NS, 3 * lag_ns), QUEUE_NS_MAX)
+            self._window.measure(sent.length, sent.under_way, now - sent.at, now)
+            self._silence_ns = SILENCE_NS + 2 * min(now - sent.at + lag_ns, 4 * SILENCE_NS)
             if now - sent.at > SILENCE_NS:  # the link has narrowed under a large window
                 self._late_at[sent.flow] = now
         self._moved_at = self._halved_at = now

@@ -179,6 +179,8 @@ class LinkSnapshot:
     node: int
     heard_ago_ns: int = -1
     rtt_ns: int = -1
+    crossing: tuple[int, ...] = field(default=(), kw_only=True)
+    """The groups whose Appends are crossing a narrow link to the peer, which confirms their pieces."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Callable
 from typing import Final, cast
 
 import msgspec
@@ -84,20 +85,23 @@ def snapshot(
         else "",
         strikes=tuple(source.strikes.items()),
         clock_offset_ns=source.clock_offset_ns,
-        links=links(pulse, now),
+        links=links(pulse, now, crossing=lanes[0].paced.crossing_appends),
         compression=_compression(node.compression),
         map=_map(node, source),
         dlog=node.service.snapshot() if isinstance(node.service, Dlog) else None,
     )
 
 
-def links(pulse: Pulse, now: int) -> tuple[LinkSnapshot, ...]:
+def links(
+    pulse: Pulse, now: int, *, crossing: Callable[[int], tuple[int, ...]] = lambda _: ()
+) -> tuple[LinkSnapshot, ...]:
     """Return what is known about the connection to each peer."""
     return tuple(
         LinkSnapshot(
             peer,
             max(0, now - pulse.contacts[peer]) if peer in pulse.contacts else -1,
             -1 if (took := pulse.round_trip(peer, now)) is None else took,
+            crossing=crossing(peer),
         )
         for peer in pulse.peers
     )

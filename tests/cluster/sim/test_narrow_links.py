@@ -2,6 +2,7 @@
 
 from collections import Counter
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
@@ -9,6 +10,8 @@ from cluster.dlog.reader import Reader
 from cluster.sim.world.network import LinkProfile
 from cluster.sim.world.plan import draw_plan
 from cluster.sim.world.world import World
+from node.dlog import copies
+from node.dlog.loop import Loop
 from node.kv import commands
 from node.raft.messages import Append, Bulk, Parcel
 from node.storage.compaction import CompactionPolicy
@@ -185,3 +188,31 @@ def test_a_consumer_reads_over_a_narrow_link(writes, value_bytes):
     users._loop.spawn(reader.read(story.heap.now + 120 * SECOND))
     users._run()
     story.wait(lambda: reader.offset, 120)
+
+
+@pytest.mark.parametrize(
+    ("round_trip_ms", "rate", "batch_kib", "kib"),
+    [(1, 10**8, 1, 2048), (600, 10**8, 1, 2048), (1500, 10**8, 1, 2048), (1500, 10**8, 64, 2048),
+     (1, 100_000, 1, 113), (1, 20_000, 1, 35)],
+)  # fmt: skip
+def test_the_size_of_a_fetch_follows_the_rate_and_not_the_delay(
+    round_trip_ms, rate, batch_kib, kib, monkeypatch
+):
+    wanted = [SimpleNamespace(head=SimpleNamespace(size=batch_kib << 10))] * (2048 // batch_kib)
+    sizes = []
+
+    async def fetch(loop, fitting, timeout):
+        sizes.append(len(fitting) * batch_kib)
+        needed = round_trip_ms * MS + sizes[-1] * 1024 * SECOND // rate
+        await loop.sleep(min(needed, timeout))
+        return fitting if needed <= timeout else []
+
+    monkeypatch.setattr(copies, "fetch", fetch)
+    loop = Loop(lambda *_: None, 0)
+    log = SimpleNamespace(partitions=[SimpleNamespace(id=1)], replication=SimpleNamespace(r=3))
+    reader = Reader(SimpleNamespace(loop=loop), log, 0, 0)
+    for _ in range(15):
+        loop.spawn(reader._fetch(wanted, SECOND, loop.now + 60 * SECOND))
+        while len(loop):
+            loop.run(loop.next_deadline)
+    assert sizes[-3:] == [kib] * 3

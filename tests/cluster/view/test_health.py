@@ -6,10 +6,12 @@ from dataclasses import replace
 
 import pytest
 
+from cluster.chaos.scenario import parse_command
+from cluster.faults.fault import ActiveFault
 from cluster.gateways.metrics.families import OBSTACLE, STOPPED, own_points
 from cluster.view.conditions import parse_conditions
 from cluster.view.dlog import troubles
-from cluster.view.frames import ClusterFrame, FaultTruth, Obstacle
+from cluster.view.frames import ClusterFrame, Obstacle
 from cluster.view.progress import ProgressWatch
 from cluster.view.signs import standings
 from cluster.view.tables import status_table
@@ -82,10 +84,25 @@ def test_elections_do_not_hide_that_no_entry_arrives():
     assert healthy(*frames) == [3, 3, 1, 0, 0]
 
 
-@pytest.mark.parametrize(("messages", "count"), [("Vote,Append", 2), ("Vote", 3)])
-def test_a_follower_whose_appends_a_fault_cuts_is_stuck_at_once(messages, count):
-    text = f"net cut n1 --messages {messages}"
-    fault = FaultTruth(1, "net-cut", (), text, 0, None, None, 1, "", links=((1, 3),), sign="some")
+def test_the_time_in_which_an_append_crosses_does_not_count():
+    idle = cluster()
+
+    def crossing(node, group):
+        links = (LinkSnapshot(node, 1000, crossing=(group,)),)
+        return changed(idle, reporting(idle.node(1), links=links))
+
+    moving = crossing(3, 0)
+    assert healthy(*[moving] * 5, idle, moving, idle, moving) == [3] * 7 + [2, 2]
+    assert healthy(*[crossing(3, 1)] * 3) == healthy(*[crossing(2, 0)] * 3) == [3, 3, 2]
+
+
+@pytest.mark.parametrize(
+    ("verb", "messages", "count"),
+    [("cut", "Vote,Append", 2), ("cut", "Vote", 3), ("delay", "Append", 3)],
+)
+def test_a_follower_whose_appends_a_fault_cuts_is_stuck_at_once(verb, messages, count):
+    action, _, options = parse_command(f"net {verb} n1 --messages {messages}")
+    fault = ActiveFault(1, action, (1,), options, 7, 0, 0).truth((1, 2, 3), 1)
     assert healthy(replace(cluster(), faults=(fault,))) == [count]
 
 

@@ -44,13 +44,32 @@ class Pair:
     def run(self, ms):
         for _ in range(ms):
             self.now += MS
-            self.ends[1].release()
-            while self.under_way and self.under_way[0][0] <= self.now:
-                _, to, parts = self.under_way.pop(0)
-                end = self.ends[to]
-                self.arrived += map(
-                    bytes, parts if parts[0] else end.receive(end.header_of(parts), parts)
-                )
+            self.turn(1)
+            self.turn(2)
+
+    def report_lags(self, lags_ms):
+        for end, lag in zip(self.ends.values(), lags_ms, strict=True):
+            end.lag_ns = lambda lag=lag: lag * MS
+
+    def run_busy(self, lags_ms, seed):
+        """Let each node sleep for up to its lag between turns. Return the seconds until a frame arrives."""
+        draws, began, wakes = Random(seed), self.now, {1: 0, 2: 0}
+        self.report_lags(lags_ms)
+        while not self.arrived and self.now < began + 30 * SECOND:
+            self.now += MS
+            for node in [node for node, at in wakes.items() if at <= self.now]:
+                wakes[node] = self.now + draws.random() ** 3 * lags_ms[node - 1] * MS
+                self.turn(node)
+        return (self.now - began) / SECOND
+
+    def turn(self, node):
+        end, frames, self.under_way = self.ends[node], self.under_way, []
+        self.under_way += [x for x in frames if x[0] > self.now or x[1] != node]
+        for at, to, parts in frames:
+            if at <= self.now and to == node:
+                joined = parts if parts[0] else end.receive(end.header_of(parts), parts)
+                self.arrived += map(bytes, joined)
+        end.release()
 
     def crossing(self):
         return [self.ends[node].is_crossing(3 - node, (Append, 0)) for node in (1, 2)]
@@ -77,16 +96,37 @@ def test_the_window_of_a_wide_link_grows_whatever_its_delay(delay_ms):
     assert pair.arrived
 
 
+@pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize(
-    ("round_trip_ms", "rate", "kib"),
-    [(1, 10**8, 2048), (600, 10**8, 2048), (1500, 10**8, 2048), (1, 100_000, 113), (1, 20_000, 35)],
+    ("rate", "size", "lag_ms", "seconds"),
+    [(125_000, 500_000, 60, 4.5), (125_000, 500_000, 150, 5.5), (0, 16 << 20, 150, 2)],
 )
-def test_the_window_of_a_consumer_follows_the_rate_and_not_the_delay(round_trip_ms, rate, kib):
-    window = pacer.Window(16 << 10, SECOND)
-    for _ in range(10):
-        size = min(window.size, 2 << 20)
-        window.measure(size, size, round_trip_ms * MS + size * SECOND // rate)
-    assert size >> 10 == kib
+def test_busy_nodes_still_fill_their_link(rate, size, lag_ms, seconds, seed):
+    pair = Pair(rate)
+    pair.send(bytes(size))
+    assert pair.run_busy((lag_ms, lag_ms), seed) < seconds
+
+
+@pytest.mark.parametrize(
+    ("lags_ms", "timeout_ms"), [((900, 0), 150), ((0, 30), 300), ((900, 900), 1000)]
+)
+@pytest.mark.parametrize("rate", [20_000, 125_000])
+def test_a_window_that_allows_for_lag_lets_heartbeats_pass_in_time(rate, lags_ms, timeout_ms):
+    pair, beats = Pair(rate), [SECOND]
+    pair.report_lags(lags_ms)
+    pair.send(bytes(3 * rate))
+    for _ in range(50):
+        beats += pair.rules.fate(2, "Heartbeat", 60).leaves
+        assert beats[-1] - beats[-2] < timeout_ms * MS
+        pair.run(50)
+
+
+@pytest.mark.parametrize(("gap_ms", "kib"), [(0, 512), (50, 1)], ids=["stall", "narrow"])
+def test_late_receipts_that_arrive_together_halve_the_window_once(gap_ms, kib):
+    window = pacer.Window(1024, pacer.QUEUE_NS, 1 << 20)
+    for number in range(20):
+        window.measure(1000, 2000, 100 * MS, SECOND + number * gap_ms * MS)
+    assert window.size >> 10 == kib
 
 
 def test_a_small_frame_on_an_idle_link_leaves_unchanged():
@@ -101,7 +141,9 @@ def test_a_group_keeps_its_order_and_does_not_hold_up_another():
         pair.send(content, group)
     pair.run(200)
     assert (pair.arrived, pair.crossing()) == ([b"other"], [True, True])
+    assert pair.ends[1].crossing_appends(2) == (0,)
     pair.run(2_500)
+    assert pair.ends[1].crossing_appends(2) == ()
     assert (pair.arrived, pair.crossing()) == ([b"other", LARGE, b"behind"], [False, False])
 
 
