@@ -167,7 +167,7 @@ def spread(
         is_over = RawValue(c_bool)
         with ProcessPoolExecutor(jobs, initializer=_end_with_campaign, initargs=(is_over,)) as pool:
             try:
-                _spread(iter(chunks), partial(pool.submit, run_chunk), jobs * _AHEAD, take)
+                _spread(iter(chunks), lambda *x: pool.submit(run_chunk, *x), jobs * _AHEAD, take)
             except BaseException:
                 pool.shutdown(wait=False, cancel_futures=True)
                 raise
