@@ -111,7 +111,7 @@ def fill_disk(desk, rng):
         log_steps.send(desk, log, [Record(x) for x in heap])
     desk.settle()
     free_bytes = rng.choice([0, 1 << 20, 20 << 20])
-    if json.loads((desk.data / "CLUSTER.json").read_text())["wal"]["prepare"] == "append":
+    if json.loads((desk.data / "CLUSTER.json").read_text())["wal"]["prepare"] != "recycle":
         free_bytes = 20 << 20  # such a log holds no space in advance, so deletes need the reserve
     if desk.disk.is_mount():
         desk.note(f"  another program leaves {free_bytes} bytes of the disk")
