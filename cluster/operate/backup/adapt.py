@@ -13,7 +13,7 @@ from cluster.analytics.catalog import FORMAT as ARCHIVE_FORMAT
 from cluster.dlog.groups import Offset, key_of
 from cluster.dlog.transactions import State
 from cluster.operate.backup.archive import GroupState
-from cluster.operate.backup.logs import Loss, Manifest
+from cluster.operate.backup.logs import Logs, Loss
 from cluster.operate.backup.own_keys import TRANSACTIONS, Changes, OwnKeys, archive_root, chunks_of
 from cluster.spec import ClusterSpec
 from node.dlog.catalog import CATALOG_KEY, LogSpec
@@ -28,14 +28,16 @@ from node.raft.types import Index, LogStart, Term
 class Adaptation:
     """The `changes` of group 0, and the `losses` that they add to those of the manifest."""
 
-    def __init__(self, old: ClusterSpec, new: ClusterSpec, own: OwnKeys, kept: Manifest) -> None:
+    def __init__(self, old: ClusterSpec, new: ClusterSpec, own: OwnKeys, logs: Logs) -> None:
         self.changes: Changes = {}
         self.losses: list[Loss] = []
-        self._new, self._own, self._kept = new, own, kept
+        self._new, self._own, self._kept = new, own, logs.manifest
         self._members = members = tuple(new.node_ids)
         staying = [node for node in old.node_ids if node not in old.leaving]
         self._numbers = dict(zip(staying, members, strict=False))
         self._logs = tuple(map(self._fitted, own.catalog.logs))
+        if not logs.has_current_settings:
+            self._logs = tuple(map(self._without_retention, self._logs))
         if self._logs != own.catalog.logs:
             self.changes[CATALOG_KEY] = replace(own.catalog, logs=self._logs).encode()
         self._placements = {
@@ -71,6 +73,16 @@ class Adaptation:
             )
             fitted = replace(fitted, configs=tuple(configs))
         return fitted
+
+    def _without_retention(self, log: LogSpec) -> LogSpec:
+        """An outdated limit would delete the recovered records at the first start."""
+        if log.retain_s or log.retain_bytes:
+            text = (
+                f"the retention of log {log.name}, which may be outdated; to set it again: raftdeck"
+                f" dlog alter {log.name} --retain-s {log.retain_s} --retain-bytes {log.retain_bytes}"
+            )
+            self.losses.append(Loss("setting", text, log.name))
+        return replace(log, retain_s=0, retain_bytes=0)
 
     def _end_transactions(self) -> None:
         """The partitions have all markers already. No reader should wait for a producer of the old cluster."""

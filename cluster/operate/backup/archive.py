@@ -279,25 +279,27 @@ def write_backup(
     path: Path,
     spec: ClusterSpec,
     snapshots: Iterable[tuple[str, BinaryIO]],
-    logs: Callable[[], Logs] = Logs,
+    *,
+    logs: Callable[[], Logs] | None = None,
     fs: OsFilesystem | None = None,
 ) -> list[GroupTotals]:
     """Write a backup from the snapshot files of all groups, and return what it has.
 
-    `logs` is called after the last snapshot, and `fs` reads the result back. `path` must not exist yet.
-    After an error or an interruption, nothing is left. Closes the files.
+    `logs` is called after the last snapshot; without it, the file has format 1. `fs` reads the result back.
+    `path` must not exist yet. After an error or an interruption, nothing is left. Closes the files.
     """
     require_new(path)
     try:
         with new_file(path) as (file, readable):
-            title = _title(spec)
+            title = _title(spec, FORMAT if logs else 1)
             _add(file, _TITLE, len(title), [title])
             for name, snapshot in snapshots:
                 with snapshot:
                     size = snapshot.seek(0, os.SEEK_END)
                     snapshot.seek(0)
                     _add(file, name, size, iter(partial(snapshot.read, MIB), b""))
-            _add_logs(file, logs())
+            if logs:
+                _add_logs(file, logs())
             file.write(bytes(2 * tarfile.BLOCKSIZE))
             file.flush()
             return Backup(readable, fs).check()
@@ -352,9 +354,9 @@ def _add(file: BinaryIO, name: str, size: int, pieces: Iterable[bytes]) -> None:
             sync(file.fileno())
 
 
-def _title(spec: ClusterSpec) -> bytes:
+def _title(spec: ClusterSpec, version: int) -> bytes:
     document = {
-        "format": FORMAT,
+        "format": version,
         "unix_ms": time.time_ns() // 1_000_000,
         "cluster": json.loads(spec.to_json()),
     }

@@ -92,7 +92,10 @@ def gather(sources: Sources, fs: OsFilesystem, known: Iterable[Loss] = ()) -> Lo
         losses,
     )
     return Logs(
-        manifest, lambda: (x.batch(copy) for x in partitions for copy in x.copies), archive.content
+        manifest,
+        lambda: (x.batch(copy) for x in partitions for copy in x.copies),
+        archive.content,
+        live,
     )
 
 

@@ -69,3 +69,5 @@ class Logs:
     """In the order of their offsets within each partition."""
     content: Callable[[Segment], Iterable[bytes]] = lambda _: ()
     """The file of a segment, in pieces."""
+    has_current_settings: bool = True
+    """False after a recovery: the lost nodes may have known later settings."""

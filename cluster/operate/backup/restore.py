@@ -98,15 +98,16 @@ def new_cluster(old: ClusterSpec, name: str, data_dir: Path, nodes: int) -> Clus
 
 def losses_of(source: Source, spec: ClusterSpec) -> list[Loss]:
     """Return what `restore_cluster` does not keep."""
-    manifest = source.logs.manifest
-    return manifest.losses + Adaptation(source.spec, spec, source.own, manifest).losses
+    return (
+        source.logs.manifest.losses + Adaptation(source.spec, spec, source.own, source.logs).losses
+    )
 
 
 def restore_cluster(source: Source, spec: ClusterSpec) -> None:
     """Create the data directory of a new cluster with all data of `source`. See `create_cluster`."""
     with _new_directory(spec) as directory:
         own, logs = source.own, source.logs
-        adapted = Adaptation(source.spec, spec, own, logs.manifest)
+        adapted = Adaptation(source.spec, spec, own, logs)
         for state in source.states():
             chunks = own.changed(state.chunks, {} if state.group else adapted.changes)
             _write_group(spec, directory, replace(state, chunks=chunks))
@@ -132,7 +133,7 @@ def _write_archive(directory: Path, logs: Logs) -> None:
 def create_cluster(spec: ClusterSpec, states: Iterable[GroupState]) -> None:
     """Create the data directory of a new cluster, with only these states. It must not exist, or be empty.
 
-    After an error or an interruption, nothing is left.
+    It writes no records, so use `restore_cluster` for a backup. After an error, nothing is left.
     """
     with _new_directory(spec) as directory:
         for state in states:

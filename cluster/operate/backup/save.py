@@ -47,13 +47,13 @@ from cluster.supervisor.control import Control
 from cluster.system.closing import Closing
 from cluster.system.exits import CommandError, UnavailableError
 from node.dlog.epochs import PartitionState
-from node.dlog.messages import Failed, Follow, Inspect, Report
+from node.dlog.messages import WAIT_MS_MAX, Failed, Follow, Inspect, Report
 from node.dlog.refusals import Problem
 from node.kv.chunks import SnapshotTotals
 from node.storage.hold import hold_files
 from node.storage.snapshots import open_snapshot
 from wal import LogIdentity, OsFilesystem, WalError
-from wal.common.quantities import SECOND
+from wal.common.quantities import MS, SECOND
 
 T = TypeVar("T")
 ASK_S: Final = 2.0
@@ -65,6 +65,7 @@ def save(
     cluster: LocalCluster,
     path: Path,
     timeout_s: float,
+    *,
     fs: OsFilesystem | None = None,
     show: Callable[[str], None] = lambda _: None,
 ) -> list[GroupTotals]:
@@ -76,7 +77,7 @@ def save(
     require_new(path)
     try:
         with hold_files(cluster.spec.data_dir), _Nodes(cluster, timeout_s, fs, show) as nodes:
-            return write_backup(path, nodes.spec, nodes.snapshots(), nodes.logs, fs)
+            return write_backup(path, nodes.spec, nodes.snapshots(), logs=nodes.logs, fs=fs)
     except ClientError as error:
         raise UnavailableError(f"{error}; nothing was saved") from None
 
@@ -149,11 +150,13 @@ class _Nodes(Closing):
     ) -> dict[int, PartitionState]:
         """Take a snapshot on the sequencer: unlike a mere leader, it has applied all earlier terms."""
         run, router = admin.session.run, admin.session.router
+        wait_ms = min(WAIT_MS_MAX, int(1000 * self._timeout_s))
         for partition in partitions:
-            reply = run(router.ask, Inspect(partition), time.monotonic_ns() + SECOND)
+            reply = run(router.ask, Inspect(partition), time.monotonic_ns() + SECOND, wait_ms * MS)
             node = reply.now.sequencer if isinstance(reply, Report) else 0
             if isinstance(reply, Report) and reply.now.phase in ("active", "ended"):
-                reply = run(router.ask, Follow(partition, confirm=True), time.monotonic_ns())
+                confirm = Follow(partition, wait_ms=wait_ms, confirm=True)
+                reply = run(router.ask, confirm, time.monotonic_ns(), wait_ms * MS)
             if not isinstance(reply, Failed):
                 return partition_states(self._chunks(self._taken(node, group)))
             if reply.problem is not Problem.REMOVED:

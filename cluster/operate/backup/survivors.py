@@ -36,7 +36,7 @@ from cluster.operate.backup.gather import (
     has_percolator_rows,
     partition_states,
 )
-from cluster.operate.backup.logs import Logs
+from cluster.operate.backup.logs import Logs, Loss
 from cluster.operate.backup.own_keys import OwnKeys, chunks_of
 from cluster.operate.backup.raft_files import RaftFiles
 from cluster.operate.backup.record_files import RecordFiles
@@ -73,7 +73,7 @@ class Survivor:
     trouble: str = ""
     """Why the node could not start. With a log: what it has certainly lost."""
     ends: Mapping[int, LogStart] = field(default_factory=dict)
-    """The last entry of each group."""
+    """The last entry of each group that can be read."""
     written_unix_s: float = 0.0
     """When the log was last written. A start writes to it too, so its last entry may be much older."""
 
@@ -93,6 +93,7 @@ class LostCluster(Closing):
             raise UsageError(f"{data_dir}: no cluster here")
         spec.require_local("recover")
         self.spec = spec
+        self._partition_groups = range(spec.groups, spec.groups + spec.dlog_groups)
         self._fs = fs or OsFilesystem()
         self._lock = FileLock(data_dir / DATA_LOCK_FILE)
         holder = holder_of_data(data_dir)
@@ -176,16 +177,23 @@ class LostCluster(Closing):
         wal = str(directory / "wal")
         files = [*directory.glob("wal/*.wal"), *directory.glob(f"{SNAPSHOT_DIRECTORY}/*.snap")]
         if not files:
-            return Survivor(node, None, "no data")
+            return Survivor(
+                node, None, "no Raft log" if any(directory.glob("dlog/*.wal")) else "no data"
+            )
         try:
             log = recovered(self._fs, wal) if self._fs.exists(wal) else Recovered(wal, {})
             if log.identity not in (self._owner(node), None):
                 return Survivor(node, None, "the data of another node or cluster")
-            groups = range(self.spec.groups + self.spec.dlog_groups)
+            groups = range(self.spec.groups)
             ends = {group: self._raft(node, log).end(group) for group in groups}
         except (WalError, OSError) as error:
             return Survivor(node, None, str(error))
         trouble = self._files.troubles.get(node, "")
+        for group in self._partition_groups:
+            try:
+                ends[group] = self._raft(node, log).end(group)
+            except (WalError, OSError) as error:  # its other groups can still be used
+                trouble = str(error)
         try:
             refuse_lost(log, read_end(directory))
         except (LostLogError, StartError) as error:
@@ -208,11 +216,25 @@ class LostCluster(Closing):
     def logs(self) -> Logs:
         """What is left of the distributed logs and their archive."""
         spec, states = self.spec, dict[int, PartitionState]()
-        for state in self._states(range(spec.groups, spec.groups + spec.dlog_groups)):
+        for state in self._states(self._partition_groups):
             states |= partition_states(state.chunks)
         is_torn = spec.groups > 1 and any(has_percolator_rows(x.chunks) for x in self.states())
         sources = Sources(spec, states, self.own, self._files, live=False)
-        return gather(sources, self._fs, [PERCOLATOR_LOSS] if is_torn else [])
+        return gather(
+            sources, self._fs, [*self._lost_states(), *([PERCOLATOR_LOSS] if is_torn else [])]
+        )
+
+    def _lost_states(self) -> Iterator[Loss]:
+        groups = self._partition_groups
+        for log in self.own.catalog.logs:
+            for number, partition in enumerate(log.partitions):
+                group = groups[partition.id % len(groups)]
+                if group not in self.latest(group).ends:
+                    text = (
+                        f"log {log.name}, partition {number}: its state in Raft is damaged, so it is"
+                        " rebuilt from the record files; trimmed records may reappear"
+                    )
+                    yield Loss("setting", text, log.name, number)
 
     def states(self) -> Iterator[GroupState]:
         """Yield the state of every group of keys."""
@@ -222,8 +244,8 @@ class LostCluster(Closing):
         """Yield the state of each group after the last entry of its latest log."""
         for group in groups:
             survivor = self.latest(group)
-            end = survivor.ends[group]
-            if end.index:  # otherwise the group has never had an entry
+            end = survivor.ends.get(group, LogStart())
+            if end.index:  # otherwise the group has never had an entry, or is damaged
                 with self._engine(group) as disk:
                     assert survivor.log is not None
                     machine = self._raft(survivor.node, survivor.log).machine(group, disk)

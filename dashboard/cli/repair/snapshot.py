@@ -58,7 +58,7 @@ def save(file: Path, timeout: float, cluster: str | None, as_json: bool) -> None
 
     running = attach(cluster)
     with WatchedFilesystem("saving") as fs:
-        totals = save_cluster(running, file.absolute(), timeout, fs, fs.show)
+        totals = save_cluster(running, file.absolute(), timeout, fs=fs, show=fs.show)
     _print_backup(Backup(file), totals, as_json=as_json)
 
 

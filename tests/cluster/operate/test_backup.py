@@ -15,7 +15,7 @@ from dataclasses import replace
 import pytest
 
 from cluster.operate.backup.archive import FORMAT, Backup, GroupState, write_backup
-from cluster.operate.backup.restore import create_cluster, new_cluster
+from cluster.operate.backup.restore import create_cluster, new_cluster, restore_cluster
 from cluster.spec import ClusterSpec, load_spec
 from cluster.system.exits import CommandError, Exit
 from cluster.system.known import how_to_begin
@@ -77,7 +77,7 @@ def test_a_restored_cluster_has_the_same_state_on_every_node_and_a_new_id(backup
         (40, KEYS, KEYS)
     ] * 2
     made = new_cluster(found.spec, "other", tmp_path / "other", 5)
-    create_cluster(made, found.states())
+    restore_cluster(found, made)
     assert load_spec(made.data_dir) == made
     assert made.cluster_id != spec.cluster_id
     for node in made.node_ids:
@@ -173,7 +173,7 @@ def test_a_full_disk_leaves_nothing_half_made(backup, spec, tmp_path):
         write_backup(tmp_path / "second", spec, files_of(spec))
     made = new_cluster(spec, "new", tmp_path / "new", 3)
     with files_of_at_most(2000), pytest.raises(CommandError, match="nothing was restored"):
-        create_cluster(made, Backup(backup).states())
+        restore_cluster(Backup(backup), made)
     assert sorted(tmp_path.iterdir()) == before
 
 
@@ -198,7 +198,7 @@ from cluster.operate.backup.archive import write_backup
 from cluster.spec import load_spec
 if sys.argv[1] == "named":
     vars(os).pop("O_TMPFILE", None)
-write_backup(Path("backup"), load_spec(Path("deck").absolute()), [], lambda: signal.raise_signal(signal.SIGKILL))
+write_backup(Path("backup"), load_spec(Path("deck").absolute()), [], logs=lambda: signal.raise_signal(signal.SIGKILL))
 """
 
 

@@ -125,7 +125,7 @@ def await_copies(cluster, admin):
 def original(module_home):
     """A stopped cluster with every kind of data, and its backup. One transaction is open."""
     with launched(module_home, dlog_groups=2, engine="ledger") as (cluster, admin):
-        admin.create("log", replication=Replication(copysets="record"))
+        admin.create("log", replication=Replication(copysets="record"), retain_s=9_000)
         for log in ("debits", "credits"):
             admin.create(log)
         write(admin, numbered(0, 5))
@@ -152,8 +152,15 @@ def data(original, tmp_path):
     return shutil.copytree(original / "data", tmp_path / "data")
 
 
-def assert_all_is_there(data):
+def drop_majority(data):
+    shutil.rmtree(data / "n1")
+    shutil.rmtree(data / "n2")
+    return data
+
+
+def assert_all_is_there(data, retain_s=9_000):
     with started(data) as (cluster, admin):
+        assert admin.log("log").retain_s == retain_s
         write(admin, numbered(9, 11))
         assert read(admin) == list(range(2, 11))
         assert list(map(int, consumed(admin))) == list(range(5, 11))
@@ -176,10 +183,29 @@ def test_a_restore_keeps_all_data_on_any_number_of_nodes(original, tmp_path, ask
 
 
 def test_recovery_keeps_all_data_of_one_survivor(data, ask):
-    for node in ("n1", "n2"):
-        shutil.rmtree(data / node)
-    assert kinds(ask("recover", data, "--yes")) == {"tail", "transaction"}
-    assert_all_is_there(data)
+    drop_majority(data)
+    assert kinds(ask("recover", data, "--yes")) == {"tail", "transaction", "setting"}
+    assert_all_is_there(data, retain_s=0)
+
+
+def test_a_damaged_group_of_partitions_does_not_discard_the_survivor(data, ask):
+    ask("recover", drop_majority(data), "--yes")
+    for path in drop_majority(data).glob("n3/snap/00000[12]-*"):
+        flip(path)
+    told = ask("recover", data, "--yes", "-n", 1)
+    assert any("state in Raft is damaged" in loss["text"] for loss in told["not_kept"])
+    with started(data) as (_, admin):
+        assert (read(admin), read(admin, "debits")) == (list(range(9)), [1])
+
+
+@long
+def test_a_backup_waits_for_slow_disks(home, ask, call):
+    with launched(home, 1, dlog_groups=1) as (_, admin):
+        admin.create("log")
+        write(admin, numbered(0, 5))
+        assert call("disk", "slow", "n1", "--by", "600ms", "-c", home / "data")[0] == 0
+        told = ask("snapshot", "save", home / "backup", "-c", home / "data")
+    assert told["logs"][0]["records"] == 5
 
 
 @long
@@ -195,8 +221,7 @@ def test_recovery_loses_only_the_batch_that_is_damaged_on_every_node(data, ask):
 
 @long
 def test_recovery_names_a_damaged_segment_and_keeps_the_others(data, ask):
-    for node in ("n1", "n2"):
-        shutil.rmtree(data / node)
+    drop_majority(data)
     flip(next(data.glob("archive/*-0-4-7-*.parquet")))
     assert spans(ask("recover", data, "--yes", "-n", 1), "archive") == [("clicks", 4, 7)]
     with started(data) as (cluster, _), Warehouse(cluster, timeout=WAIT_S) as warehouse:
@@ -212,8 +237,7 @@ def test_recovery_from_an_outdated_survivor_keeps_the_newer_archive(data, ask):
         for number in range(10, 20):  # the segments that n3 knows are merged and deleted
             click(admin, number, number + 1)
             run_archiver(cluster, admin)
-    for node in ("n1", "n2"):
-        shutil.rmtree(data / node)
+    drop_majority(data)
     assert "archive" not in kinds(ask("recover", data, "--yes", "-n", 1))
     with started(data) as (cluster, admin):
         assert_clicks_continue(cluster, admin, 20)

@@ -12,7 +12,7 @@ from cluster import ClusterSpec, LocalCluster
 from cluster.chaos.deck import Deck
 from cluster.chaos.pool import ClusterPool
 from cluster.operate.backup.archive import Backup
-from cluster.operate.backup.restore import create_cluster, new_cluster
+from cluster.operate.backup.restore import new_cluster, restore_cluster
 from cluster.operate.backup.save import save
 from node.config import ENGINES
 from tests.cluster.gateways.etcd.auth.caller import WAIT_S, Caller
@@ -144,7 +144,7 @@ def test_users_survive_a_restart_and_a_restore(home, engine):
         token, old = call.enable(), cluster.spec
         save(cluster, home / "backup", WAIT_S)
     backup = Backup(home / "backup")
-    create_cluster(new := new_cluster(backup.spec, "new", home / "new", 1), backup.states())
+    restore_cluster(backup, new := new_cluster(backup.spec, "new", home / "new", 1))
     for spec in (old, new):
         with running(spec) as (_, call):
             assert (call("Put", key=b"k"), call("Put", token, key=b"k")) == (NO_TOKEN, EXPIRED)
