@@ -11,8 +11,8 @@ time. It holds the identity of the client's connection and the life of the relay
 uses an identity twice, and drops the replies that are meant for another life.
 
 A client repeats a request after 250 ms. While the first attempt or its answer is still crossing a narrow link,
-the node drops such a copy, also one that seeks the leader elsewhere. The client accepts the late answer. This spares
-the link to the target; `retries` spares the leader's log, for direct clients too.
+the node drops such a copy, or refuses it in the name of another follower. The client accepts the late answer. This
+spares the links of this node; `retries` spares the leader's log, for direct clients too.
 
 A direct client sees its connection break. Here the node tells it, with UNREACHABLE: for one request if there
 is no connection to the target, and with request id 0 when that connection breaks.
@@ -228,7 +228,10 @@ class RelayingLane(ClientLane):
             self._hand_over(node, request)
         elif self._links.reaches(target):
             unanswered, crc = self._note_user(target, client), crc32c(parts[-1])
-            if self._is_under_way(request, crc, target):
+            if crc in unanswered and self._is_crossing(target, request):
+                return
+            if hint := self._leader_with(request, crc, target):
+                super().reply(client, encode_refusal(hint, Status.NOT_LEADER, ""))
                 return
             unanswered.append(crc)
             self._queue(Relay, target, _Item(client, me.incarnation, [*map(bytes, parts[1:])]))
@@ -243,14 +246,17 @@ class RelayingLane(ClientLane):
             del users[next(iter(users))]
         return users[client]
 
-    def _is_under_way(self, request: Request, crc: int, target: NodeId) -> bool:
-        """Tell whether an earlier attempt is crossing. One to another node counts only while that one leads."""
-        for node, users in self._users.items():
-            if crc in users.get(request.client, ()) and self._is_crossing(node, request):
-                group = self._group_of(request.group) if type(request) is WriteRequest else None
-                if node == target or (group is not None and group.core.leader == node):
-                    return True
-        return False
+    def _leader_with(self, request: Request, crc: int, target: NodeId) -> ReplyOrigin | None:
+        """Name the leader if it is not the target, and the same write is already crossing to or from it."""
+        group = self._group_of(request.group) if type(request) is WriteRequest else None
+        if group is None or (leader := group.core.leader) == target:
+            return None
+        connections = self._users.get(leader, {}).values()  # a client has one for each target
+        if self._is_crossing(leader, request) and any(crc in crcs for crcs in connections):
+            return ReplyOrigin(
+                request.request_id, request.group, term=group.core.term, leader=leader
+            )
+        return None
 
     def _is_crossing(self, target: NodeId, request: Request) -> bool:
         if isinstance(request, DlogRequest):

@@ -38,7 +38,7 @@ class Node:
         self.requests, self.frames, self.clients, self.connected = [], [], [], True
         self.take_request = self.requests.append
         self.core = SimpleNamespace(
-            term=3, durable_index=0, learn_commit=lambda *place: self.learned.add(place)
+            term=3, leader=2, durable_index=0, learn_commit=lambda *place: self.learned.add(place)
         )
         self.learned = set()
         self.applied = 0
@@ -140,7 +140,10 @@ def test_a_retry_for_another_node_is_not_relayed_while_the_first_target_leads(
 ):
     own, _ = nodes
     own.core.leader, own.is_crossing = leader, lambda peer, _: peer == 2
-    own.repeat(own.ask(2, 1), 3, 2)
+    own.ask(2, 1)
+    refusal = reply_of(own.ask(3, 2))
+    if leader == 2:
+        assert (refusal.status, refusal.origin.leader) == (Status.NOT_LEADER, 2)
     assert len(own.frames) == frames
 
 
