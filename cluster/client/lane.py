@@ -562,7 +562,10 @@ class Lane:
 def _error_of(code: int) -> ClientError:
     """Return the error for an outcome code that is not a result."""
     if code == OutcomeCode.BAD_OPERATION:
-        return DefiniteError("the node cannot read this operation")
+        return DefiniteError(
+            "the node cannot read this operation; if an earlier release started the cluster,"
+            " restart it with this one"
+        )
     name = OutcomeCode(code).name if code in list(OutcomeCode) else code
     text = f"answered {name} after an earlier attempt that may have been applied"
     return IndefiniteError(text)

@@ -16,7 +16,7 @@ import secrets
 import threading
 import time
 from collections.abc import Callable, Coroutine, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
 from cluster.client.api import Client
@@ -97,7 +97,7 @@ class Store:
     timeout: float | None = None
     mode: ReadMode | None = None
     node: NodeId | None = None
-    scope: Scope = Scope.NATIVE
+    scope: Scope = field(default=Scope.NATIVE, kw_only=True)
     """Only raftdeck itself needs another one, for its own keys and leases."""
 
     def do(self, request: Write | Read) -> Result:
@@ -105,7 +105,7 @@ class Store:
         if self.scope is Scope.INTERNAL and isinstance(request, Grant) and not request.lease:
             request = Grant(request.ttl_s, secrets.choice(LEASE_IDS))
         if not isinstance(request, Select | Read):
-            operation = commands.request(request, self.scope)
+            operation = commands.request(request, scope=self.scope)
             return result_of(self.client.submit(operation, self.timeout).result())
         return _finished(read_all(request, self._ask))
 

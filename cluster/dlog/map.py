@@ -119,7 +119,7 @@ class Map:
         ]
         try:
             result = result_of(
-                await self.do(commands.request(Txn(compares, parts), Scope.INTERNAL))
+                await self.do(commands.request(Txn(compares, parts), scope=Scope.INTERNAL))
             )
         except RefusedError as error:
             raise DefiniteError(f"the replicated map refuses the change: {error}") from None

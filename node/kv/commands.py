@@ -208,14 +208,14 @@ def batch(operations: Sequence[Operation]) -> Operation:
     return Operation(Opcode.BATCH, 0, 0, 0, (body,), tuple(keys), size)
 
 
-def request(write: model.Write, scope: Scope = Scope.NATIVE) -> Operation:
+def request(write: model.Write, *, scope: Scope = Scope.NATIVE) -> Operation:
     """Make a request of etcd's model. Raises `model.RefusedError`, or ValueError for a wrong type."""
     packed = model.pack(write)
     if len(packed) > VALUE_BYTES_MAX:
         raise model.RefusedError(model.Why.TOO_LARGE)
     leaves = model.leaves_of(model.unpack_write(packed))
     if scope is Scope.NATIVE and not any(isinstance(x, model.Delete) and x.end for x in leaves):
-        scope = Scope.PLAIN  # the same effect, and a running cluster of release 0.2 accepts it
+        scope = Scope.PLAIN  # the same effect, and the only scope that release 0.2 reads
     size = ENTRY_HEADER_BYTES + len(packed)
     return Operation(Opcode.REQUEST, int(scope), 0, 0, (packed,), (), size)
 

@@ -17,7 +17,7 @@ _WITH_LEASE = (model.Put, model.Revoke, model.KeepAlive, model.TimeToLive)
 
 def user_write(request: model.Write) -> commands.Operation:
     """Return the operation for a client's request. Raises `CallError` and `RefusedError`."""
-    operation = commands.request(request, Scope.ETCD)
+    operation = commands.request(request, scope=Scope.ETCD)
     for leaf in model.leaves_of(request):
         if isinstance(leaf, model.Put) and is_reserved(leaf.key):
             raise _refusal(f"key {leaf.key[:100].decode(errors='replace')!r}")

@@ -79,7 +79,7 @@ def test_raftdeck_itself_deletes_its_ranges_and_ignores_alarms():
     change = Txn(then=[Delete(*ALL), Put(CATALOG_KEY)])
     with pytest.raises(RefusedError):
         replicas.do(change)
-    replicas.do(commands.request(change, Scope.INTERNAL))
+    replicas.do(commands.request(change, scope=Scope.INTERNAL))
     assert replicas.keys() == [CATALOG_KEY]
 
 
@@ -96,7 +96,7 @@ def test_etcd_requests_get_the_answers_of_a_map_without_reserved_keys(seed):
         step = rng.choice([Put(rng.choice(SIMILAR)), Delete(*span(), previous=True)])
         select = Select(*span(), rng.randint(0, 1), rng.randint(0, 3))
         txn = Txn([Compare(key, "version", rng.choice("=>"), 0, end)], [step, select], [select])
-        assert shared.do(commands.request(txn, Scope.ETCD)) == alone.do(txn)
+        assert shared.do(commands.request(txn, scope=Scope.ETCD)) == alone.do(txn)
         page = ReadUserPage(key, end, select.revision, select.limit)
         assert shared.read(page) == alone.read(page)
     assert set(OWN) <= set(shared.keys())
