@@ -7,6 +7,7 @@ with Percolator(cluster.endpoints()) as store, store.transaction() as transactio
 from __future__ import annotations
 
 import contextlib
+import logging
 import secrets
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -35,6 +36,14 @@ class Snapshot:
         self._transaction.put(key, value)
 
 
+def _warn_of_switch(ahead_ms: int) -> None:
+    logging.getLogger(__name__).warning(
+        "raftdeck: a key has a timestamp %d ms ahead of this clock. This Percolator continues as hlc,"
+        " so its snapshots may be stale. Correct the clocks, and create a new one after that time",
+        ahead_ms,
+    )
+
+
 class Percolator(Closing):
     """Each source of timestamps has keys of its own, because their timestamps cannot be compared."""
 
@@ -53,7 +62,9 @@ class Percolator(Closing):
             self._session = Session(endpoints)
             stack.callback(self._session.close)
             self._map, self._ttl_ms = self._session.map_of(client), ttl_ms
-            self._timestamps = Timestamps(self._map, timestamps, secrets.randbits(10), skew_ms)
+            self._timestamps = Timestamps(
+                self._map, timestamps, secrets.randbits(10), skew_ms, on_switch=_warn_of_switch
+            )
             self._open = stack.pop_all()
 
     def close(self) -> None:

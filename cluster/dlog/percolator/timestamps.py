@@ -15,6 +15,7 @@ clocks, a client that sees a timestamp far ahead of its own continues as `hlc`.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final, Literal, get_args
 
 from cluster.dlog.map import Map
@@ -45,11 +46,22 @@ class _NoMark:
 class Timestamps:
     """The source of one client. It reads the clock of its `Map`."""
 
-    def __init__(self, shared: Map, source: Source, worker: int = 0, skew_ms: int = 0) -> None:
-        """`worker` is part of a Snowflake id. `skew_ms` is the most by which two clocks may differ."""
+    def __init__(
+        self,
+        shared: Map,
+        source: Source,
+        worker: int = 0,
+        skew_ms: int = 0,
+        *,
+        on_switch: Callable[[int], None] = lambda _: None,
+    ) -> None:
+        """`worker` is part of a Snowflake id. `skew_ms` is the most by which two clocks may differ.
+
+        `on_switch` is told by how many ms the timestamp was ahead that turned this source into `hlc`.
+        """
         if source not in SOURCES or skew_ms < 0:
             raise ValueError(f"a source of {SOURCES} and a skew of at least 0 are needed")
-        self.source = source
+        self.source, self._on_switch = source, on_switch
         self.marks_reads = source in ("max-ts", "hlc")
         self._follows = source == "hlc"
         self._map, self._skew_ms, self._seen_ms = shared, skew_ms, 0
@@ -63,6 +75,8 @@ class Timestamps:
     def see(self, timestamp: int) -> None:
         """Take note of a timestamp in a key."""
         if self.is_far_ahead(timestamp, 0):
+            if not self._follows:
+                self._on_switch(_time_ms(timestamp) - self._map.wall_ms())
             # Our clock will be wrong too. Marked reads keep our snapshots safe from the other writers.
             self._follows = self.marks_reads = True
         if self._follows:

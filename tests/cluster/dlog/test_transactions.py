@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import json
 import shlex
 import shutil
@@ -477,3 +478,13 @@ def test_a_trim_passes_a_transaction_only_when_it_has_expired(admin, producer_fo
         assert admin.trim("log", 0, 1) == 0
     with pytest.raises(AbortedError), left_open(producer_for(expire_s=1), b"2"):
         until(lambda: admin.trim("log", 0, 3) == 3)
+
+
+@pytest.mark.long("extended")
+def test_a_commit_wait_client_warns_once_when_it_continues_as_hlc(admin, caplog):
+    commit(admin, percolating(admin, "commit-wait", HOUR_MS)(), warns=b"1")
+    with Percolator(dataclasses.replace(admin.endpoints, groups=1), "commit-wait") as store:
+        for _ in range(2):
+            with store.transaction() as transaction:
+                transaction.get(b"warns")
+    assert caplog.text.count("continues as hlc") == 1
