@@ -75,7 +75,7 @@ else:
     processes = LateModule("cluster.supervisor.children.processes")
 
 READY_TIMEOUT_S: Final = 20.0
-ACT_TIMEOUT_S: Final = 120.0
+ACT_TIMEOUT_S: Final = 210.0
 """Longer than the timeout of any operation, because the supervisor's own error is better."""
 DOWN_TIMEOUT_S: Final = 90.0
 LOOK_S: Final = 0.05

@@ -7,7 +7,7 @@ A function that they pass raises `CommandError` if the cluster refuses, or takes
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Generator, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from typing import Final
 
 from cluster.faults.fault import ActiveFault
@@ -42,20 +42,25 @@ def churn(
     voters: Callable[[], Sequence[int]],
     change: Callable[[int, tuple[int, ...]], Sequence[int]],
     until_settled: Callable[[str], Iterator[None]],
+    *,
+    replayed: Callable[[], Iterable[None]] = tuple,
 ) -> Iterator[None]:
     """Add nodes and remove as many. The last round is completed, so the cluster keeps its size.
 
     `change` takes how many nodes join and which ones leave, and returns the new nodes.
+    `replayed` waits until `change` can trust the status of the nodes.
     """
     draws = Stream(fault.seed, "churn")
     movable, count = set(fault.nodes), fault.option("count")
     while not fault.is_over:
+        yield from replayed()
         movable.update(change(count, ()))
         with contextlib.suppress(CommandError):  # it takes too long; the size must return anyway
             yield from until_settled("nodes were added")
             fault.struck(count)
         deadline = fault.now_ns() + SHRINK_TIMEOUT_MS * MS
         while True:
+            yield from replayed()
             leaving = draws.shuffled(sorted(movable.intersection(voters())))[:count]
             try:
                 change(0, tuple(leaving))

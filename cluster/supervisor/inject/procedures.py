@@ -171,7 +171,13 @@ def _churn(faults: Faults, fault: Running) -> Operation:
         fault.stands = True  # only now, so that the user sees a refusal of the first change
         return new
 
-    yield from churn(fault, lambda: members.wanted, change, members.until_settled)
+    yield from churn(
+        fault,
+        lambda: members.wanted,
+        change,
+        members.until_settled,
+        replayed=faults.operations.replayed,
+    )
 
 
 def _burst(faults: Faults, fault: Running) -> Operation:

@@ -46,9 +46,8 @@ class AbandonedTransactions:
             for x in dlog.partitions(frame)
             if x.unstable and x.phase == "active" and not x.problem
         }
-        held = {
-            x for report in dlog.reports(frame).values() for x in report.held
-        }  # even without a row
+        # These may have no row in the status.
+        held = {x for report in dlog.reports(frame).values() for x in report.held}
         self._stuck = held | {partition for partition, _ in before & self._open}
         if self._stuck and not (self._thread and self._thread.is_alive()):
             self._thread = threading.Thread(

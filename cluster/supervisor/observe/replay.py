@@ -13,7 +13,8 @@ from node.status.metrics import GroupSnapshot
 
 _ELECTION_S: Final = 3.0
 """Only so long, because a change of the members may be what a stuck group needs."""
-_REPLAY_S: Final = 15.0
+_REPLAY_S: Final = 100.0
+"""As long as the change itself may take. `cluster.local.ACT_TIMEOUT_S` covers both."""
 
 
 def until_replayed(

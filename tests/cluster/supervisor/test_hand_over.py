@@ -88,7 +88,9 @@ def test_nodes_that_replay_group_0_are_not_taken_for_nodes_without_logs(change):
         assert bool(members._retiring) == leaves
 
 
-def test_a_change_is_checked_only_after_the_replay():
+def test_a_change_is_checked_only_after_the_replay(monkeypatch):
+    clock = SimpleNamespace(monotonic=iter(range(0, 100, 30)).__next__)
+    monkeypatch.setattr("cluster.supervisor.observe.replay.time", clock)
     statuses = [leading(900, 5), leading(950, 899), leading(990, 900)]
 
     def fresh_frame():

@@ -117,10 +117,16 @@ def test_a_node_joins_only_if_the_logs_go_on_or_may_stop(verb, given, monkeypatc
     ]
     frame = ClusterFrame(0, 0, "", "", 0, 1, tuple(nodes))
     report = DlogSnapshot(members=(1, 2, 3, 4, 5), node_sets=(node_set(),))
-    monkeypatch.setattr("cluster.supervisor.log_guard.reports", lambda _: {1: report})
+    found = {}
+
+    def replayed():
+        found[1] = report  # before that, the nodes know no log
+        return ()
+
+    monkeypatch.setattr("cluster.supervisor.log_guard.reports", lambda _: found)
     monkeypatch.setattr("cluster.supervisor.members.lost_quorum", lambda _: "")
     observer = SimpleNamespace(newest_frame=lambda _: frame)
-    operations = SimpleNamespace(further={}, checks={}, observer=observer, replayed=tuple)
+    operations = SimpleNamespace(further={}, checks={}, observer=observer, replayed=replayed)
     spec = SimpleNamespace(
         node_ids=report.members, leaving=(), kind=SimpleNamespace(runs_raft=True)
     )
@@ -128,7 +134,9 @@ def test_a_node_joins_only_if_the_logs_go_on_or_may_stop(verb, given, monkeypatc
     changes = []
     members.change = lambda *change: changes.append(change) or (6,)
     fault = Running(1, ACTIONS_BY_NAME["churn"], (1, 4, 5), given, 0, time.monotonic_ns(), 0)
-    faults = SimpleNamespace(members=members, announced=lambda _, procedure: procedure)
+    faults = SimpleNamespace(
+        members=members, operations=operations, announced=lambda _, procedure: procedure
+    )
     procedure = members.add(1, **given) if verb == "add" else PROCEDURES["churn"](faults, fault)
     if given:
         next(procedure)
