@@ -159,11 +159,12 @@ class Archiver:
 
     def _trim(self, log: LogSpec, table: Table, number: int, archived: range) -> None:
         """Trim, but leave what a consumer group has yet to read."""
+        guards = self._admin.session.run(self._admin.groups.no_new_readers)
         groups = self._admin.session.run(self._admin.groups.positions, log)
         end = min([archived.stop, *(offsets[number] for offsets in groups.values())])
         if end <= archived.start:
             return
-        if self._catalog.decide_trim(id_of(log), table, number, end):
+        if self._catalog.decide_trim(id_of(log), table, number, end, guards=guards):
             self._admin.trim(log, number, end)
         else:
             self._is_owner = False  # the key that fences archivers may have changed, too

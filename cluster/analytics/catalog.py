@@ -21,6 +21,7 @@ import msgspec
 
 from cluster.client.types import DefiniteError, prefix_end
 from cluster.dlog.admin import Admin
+from cluster.dlog.archived import TRIMS, archive_prefix
 from cluster.dlog.errors import LogError
 from cluster.dlog.map import decoded
 from node.dlog.catalog import LogSpec
@@ -47,7 +48,12 @@ class ReplacedError(DefiniteError):
     """Another archiver has taken over."""
 
 
-class Table(msgspec.Struct, frozen=True):
+class _TableKeywords(msgspec.Struct, frozen=True, kw_only=True):
+    starts: tuple[int, ...] | None = None
+    """The first offset of each partition when the log was added. None in tables of earlier versions."""
+
+
+class Table(_TableKeywords, frozen=True):
     """How a log is archived."""
 
     log: str
@@ -62,8 +68,6 @@ class Table(msgspec.Struct, frozen=True):
     """Whether the nodes give up what is archived."""
     segment_s: float = 10.0
     """After this time, the records that have come form a segment."""
-    starts: tuple[int, ...] | None = None
-    """The first offset of each partition when the log was added. None in tables of earlier versions."""
 
 
 class Segment(msgspec.Struct, frozen=True):
@@ -85,7 +89,14 @@ class Segment(msgspec.Struct, frozen=True):
     """What was trimmed or lost before the archiver could read it."""
 
 
-class View(msgspec.Struct, frozen=True):
+class _ViewKeywords(msgspec.Struct, frozen=True, kw_only=True):
+    ahead_ms: int | None = None
+    """How far in the future timestamps may lie. `create_view` defaults to 0; earlier views have no bound."""
+    starts: tuple[tuple[int, ...], ...] = ()
+    """For each of `logs`: as `Table.starts`. Empty in views of earlier versions."""
+
+
+class View(_ViewKeywords, frozen=True):
     """A query that runs for ever, and writes its results to the log `name`."""
 
     name: str
@@ -101,10 +112,6 @@ class View(msgspec.Struct, frozen=True):
     lateness_ms: int = 0
     ids: tuple[int, ...] = ()
     """`id_of` its own log, its state log, and each of `logs`."""
-    ahead_ms: int = 0
-    """How far the watermark may run ahead of the time at which records are appended."""
-    starts: tuple[tuple[int, ...], ...] = ()
-    """For each of `logs`: as `Table.starts`. Empty in views of earlier versions."""
 
     @property
     def state_log(self) -> str:
@@ -122,10 +129,10 @@ class Catalog:
 
     def __init__(self, admin: Admin) -> None:
         self._run, self._map = admin.session.run, admin.session.map_of(admin.map)
-        root = f"/archive/{admin.endpoints.cluster_id.hex()}/".encode()
+        root = archive_prefix(admin)
         self._owner, self._tables = root + b"owner", root + b"tables/"
         self._segments, self._views = root + b"segments/", root + b"views/"
-        self._trims = root + b"trims/"
+        self._trims = root + TRIMS
         self._guards: list[Compare] = []
 
     def _below(self, prefix: bytes, kind: type[T]) -> dict[bytes, T]:
@@ -146,27 +153,27 @@ class Catalog:
         """Return the archived logs, by `id_of`."""
         return {int(key): table for key, table in self._below(self._tables, Table).items()}
 
-    def _change_if(self, key: bytes, old: T | None, kind: type[T], step: Step) -> bool:
+    def _change_if(
+        self, key: bytes, old: T | None, kind: type[T], step: Step, guards: Sequence[Compare] = ()
+    ) -> bool:
         """Take a step if a key still has the value `old`."""
         item = self._run(self._map.get, key)
         if (item and decoded(item, kind, newest=FORMAT)) != old:
             return False
         same = Compare(key, "mod_revision", "=", item.mod_revision if item else 0)
-        return self._change([step], [same])
+        return self._change([step], [same, *guards])
 
     def put_table(self, log: int, old: Table | None, new: Table) -> bool:
         """Change the settings of a log, if they still are the `old` ones."""
         key = self._tables + b"%d" % log
         return self._change_if(key, old, Table, Put(key, encode_versioned(new, FORMAT)))
 
-    def decide_trim(self, log: int, table: Table, number: int, offset: int) -> bool:
-        """Record that a partition will be trimmed, unless its settings have changed since `table` was read."""
+    def decide_trim(
+        self, log: int, table: Table, number: int, offset: int, *, guards: Sequence[Compare]
+    ) -> bool:
+        """Record that a partition will be trimmed, if the `guards` hold and its settings are still `table`."""
         put = Put(self._trims + b"%d/%d" % (log, number), b"%d" % offset)
-        return self._change_if(self._tables + b"%d" % log, table, Table, put)
-
-    def trims(self, log: int) -> dict[int, int]:
-        """Return the offset of the last `decide_trim` for each partition."""
-        return {int(key): x for key, x in self._below(self._trims + b"%d/" % log, int).items()}
+        return self._change_if(self._tables + b"%d" % log, table, Table, put, guards)
 
     def drop_table(self, log: int) -> None:
         """Forget a table with its segments."""

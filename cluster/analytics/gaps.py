@@ -47,8 +47,9 @@ def gap_warnings(log: str, gaps: Mapping[int, Sequence[Gap]]) -> list[str]:
     if not firsts:
         return []
     number, start, end = min(firsts)
+    first = f"{start} to {end - 1}" if end - start > 1 else f"offset {start}"
     text = (
         f"{log}: records are missing, because they were lost or trimmed without being archived"
-        f" (offsets: {sum(map(count_of, gaps.values())):,}, first: partition {number}, {start} to {end - 1})"
+        f" (offsets: {sum(map(count_of, gaps.values())):,}, first: partition {number}, {first})"
     )
     return [text]

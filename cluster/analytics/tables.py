@@ -10,6 +10,7 @@ from cluster.analytics.catalog import COLUMNS_MAX, FIXED, Catalog, Columns, Tabl
 from cluster.analytics.rows import column_of, is_free
 from cluster.analytics.source import first_columns
 from cluster.dlog.admin import Admin
+from cluster.dlog.archived import finish_trims
 from cluster.dlog.errors import LogError
 from node.dlog.catalog import LogSpec
 
@@ -48,17 +49,9 @@ def archive(admin: Admin, name: str, columns: Columns | None = None, **settings:
         if catalog.put_table(id_of(log), old, table):
             break
     if not table.trim:
-        _finish_trims(admin, log)
+        finish_trims(admin, log)
     return table
 
 
 def _starts(admin: Admin, log: LogSpec) -> tuple[int, ...]:
     return tuple(span.start for span in admin.offsets(log).values())
-
-
-def _finish_trims(admin: Admin, log: LogSpec) -> None:
-    """Do the trims that were decided before. Then an archiver that sends one late deletes nothing."""
-    trims, log = Catalog(admin).trims(id_of(log)), admin.log(log)
-    for number, span in admin.offsets(log, trims).items():
-        if span.start < trims[number]:
-            admin.trim(log, number, trims[number])

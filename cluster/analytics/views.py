@@ -7,6 +7,7 @@ NAME.state. So after any crash, each result is there exactly once.
 from __future__ import annotations
 
 import contextlib
+import math
 from pathlib import Path
 from typing import Final
 
@@ -19,7 +20,7 @@ from cluster.analytics.fields import is_storable, is_unicode, object_of
 from cluster.analytics.gaps import start_of
 from cluster.analytics.rows import field_of, values_in
 from cluster.analytics.source import Source
-from cluster.analytics.windows import FUNCTIONS, Fields, Operator, Result, State
+from cluster.analytics.windows import FUNCTIONS, Fields, Operator, Result, Stamp, State
 from cluster.client.types import ClientError
 from cluster.dlog.admin import Admin
 from cluster.dlog.changes import LogExistsError, NoSuchLogError
@@ -40,7 +41,7 @@ RESULTS_MAX: Final = 1_000_000
 OVERLAP_MAX: Final = 100
 """Sliding windows that have the same record."""
 SKEW_MS_MAX: Final = 60_000
-"""A time that is further ahead than this and `View.ahead_ms` is wrong, and says nothing about other records."""
+"""By which the clock of a producer may be ahead."""
 _RESULT_BYTES_MAX: Final = RECORD_BYTES_MAX - 100
 _PART_BYTES: Final = MIB
 _FIRST: Final = b"state"
@@ -62,11 +63,19 @@ def create_view(admin: Admin, view: View) -> View:
         )
     if taken := {view.name, view.state_log} & {log.name for log in admin.logs()}:
         raise LogExistsError(f"the log {min(taken)} exists already")
-    view = replace(view, starts=tuple(_first_offsets(admin, log) for log in sources))
+    starts = tuple(_first_offsets(admin, log) for log in sources)
+    view = replace(view, starts=starts, ahead_ms=view.ahead_ms or 0)
     state = admin.create(view.state_log)
     view = replace(view, ids=tuple(map(id_of, (admin.create(view.name), state, *sources))))
     Catalog(admin).put_view(view)
     return view
+
+
+def _ahead_ms_max(view: View) -> float:
+    """Return how far a plausible timestamp is ahead of its append. That suffices to close the current window."""
+    if view.ahead_ms is None:
+        return math.inf
+    return view.ahead_ms + view.size_ms + view.lateness_ms + SKEW_MS_MAX
 
 
 def _first_offsets(admin: Admin, log: LogSpec) -> tuple[int, ...]:
@@ -126,6 +135,7 @@ class Runner(Closing):
             self.close()
             raise
         self._operator = Operator(view, self._state)
+        self._front = self._state.front
 
     def close(self) -> None:
         """Close the connections."""
@@ -166,6 +176,7 @@ class Runner(Closing):
             else max((x for own in state.newest for x in own.values()), default=0)
         )
         results += self._operator.advance(newest - self._view.lateness_ms)
+        state.front = self._front
         self._commit(results)
         return bool(self._behind())
 
@@ -188,16 +199,18 @@ class Runner(Closing):
     def _take(self, side: int, number: int, rows: pa.Table, results: list[Result]) -> None:
         state, newest = self._state, self._state.newest[side].get(number, 0)
         times, appended = (rows[x].cast(pa.int64()).to_pylist() for x in ("time", "appended"))
-        for time_ms, appended_ms, key, value in zip(
-            times, appended, rows["key"].to_pylist(), values_in(rows), strict=True
+        ahead_ms_max, newest_at = _ahead_ms_max(self._view), None
+        for at, (time_ms, appended_ms, key, value) in enumerate(
+            zip(times, appended, rows["key"].to_pylist(), values_in(rows), strict=True)
         ):
-            limit_ms = appended_ms + self._view.ahead_ms
-            if time_ms > limit_ms + SKEW_MS_MAX:
-                state.count_unread("the time is in the future, and closes no window; see --ahead")
+            if time_ms > appended_ms + ahead_ms_max:
+                state.count_unread(
+                    "the time is in the future, and closes no window; see view create --ahead"
+                )
             elif time_ms > newest:
-                newest = min(time_ms, limit_ms)
+                newest, newest_at = time_ms, at
             if time_ms < state.watermark:
-                state.late += 1
+                state.count_late(time_ms)
             else:
                 results += self._operator.add(side, time_ms, _fields(self._view, state, key, value))
             if len(results) > RESULTS_MAX:
@@ -205,6 +218,9 @@ class Runner(Closing):
                     "the join has too many results; choose more columns or a shorter time"
                 )
         state.newest[side][number] = newest
+        if newest_at is not None and (self._front is None or newest > self._front.time_ms):
+            offset = rows["offset"][newest_at].as_py()
+            self._front = Stamp(newest, self._view.logs[side], number, offset)
 
     def _commit(self, results: list[Result]) -> None:
         records = [

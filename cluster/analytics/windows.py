@@ -31,7 +31,23 @@ class Window(msgspec.Struct, array_like=True):
     totals: list[tuple[int, int | float]] = []
 
 
-class State(msgspec.Struct):
+class Stamp(msgspec.Struct, frozen=True, array_like=True):
+    """The time and the place of a record."""
+
+    time_ms: int
+    log: str
+    partition: int
+    offset: int
+
+
+class _StateKeywords(msgspec.Struct, kw_only=True):
+    front: Stamp | None = None
+    """The record with the highest time, as of the last step."""
+    last_late: tuple[int, Stamp] | None = None
+    """The time of the last dropped record, and the `front` that had overtaken it."""
+
+
+class State(_StateKeywords):
     """All that a view must remember. Keys are the JSON text of the key columns."""
 
     offsets: list[dict[int, int]]
@@ -53,11 +69,28 @@ class State(msgspec.Struct):
         """Count a record of which the view could not read something."""
         self.unread[problem] = self.unread.get(problem, 0) + 1
 
+    def count_late(self, time_ms: int) -> None:
+        """Count a record below the watermark."""
+        self.late += 1
+        if self.front is not None and self.front.time_ms >= self.watermark:
+            self.last_late = time_ms, self.front
+
+    def _why_late(self) -> str:
+        text = "the time is older than the watermark, so the record is dropped; see view create --lateness"
+        if self.last_late is None:
+            return text
+        time_ms, front = self.last_late
+        return (
+            f"{text}. The last one was {(front.time_ms - time_ms) / 1000:,.3f} s older than offset"
+            f" {front.offset} in partition {front.partition} of {front.log}; if the time at that"
+            " offset is wrong, create the view again from a log without it"
+        )
+
     def warnings(self, view: str) -> list[str]:
         """Return one line for each problem."""
         problems = {
             **self.unread,
-            "the time is older than the watermark, so the record is dropped; see --lateness": self.late,
+            self._why_late(): self.late,
             "the record was trimmed or lost before the view read it, or its result is too large": self.missed,
         }
         return [

@@ -47,17 +47,13 @@ from wal.common.quantities import MS, SECOND
 
 R = TypeVar("R", bound=Reply)
 TIMEOUT_S: Final = 10.0
+_REMOVAL_NS: Final = SECOND
+"""How long the removal of a log waits for a node to learn of it."""
 
 
 def new_id() -> int:
     """Return the first id for new partitions. A counter would repeat after a restore. JSON keeps 53 bits."""
     return secrets.randbits(52)
-
-
-def _sealed_end(before: Report, after: Report) -> int:
-    """Return where the epochs of `before` have ended."""
-    last = max((epoch.number for epoch in before.epochs), default=0)
-    return next((x.start for x in after.epochs if x.number > last), after.now.released)
 
 
 class Admin(Closing):
@@ -180,7 +176,33 @@ class Admin(Closing):
 
     def remove(self, name: str | LogSpec) -> None:
         """Remove a log with all its records."""
-        self._change(lambda catalog: changes.without_log(catalog, name))
+        found: list[LogSpec] = []
+
+        def without(catalog: Catalog) -> Catalog:
+            found.append(changes.find(catalog, name))
+            return changes.without_log(catalog, name)
+
+        self._change(without)
+        router = self.session.router
+        stops = (self._stop_sequencers(found[-1], node) for node in list(router.nodes()))
+        self.session.run(router.loop.gather, stops)
+
+    async def _stop_sequencers(self, removed: LogSpec, node: int) -> None:
+        """Keep a node that lags in group 0 from acknowledging records that are meant for a new log of this name."""
+        loop = self.session.router.loop
+        deadline = loop.now + _REMOVAL_NS
+        while loop.now < deadline:
+            reply = await loop.ask(node, Inspect(removed.partitions[0].id), _REMOVAL_NS)
+            if isinstance(reply, Failed) and reply.problem is not Problem.NOT_SEQUENCER:
+                return
+            await loop.sleep(5 * MS)
+
+        async def stop(partition: int) -> None:
+            """The next sequencer confirms the catalog before it opens an epoch."""
+            if isinstance(report := await loop.ask(node, Inspect(partition), _REMOVAL_NS), Report):
+                await loop.ask(node, EndEpoch(partition, report.now.term), _REMOVAL_NS)
+
+        await loop.gather(stop(partition.id) for partition in removed.partitions)
 
     def _catalog(self) -> tuple[bytes | None, Catalog]:
         item = self.map.get(CATALOG_KEY).item
@@ -288,21 +310,24 @@ class Admin(Closing):
 
         With `accept_loss`, recovery does not wait for removed nodes. Then acknowledged records after the
         last checkpoint may vanish, and their offsets may be used again. Consumer groups that had read them
-        go back to the new end.
+        go back to the new end; if the call fails, repeat it for that.
         """
         router, deadline = self.session.router, self.deadline()
 
         async def renew(before: Report) -> Report:
             old = before.now
             open_epoch = old.term if old.phase == "active" else 0
+            if old.phase != "active" and before.epochs:
+                await self.groups.note_epoch(
+                    old.id, before.epochs[-1].number, old.released, offsets
+                )
             while True:
                 await router.ask(EndEpoch(old.id, open_epoch, accept_loss), deadline)
                 await router.loop.sleep(20 * MS)
                 reply = await router.ask(Inspect(old.id), deadline)
                 if isinstance(reply, Report):
                     if reply.now.phase in ("active", "ended") and reply.now.term > open_epoch:
-                        if old.phase != "active":
-                            await self.groups.pull_back(old.id, _sealed_end(before, reply), offsets)
+                        await self.groups.pull_back(reply, offsets)
                         return reply
                     reply = Failed(Problem.NOT_READY, reply.now.problem)
                 assert isinstance(reply, Failed)

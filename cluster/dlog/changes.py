@@ -34,13 +34,18 @@ def find(catalog: Catalog, name: str | LogSpec) -> LogSpec:
     """Return a log. A `LogSpec` finds its current version, but never a later log of the same name."""
     if isinstance(name, LogSpec):
         log = find(catalog, name.name)
-        if log.partitions[0].id != name.partitions[0].id:
-            raise NoSuchLogError(f"the log {log.name} was removed and created again")
+        check_same(log, name)
         return log
     for log in catalog.logs:
         if log.name == name:
             return log
     raise NoSuchLogError(f"there is no log {name!r}; see: raftdeck dlog ls")
+
+
+def check_same(log: LogSpec, expected: LogSpec) -> None:
+    """Raise `NoSuchLogError` if two logs only share their name."""
+    if log.partitions[0].id != expected.partitions[0].id:
+        raise NoSuchLogError(f"the log {log.name} was removed and created again")
 
 
 def partition_of(log: LogSpec, number: int) -> Partition:

@@ -19,6 +19,7 @@ from typing import Final, Literal
 from cluster.client.connections import Endpoints
 from cluster.client.store import Store
 from cluster.dlog.admin import TIMEOUT_S, Admin
+from cluster.dlog.archived import finish_trims
 from cluster.dlog.changes import find
 from cluster.dlog.consumer import Consumer
 from cluster.dlog.errors import DivergedError, LogError, RebalancedError
@@ -239,6 +240,8 @@ class GroupConsumer(Closing):
             except RebalancedError:
                 return None
             start |= ends
+        if unread := set(self.partitions) - start.keys():
+            finish_trims(admin, log, unread)  # they were decided before the group existed
         return Consumer(
             admin.endpoints,
             log,

@@ -24,7 +24,8 @@ from cluster.dlog.errors import LogError, RebalancedError
 from cluster.dlog.map import Map, decoded
 from node.dlog import groups as layout
 from node.dlog.catalog import LogSpec
-from node.kv.model import Compare, Delete, Put, Step
+from node.dlog.messages import Report
+from node.kv.model import OPERATIONS_MAX, Compare, Delete, Put, Step
 
 NAME_BYTES_MAX: Final = 255
 """Of a group, and of a transactional id."""
@@ -181,12 +182,42 @@ class Groups:
                 found[group] = [offsets[x].offset if x in offsets else 0 for x in ids]
         return found
 
-    async def pull_back(
-        self, partition: int, end: int, offsets: Mapping[str, Mapping[int, Offset]]
+    async def no_new_readers(self) -> list[Compare]:
+        """Return compares that hold until a group gets a new member, or its first offset in a partition."""
+        revision, bounds = await self._map.revision(), [_GROUPS]
+        # Every transaction creates a staged key, so these are left out.
+        staged = sorted(key_of(group, "staged/") for group in await self.names())
+        for prefix in staged[: OPERATIONS_MAX // 2]:
+            bounds += prefix, prefix_end(prefix)
+        bounds.append(prefix_end(_GROUPS))
+        return [
+            Compare(start, "create_revision", "<", revision + 1, end)
+            for start, end in zip(bounds[::2], bounds[1::2], strict=True)
+        ]
+
+    async def note_epoch(
+        self, partition: int, epoch: int, above: int, offsets: Mapping[str, dict[int, Offset]]
     ) -> None:
-        """Move the groups whose `offsets` are beyond `end` back to it, because later offsets are used again."""
+        """Add the epoch to the `offsets` above a checkpoint, and store it, as Kafka's clients do.
+
+        Then `pull_back` can tell them from equal offsets of later epochs at any time.
+        """
         for group, own in offsets.items():
-            if partition in own and own[partition].offset > end:
+            if (old := own.get(partition)) and old.offset > above and old.leader_epoch < 0:
+                new = own[partition] = old._replace(leader_epoch=epoch)
+                key = key_of(group, f"offsets/{partition}")
+                same = Compare(key, "value", "=", old.encode())
+                await self._map.change([same], [Put(key, new.encode())])
+
+    async def pull_back(self, report: Report, offsets: Mapping[str, Mapping[int, Offset]]) -> None:
+        """Move `offsets` that are beyond the end of their epoch back to it. `report` must be newer than they are."""
+        partition = report.now.id
+        for group, own in offsets.items():
+            offset, _, epoch = own.get(partition, Offset(0))
+            end = next(
+                (x.start for x in report.epochs if 0 <= epoch < x.number), report.now.released
+            )
+            if offset > end:
                 progress = Progress(group, None, {partition: Offset(end)})
                 if not await self.force_rebalance(group, *progress.puts):
                     await self.commit(progress)

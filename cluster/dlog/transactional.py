@@ -17,13 +17,13 @@ from typing import Any, Final
 from cluster.client.connections import Endpoints
 from cluster.client.types import ClientError
 from cluster.dlog.admin import TIMEOUT_S, Admin
-from cluster.dlog.changes import find
+from cluster.dlog.changes import check_same
 from cluster.dlog.errors import AbortedError, FencedError, LogError
 from cluster.dlog.group_consumer import GroupConsumer
 from cluster.dlog.groups import Progress
 from cluster.dlog.producer import Producer, Receipt
 from cluster.system.closing import Closing
-from node.dlog.catalog import Catalog, LogSpec
+from node.dlog.catalog import LogSpec
 from node.dlog.records import Marker, Record
 
 RESTART_S_MIN: Final = 0.1
@@ -109,9 +109,8 @@ class TransactionalProducer(Closing):
                 self._admin.endpoints, log, timeout=self._admin.timeout
             )
         producer, records = self._producers[name], list(records)
-        find(
-            Catalog((producer.writer.log,)), log
-        )  # raises if it writes to another log of this name
+        if isinstance(log, LogSpec):
+            check_same(producer.writer.log, log)
         producer.writer.producer, producer.writer.epoch = self._holder
         producer.writer.transaction = self._number
         receipt = producer.send_many(records, partition)

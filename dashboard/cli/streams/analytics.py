@@ -429,7 +429,7 @@ raftdeck view create paid --from orders --join payments --by id --within 10s"""
     callback=_duration,
     default="0s",
     metavar="TIME",
-    help="Let records close windows that end up to this far in the future. [0s]",
+    help="Expect timestamps up to this far in the future. Those far beyond close no window. [0s]",
 )
 @common
 def create(
@@ -507,7 +507,8 @@ def list_views(**options: Any) -> int:
             state = state_of(admin, view)
             for text in state.warnings(view.name):
                 note(f"warning: {printable(text)}")
-            if state.watermark > 1000 * time.time() + view.ahead_ms + SKEW_MS_MAX:
+            is_ahead = state.watermark > 1000 * time.time() + SKEW_MS_MAX
+            if is_ahead and state.late and view.ahead_ms is None:
                 note(f"warning: {view.name}: its watermark is in the future; create the view again")
             spans = zip(state.offsets, map(admin.offsets, view.logs), strict=True)
             behind = sum(

@@ -10,11 +10,12 @@ import pytest
 
 from cluster import GroupConsumer, Producer, Record, Warehouse
 from cluster.analytics.archiver import Archiver
-from cluster.analytics.catalog import DIRECTORY, View
+from cluster.analytics.catalog import DIRECTORY, Catalog, View
 from cluster.analytics.main import Work
 from cluster.analytics.tables import archive
 from cluster.analytics.views import Runner, create_view, drop_view, state_of
 from cluster.client.types import ClientError
+from cluster.dlog.groups import Offset, Progress, key_of
 from dashboard.cli.main import main
 from tests.cluster.analytics.orders import drain, numbers, orders
 from tests.support.dlog import WAIT_S, launched, settled_leaders
@@ -94,14 +95,86 @@ def test_records_trimmed_before_the_archiver_came_are_reported(
 
 
 @EXTENDED
-@pytest.mark.parametrize(("age_ms", "ahead_ms"), [(10**9, 10**9), (0, 10**9), (0, 50_000)])
+@pytest.mark.parametrize(("age_ms", "ahead_ms"), [(10**9, 10**9), (0, 10**9), (0, 70_000)])
 def test_a_future_timestamp_makes_no_record_late(admin, work, age_ms, ahead_ms):
     view = create_view(admin, View("counts", "tumble", ("log",), 1_000))
     for shift_ms in (-age_ms, ahead_ms, -age_ms):
         append(admin, [Record(b"{}", time_ms=int(1000 * time.time()) + shift_ms)])
         drain(work)
     state = state_of(admin, view)
-    assert (state.late, "in the future" in str(state.warnings(""))) == (0, ahead_ms > 60_000)
+    assert (state.late, "in the future" in str(state.warnings(""))) == (0, True)
+
+
+@EXTENDED
+@pytest.mark.parametrize(("size_ms", "ahead_ms"), [(1_000, 30_000), (3_600_000, 3_602_000)])
+def test_a_record_a_little_ahead_closes_the_last_window(admin, work, warehouse, size_ms, ahead_ms):
+    create_view(admin, View("counts", "tumble", ("log",), size_ms))
+    now_ms = int(1000 * time.time())
+    append(admin, [Record(b"{}", time_ms=now_ms + x) for x in (0, 0, ahead_ms)])
+    drain(work)
+    assert warehouse.sql("SELECT count FROM counts")[0].to_pylist() == [2]
+    assert not warehouse.warnings
+
+
+@EXTENDED
+def test_a_view_of_release_0_2_still_follows_future_timestamps(admin, work, warehouse):
+    create_view(admin, View("counts", "tumble", ("log",), 1_000))
+    key = f"/archive/{admin.endpoints.cluster_id.hex()}/views/counts".encode()
+    stored = json.loads(admin.map.get(key).item.value)
+    del stored["ahead_ms"], stored["starts"]
+    admin.map.put(key, json.dumps(stored).encode())
+    tomorrow_ms = int(1000 * time.time()) + 86_400_000
+    append(admin, [Record(b"{}", time_ms=tomorrow_ms + x) for x in (0, 0, 5_000)])
+    drain(work)
+    assert warehouse.sql("SELECT count FROM counts")[0].to_pylist() == [2]
+
+
+@EXTENDED
+def test_the_warning_about_late_records_names_the_record_that_overtook_them(admin, work):
+    view = create_view(admin, View("counts", "tumble", ("log",), 1_000))
+    for times in ((1_000, 86_403_000, 2_000), (90_000_000, 3_000)):
+        append(admin, [Record(b"{}", time_ms=x) for x in times])
+        drain(work)
+    (warning,) = state_of(admin, view).warnings("counts")
+    assert "86,400.000 s older than offset 1 in partition 0 of log" in warning
+
+
+@EXTENDED
+def test_a_group_that_joins_before_a_trim_is_decided_prevents_it(admin, work, monkeypatch):
+    archive(admin, "log", segment_s=0)
+    append(admin, orders(0, 10))
+    decide = Catalog.decide_trim
+    with contextlib.ExitStack() as stack:
+
+        def join_first(*request, **options):
+            stack.enter_context(GroupConsumer(admin.endpoints, "log", "quick", session_s=WAIT_S))
+            return decide(*request, **options)
+
+        monkeypatch.setattr(Catalog, "decide_trim", join_first)
+        drain(work)
+        assert on_nodes(admin) == 10
+
+
+@EXTENDED
+def test_a_group_that_joins_after_a_trim_is_decided_begins_behind_it(admin, work, monkeypatch):
+    archive(admin, "log", segment_s=0)
+    append(admin, orders(0, 10))
+    monkeypatch.setattr(admin, "trim", lambda *_: None)  # the request is delayed
+    drain(work)
+    append(admin, orders(10, 12))
+    with GroupConsumer(admin.endpoints, "log", "tardy", session_s=WAIT_S) as consumer:
+        assert [x.offset for x in until(consumer.poll)] == [10, 11]
+
+
+@EXTENDED
+def test_a_transaction_of_another_group_prevents_no_trim(admin):
+    run, shared = admin.session.run, admin.session.map_of(admin.map)
+    run(admin.groups.commit, Progress("copier", None, {1: Offset(0)}))
+    guards = run(admin.groups.no_new_readers)
+    admin.map.put(key_of("copier", "staged/7"), b"[1]")
+    assert run(shared.change, guards, [])
+    run(admin.groups.commit, Progress("copier", None, {2: Offset(0)}))
+    assert not run(shared.change, guards, [])
 
 
 @EXTENDED
