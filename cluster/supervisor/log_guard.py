@@ -23,7 +23,7 @@ def check_logs(frame: ClusterFrame, members: Set[int], leaving: Set[int], joinin
     found = reports(frame)
     every = list(found.values())
     current = [report for report in every if report.members] or every
-    if leaving and any(report.lacks_catalog and report.stored_bytes for report in current):
+    if leaving and any(report.lacks_catalog for report in current):
         raise UnavailableError(
             f"{names(leaving)} cannot leave, and nothing was changed: the nodes store records, but the key"
             f" {CATALOG_KEY.decode()} lists no log, so they would not be copied. Put its value back;"

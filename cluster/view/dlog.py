@@ -6,6 +6,8 @@ from collections import Counter
 from typing import Final, NamedTuple
 
 from cluster.view.frames import ClusterFrame
+from node.dlog.catalog import CATALOG_KEY
+from node.dlog.host import names
 from node.dlog.records import Nodes
 from node.dlog.status import DlogSnapshot, GroupSnapshot, PartitionSnapshot
 
@@ -16,6 +18,10 @@ _PHASES: Final = {
     "opening": "its sequencer is opening an epoch",
 }
 """The phases in which a partition waits."""
+_NO_CATALOG: Final = (
+    f"all logs are stopped: the nodes store records, but the key {CATALOG_KEY.decode()} is deleted"
+    " or damaged; put its value back, or restore a backup"
+)
 
 
 def reports(frame: ClusterFrame) -> dict[int, DlogSnapshot]:
@@ -89,29 +95,40 @@ def stopped(frame: ClusterFrame) -> list[str]:
 
 
 def repairs(frame: ClusterFrame) -> list[str]:
-    """Name each node that may still lack copies of records from earlier epochs."""
+    """Name each node that may still lack copies of records."""
     found = reports(frame)
     if not any(report.total for report in found.values()):
         return []
+    due = [each for report in found.values() for each in report.due]
+
+    def lacks_copies(report: DlogSnapshot) -> bool:
+        checked = dict(report.checked)
+        return bool(report.repairing) or any(checked.get(x, 0) < offset for x, offset in due)
+
     return [
         f"n{x.node} is still checking its copies of log records"
         for x in frame.nodes
-        if x.node not in found or not found[x.node].members or found[x.node].repairing
+        if x.node not in found or not found[x.node].members or lacks_copies(found[x.node])
     ]
 
 
 def troubles(frame: ClusterFrame) -> list[str]:
-    """Say what is wrong with the logs, in at most three lines."""
+    """Say what is wrong with the logs, in at most four lines."""
+    every = reports(frame).values()
+    if any(x.lacks_catalog for x in every) and not any(x.total for x in every):
+        return [_NO_CATALOG]
     stuck = [row for row in partitions(frame) if row.problem]
     more = f" (and {len(stuck) - 1} more)" if len(stuck) > 1 else ""
     lines = [f"log {row.log}, partition {row.number}{more}: {row.problem}" for row in stuck[:1]]
-    held = {partition for report in reports(frame).values() for partition in report.held}
+    held = {partition for report in every for partition in report.held}
     lines += [
         f"log {row.log}, partition {row.number}: retention waits for an open transaction;"
         " see: raftdeck dlog transactions"
         for row in (partitions(frame) if held else ())
         if row.id in held
     ][:1]
+    if needed := {node for report in every for node in report.retention_needs}:
+        lines.append(f"retention waits for {names(needed)}, which may have records of transactions")
     return lines + (missing_records(frame) or _lost_records(frame))
 
 

@@ -24,7 +24,6 @@ from node.dlog.host import Host, Known
 from node.dlog.loop import Later, Signal
 from node.dlog.messages import Describe
 from node.dlog.records import Batch, Head, Origin, Totals, pack, unpack_records
-from node.dlog.refusals import Problem
 from node.dlog.storage import Storage
 from node.limits import MIB
 from wal.checksum import crc32c
@@ -65,10 +64,10 @@ class Cleaner:
     def __init__(self, host: Host) -> None:
         self._host = host
         self._progress: defaultdict[int, _Progress] = defaultdict(_Progress)
-        self._wanted: dict[int, Later[Problem | None]] = {}
+        self._wanted: dict[int, Later[bool]] = {}
 
-    def compact(self, partition: int) -> Later[Problem | None]:
-        """Ask for a pass up to the checkpoint, regardless of segments. None: it is done."""
+    def compact(self, partition: int) -> Later[bool]:
+        """Ask for a pass up to the checkpoint, regardless of segments. False: a full disk or new settings prevent it."""
         return self._wanted.setdefault(partition, Later())
 
     async def run(self, storage: Storage) -> None:
@@ -87,8 +86,7 @@ class Cleaner:
                     left = await self._pass(
                         storage, asked, asked.log, asked.state.checkpoint.offset
                     )
-                problem = Problem.NOT_READY if left is None else None
-                done.set(Problem.DISK_FULL if storage.log.disk_full else problem)
+                done.set(left is not None and not storage.log.disk_full)
             for partition in self._progress.keys() - host.partitions.keys():
                 del self._progress[partition]
             await storage.collect()

@@ -52,10 +52,13 @@ class Repair:
         self._host, self._storage = host, storage
         self._walks: defaultdict[int, _Walk] = defaultdict(_Walk)
 
+    def checked(self, known: Known) -> int:
+        """Return the offset below which the records of a partition are checked or trimmed."""
+        return max(self._walks[known.partition.id].reached, known.state.start)
+
     def behind(self, known: Known) -> int:
         """Return how many records of a partition were never checked."""
-        reached = self._walks[known.partition.id].reached
-        return max(0, known.state.checkpoint.offset - max(reached, known.state.start))
+        return max(0, known.state.checkpoint.offset - self.checked(known))
 
     def missing(self, known: Known) -> int:
         """Return how many records of a partition no node had."""
@@ -64,7 +67,7 @@ class Repair:
 
     def needs_former_members(self, known: Known) -> bool:
         """Tell whether a node that has left may have records that this node has not yet looked for."""
-        checked = max(self._walks[known.partition.id].reached, known.state.start)
+        checked = self.checked(known)
         return any(
             (epoch.end is None or checked < epoch.end) and self._has_former_members(epoch)
             for epoch in known.state.epochs
@@ -72,9 +75,8 @@ class Repair:
 
     def may_lack_copies(self, known: Known) -> bool:
         """Tell whether a closed epoch is not checked, or the open one is from before a change of the members."""
-        state = known.state
-        epoch, checked = state.open_epoch, self._walks[known.partition.id].reached
-        if max(checked, state.start) < (epoch.start if epoch else state.checkpoint.offset):
+        state, epoch = known.state, known.state.open_epoch
+        if self.checked(known) < (epoch.start if epoch else state.checkpoint.offset):
             return True
         if epoch is None:
             return False

@@ -45,6 +45,12 @@ class Retention:
         self._expired = 0
         """The settings `_searched` allow a trim up to this offset."""
         self._searched, self._searched_size = (0, 0), 0
+        self._silent: set[int] = set()
+
+    @property
+    def needed(self) -> set[int]:
+        """The members that must answer, because they may have the start of a transaction."""
+        return self._silent if any(self._settings()) else set()
 
     @property
     def is_held(self) -> bool:
@@ -59,6 +65,7 @@ class Retention:
             self._expired = await self._find_expired(*settings)
             self._searched, self._searched_size = settings, size
             offset = await self._stable_at(min(self._expired, sequencer.stable))
+            self._silent = set()
             if offset > known.state.start:
                 await host.confirm()
                 if settings == self._settings():
@@ -103,6 +110,7 @@ class Retention:
                 elif answered == nodes:
                     producers = Producers()  # the lost records may include markers
                 else:
+                    self._silent = nodes - answered
                     await host.loop.sleep(SECOND)
                     break
                 offset = each.end

@@ -96,6 +96,9 @@ class Sequencer:
         self._window_bytes = self._tail_batches = 0
         self.retention = Retention(host, known, self)
         self._unconfirmed_at: int | None = None
+        self._repair_due = 0
+        self._young: deque[tuple[int, int]] = deque()
+        """Time and offset of the checkpoints that the nodes have had no time to check."""
         self._loop.spawn(self._run(), self)
 
     @property
@@ -161,6 +164,19 @@ class Sequencer:
             epochs.append((self.term, self.released))
         newest_ms = self.totals.time_ms
         return Ends(self.term, state.start, self.released, self.oldest, newest_ms, tuple(epochs))
+
+    def note_missed(self) -> None:
+        """Take note that a node may have missed any batch so far."""
+        self._repair_due = self.next_offset
+
+    def repair_due(self) -> int:
+        """Return the offset that a node must have checked to be caught up. Under load, none reaches the end."""
+        self._age_checkpoints()
+        return min(self._repair_due, self.released)
+
+    def _age_checkpoints(self) -> None:
+        while self._young and self._young[0][0] + CHECKPOINT_NS <= self._loop.now:
+            self._repair_due = max(self._repair_due, self._young.popleft()[1])
 
     def depose(self) -> None:
         """Stop, because the term is over. The next recovery decides about the batches in flight."""
@@ -299,6 +315,8 @@ class Sequencer:
             )
             covered = released_batches()
             await self._commit()
+            self._age_checkpoints()
+            self._young.append((self._loop.now, self._known.state.checkpoint.offset))
             self._tail_batches -= covered
             assert self._tail_batches >= len(self._window), (
                 "a checkpoint covers only released batches"
@@ -396,6 +414,8 @@ class Sequencer:
         late: set[int] = set()
         for timeout in patience():
             nodes = lacking & self._host.up()
+            if nodes != lacking:
+                self.note_missed()
             replies = await copies.store(self._loop, nodes, request, needed, timeout, late=late)
             stored = set(only(Done, replies)) | (late & lacking)
             needed, lacking = needed - len(stored), lacking - stored

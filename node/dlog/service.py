@@ -62,6 +62,8 @@ class DlogPorts(msgspec.Struct, frozen=True):
     wall_ms: Callable[[], int]
     incarnation: int
     """The number of this process (`node.lanes.lives`). Calls are numbered from it."""
+    has_records: bool = False
+    """Whether the process has found records at its start."""
 
 
 class Dlog:
@@ -95,7 +97,7 @@ class Dlog:
         self._news = Signal()
         self._outbox: dict[int, list[Buffer]] = {}
         self._outbox_bytes = self._catalog_revision = self._readers = 0
-        self._has_begun = self._lacks_catalog = False
+        self._has_begun = self._has_catalog = False
         self._root_applied, self._look_at = -1, -FOREVER
         self._followed: dict[GroupId, tuple[int, int]] = {}
         """For each group with partitions: its applied index, and the term in which we lead (or 0)."""
@@ -143,6 +145,8 @@ class Dlog:
         self._disconnected.add(peer)
         self._up = set()
         self.loop.lost(peer)
+        for sequencer in self.sequencers.values():
+            sequencer.note_missed()
 
     def note_leaving(self, nodes: Nodes) -> None:
         """See `Service`. They may have the copies of nodes that have left before."""
@@ -162,20 +166,16 @@ class Dlog:
             self._tell_all()
         item = self._catalog_item()
         revision = item.mod_revision if item else 0
-        if revision == self._catalog_revision:
-            return
-        if not self._has_begun:
+        if not self._has_begun and (item or self._ports.has_records):
             self._has_begun = True
             self.loop.spawn(self._keep_house())
-        self._catalog_revision, catalog = revision, Catalog()
-        if item is None:
-            is_live = self._repair is not None and self._repair.has_begun
-            self._lacks_catalog |= is_live and bool(self.partitions)
-        else:
-            try:
-                catalog, self._lacks_catalog = Catalog.decode(bytes(item.value)), False
-            except (ValueError, NewerFormatError):
-                self._lacks_catalog = True  # any client can write this key; `Admin` reports it
+        if revision == self._catalog_revision:
+            return
+        self._catalog_revision, catalog, self._has_catalog = revision, Catalog(), False
+        if item is not None:
+            # Any client can write this key; `Admin` reports what is wrong with it.
+            with contextlib.suppress(ValueError, NewerFormatError):
+                catalog, self._has_catalog = Catalog.decode(bytes(item.value)), True
         self._take_catalog(catalog)
 
     def _catalog_item(self) -> Item | None:
@@ -194,12 +194,14 @@ class Dlog:
             self._removed.add(removed)
             if self.storage is not None:
                 self.storage.follow(removed, None)
+        if self.storage is not None and catalog.removed and not self.storage.live_bytes:
+            # At once, because a shared cluster deletes the catalog next. A restart must not find the records.
+            self.loop.spawn(self.storage.collect())
         listed = {each.id for log in catalog.logs for each in log.partitions} - self._removed
         for gone in sorted(self.partitions.keys() - listed):
             if gone in self.sequencers and gone not in self._removed:
-                self.end_term(
-                    gone, self.sequencers[gone].term
-                )  # if it returns, it needs a new epoch
+                # If it returns, it needs a new epoch.
+                self.end_term(gone, self.sequencers[gone].term)
             self._depose(gone)
             del self.partitions[gone]
             self._revisions.pop(gone, None)
@@ -414,8 +416,9 @@ class Dlog:
             raise RefusalError(Problem.NOT_READY, "the node knows no such compacted partition")
         if known.state.checkpoint.offset - repair.behind(known) < request.offset:
             raise RefusalError(Problem.NOT_READY, "the node has not checked all its copies yet")
-        if problem := await self._cleaner.compact(request.partition):
-            raise RefusalError(problem)
+        if not await self._cleaner.compact(request.partition):
+            is_full = self._opened().log.disk_full
+            raise RefusalError(Problem.DISK_FULL if is_full else Problem.NOT_READY)
         return m.Done()
 
     async def _wait_for_turn_to_read(self) -> None:
@@ -504,7 +507,12 @@ class Dlog:
             leaving=self.leaving,
             moving=tuple(sorted(moving)),
             repairing=sum(map(repair.may_lack_copies, everything)),
-            lacks_catalog=self._lacks_catalog,
+            lacks_catalog=repair.has_begun and not self._has_catalog and storage.live_bytes > 0,
+            checked=tuple((n, repair.checked(x)) for n, x in self.partitions.items()),
+            due=tuple((n, x.repair_due()) for n, x in self.sequencers.items()),
+            retention_needs=tuple(
+                sorted({node for x in self.sequencers.values() for node in x.retention.needed})
+            ),
             held=tuple(n for n, x in self.sequencers.items() if x.retention.is_held),
             blocked=tuple(blocked),
             needed=tuple(sorted(needed)),

@@ -123,4 +123,10 @@ class DlogSnapshot:
     held: tuple[int, ...] = field(default=(), kw_only=True)
     """The partitions that it leads, and whose retention waits for an open transaction."""
     lacks_catalog: bool = field(default=False, kw_only=True)
-    """Whether the catalog is damaged, or was deleted with logs in it while this process ran."""
+    """Whether it stores records although the catalog is damaged or deleted."""
+    checked: tuple[tuple[int, int], ...] = field(default=(), kw_only=True)
+    """The id of each partition, and the offset up to which it has repaired its copies."""
+    due: tuple[tuple[int, int], ...] = field(default=(), kw_only=True)
+    """The id of each partition that it leads, and what a node must have `checked` to be caught up."""
+    retention_needs: tuple[int, ...] = field(default=(), kw_only=True)
+    """The silent members for which the retention of its partitions waits."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import shlex
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -406,7 +407,16 @@ def _past(
 
 
 def _print_outcome(operation: str, key: bytes, outcome: Outcome, *, as_json: bool) -> None:
+    from node.kv.reserved import is_reserved
+
     code = _CODES[outcome.code]
+    if code == "OK" and is_reserved(key):
+        name = shlex.quote(legible(key))
+        note(
+            f"warning: {name} is reserved for raftdeck; changing it can stop logs or hide their records."
+            f" If it had a value, this undoes the change:\n  raftdeck kv get {name}"
+            f" --revision {max(1, outcome.revision - 1)} >value && raftdeck kv put {name} --file value"
+        )
     if as_json:
         document = {"schema": KV_SCHEMA, "op": operation, "code": code}
         document |= _bytes("key", key) | _bytes("found", outcome.detail)

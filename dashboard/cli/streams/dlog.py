@@ -236,12 +236,13 @@ def trim(
                 raise LogError(f"partition {number} ends at offset {end}; nothing was trimmed")
         wanted = {n: before or 0 if keep is None else max(0, end - keep) for n, end in ends.items()}
         starts = {number: admin.trim(log, number, offset) for number, offset in wanted.items()}
-    held = ", because a transaction is open there; trim again when it has ended"
+    held = [number for number, start in starts.items() if start < wanted[number]]
+    why = ", because a transaction is open there; trim again when it has ended"
     lines = (
-        f"partition {number} begins at offset {start}{held if start < wanted[number] else ''}"
+        f"partition {number} begins at offset {start}{why if number in held else ''}"
         for number, start in starts.items()
     )
-    show(options, "\n".join(lines), starts=starts)
+    show(options, "\n".join(lines), starts=starts, held=held)
 
 
 @verb("compact", example="raftdeck dlog create prices --compact\nraftdeck dlog compact prices")

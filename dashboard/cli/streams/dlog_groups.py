@@ -55,7 +55,8 @@ def _rows(admin: Admin, group: str) -> list[dict[str, Any]]:
 def transactions(**options: Any) -> None:
     """List the transactional ids, each with its newest transaction.
 
-    EPOCH grows whenever a producer takes the id, and TRANSACTION counts its transactions.
+    EPOCH grows whenever a producer takes the id, and TRANSACTION counts its transactions. LEFT_S is the
+    time until an open one expires.
     An expired transaction is aborted as soon as a consumer meets it, or else by the supervisor.
     """
     with open_admin(options) as admin:
@@ -63,8 +64,10 @@ def transactions(**options: Any) -> None:
     rows = []
     for state in sorted(states, key=lambda state: state.name):
         words = {"": "none", "commit": "committed", "abort": "aborted"}[state.outcome]
+        left_s = None
         if state.phase == "open":
-            words = "open" if now_ms < state.began_ms + state.timeout_ms else "expired"
+            left_s = max(0, state.began_ms + state.timeout_ms - now_ms) / 1000
+            words = "open" if left_s else "expired"
         rows.append(
             {
                 "id": state.name,
@@ -72,6 +75,7 @@ def transactions(**options: Any) -> None:
                 "transaction": state.count,
                 "state": words,
                 "timeout_s": state.timeout_ms / 1000,
+                "left_s": left_s,
             }
         )
     show(options, _table(rows), transactions=rows)

@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+import json
+import re
+
 import pytest
 from confluent_kafka import admin as kafka
 
-from cluster import Admin, ClusterSpec, LocalCluster, TransactionalProducer
+from cluster import Admin, ClusterSpec, LocalCluster, Producer, TransactionalProducer
+from cluster.client.types import ClientError
+from cluster.dlog.groups import Offset, Progress
 from cluster.view import dlog
 from cluster.view.conditions import parse_conditions
 from dashboard.cli.main import main
@@ -51,7 +56,7 @@ def test_a_restart_with_a_backlog_ignores_a_retention_that_was_switched_off(home
         assert sorted(read(admin)) == list(range(200))
 
 
-def test_no_trim_passes_an_open_transaction(home):
+def test_no_trim_passes_an_open_transaction(home, capsys):
     with (
         launched(home, 1, dlog_groups=1) as (cluster, admin),
         TransactionalProducer(admin.endpoints, "p", expire_s=WAIT_S, timeout=WAIT_S) as producer,
@@ -61,6 +66,10 @@ def test_no_trim_passes_an_open_transaction(home):
         with producer.transaction():
             producer.send("log", b"1".ljust(2_000)).result()
             assert admin.trim("log", 0, 2) == 1
+            run(cluster, "dlog trim log --before 2 --json")
+            assert json.loads(capsys.readouterr().out)["held"] == [0]
+            run(cluster, "dlog transactions --json")
+            assert 0 < json.loads(capsys.readouterr().out)["transactions"][0]["left_s"] <= WAIT_S
             producer.send("log", b"2".ljust(2_000)).result()
             admin.alter("log", retain_bytes=1_000)
             cluster.wait_for(lambda x: "open transaction" in str(dlog.troubles(x)), WAIT_S)
@@ -85,17 +94,18 @@ def test_a_new_node_is_caught_up_when_it_has_the_records_of_the_smaller_cluster(
         assert dlog.reports(cluster.wait_for(CAUGHT_UP, WAIT_S))[4].copysets == (((1, 2), 10),)
 
 
-@pytest.mark.parametrize("value", [b"oops", None])
-def test_records_outlive_a_lost_catalog_and_keep_their_node(home, capsys, value):
+@pytest.mark.parametrize("command", ["kv put /dlog/catalog oops", "kv del /dlog/catalog"])
+def test_records_outlive_a_lost_catalog_and_keep_their_node(home, capsys, command):
     with launched(home, 1, dlog_groups=1) as (cluster, admin):
         admin.create("log")
         write(admin, numbered(0, 2))
-        catalog = admin.catalog().encode()
-        if value:
-            admin.map.put(CATALOG_KEY, value)
-        else:
-            admin.map.delete(CATALOG_KEY)
+        run(cluster, command)
+        run(cluster, re.search(r"raftdeck (kv get .*) >", capsys.readouterr().err)[1])
+        catalog = capsys.readouterr().out.encode()
         cluster.wait_for(lambda x: [y.total for y in dlog.reports(x).values()] == [0], WAIT_S)
+        cluster.wait_for(lambda x: "all logs are stopped" in str(dlog.troubles(x)), WAIT_S)
+        run(cluster, "node restart n1")
+        cluster.wait_for(lambda x: "all logs are stopped" in str(dlog.troubles(x)), WAIT_S)
         assert main(["node", "replace", "n1", "-c", str(cluster.spec.data_dir)])
         assert "lists no log" in capsys.readouterr().err
         admin.map.put(CATALOG_KEY, catalog)
@@ -113,3 +123,80 @@ def test_a_sequencer_that_cannot_reach_the_leader_of_group_0_hands_over(home):
         admin.seal("log")
         write(admin, numbered(0, 2))
         assert read(admin) == [0, 1]
+
+
+@pytest.mark.long("extended")
+def test_a_catalog_that_is_deleted_after_its_logs_is_not_missed(home):
+    """This is how a shared cluster is emptied."""
+    with launched(home, 1, dlog_groups=1) as (cluster, admin):
+        admin.create("log")
+        write(admin, numbered(0, 2))
+        admin.remove("log")
+        admin.map.delete(CATALOG_KEY)
+        run(cluster, "node kill n1")
+        run(cluster, "node start n1")
+        run(cluster, "node replace n1")
+
+
+@pytest.mark.long("extended")
+def test_a_node_is_caught_up_when_it_has_the_copies_of_the_open_epoch(home):
+    with launched(home, dlog_groups=1) as (cluster, admin):
+        admin.create("log")
+        assert settled_leaders(cluster, admin, "log") == [2]
+        run(cluster, "node kill n3")
+        write(admin, numbered(0, 200, 100_000))
+        run(cluster, "node start n3")
+        assert dlog.reports(cluster.wait_for(CAUGHT_UP, WAIT_S))[3].copysets == (((1, 2, 3), 200),)
+
+
+@pytest.mark.long("extended")
+def test_a_removed_log_takes_no_records_although_its_sequencer_lags(home):
+    with launched(home, dlog_groups=1) as (cluster, admin):
+        admin.create("log", nodes=(2,))
+        assert settled_leaders(cluster, admin, "log") == [2]
+        run(cluster, "node lead n1")
+        with Producer(admin.endpoints, "log", timeout=WAIT_S) as producer:
+            producer.send(b"0").result()
+            run(cluster, "net cut n1 --peer n2 --for 5m")
+            admin.remove("log")
+            with pytest.raises(ClientError, match="removed"), producer:
+                producer.send(b"1").result()
+
+
+@pytest.mark.long("extended")
+def test_status_names_the_node_for_which_retention_waits(home):
+    with launched(home, dlog_groups=1) as (cluster, admin):
+        admin.create("log", nodes=(3,))
+        with TransactionalProducer(admin.endpoints, "p") as producer, producer.transaction():
+            producer.send("log", b"0")
+        admin.alter("log", nodes=(1,))
+        cluster.wait_for(lambda _: admin.describe("log")[0].now.nodes == (1,), WAIT_S)
+        run(cluster, "node kill n3")
+        admin.alter("log", retain_s=1)
+        cluster.wait_for(lambda x: "retention waits for n3" in str(dlog.troubles(x)), WAIT_S)
+        run(cluster, "node start n3")
+        cluster.wait_for(lambda x: not admin.offsets("log")[0] and not dlog.troubles(x), WAIT_S)
+
+
+@pytest.mark.long("extended")
+def test_repeating_an_interrupted_seal_moves_groups_back_to_the_loss(home, monkeypatch):
+    async def interrupt(*_):
+        raise ClientError("interrupted")
+
+    with launched(home, dlog_groups=1) as (cluster, admin):
+        log, groups = admin.create("log", nodes=(3,)), admin.groups
+        partition = log.partitions[0].id
+        write(admin, numbered(0, 2))
+        admin.checkpoint(log, [0])
+        run(cluster, "node kill n3")
+        # It has read three more records, which no checkpoint covers.
+        admin.session.run(groups.commit, Progress("early", None, {partition: Offset(5)}))
+        run(cluster, "node replace n3 --logs stop")
+        with monkeypatch.context() as patch:
+            patch.setattr(groups, "pull_back", interrupt)
+            with pytest.raises(ClientError, match="interrupted"):
+                admin.seal("log", accept_loss=True)
+        write(admin, numbered(2, 9))
+        admin.session.run(groups.commit, Progress("later", None, {partition: Offset(5)}))
+        admin.seal("log", accept_loss=True)
+        assert admin.session.run(groups.positions, log) == {"early": [2], "later": [5]}
