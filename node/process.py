@@ -160,7 +160,7 @@ class NodeProcess:
             member = _member(config, self._life)
             self._node = assemble(member, stored_groups(recovered), self._ports())
             self._node.note_in(self._transport.ring)
-            self._relief = Relief(self._node, log, self._dlog, self._engines)
+            self._relief = self._make_relief()
             self._groups_in_turn = cycle(map(GroupId, range(config.groups + config.dlog_groups)))
             self._waiter = self._make_waiter()
             opening.callback(self._waiter.close)
@@ -186,6 +186,11 @@ class NodeProcess:
             say,
             is_crossing=self._transport.is_crossing,
         )
+
+    def _make_relief(self) -> Relief:
+        for group in self._node.groups.values():
+            group.has_ledger = self._config.engine == "ledger"
+        return Relief(self._node, self._store.log, self._dlog, self._engines)
 
     def _group(self, number: GroupId) -> GroupRuntime | None:
         return self._node.groups.get(number)

@@ -60,6 +60,7 @@ _WORDS = {
     Status.LEAD_LOST: "there may be a new leader",
 }
 """Explanations for people. A client handles the other statuses itself."""
+_FULL_LEDGER = "the disk is full, and a ledger keeps deleted keys; remove logs, or free some space"
 
 
 class _Waiting(msgspec.Struct, frozen=True):
@@ -89,6 +90,7 @@ class GroupRuntime:
         """All groups of the node share it (see `node.assembly`)."""
         self.noop = encode_noop()
         """The entry with which we tell the time, as a leader."""
+        self.has_ledger = False
         self.machine_on_disk = False
         """Then only what is durable here is applied. After a kill, the log must reach the machine."""
         self._has_leases = machine.due_ms is not None
@@ -210,7 +212,8 @@ class GroupRuntime:
             return
         status = self._refusal(request)
         if status is not None:
-            self._refuse(request.client, request.request_id, status)
+            text = _FULL_LEDGER if self.has_ledger and status is Status.DISK_FULL else ""
+            self._refuse(request.client, request.request_id, status, text)
             return
         self.attention[self._group] = self
         self._gathered.append(request)

@@ -324,7 +324,7 @@ class Log:
         """Bytes that were submitted and are not durable yet."""
         return self._committer.queued_bytes
 
-    def look_at_disk(self, working_bytes: int = 0) -> Space:
+    def look_at_disk(self, *, working_bytes: int = 0) -> Space:
         """Return the free space of the disk, and use smaller segments at once if it is little.
 
         Call this often. `open` calls it once. `working_bytes`: see `Space.room_beside`.

@@ -108,7 +108,7 @@ class Storage:
         if now >= self._look_at:
             self._look_at = now + _LOOK_NS
             self._disk.working.moved_bytes = max(self._live_in.values(), default=0)
-            self.log.look_at_disk(self._disk.working.total)
+            self.log.look_at_disk(working_bytes=self._disk.working.total)
             if self.log.disk_full or self._disk.disk_full:
                 self.log.retry()  # which also gives up spare files
 
@@ -277,7 +277,9 @@ class Storage:
         """Free the space of dead batches. If they take more than the live ones, move the oldest live ones."""
         while True:
             if self._dead_bytes and self._is_held():
-                return  # a backup reads the files
+                waits = "cannot free deleted records until a backup or check has ended"
+                self._disk.working.problem = waits if self._disk.disk_full else ""
+                return
             self._release()
             allowed = min(self.live_bytes, 4 * self._disk.share_bytes) + self.log.segment_bytes
             self._disk.working.problem = ""

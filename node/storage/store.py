@@ -233,7 +233,7 @@ class WalStore:
             return
         self._look_at = now + LOOK_NS
         try:
-            self._space = self._log.look_at_disk(self.working.total)
+            self._space = self._log.look_at_disk(working_bytes=self.working.total)
         except OSError:
             return  # the log will find the problem itself and report it
         self._room = self._space.room_beside(self.working.total)

@@ -30,7 +30,8 @@ class Node:
             pass
         options = OpenOptions(SyncPolicy(segment_bytes=16 * MIB, driver="inline"))
         opened = Log.open(self.fs, "/dlog", IDENTITY, options)
-        self.storage = Storage(opened, self.disk, lambda: None)
+        self.held = False
+        self.storage = Storage(opened, self.disk, lambda: None, is_held=lambda: self.held)
         for offset in range(count):
             self.keep(KEPT, offset, kept_bytes)
             self.keep(REMOVED, offset, MIB // 2)
@@ -88,5 +89,17 @@ def test_a_node_reports_records_that_it_has_no_space_to_move() -> None:
     node.remove(REMOVED)
     assert "trim the logs with the oldest records" in node.disk.problem
     node.remove(KEPT)
+    assert not node.disk.problem
+    assert not node.disk.disk_full
+
+
+def test_a_node_reports_that_a_backup_keeps_its_disk_full() -> None:
+    node = Node(100, 24)
+    node.leave(0)
+    node.held = True
+    node.remove(REMOVED)
+    assert "until a backup" in node.disk.problem
+    node.held = False
+    node.remove(REMOVED)
     assert not node.disk.problem
     assert not node.disk.disk_full

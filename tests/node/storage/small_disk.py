@@ -43,6 +43,18 @@ def fill(cluster: LocalCluster, place: Path) -> None:
         size = shutil.disk_usage(place).free - total // 12
         os.posix_fallocate(file.fileno(), 0, max(1, size))
 
+    def refuses_a_put(_: ClusterFrame) -> bool:
+        leave_free(place, total // 12)  # the nodes may have made room already
+        try:
+            client.put(b"k0", VALUE, 5)
+        except ClientError as error:
+            return isinstance(error, DefiniteError) and error.status is Status.DISK_FULL
+        return False
+
+    with cluster.client() as client:
+        cluster.wait_for(refuses_a_put, WAIT_S, "the disk does not fill up")
+    os.truncate(place / "other", max(1, size))
+
 
 def goes_on(cluster: LocalCluster) -> None:
     """See that every node catches up, and that puts resume.
@@ -205,13 +217,16 @@ def garbage(place: Path, engine: str) -> None:
 def in_flight(place: Path, stalled: str) -> None:
     """Take the last byte while the `stalled` nodes have accepted a large put, but not written it."""
     with (
-        LocalCluster.launch(ClusterSpec(name="small", data_dir=place / "data")) as cluster,
+        LocalCluster.launch(ClusterSpec("small", place / "data", engine="lmdb")) as cluster,
         cluster.client() as client,
         cluster.client() as writer,
         ThreadPoolExecutor() as pool,
     ):
         cluster.wait_ready(WAIT_S)
         writer.put_many([(b"k1", VALUE), (b"k2", VALUE)], WAIT_S)
+        with Admin(cluster.endpoints()) as admin:
+            admin.create("events")
+        append(cluster, "events", 0)
 
         def have_accepted(frame: ClusterFrame) -> bool:
             queued = [x.snapshot.wal.queued_bytes > 1 << 20 for x in frame.nodes if x.snapshot]
@@ -239,6 +254,9 @@ def in_flight(place: Path, stalled: str) -> None:
         assert client.get(b"large", WAIT_S).item is None
         (place / "other").unlink()
         goes_on(cluster)
+        append(cluster, "events", 1)
+        with Consumer(cluster.endpoints(), "events", follow=False) as consumer:
+            assert len(list(consumer)) == 2
         print("dropped", flush=True)
 
 

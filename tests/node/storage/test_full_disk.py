@@ -391,3 +391,13 @@ def test_a_log_without_prepared_space_takes_deletes_while_the_disk_has_some(
     house.fill()
     for _ in range(20):
         assert accepts(house, delete(b"k" * 1000))
+
+
+@pytest.mark.parametrize("has_ledger", [False, True])
+def test_a_refusal_advises_deleting_keys_only_if_that_helps(house: House, has_ledger: bool) -> None:
+    house.leader.runtime.has_ledger = has_ledger
+    house.fill()
+    house.submit(put(b"k", VALUE))
+    [(_, reply)] = house.replies()
+    assert reply.status is Status.DISK_FULL
+    assert ("delete keys" in reply.text) is not has_ledger
