@@ -174,7 +174,7 @@ class NodeProcess:
         def wall_ms() -> int:
             return (time.time_ns() + self._clock.offset_ns) // MS
 
-        dlog = DlogPorts(self._dlog.storage, wall_ms, self._life)
+        dlog = DlogPorts(self._dlog.storage, wall_ms, self._life, self._dlog.has_records)
         return Ports(
             self._clock,
             self._transport,

@@ -36,6 +36,7 @@ class DlogDirectory:
         self._storage: Storage | None = None
         if self._path.exists() or end_path(self._guarded).exists():
             self.storage()
+        self.has_records = self._storage is not None and self._storage.live_bytes > 0
 
     @property
     def log(self) -> Log | None:
