@@ -212,7 +212,10 @@ class Backup:
     def _member(self, name: str) -> _Member:
         if name not in self._named:
             raise self._damaged(f"{name} is missing; the file is cut off")
-        return self._named[name]
+        member = self._named[name]
+        if member.offset + member.size > self.size:
+            raise self._damaged(f"the file is cut off in {name}")
+        return member
 
     def states(self) -> Iterator[GroupState]:
         """Yield the state of every group, in order."""

@@ -83,6 +83,7 @@ def gather(sources: Sources, fs: OsFilesystem, known: Iterable[Loss] = ()) -> Lo
         segments[id_of(partition.log)] += archive.chain(partition)
     losses = [loss for partition in partitions for loss in partition.losses()]
     losses += (*_without_log(sources), *outcomes.losses(), *archive.losses, *of_views, *known)
+    losses.sort(key=lambda loss: loss.kind in ("tail", "transaction"))  # certain ones first
     outcomes.finish()
     manifest = Manifest(
         {partition.id: partition.state() for partition in partitions},

@@ -59,6 +59,7 @@ T = TypeVar("T")
 ASK_S: Final = 2.0
 """A healthy node answers in a ms."""
 LOOK_S: Final = 0.02
+_NOTHING_SAVED: Final = "; nothing was saved"
 
 
 def save(
@@ -142,7 +143,11 @@ class _Nodes(Closing):
             try:
                 return attempt(group)
             except (CommandError, WalError, FileNotFoundError) as error:
-                self._wait(f"group {group} cannot be saved: {error}")
+                why = str(error).removesuffix(_NOTHING_SAVED)
+                reports = (part.snapshot for part in self._frame.nodes)
+                if any(report and report.wal.disk_full for report in reports):
+                    why += "; the disk is full: free space for a snapshot, or stop the cluster and copy its directory"
+                self._wait(f"group {group} cannot be saved: {why}")
                 self._frame = self._cluster.frame()
 
     def _states_of(
@@ -203,5 +208,5 @@ class _Nodes(Closing):
 
     def _wait(self, complaint: str) -> None:
         if time.monotonic() > self._deadline:
-            raise UnavailableError(f"{complaint}; nothing was saved")
+            raise UnavailableError(complaint + _NOTHING_SAVED)
         time.sleep(LOOK_S)

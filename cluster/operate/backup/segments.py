@@ -130,4 +130,6 @@ class ArchiveFiles:
             end = segment.end
         if end < min(last, on_nodes):
             lose(min(last, on_nodes))
+        if kept and (first := found[0].start) < kept[0].start:
+            kept[0] = replace(kept[0], start=first, gaps=((first, kept[0].start), *kept[0].gaps))
         return kept

@@ -57,7 +57,7 @@ def save(file: Path, timeout: float, cluster: str | None, as_json: bool) -> None
     from cluster.operate.backup.save import save as save_cluster
 
     running = attach(cluster)
-    with WatchedFilesystem("saving") as fs:
+    with WatchedFilesystem("saving (reads all copies)") as fs:
         totals = save_cluster(running, file.absolute(), timeout, fs=fs, show=fs.show)
     _print_backup(Backup(file), totals, as_json=as_json)
 
@@ -148,11 +148,11 @@ def restore(
     from cluster.operate.backup.restore import losses_of, new_cluster, restore_cluster
     from cluster.system.paths import default_data_dir
 
-    with WatchedFilesystem("restoring") as fs:
+    with WatchedFilesystem("restoring (writes all copies)") as fs:
         backup = Backup(file, fs)
         name = name or backup.spec.name
         place = data.expanduser().absolute() if data else default_data_dir(name)
-        count = len(backup.spec.node_ids) if nodes is None else nodes
+        count = len(backup.spec.node_ids) - len(backup.spec.leaving) if nodes is None else nodes
         spec = new_cluster(backup.spec, name, place, count)
         restore_cluster(backup, spec)
     _print_made(spec, "restored", backup.logs.manifest, losses_of(backup, spec), as_json=as_json)
@@ -215,7 +215,7 @@ def recover(cluster: str, nodes: int | None, yes: bool, as_json: bool) -> None:
     from cluster.spec import load_spec
 
     place = find_stored(cluster).data_dir
-    with WatchedFilesystem("reading") as fs, LostCluster(place, fs) as lost:
+    with WatchedFilesystem("recovering (reads all copies)") as fs, LostCluster(place, fs) as lost:
         members = lost.spec.node_ids
         if lost.has_quorum:
             raise CommandError(
@@ -273,7 +273,7 @@ def _warn(lost: LostCluster) -> None:
     note(
         f"\nUNSAFE: too few voters can start. Recovery takes the"
         f" latest log that is left ({chosen}).\n"
-        "Every write behind its last entry is LOST, also if a client was told that it had succeeded.\n"
+        "Every write after its last entry is LOST, also if a client was told that it had succeeded.\n"
         "That entry may be much older than the time when the node last ran.\n"
         "If you can get the directory of a lost node back, do that instead.\n"
     )

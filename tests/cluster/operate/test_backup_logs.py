@@ -220,14 +220,15 @@ def test_recovery_loses_only_the_batch_that_is_damaged_on_every_node(data, ask):
 
 
 @long
-def test_recovery_names_a_damaged_segment_and_keeps_the_others(data, ask):
+@pytest.mark.parametrize(("start", "end"), [(0, 4), (4, 7)])
+def test_recovery_names_a_damaged_segment_and_keeps_the_others(data, ask, start, end):
     drop_majority(data)
-    flip(next(data.glob("archive/*-0-4-7-*.parquet")))
-    assert spans(ask("recover", data, "--yes", "-n", 1), "archive") == [("clicks", 4, 7)]
+    flip(next(data.glob(f"archive/*-0-{start}-{end}-*.parquet")))
+    assert spans(ask("recover", data, "--yes", "-n", 1), "archive") == [("clicks", start, end)]
     with started(data) as (cluster, _), Warehouse(cluster, timeout=WAIT_S) as warehouse:
         warehouse.sql("SELECT n FROM clicks")
-        assert "partition 0, 4 to 6" in warehouse.warnings[0]
-        assert column(cluster) == [0, 1, 2, 3, 7, 8, 9]
+        assert f"partition 0, {start} to {end - 1}" in warehouse.warnings[0]
+        assert column(cluster) == [*range(start), *range(end, 10)]
 
 
 @long
