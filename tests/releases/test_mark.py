@@ -9,7 +9,7 @@ from typing import get_args
 import pytest
 
 from cluster.operate.backup.archive import Backup
-from cluster.operate.backup.restore import create_cluster, new_cluster
+from cluster.operate.backup.restore import new_cluster, restore_cluster
 from cluster.spec import SPEC_FORMAT, load_spec, prepare_data_dir
 from cluster.system.exits import UnfitEnvironmentError
 from node.dlog import epochs, producers, records
@@ -94,5 +94,5 @@ def test_a_directory_that_cannot_be_marked_is_refused(tmp_path, heeds_permission
 
 def test_a_directory_that_is_restored_from_an_old_backup_is_marked(tmp_path):
     backup = Backup(unpack("a8dceb0", tmp_path) / "ledger.backup")
-    create_cluster(new_cluster(backup.spec, "new", tmp_path / "new", 1), backup.states())
+    restore_cluster(backup, new_cluster(backup.spec, "new", tmp_path / "new", 1))
     assert 1 < version_of(tmp_path / "new") == SPEC_FORMAT

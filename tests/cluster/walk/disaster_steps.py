@@ -69,6 +69,8 @@ def recover_from_lost_majority(desk, rng):
             desk.note(f"  n{node} loses its directory")
             shutil.rmtree(desk.data / f"n{node}")
     desk.call("recover", desk.data, "--yes", "--nodes", 3)
+    for log in log_steps.all_logs(desk):  # a survivor's retention may be outdated
+        log.retain_s = log.retain_bytes = 0
     start_new_cluster(desk, 3)
     shutil.rmtree(f"{desk.data}.before-recovery")
 
