@@ -110,15 +110,16 @@ def run(config: NodeConfig, parsed: argparse.Namespace, disk: DiskFaults) -> int
         while True:
             with _starting(config):
                 guard = LogGuard(config.data_dir)
-            code = _run_guarded(config, parsed, disk, guard, wake=wake, signals=signals)
+            try:
+                code = _run_guarded(config, parsed, disk, guard, wake=wake, signals=signals)
+            except LostLogError as error:
+                raise StartError(NodeExit.CORRUPT_LOG, f"{error}; {guard.remedy}") from None
             if code is not None:
                 return code
             say("the disk is full: restarting, to drop unacknowledged writes that do not fit")
             signals.process = None
             gc.unfreeze()
             gc.collect()
-    except LostLogError as error:
-        raise StartError(NodeExit.CORRUPT_LOG, f"{error}; {guard.remedy}") from None
     finally:
         signals.ignore()
 

@@ -56,7 +56,7 @@ from wal.compression import Codec
 
 _WORDS = {
     Status.BUSY: "too many requests are pending",
-    Status.DISK_FULL: "the disk is full; delete keys or logs, or free some space; then the node continues by itself",
+    Status.DISK_FULL: "the disk is full (any space left is reserved); delete keys or logs, or free some space",
     Status.LEAD_LOST: "there may be a new leader",
 }
 """Explanations for people. A client handles the other statuses itself."""
