@@ -10,6 +10,7 @@ from typing import Final
 from cluster.system.exits import UsageError
 from cluster.view.dlog import missing_records, repairs, stopped
 from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.progress import crossing_appends
 from cluster.view.tables import obstacles
 
 _TERM = re.compile(r"([a-z]+)(>=|=)([0-9]{1,3}|all)")
@@ -24,6 +25,17 @@ def _leaders(frame: ClusterFrame) -> int:
     return sum(frame.leader(group) is not None for group in range(frame.groups))
 
 
+def _caught_up(frame: ClusterFrame) -> int:
+    """Group 0 is compared exactly. In the others, no committed entry may still be crossing a narrow link."""
+    behind = {
+        receiver
+        for sender, receiver, group in crossing_appends(frame)
+        if (leading := frame.node(sender).group(group))
+        and any(peer.node == receiver and peer.match < leading.commit for peer in leading.peers)
+    }
+    return len(set(frame.caught_up()) - behind)
+
+
 QUANTITIES: Final[Mapping[str, tuple[str, Callable[[ClusterFrame], int]]]] = {
     "leader": ("groups that have a leader (one group: 0 or 1)", _leaders),
     "healthy": (
@@ -32,7 +44,7 @@ QUANTITIES: Final[Mapping[str, tuple[str, Callable[[ClusterFrame], int]]]] = {
     ),
     "caughtup": (
         "healthy nodes that have applied all that is committed",
-        lambda frame: len(frame.caught_up()),
+        _caught_up,
     ),
     "up": ("nodes that run", _in_state(ProcessState.RUNNING)),
     "frozen": ("nodes that are paused", _in_state(ProcessState.FROZEN)),

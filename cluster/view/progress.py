@@ -46,7 +46,7 @@ class ProgressWatch:
     def marked(self, frame: ClusterFrame, now_ms: int) -> ClusterFrame:
         """Return the frame with `NodeFrame.stuck`. `now_ms` is the frame's time on a monotonic clock."""
         groups: defaultdict[int, _Members] = defaultdict(list)
-        held, crossing = frame.held(), _crossing(frame)
+        held, crossing = frame.held(), crossing_appends(frame)
         step_ms, self._marked_ms = now_ms - self._marked_ms, now_ms
         for part in frame.nodes:
             for state in part.snapshot.groups if part.fresh and part.snapshot else ():
@@ -96,12 +96,12 @@ class ProgressWatch:
         return replace(frame, nodes=nodes)
 
 
-def _crossing(frame: ClusterFrame) -> set[tuple[int, int, int]]:
+def crossing_appends(frame: ClusterFrame) -> set[tuple[int, int, int]]:
     """Return sender, receiver and group of the Appends that are crossing narrow links."""
     return {
         (part.node, link.node, group)
         for part in frame.nodes
-        for link in (part.snapshot.links if part.snapshot else ())
+        for link in (part.snapshot.links if part.fresh and part.snapshot else ())
         for group in link.crossing
     }
 

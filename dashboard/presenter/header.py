@@ -95,6 +95,10 @@ def quorum_spans(frame: ClusterFrame, group: int) -> list[Span]:
     margin = present - needed
     if margin < 0:
         return [(f"NO QUORUM {present}/{voters}", "bad"), (f" needs {needed}", "head")]
+    if stuck := sum(group in frame.node(node).stuck for node in frame.present(group)):
+        return [
+            (f"quorum {needed}/{voters} {stuck} STUCK", "bad" if stuck > margin else "headwarn")
+        ]
     style = "head" if margin else "headwarn"
     word = f"margin {margin}" if margin else "MARGIN 0"
     return [(f"quorum {needed}/{voters} {word}", style)]

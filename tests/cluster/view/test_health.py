@@ -15,6 +15,7 @@ from cluster.view.frames import ClusterFrame, Obstacle
 from cluster.view.progress import ProgressWatch
 from cluster.view.signs import standings
 from cluster.view.tables import status_table
+from dashboard.presenter.header import quorum_spans
 from node.dlog.status import DlogSnapshot, PartitionSnapshot
 from node.status.metrics import LinkSnapshot, PeerSnapshot, WalSnapshot
 from tests.support.frames import frame_of, node_frame
@@ -70,6 +71,7 @@ def test_every_view_says_why():
     assert f"n3: {why}" in ALL_WELL.missing(frame)
     assert status_table(frame).splitlines()[3].endswith(why)
     assert standings(frame, 0)[3].word == "STUCK"
+    assert quorum_spans(frame, 0) == [("quorum 2/3 1 STUCK", "headwarn")]
     assert [x.labels["reason"] for x in own_points(frame) if x.family is OBSTACLE] == [why]
 
 
@@ -104,6 +106,15 @@ def test_a_follower_whose_appends_a_fault_cuts_is_stuck_at_once(verb, messages, 
     action, _, options = parse_command(f"net {verb} n1 --messages {messages}")
     fault = ActiveFault(1, action, (1,), options, 7, 0, 0).truth((1, 2, 3), 1)
     assert healthy(replace(cluster(), faults=(fault,))) == [count]
+
+
+@pytest.mark.parametrize(("commit", "is_met"), [(20, True), (21, False)])
+def test_a_node_has_not_caught_up_while_committed_entries_of_any_group_cross(commit, is_met):
+    frame = cluster(20, (20, 20))
+    lead = frame.node(1)
+    groups = lead.group(0), replace(lead.group(0), group=1, last=21, commit=commit)
+    links = (LinkSnapshot(3, 1000, crossing=(1,)),)
+    assert ALL_WELL(changed(frame, reporting(lead, groups=groups, links=links))) == is_met
 
 
 def test_a_commit_of_entries_that_a_node_already_had_is_no_progress():
