@@ -1,11 +1,16 @@
 """Large writes over narrow links between real processes."""
 
+from dataclasses import replace
+from itertools import cycle
 from random import Random
 
 import pytest
 
 from cluster import ClusterSpec, LocalCluster
+from cluster.client import Client
 from tests.support.hand import PATIENT
+from tests.support.waiting import until
+from wal import SyncPolicy
 
 pytestmark = [pytest.mark.process, pytest.mark.long("faults")]
 WAIT_S = 60
@@ -26,3 +31,43 @@ def test_a_large_put_is_one_entry_and_causes_no_election(home):
         client.put(b"key", value, WAIT_S)
         assert client.get(b"key", WAIT_S).item.value == value
         assert end_of_log() == (term, last + 1)
+
+
+def received(frame, node):
+    lanes = frame.node(node).snapshot.traffic.lanes
+    return sum(lane.bytes_in for lane in lanes if lane.lane in ("data", "snapshot"))
+
+
+def test_a_relayed_put_reaches_each_node_once_and_nobody_is_stuck(home):
+    value = Random(2).randbytes(600_000)
+    with LocalCluster.launch(ClusterSpec("relay", home / "data", 3, **PATIENT)) as cluster:
+        follower = cluster.wait_for("healthy=all,caughtup=all", WAIT_S).leader() % 3 + 1
+        cluster.net.bandwidth("all", seconds=10 * WAIT_S)
+        with Client(replace(cluster.endpoints(), via=follower)) as client:
+            put = client.put_nowait(b"key", value, WAIT_S)
+            until(lambda: put.done() or any(part.stuck for part in cluster.frame().nodes), WAIT_S)
+            assert put.done()
+            put.result()
+        frame = cluster.wait_for("caughtup=all", WAIT_S)
+        assert [round(received(frame, node) / len(value)) for node in (1, 2, 3)] == [1, 1, 1]
+
+
+def test_a_new_node_gets_one_copy_of_a_snapshot(home):
+    wal, draws = SyncPolicy(segment_bytes=256 << 10, fill_step_bytes=64 << 10), Random(3)
+    spec = ClusterSpec("snapshot", home / "data", 3, wal=wal, **PATIENT)
+    with LocalCluster.launch(spec) as cluster, cluster.client() as client:
+        keys = cycle(range(20))
+
+        def has_compacted():
+            client.put(b"%d" % next(keys), draws.randbytes(50_000), WAIT_S)
+            return all(x.group(0) and x.group(0).start > 25 for x in cluster.frame().nodes)
+
+        until(has_compacted, WAIT_S)
+        frame = cluster.wait_for("caughtup=all", WAIT_S)
+        leading = frame.node(frame.leader()).group(0)
+        term, needed = leading.term, (20 + leading.last - leading.start) * 50_000
+        cluster.net.bandwidth("all", seconds=10 * WAIT_S, rate=250_000)
+        cluster.add_nodes(1)
+        frame = cluster.wait_for("healthy=all,caughtup=all", WAIT_S)
+        assert (frame.node(4).snapshot.map.keys, frame.node(4).group(0).term) == (20, term)
+        assert 1_000_000 < received(frame, 4) < 1.2 * needed
