@@ -54,6 +54,7 @@ from node.limits import (
 from node.raft.cause import Reason
 from node.raft.messages import Message
 from node.raft.types import GroupId, NodeId, Role
+from node.relief import Relief
 from node.runtime import GroupRuntime
 from node.sockets import Socket
 from node.status.entries import NewestEntries
@@ -62,7 +63,6 @@ from node.status.status import StatusSource, group_row, row_key, snapshot
 from node.status.wire import RowTable, encode_status
 from node.storage.compaction import LOG_STATES, LOG_STATES_SMALL, CompactionPolicy
 from node.storage.guard import LogGuard
-from node.storage.relief import Relief
 from node.storage.snapshots import SNAPSHOT_DIRECTORY, OperationThread, SnapshotStore
 from node.storage.store import WalStore, stored_groups
 from node.waiter import Waiter
@@ -202,7 +202,7 @@ class NodeProcess:
 
     @property
     def restarts(self) -> bool:
-        """Whether the node must start again after `run` (`node.storage.relief`)."""
+        """Whether the node must start again after `run` (`node.relief`)."""
         return self._relief.needs_restart and not (self._stopping or self._orphaned)
 
     def run(self) -> NodeExit:

@@ -1,4 +1,4 @@
-"""The last resorts of a node process whose disk stays full, after those of `shortage`.
+"""The last resorts of a node process whose disk stays full, after those of `node.storage.shortage`.
 
 * An engine whose files are mostly dead data is rewritten.
 * Writes that were accepted just before the disk filled may not fit, and deletes wait behind them. They were never
