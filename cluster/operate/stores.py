@@ -29,38 +29,51 @@ from wal.tools.survey import recovered
 T = TypeVar("T")
 _ATTEMPTS: Final = 3
 _DAMAGE: Final = (WalError, StartError, FileNotFoundError)
+_REPLACE: Final = (
+    "start the other nodes (raftdeck up --most), then: raftdeck node replace {};"
+    " if most nodes are damaged, restore a backup or use raftdeck recover"
+)
+_REBUILD: Final = "start the node; it rebuilds the engine from its snapshot and log"
+_COPY_BACK: Final = (
+    "extract the file from a backup (a tar file); without one, raftdeck snapshot save and restore"
+    " make a cluster with the other rows"
+)
 
 
-def check_stores(directory: Path) -> list[Finding]:
-    """Check the directory of a cluster or a node, which may be running. Raises OSError, `CommandError`."""
+def check_stores(directory: Path, warn: Callable[[str], None]) -> list[Finding]:
+    """Check the directory of a cluster or a node, which may be running.
+
+    `warn` is told what is left out. Raises OSError, `CommandError`.
+    """
     nodes = node_directories(directory)
     if not nodes:
         return []
     spec = load_spec(nodes[0].absolute().parent)
-    findings = [finding for node in nodes for finding in _check_node(node.absolute(), spec)]
+    findings = [finding for node in nodes for finding in _check_node(node.absolute(), spec, warn)]
     if spec and nodes != [directory] and (spec.archive or (directory / DIRECTORY).exists()):
         with hold_files(directory):
             findings.append(_check_archive(spec, nodes))
     return findings
 
 
-def _check_node(node: Path, spec: ClusterSpec | None) -> Iterator[Finding]:
+def _check_node(
+    node: Path, spec: ClusterSpec | None, warn: Callable[[str], None]
+) -> Iterator[Finding]:
     files = _raft_files(node)
     for store, read in (("snapshots", _read_snapshots), ("records", _read_records)):
         try:
             if summary := _repeated(partial(read, files)):
                 yield Finding(f"{store} of {node.name}", Verdict.PASS, summary)
         except _DAMAGE as error:
-            yield Finding(f"{store} of {node.name}", Verdict.FAIL, str(error))
+            remedy = _REPLACE.format(node.name)
+            yield _judged(f"{store} of {node.name}", [str(error)], "", remedy)
     if spec and spec.engine in DISK_ENGINES:
         name = f"engine of {node.name}"
         if FileLock.is_held(node / "wal" / LOCK_NAME):
-            yield Finding(name, Verdict.PASS, "not read: its running node verifies what it reads")
+            warn(f"the {name} is not checked while its node runs; the node verifies what it reads")
         else:
             require_extra("engines", DISK_ENGINES[spec.engine][2])
-            yield _judged(
-                name, engine_damage(spec.engine, node), "no damage that a start would meet"
-            )
+            yield _judged(name, engine_damage(spec.engine, node), "no damage found", _REBUILD)
 
 
 def _repeated(read: Callable[[], T]) -> T:
@@ -85,7 +98,7 @@ def _read_snapshots(files: RaftFiles) -> str:
     groups |= {group for group, log in files.log.groups.items() if log.released_index}
     for group in sorted(groups):
         files.end(group)
-    return f"{len(groups)} groups" if groups else ""
+    return f"{len(groups)} group{'s' * (len(groups) > 1)}" if groups else ""
 
 
 def _read_records(files: RaftFiles) -> str:
@@ -99,7 +112,7 @@ def _check_archive(spec: ClusterSpec, nodes: list[Path]) -> Finding:
     except _DAMAGE as error:
         return Finding("archive", Verdict.UNKNOWN, f"its list of files cannot be read: {error}")
     damage = [text for text in map(archive.damage, archive.listed) if text]
-    return _judged("archive", damage, f"{len(archive.listed)} files")
+    return _judged("archive", damage, f"{len(archive.listed)} files", _COPY_BACK)
 
 
 def _latest_keys(nodes: list[Path]) -> OwnKeys:
@@ -114,7 +127,7 @@ def _latest_keys(nodes: list[Path]) -> OwnKeys:
     return OwnKeys(chunks_of(readable[max(readable)].machine(0).freeze()))
 
 
-def _judged(name: str, damage: list[str], summary: str) -> Finding:
+def _judged(name: str, damage: list[str], summary: str, remedy: str) -> Finding:
     if damage:
-        return Finding(name, Verdict.FAIL, damage[0], damage[1:])
+        return Finding(name, Verdict.FAIL, damage[0], [*damage[1:], f"remedy: {remedy}"])
     return Finding(name, Verdict.PASS, summary)

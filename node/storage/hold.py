@@ -6,28 +6,54 @@ that starts meanwhile, and ends with the process of the backup, however that end
 
 from __future__ import annotations
 
+import errno
 import fcntl
 import os
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from typing import Final
+
+WAIT_S: Final = 10.0
+"""`is_held` locks the directory for microseconds, unless its process is paused just then."""
+_RETRY_S: Final = 0.01
 
 
 @contextmanager
-def hold_files(cluster_dir: Path, mode: int = fcntl.LOCK_SH) -> Iterator[None]:
+def hold_files(cluster_dir: Path) -> Iterator[None]:
     """Keep all records in the files that are not trimmed or replaced by now. Raises OSError."""
-    descriptor = os.open(cluster_dir, os.O_RDONLY)
-    try:
-        fcntl.flock(descriptor, mode)
+    deadline = time.monotonic() + WAIT_S
+    with _opened(cluster_dir) as descriptor:
+        while not _try_lock(descriptor, fcntl.LOCK_SH):
+            if time.monotonic() > deadline:
+                text = "another process keeps the directory locked; if a node is paused, resume it"
+                raise TimeoutError(errno.ETIMEDOUT, text)
+            time.sleep(_RETRY_S)
         yield
-    finally:
-        os.close(descriptor)
 
 
 def is_held(cluster_dir: Path) -> bool:
     """Tell whether a deletion must be tried again later. Call it after choosing what to delete."""
     try:
-        with hold_files(cluster_dir, fcntl.LOCK_EX | fcntl.LOCK_NB):
-            return False
-    except OSError as error:
-        return isinstance(error, BlockingIOError)
+        with _opened(cluster_dir) as descriptor:
+            return not _try_lock(descriptor, fcntl.LOCK_EX)
+    except OSError:
+        return False
+
+
+@contextmanager
+def _opened(directory: Path) -> Iterator[int]:
+    descriptor = os.open(directory, os.O_RDONLY)
+    try:
+        yield descriptor
+    finally:
+        os.close(descriptor)
+
+
+def _try_lock(descriptor: int, mode: int) -> bool:
+    try:
+        fcntl.flock(descriptor, mode | fcntl.LOCK_NB)
+    except BlockingIOError:
+        return False
+    return True

@@ -75,11 +75,20 @@ class Adaptation:
         return fitted
 
     def _without_retention(self, log: LogSpec) -> LogSpec:
-        """An outdated limit would delete the recovered records at the first start."""
+        """An outdated limit would delete the recovered records at the first start.
+
+        Compaction stays on: it rarely changes, and `dlog alter` could not switch it on again.
+        """
         if log.retain_s or log.retain_bytes:
             text = (
                 f"the retention of log {log.name}, which may be outdated; to set it again: raftdeck"
                 f" dlog alter {log.name} --retain-s {log.retain_s} --retain-bytes {log.retain_bytes}"
+            )
+            self.losses.append(Loss("setting", text, log.name))
+        if log.compact:
+            text = (
+                f"a later change to the compaction of log {log.name}, if there was one: the new"
+                " cluster keeps only the last record of each key"
             )
             self.losses.append(Loss("setting", text, log.name))
         return replace(log, retain_s=0, retain_bytes=0)

@@ -25,16 +25,16 @@ import tarfile
 import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cached_property, partial
 from itertools import chain, count
 from pathlib import Path
-from typing import BinaryIO, Final, TypeVar
+from typing import BinaryIO, Final, Protocol, TypeVar
 
 import msgspec
 
 from cluster.analytics.catalog import Segment, id_of
-from cluster.operate.backup.logs import Logs, LogTotals, Loss, Manifest
+from cluster.operate.backup.logs import Logs, LogTotals, Loss, Manifest, Show, show_nothing
 from cluster.operate.backup.own_keys import OwnKeys, archive_root
 from cluster.operate.backup.segments import is_plain_name, pieces_of
 from cluster.operate.backup.unfinished import new_file
@@ -73,6 +73,25 @@ class GroupState:
     group: int
     place: LogStart
     chunks: Iterator[bytes]
+    source: Source | None = field(default=None, kw_only=True, compare=False)
+    """Has the records and the archive that these keys refer to."""
+
+
+class Source(Protocol):
+    """A backup, or what is left of a cluster."""
+
+    spec: ClusterSpec
+
+    @property
+    def own(self) -> OwnKeys:
+        """The keys of the logs and the archive."""
+
+    @property
+    def logs(self) -> Logs:
+        """The distributed logs and their archive."""
+
+    def states(self) -> Iterator[GroupState]:
+        """Yield the state of every group of keys."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -137,9 +156,10 @@ class Backup:
         """Size of the file in bytes."""
         return self.path.stat().st_size
 
-    def check(self) -> list[GroupTotals]:
+    def check(self, *, show: Show = show_nothing) -> list[GroupTotals]:
         """Read the whole file, and check every checksum."""
         found = []
+        show("verifying the keys")
         for state in self.states():
             with self._errors():
                 totals = SnapshotTotals.of_chunk(next(state.chunks, b""))
@@ -154,7 +174,10 @@ class Backup:
                     self._members[state.group].size,
                 )
             )
-        for _ in chain(self.logs.batches(), *map(self._content, self.logs.manifest.files)):
+        for _ in self.logs.shown_batches(show, "verifying the records"):
+            pass
+        show("verifying the archive")
+        for _ in chain.from_iterable(map(self._content, self.logs.manifest.files)):
             pass
         return found
 
@@ -229,7 +252,7 @@ class Backup:
                 header, loaded = open_snapshot(self._open(member), member.name)
                 if (header.group, header.owner.cluster_id.hex()) != (group, self.spec.cluster_id):
                     raise self._damaged(f"{member.name} is no snapshot of group {group}")
-            yield GroupState(group, loaded.place, self._checked(loaded.chunks))
+            yield GroupState(group, loaded.place, self._checked(loaded.chunks), source=self)
 
     def _checked(self, chunks: Iterator[bytes]) -> Iterator[bytes]:
         with self._errors():
@@ -285,6 +308,7 @@ def write_backup(
     *,
     logs: Callable[[], Logs] | None = None,
     fs: OsFilesystem | None = None,
+    show: Show = show_nothing,
 ) -> list[GroupTotals]:
     """Write a backup from the snapshot files of all groups, and return what it has.
 
@@ -302,18 +326,19 @@ def write_backup(
                     snapshot.seek(0)
                     _add(file, name, size, iter(partial(snapshot.read, MIB), b""))
             if logs:
-                _add_logs(file, logs())
+                _add_logs(file, logs(), show)
             file.write(bytes(2 * tarfile.BLOCKSIZE))
             file.flush()
-            return Backup(readable, fs).check()
+            return Backup(readable, fs).check(show=show)
     except OSError as error:
         raise UnfitEnvironmentError(f"{path}: {error.strerror}; nothing was saved") from None
 
 
-def _add_logs(file: BinaryIO, logs: Logs) -> None:
+def _add_logs(file: BinaryIO, logs: Logs, show: Show) -> None:
     _add_packed(file, _MANIFEST, logs.manifest)
-    for number, part in enumerate(_parts(logs.batches())):
+    for number, part in enumerate(_parts(logs.shown_batches(show, "writing the records"))):
         _add_packed(file, _part_name(number), part)
+    show("writing the archive")
     for segment in logs.manifest.files:
         _add(file, _segment_name(segment), segment.size, logs.content(segment))
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import Literal
 
@@ -14,6 +14,13 @@ from node.dlog.epochs import PartitionState
 from node.dlog.records import Batch
 
 Kind = Literal["records", "tail", "transaction", "offset", "archive", "view", "setting"]
+
+Show = Callable[[str], None]
+"""Is told what a long command is doing now."""
+
+
+def show_nothing(_: str) -> None:
+    """The `Show` of a caller that wants no progress."""
 
 
 class Loss(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -71,3 +78,9 @@ class Logs:
     """The file of a segment, in pieces."""
     has_current_settings: bool = True
     """False after a recovery: the lost nodes may have known later settings."""
+
+    def shown_batches(self, show: Show, phase: str) -> Iterator[Batch]:
+        """Yield `batches`, and show their progress."""
+        for done, batch in enumerate(self.batches(), 1):
+            yield batch
+            show(f"{phase}, {100 * done // self.manifest.batches}%")

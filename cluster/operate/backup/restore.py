@@ -17,19 +17,19 @@ The directory is made beside its place, as `.NAME.PID.tmp`, and renamed when it 
 
 from __future__ import annotations
 
+import logging
 import secrets
 import shutil
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import replace
+from itertools import chain
 from pathlib import Path
-from typing import Protocol
 
 from cluster.analytics.catalog import DIRECTORY
 from cluster.operate.backup.adapt import Adaptation
-from cluster.operate.backup.archive import GroupState
-from cluster.operate.backup.logs import Logs, Loss
-from cluster.operate.backup.own_keys import OwnKeys
+from cluster.operate.backup.archive import GroupState, Source
+from cluster.operate.backup.logs import Logs, Loss, Show, show_nothing
 from cluster.operate.backup.record_files import write_store
 from cluster.operate.backup.unfinished import temporary_name
 from cluster.spec import ClusterSpec
@@ -43,23 +43,6 @@ from wal.common.system.sync import sync, sync_path
 from wal.operations import Operation
 
 FIRST_TERM = Term(1)
-
-
-class Source(Protocol):
-    """A backup, or what is left of a cluster."""
-
-    spec: ClusterSpec
-
-    @property
-    def own(self) -> OwnKeys:
-        """The keys of the logs and the archive."""
-
-    @property
-    def logs(self) -> Logs:
-        """The distributed logs and their archive."""
-
-    def states(self) -> Iterator[GroupState]:
-        """Yield the state of every group of keys."""
 
 
 class _AtOnce:
@@ -103,20 +86,27 @@ def losses_of(source: Source, spec: ClusterSpec) -> list[Loss]:
     )
 
 
-def restore_cluster(source: Source, spec: ClusterSpec) -> None:
+def restore_cluster(source: Source, spec: ClusterSpec, *, show: Show = show_nothing) -> None:
     """Create the data directory of a new cluster with all data of `source`. See `create_cluster`."""
+    _restore(source, source.states(), spec, show)
+
+
+def _restore(source: Source, states: Iterable[GroupState], spec: ClusterSpec, show: Show) -> None:
+    show("writing the keys")
     with _new_directory(spec) as directory:
         own, logs = source.own, source.logs
         adapted = Adaptation(source.spec, spec, own, logs)
-        for state in source.states():
+        for state in states:
             chunks = own.changed(state.chunks, {} if state.group else adapted.changes)
             _write_group(spec, directory, replace(state, chunks=chunks))
         for state in adapted.partition_groups():
             _write_group(spec, directory, state)
         for node in spec.node_ids if logs.manifest.batches else ():
             owner = LogIdentity(bytes.fromhex(spec.cluster_id), node)
-            write_store(directory / f"n{node}", owner, adapted.batches_of(node, logs.batches()))
+            batches = logs.shown_batches(show, f"writing the records of n{node}")
+            write_store(directory / f"n{node}", owner, adapted.batches_of(node, batches))
         if logs.manifest.files:
+            show("writing the archive")
             _write_archive(directory / DIRECTORY, logs)
 
 
@@ -131,10 +121,19 @@ def _write_archive(directory: Path, logs: Logs) -> None:
 
 
 def create_cluster(spec: ClusterSpec, states: Iterable[GroupState]) -> None:
-    """Create the data directory of a new cluster, with only these states. It must not exist, or be empty.
+    """Create the data directory of a new cluster. It must not exist, or be empty.
 
-    It writes no records, so use `restore_cluster` for a backup. After an error, nothing is left.
+    The states of a `Source` bring its records and archive along, and what is not kept is logged as a warning.
+    After an error, nothing is left.
     """
+    states = iter(states)
+    first = next(states, None)
+    states = chain([first] if first else [], states)
+    if first and first.source:
+        _restore(first.source, states, spec, show_nothing)
+        for loss in losses_of(first.source, spec):
+            logging.getLogger(__name__).warning("not kept: %s", loss.text)
+        return
     with _new_directory(spec) as directory:
         for state in states:
             _write_group(spec, directory, state)

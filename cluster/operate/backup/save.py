@@ -38,7 +38,7 @@ from cluster.operate.backup.gather import (
     has_percolator_rows,
     partition_states,
 )
-from cluster.operate.backup.logs import Logs, Loss
+from cluster.operate.backup.logs import Logs, Loss, Show, show_nothing
 from cluster.operate.backup.own_keys import OwnKeys
 from cluster.operate.backup.raft_files import newest_file
 from cluster.operate.backup.record_files import RecordFiles
@@ -68,9 +68,9 @@ def save(
     timeout_s: float,
     *,
     fs: OsFilesystem | None = None,
-    show: Callable[[str], None] = lambda _: None,
+    show: Show = show_nothing,
 ) -> list[GroupTotals]:
-    """Write a backup to `path`. The cluster's files are read through `fs`; `show` is told of waits.
+    """Write a backup to `path`. The cluster's files are read through `fs`.
 
     `UnavailableError` if no node answers, or writes a snapshot, for `timeout_s`.
     """
@@ -78,9 +78,14 @@ def save(
     require_new(path)
     try:
         with hold_files(cluster.spec.data_dir), _Nodes(cluster, timeout_s, fs, show) as nodes:
-            return write_backup(path, nodes.spec, nodes.snapshots(), logs=nodes.logs, fs=fs)
+            return write_backup(
+                path, nodes.spec, nodes.snapshots(), logs=nodes.logs, fs=fs, show=show
+            )
     except ClientError as error:
-        raise UnavailableError(f"{error}; nothing was saved") from None
+        raise UnavailableError(f"{error}{_NOTHING_SAVED}") from None
+    except TimeoutError as error:
+        text = f"{cluster.spec.data_dir}: {error.strerror}{_NOTHING_SAVED}"
+        raise UnavailableError(text) from None
 
 
 class _Nodes(Closing):
@@ -91,7 +96,7 @@ class _Nodes(Closing):
         cluster: LocalCluster,
         timeout_s: float,
         fs: OsFilesystem | None,
-        show: Callable[[str], None],
+        show: Show,
     ) -> None:
         self._show = show
         self.spec = load_spec(cluster.spec.data_dir) or cluster.spec
@@ -124,7 +129,9 @@ class _Nodes(Closing):
         """Do step 4."""
         spec, files = self.spec, RecordFiles(self._fs)
         for node in sorted({*spec.node_ids, *(load_spec(spec.data_dir) or spec).node_ids}):
+            self._show(f"reading the records of n{node}")
             files.add(spec.node_dir(node), LogIdentity(bytes.fromhex(spec.cluster_id), node))
+        self._show("reading the archive")
         sources = Sources(spec, self._states, self._own, files, live=True)
         return gather(sources, self._fs, self._losses)
 
@@ -174,6 +181,7 @@ class _Nodes(Closing):
         if leader is None:
             raise UnavailableError("it has no leader")
         path = self._taken(leader, group)
+        self._show(f"copying the keys of group {group}")
         with ExitStack() as undo:  # open all readers now, because the node may replace the file
             file = undo.enter_context(path.open("rb"))
             totals, keys, rows = (self._chunks(path) for _ in range(3))
@@ -195,16 +203,27 @@ class _Nodes(Closing):
         if control is None:
             control = self._controls[node] = Control(self._cluster.run_dir, node)
         answer = control.request("snapshot", {"group": group}, ASK_S)
-        index, began = answer["applied"], time.monotonic()
+        index = answer["applied"]
+        failures, problem = self._failures(node)
+        tolerated = failures + (not problem)  # a single failure may be a short lack of space
         while answer["snapshot"] < index:
-            self._show(
-                f"n{node} writes a snapshot of group {group}, {time.monotonic() - began:.0f} s"
-            )
+            self._show(f"n{node} {problem or f'writes a snapshot of group {group}'}")
             if answer["writing"]:  # a large state takes minutes
                 self._deadline = time.monotonic() + self._timeout_s
+            else:
+                failures, problem = self._failures(node)
+                if problem and failures > tolerated:
+                    self._deadline = 0.0  # no further attempt
+                    raise UnavailableError(f"n{node} {problem}")
             self._wait(f"n{node} does not finish its snapshot of group {group}; see: raftdeck logs")
             answer = control.request("snapshot", {"group": group, "index": index}, ASK_S)
         return newest_file(self._cluster.spec.node_dir(node), group)
+
+    def _failures(self, node: int) -> tuple[int, str]:
+        """Return how many snapshots of a node have failed, and the cause while it lasts."""
+        self._frame = self._cluster.frame()
+        report = next((x.snapshot for x in self._frame.nodes if x.node == node), None)
+        return (report.snapshots_failed, report.snapshot_problem) if report else (0, "")
 
     def _wait(self, complaint: str) -> None:
         if time.monotonic() > self._deadline:

@@ -50,6 +50,7 @@ class ArchiveFiles:
         root = archive_root(spec.cluster_id)
         self._tables = tables = own.decoded(root + b"tables/", Table)
         self._logs = {id_of(x): x for x in own.catalog.logs if b"%d" % id_of(x) in tables}
+        self._adopted: set[str] = set()
         self._segments = defaultdict[tuple[int, int], list[Segment]](list)
         for log in self._logs:
             for segment in own.decoded(root + b"segments/%d/" % log, Segment).values():
@@ -97,6 +98,7 @@ class ArchiveFiles:
         size, crc = size_and_crc(pieces_of(self._fs.open_read(str(path))))
         found = Segment(*name[1:], path.name, len(rows), size, crc, rows.nbytes)
         self._segments[name.log, name.partition].append(found)
+        self._adopted.add(found.file)
 
     def chain(self, partition: Rebuilt) -> list[Segment]:
         """Return intact segments of a partition that follow each other. Note the rest in `losses`."""
@@ -132,4 +134,11 @@ class ArchiveFiles:
             lose(min(last, on_nodes))
         if kept and (first := found[0].start) < kept[0].start:
             kept[0] = replace(kept[0], start=first, gaps=((first, kept[0].start), *kept[0].gaps))
+        known = max((x.end for x in found if x.file not in self._adopted), default=found[0].start)
+        if known < end:
+            text = (
+                "the group offsets that go with these archived rows may be lost; the rows stay, so"
+                " SQL and views count them twice if a program produces them again"
+            )
+            self.losses.append(loss_in(log, number, "transaction", range(known, end), text))
         return kept

@@ -36,7 +36,7 @@ from cluster.operate.backup.gather import (
     has_percolator_rows,
     partition_states,
 )
-from cluster.operate.backup.logs import Logs, Loss
+from cluster.operate.backup.logs import Logs, Loss, Show, show_nothing
 from cluster.operate.backup.own_keys import OwnKeys, chunks_of
 from cluster.operate.backup.raft_files import RaftFiles
 from cluster.operate.backup.record_files import RecordFiles
@@ -145,13 +145,13 @@ class LostCluster(Closing):
             raise OperationFailedError(f"{self.spec.data_dir}: no node has a log that can be read")
         return max(left, key=lambda each: each.rank(group))
 
-    def recover(self, nodes: int) -> Path:
+    def recover(self, nodes: int, *, show: Show = show_nothing) -> Path:
         """Replace the cluster by a new one of `nodes` nodes. Return where the old data is now."""
         place = self.spec.data_dir
         made = _free_name(place.with_name(f"{place.name}.recovered"))
         aside = _free_name(place.with_name(f"{place.name}.{ASIDE}"))
         try:
-            restore_cluster(self, new_cluster(self.spec, self.spec.name, made, nodes))
+            restore_cluster(self, new_cluster(self.spec, self.spec.name, made, nodes), show=show)
             place.rename(aside)
             made.rename(place)
         except BaseException as error:  # also Ctrl-C between the two
@@ -249,7 +249,7 @@ class LostCluster(Closing):
                 with self._engine(group) as disk:
                     assert survivor.log is not None
                     machine = self._raft(survivor.node, survivor.log).machine(group, disk)
-                    yield GroupState(group, end, chunks_of(machine.freeze()))
+                    yield GroupState(group, end, chunks_of(machine.freeze()), source=self)
 
     @contextmanager
     def _engine(self, group: int) -> Iterator[EngineDirectory | None]:

@@ -112,6 +112,7 @@ class WatchedFilesystem(OsFilesystem):
         self._began = time.monotonic()
         self._next = self._began + _SILENT_S
         self._bytes = 0
+        self._phase = ""
         self._shown = False
 
     def __enter__(self) -> WatchedFilesystem:
@@ -132,11 +133,20 @@ class WatchedFilesystem(OsFilesystem):
         """See `ReadFilesystem.open_read`."""
         return _WatchedFile(super().open_read(path), self.advance)
 
+    def phase(self, text: str) -> None:
+        """Show this from now on instead of the bytes, which mislead if files are read repeatedly."""
+        self._phase = text
+        self.advance(0)
+
     def advance(self, count: int) -> None:
         """Count bytes."""
         self._bytes += count
         now = time.monotonic()
-        if now >= self._next:
+        if now < self._next:
+            return
+        if self._phase:
+            self.show(f"{self._phase} ({now - self._began:.0f} s)")
+        else:
             megabytes = self._bytes / 1e6
             self.show(f"{megabytes:,.0f} MB, {megabytes / (now - self._began):,.0f} MB/s")
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import shlex
 import sys
 import time
+from contextlib import ExitStack
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -57,8 +58,8 @@ def save(file: Path, timeout: float, cluster: str | None, as_json: bool) -> None
     from cluster.operate.backup.save import save as save_cluster
 
     running = attach(cluster)
-    with WatchedFilesystem("saving (reads all copies)") as fs:
-        totals = save_cluster(running, file.absolute(), timeout, fs=fs, show=fs.show)
+    with WatchedFilesystem("saving") as fs:
+        totals = save_cluster(running, file.absolute(), timeout, fs=fs, show=fs.phase)
     _print_backup(Backup(file), totals, as_json=as_json)
 
 
@@ -74,7 +75,7 @@ def status(file: Path, as_json: bool) -> None:
 
     with WatchedFilesystem("checking") as fs:
         backup = Backup(file, fs)
-        totals = backup.check()
+        totals = backup.check(show=fs.phase)
     _print_backup(backup, totals, as_json=as_json)
 
 
@@ -82,6 +83,7 @@ def _print_backup(backup: Backup, totals: list[GroupTotals], *, as_json: bool) -
     from dataclasses import asdict
 
     spec, manifest = backup.spec, backup.logs.manifest
+    nodes = len(spec.node_ids) - len(spec.leaving)
     if as_json:
         document = {
             "schema": "raftdeck.snapshot/1",
@@ -90,7 +92,7 @@ def _print_backup(backup: Backup, totals: list[GroupTotals], *, as_json: bool) -
             "unix_ms": backup.unix_ms,
             "name": spec.name,
             "cluster_id": spec.cluster_id,
-            "nodes": len(spec.node_ids),
+            "nodes": nodes,
             "keys": sum(each.keys for each in totals),
             "groups": [asdict(each) for each in totals],
         }
@@ -99,14 +101,19 @@ def _print_backup(backup: Backup, totals: list[GroupTotals], *, as_json: bool) -
     at = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(backup.unix_ms / 1000))
     keys = sum(each.keys for each in totals)
     click.echo(f"{backup.path}: intact, {backup.size / 1e6:,.1f} MB, saved {at}")
-    click.echo(f"cluster {spec.name}, {len(spec.node_ids)} nodes, id {spec.cluster_id}")
+    click.echo(f"cluster {spec.name}, {_counted(nodes, 'node')}, id {spec.cluster_id}")
     where = f"revision {totals[0].revision:,}"
     if len(totals) > 1:
         where = (
             f"{len(totals)} groups, revisions {', '.join(f'{each.revision:,}' for each in totals)}"
         )
-    click.echo(f"{keys:,} keys, {where}")
+    own = " (with those of the logs)" if manifest.totals else ""
+    click.echo(f"{_counted(keys, 'key')}{own}, {where}")
     _print_logs(manifest, manifest.losses)
+
+
+def _counted(count: int, noun: str) -> str:
+    return f"{count:,} {noun}{'s' * (count != 1)}"
 
 
 def _logs_document(manifest: Manifest, losses: list[Loss]) -> dict[str, Any]:
@@ -117,8 +124,8 @@ def _logs_document(manifest: Manifest, losses: list[Loss]) -> dict[str, Any]:
 
 def _print_logs(manifest: Manifest, losses: list[Loss]) -> None:
     for log in manifest.totals:
-        archived = f", {log.archived_rows:,} archived rows" if log.archived_rows else ""
-        click.echo(printable(f"log {log.name}: {log.records:,} records{archived}"))
+        archived = f", {_counted(log.archived_rows, 'archived row')}" if log.archived_rows else ""
+        click.echo(printable(f"log {log.name}: {_counted(log.records, 'record')}{archived}"))
     for loss in losses:
         click.echo(printable(f"not kept: {loss.text}"))
 
@@ -148,13 +155,13 @@ def restore(
     from cluster.operate.backup.restore import losses_of, new_cluster, restore_cluster
     from cluster.system.paths import default_data_dir
 
-    with WatchedFilesystem("restoring (writes all copies)") as fs:
+    with WatchedFilesystem("restoring") as fs:
         backup = Backup(file, fs)
         name = name or backup.spec.name
         place = data.expanduser().absolute() if data else default_data_dir(name)
         count = len(backup.spec.node_ids) - len(backup.spec.leaving) if nodes is None else nodes
         spec = new_cluster(backup.spec, name, place, count)
-        restore_cluster(backup, spec)
+        restore_cluster(backup, spec, show=fs.phase)
     _print_made(spec, "restored", backup.logs.manifest, losses_of(backup, spec), as_json=as_json)
 
 
@@ -181,7 +188,9 @@ def _print_made(
         return
     usual = spec.data_dir == default_data_dir(spec.name)
     where = f"--name {spec.name}" if usual else f"--data {shlex.quote(str(spec.data_dir))}"
-    click.echo(f"cluster {spec.name}: {what}, {spec.nodes} nodes, new id {spec.cluster_id}")
+    click.echo(
+        f"cluster {spec.name}: {what}, {_counted(spec.nodes, 'node')}, new id {spec.cluster_id}"
+    )
     click.echo(f"data: {spec.data_dir}")
     _print_logs(manifest, losses)
     note(f"start it: raftdeck up {where}")
@@ -215,7 +224,9 @@ def recover(cluster: str, nodes: int | None, yes: bool, as_json: bool) -> None:
     from cluster.spec import load_spec
 
     place = find_stored(cluster).data_dir
-    with WatchedFilesystem("recovering (reads all copies)") as fs, LostCluster(place, fs) as lost:
+    with WatchedFilesystem("recovering") as fs, ExitStack() as opened:
+        fs.phase("reading what is left")
+        lost = opened.enter_context(LostCluster(place, fs))
         members = lost.spec.node_ids
         if lost.has_quorum:
             raise CommandError(
@@ -231,7 +242,7 @@ def recover(cluster: str, nodes: int | None, yes: bool, as_json: bool) -> None:
             for loss in losses:
                 note(printable(f"will not be kept: {loss.text}"))
             _ask()
-        aside = lost.recover(count)
+        aside = lost.recover(count, show=fs.phase)
         made = load_spec(place)
     assert made is not None, "it was just made"
     left = [each.node for each in lost.nodes if each.log is not None]
@@ -239,7 +250,7 @@ def recover(cluster: str, nodes: int | None, yes: bool, as_json: bool) -> None:
         made,
         "recovered",
         lost.logs.manifest,
-        losses,
+        losses if yes or as_json else [],  # they were listed before the question
         as_json=as_json,
         left=left,
         old_data_dir=str(aside),

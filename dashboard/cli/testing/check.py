@@ -56,10 +56,12 @@ EXPORTS = ("jsonl", "edn", "elle", "porcupine")
     example="raftdeck check history.jsonl --model register\n"
     "raftdeck check history.edn --model list-append --json\n"
     "raftdeck check etcd.log --model cas --html why.html\n"
-    "raftdeck check ~/.local/state/raftdeck/clusters/deck",
+    "raftdeck check deck",
 )
 @click.argument(
-    "file", type=click.Path(path_type=Path, readable=False, allow_dash=True), metavar="FILE|DIR"
+    "file",
+    type=click.Path(path_type=Path, readable=False, allow_dash=True),
+    metavar="FILE|DIR|NAME",
 )
 @click.option(
     "--model",
@@ -110,8 +112,8 @@ def check(
     FILE is JSON (ours, elle-cli's, Porcupine-style), Jepsen's EDN, or the log text of jepsen.util.
     Operations whose outcome is unknown may have happened at any time, or never.
 
-    If you give a cluster's data directory, raftdeck checks the log, snapshots, records and engine
-    of each node, compares the logs, and checks the archive. The cluster may be running. If you give
+    If you give a cluster's name or data directory, raftdeck checks the log, snapshots, records and
+    engine of each node, compares the logs, and checks the archive. The cluster may be running. If you give
     the directory of a run of `raftdeck test`, it checks that run again.
 
     Exit codes: 0 pass, 1 fail, 2 no such file or no history, 3 unknown.
@@ -119,6 +121,8 @@ def check(
     from cluster.check.budget import Budget
 
     budget = Budget(chosen["timeout"], chosen["memory"])
+    if model is None and str(file) != "-" and not file.exists():
+        file = _data_dir_of(str(file)) or file
     if (file / "evidence.json").is_file() or (file / "repro.sh").is_file():
         return _check_run(file, budget, html, as_json=as_json)
     if file.is_dir():
@@ -133,6 +137,12 @@ def check(
     for warning in document["warnings"]:
         note(f"note: {printable(warning)}")
     return int(judgement.verdict.exit_code)
+
+
+def _data_dir_of(name: str) -> Path | None:
+    from cluster.operate.stored import find_stored, known_clusters
+
+    return find_stored(name).data_dir if name in dict(known_clusters()) else None
 
 
 def _rules(chosen: dict[str, Any], budget: Budget, header: dict[str, Any]) -> Rules:
@@ -260,13 +270,14 @@ def _check_logs(directory: Path, budget: Budget, *, as_json: bool) -> int:
     from cluster.check.budget import OutOfBudgetError
     from cluster.check.fsck import check_directory
     from cluster.check.judge import undecided
-    from cluster.check.verdict import worst
+    from cluster.check.verdict import Verdict, worst
     from cluster.operate.stores import check_stores
 
     budget.doing = lambda: f"judging the logs in {directory}"
+    warnings: list[str] = []
     try:
         with budget.enforced():
-            findings = check_directory(directory) + check_stores(directory)
+            findings = check_directory(directory) + check_stores(directory, warnings.append)
     except OutOfBudgetError as error:
         findings = undecided(str(error)).findings
     except OSError as error:
@@ -282,12 +293,17 @@ def _check_logs(directory: Path, budget: Budget, *, as_json: bool) -> int:
         "model": "logs",
         "verdict": verdict.value,
         "checks": [finding.document() for finding in findings],
+        "warnings": warnings,
     }
     if as_json:
         print_json(document)
     else:
         click.echo(f"{verdict.value}  {directory}")
         _tell_checks(document)
+        if failed := [x.judge for x in findings if x.verdict is Verdict.FAIL]:
+            note(f"failed: {', '.join(failed)}")
+    for warning in warnings:
+        note(f"note: {warning}")
     return int(verdict.exit_code)
 
 

@@ -1,6 +1,8 @@
 """Records, group offsets, transactions, the archive and views in backups, recoveries and `check`."""
 
+import fcntl
 import json
+import os
 import shutil
 import tarfile
 import threading
@@ -21,11 +23,15 @@ from cluster.analytics.catalog import DIRECTORY, Catalog, View
 from cluster.analytics.main import Work
 from cluster.analytics.tables import archive
 from cluster.analytics.views import create_view
+from cluster.dlog import schemas
 from cluster.dlog.errors import DataLossError
 from cluster.operate.backup import save as saving
+from cluster.operate.backup.archive import Backup
+from cluster.operate.backup.restore import create_cluster, new_cluster
 from cluster.spec import load_spec
 from cluster.view.dlog import reports
 from node.dlog.quorums import Replication
+from node.storage import hold
 from tests.releases.history import unpack
 from tests.support.dlog import WAIT_S, launched, numbered, read, write
 from tests.support.waiting import until
@@ -135,6 +141,7 @@ def original(module_home):
         write(admin, numbered(7, 9))
         admin.trim("log", 0, 2)
         add_clicks(admin)
+        admin.create("prices", compact=True)
         for start in (1, 4, 7):
             click(admin, start, start + 3)
             run_archiver(cluster, admin)
@@ -184,7 +191,10 @@ def test_a_restore_keeps_all_data_on_any_number_of_nodes(original, tmp_path, ask
 
 def test_recovery_keeps_all_data_of_one_survivor(data, ask):
     drop_majority(data)
-    assert kinds(ask("recover", data, "--yes")) == {"tail", "transaction", "setting"}
+    told = ask("recover", data, "--yes")
+    assert kinds(told) == {"tail", "transaction", "setting"}
+    assert [x["log"] for x in told["not_kept"] if "compaction" in x["text"]] == ["prices"]
+    assert not any("twice" in x["text"] for x in told["not_kept"])
     assert_all_is_there(data, retain_s=0)
 
 
@@ -239,7 +249,10 @@ def test_recovery_from_an_outdated_survivor_keeps_the_newer_archive(data, ask):
             click(admin, number, number + 1)
             run_archiver(cluster, admin)
     drop_majority(data)
-    assert "archive" not in kinds(ask("recover", data, "--yes", "-n", 1))
+    told = ask("recover", data, "--yes", "-n", 1)
+    assert "archive" not in kinds(told)
+    doubled = [(x["log"], x["start"], x["end"]) for x in told["not_kept"] if "twice" in x["text"]]
+    assert doubled == [("clicks", 10, 20)]
     with started(data) as (cluster, admin):
         assert_clicks_continue(cluster, admin, 20)
 
@@ -258,6 +271,7 @@ def test_check_finds_a_changed_bit_in_each_store(data, ask, files, needle, findi
     flip(min(x for x in data.glob(files) if (needle or b"") in x.read_bytes()), needle)
     [failed] = [x for x in ask("check", data, code=1)["checks"] if x["verdict"] != "pass"]
     assert failed["name"].startswith(finding)
+    assert failed["lines"][-1].startswith("remedy: ")
 
 
 def test_check_finds_deleted_records_and_segments(data, ask):
@@ -383,3 +397,72 @@ def test_a_backup_without_records_lets_no_group_or_archive_skip(tmp_path, ask):
         assert consumed(admin, "orders") == values
         assert len(Catalog(admin).tables()) == 1
         assert column(cluster, "SELECT price FROM orders ORDER BY 1") == [0, 1, 2]
+
+
+def test_the_states_of_a_backup_bring_its_records_along(original, tmp_path, caplog):
+    backup = Backup(original / "backup")
+    create_cluster(new_cluster(backup.spec, "new", tmp_path / "new", 1), backup.states())
+    assert "not kept: the open transaction of bank" in caplog.text
+    assert_all_is_there(tmp_path / "new")
+
+
+def test_check_takes_the_name_of_a_cluster(original, home, ask):
+    made = ask("snapshot", "restore", original / "backup", "--name", "second", "-n", 1)
+    assert ask("check", "second")["file"] == made["data_dir"]
+
+
+def test_check_does_not_pass_an_engine_that_it_has_not_read(home, ask):
+    with launched(home, 1, dlog_groups=1, engine="ledger"):
+        told = ask("check", home / "data")
+    assert "engine of n1" not in {x["name"] for x in told["checks"]}
+    assert "engine of n1 is not checked" in told["warnings"][0]
+
+
+def test_schemas_keep_their_ids_and_versions(home, ask):
+    def register(cluster, *texts):
+        with cluster.client() as client:
+            return [schemas.register(client, "price", text) for text in texts]
+
+    with launched(home, 1, dlog_groups=1) as (cluster, _):
+        before = register(cluster, '"int"', '"long"')
+        saving.save(cluster, home / "backup", WAIT_S)
+    ask("snapshot", "restore", home / "backup", "--data", home / "new")
+    with started(home / "new") as (cluster, _):
+        third, *again = register(cluster, '"double"', '"int"', '"long"')
+    assert again == before
+    assert third.id > before[1].id
+
+
+def test_progress_names_its_phases(home):
+    shown = []
+    with launched(home, 1, dlog_groups=1) as (cluster, admin):
+        admin.create("log")
+        write(admin, numbered(0, 1))
+        write(admin, numbered(1, 2))
+        saving.save(cluster, home / "backup", WAIT_S, show=shown.append)
+    assert [x for x in shown if "records" in x] == [
+        "reading the records of n1",
+        *(f"{verb} the records, {n}%" for verb in ("writing", "verifying") for n in (50, 100)),
+    ]
+
+
+def test_a_backup_fails_with_the_cause_of_a_failed_snapshot(home, call):
+    with launched(home, 1, dlog_groups=1) as (cluster, _):
+        for index in range(1, 50):  # a file cannot replace a directory
+            (cluster.spec.node_dir(1) / f"snap/000000-{index:016d}.snap").mkdir(parents=True)
+        code, _, error = call("snapshot", "save", home / "backup", "-c", home / "data")
+    assert code
+    assert "n1 cannot write a snapshot: " in error
+
+
+def test_a_process_that_is_paused_with_the_lock_hangs_no_command(home, call, monkeypatch, request):
+    monkeypatch.setattr(hold, "WAIT_S", 0.1)
+    with launched(home, 1, dlog_groups=1):
+        (home / "data" / DIRECTORY).mkdir(exist_ok=True)
+        descriptor = os.open(home / "data", os.O_RDONLY)
+        request.addfinalizer(lambda: os.close(descriptor))
+        fcntl.flock(descriptor, fcntl.LOCK_EX)
+        for words in (["snapshot", "save", home / "backup", "-c"], ["check"]):
+            code, _, error = call(*words, home / "data")
+            assert code
+            assert "if a node is paused, resume it" in error
