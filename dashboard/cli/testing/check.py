@@ -140,7 +140,8 @@ def check(
 
 
 def _data_dir_of(name: str) -> Path | None:
-    from cluster.operate.stored import find_stored, known_clusters
+    from cluster.operate.stored import find_stored
+    from cluster.system.known import known_clusters
 
     return find_stored(name).data_dir if name in dict(known_clusters()) else None
 
