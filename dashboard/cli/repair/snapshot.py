@@ -48,7 +48,7 @@ def snapshot() -> None:
 @cluster_option
 @json_option
 def save(file: Path, timeout: float, cluster: str | None, as_json: bool) -> None:
-    """Save the keys, logs and archive of a running cluster to FILE, which must not exist.
+    """Save the keys, logs and archive of a running cluster to a new FILE.
 
     The file has every write that was acknowledged before the command. Writes go on meanwhile. Each group
     is saved as it was at one moment; with several groups, these moments differ. Records, group offsets,
