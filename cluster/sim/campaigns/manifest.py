@@ -46,7 +46,8 @@ class Manifest:
         # An interpreter belongs to the host's system, and may be another build.
         is_installed = not os.path.isfile(here / profile.words[0])
         is_interpreter = is_installed and any(file.suffix in _CODE for file in files)
-        named = {str(x): _digest(x) for x in (files if is_interpreter else [program, *files])}
+        named = {} if is_interpreter else {program: _digest(program)}
+        named |= {str(file): _digest(file) for file in files}
         roots = [x.resolve().parent for x in (files if is_installed else [Path(program), *files])]
         roots += [here, *(here / x for x in (command.python_path or "").split(os.pathsep))]
         nearby, size = dict[str, bytes | None](), 0
