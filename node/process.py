@@ -283,6 +283,8 @@ class NodeProcess:
 
     def close(self) -> None:
         """Close every socket and remove the socket files. The caller closes the log."""
+        if self._node.snapshot_transfer is not None:
+            self._node.snapshot_transfer.close()
         self._open.close()
 
     def log_failure(self) -> Exception | None:

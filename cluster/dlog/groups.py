@@ -203,7 +203,7 @@ class Groups:
         Then `pull_back` can tell them from equal offsets of later epochs at any time.
         """
         for group, own in offsets.items():
-            if (old := own.get(partition)) and old.offset > above and old.leader_epoch < 0:
+            if (old := own.get(partition)) and old.offset > above and old.leader_epoch <= 0:
                 new = own[partition] = old._replace(leader_epoch=epoch)
                 key = key_of(group, f"offsets/{partition}")
                 same = Compare(key, "value", "=", old.encode())
@@ -215,7 +215,7 @@ class Groups:
         for group, own in offsets.items():
             offset, _, epoch = own.get(partition, Offset(0))
             end = next(
-                (x.start for x in report.epochs if 0 <= epoch < x.number), report.now.released
+                (x.start for x in report.epochs if 0 < epoch < x.number), report.now.released
             )
             if offset > end:
                 progress = Progress(group, None, {partition: Offset(end)})

@@ -156,6 +156,11 @@ class SnapshotTransfer:
             if (lent.group, lent.index) == (group, index):
                 self._take_back(peer)
 
+    def close(self) -> None:
+        """Close the lent files. Open ones would keep their space after a restart within the process."""
+        for peer in list(self._lent):
+            self._take_back(peer)
+
     def _take_back(self, peer: NodeId) -> None:
         lent = self._lent.pop(peer, None)
         if lent is not None:

@@ -411,11 +411,11 @@ def _print_outcome(operation: str, key: bytes, outcome: Outcome, *, as_json: boo
 
     code = _CODES[outcome.code]
     if code == "OK" and is_reserved(key):
-        name = shlex.quote(legible(key))
+        name, file = shlex.quote(legible(key)), f"undo-{outcome.revision}.bin"
         note(
             f"warning: {name} is reserved for raftdeck; changing it can stop logs or hide their records."
             f" If it had a value, this undoes the change:\n  raftdeck kv get {name}"
-            f" --revision {max(1, outcome.revision - 1)} >value && raftdeck kv put {name} --file value"
+            f" --revision {max(1, outcome.revision - 1)} >{file} && raftdeck kv put {name} --file {file}"
         )
     if as_json:
         document = {"schema": KV_SCHEMA, "op": operation, "code": code}

@@ -199,5 +199,7 @@ def test_repeating_an_interrupted_seal_moves_groups_back_to_the_loss(home, monke
                 admin.seal("log", accept_loss=True)
         write(admin, numbered(2, 9))
         admin.session.run(groups.commit, Progress("later", None, {partition: Offset(5)}))
+        no_epoch = Offset(5, leader_epoch=0)  # as some of Kafka's clients commit it
+        admin.session.run(groups.commit, Progress("zero", None, {partition: no_epoch}))
         admin.seal("log", accept_loss=True)
-        assert admin.session.run(groups.positions, log) == {"early": [2], "later": [5]}
+        assert admin.session.run(groups.positions, log) == {"early": [2], "later": [5], "zero": [5]}
