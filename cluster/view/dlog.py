@@ -106,7 +106,7 @@ def repairs(frame: ClusterFrame) -> list[str]:
         return bool(report.repairing) or any(checked.get(x, 0) < offset for x, offset in due)
 
     return [
-        f"n{x.node} is still checking its copies of log records"
+        f"{frame.names(x.node)} is still checking its copies of log records"
         for x in frame.nodes
         if x.node not in found or not found[x.node].members or lacks_copies(found[x.node])
     ]

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from cluster.view.frames import ClusterFrame
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from cluster.view.frames import ClusterFrame
 
 
 def crowded_hosts(frame: ClusterFrame) -> list[str]:
@@ -10,7 +13,7 @@ def crowded_hosts(frame: ClusterFrame) -> list[str]:
     names: dict[str, list[str]] = {}
     for part in frame.nodes:
         if part.process.host:
-            names.setdefault(part.process.host, []).append(f"n{part.node}")
+            names.setdefault(part.process.host, []).append(frame.names(part.node))
     return [
         f"host {host} has {len(own)} of {len(frame.nodes)} voters ({', '.join(own)}), so the cluster stops if"
         f" it fails; add a host to Ray, then: raftdeck node replace {own[-1]}"

@@ -8,14 +8,13 @@ import os
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
-from typing import BinaryIO, Final
+from typing import BinaryIO
 
 import psutil
 
 from wal import OsFilesystem
+from wal.common.system.files import DESCRIPTORS, open_unnamed
 from wal.common.system.sync import sync
-
-_DESCRIPTORS: Final = Path("/proc/self/fd")
 
 
 def temporary_name(path: Path) -> Path:
@@ -34,11 +33,11 @@ def new_file(path: Path) -> Iterator[tuple[BinaryIO, Path]]:
 
     With `O_TMPFILE` it has no name until then, so even SIGKILL leaves nothing. Raises OSError.
     """
-    temporary, unnamed = temporary_name(path), _open_unnamed(path.parent)
+    temporary, unnamed = temporary_name(path), open_unnamed(path.parent)
     try:
         flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL
         with open(os.open(temporary, flags, 0o600) if unnamed is None else unnamed, "wb") as file:
-            readable = temporary if unnamed is None else _DESCRIPTORS / str(unnamed)
+            readable = temporary if unnamed is None else DESCRIPTORS / str(unnamed)
             yield file, readable
             file.flush()
             sync(file.fileno())
@@ -49,11 +48,3 @@ def new_file(path: Path) -> Iterator[tuple[BinaryIO, Path]]:
         OsFilesystem().sync_dir(str(path.parent))
     finally:
         temporary.unlink(missing_ok=True)
-
-
-def _open_unnamed(directory: Path) -> int | None:
-    flag = getattr(os, "O_TMPFILE", None)
-    if flag is not None and _DESCRIPTORS.is_dir():
-        with contextlib.suppress(OSError):  # not every file system has it
-            return os.open(directory, flag | os.O_WRONLY, 0o600)
-    return None

@@ -10,6 +10,7 @@ import mmap
 import os
 import struct
 import sys
+from pathlib import Path
 from typing import Final
 
 from wal.common.system import libc
@@ -17,6 +18,8 @@ from wal.common.system.sync import fsync_is_durable
 
 IOV_MAX: Final = max(16, os.sysconf("SC_IOV_MAX"))
 """Buffers in one write: 1,024 on Linux and macOS. POSIX promises 16."""
+DESCRIPTORS: Final = Path("/proc/self/fd")
+"""Has a link to each file of `open_unnamed`, named by its descriptor."""
 _SYNC_FILE_RANGE_WRITE: Final = 2
 _PUNCH_HOLE_KEEP_SIZE: Final = 3
 _F_PUNCHHOLE: Final = 99
@@ -94,3 +97,12 @@ def cached_bytes(path: str | os.PathLike[str]) -> int:
         address = ctypes.c_void_p(ctypes.addressof(ctypes.c_char.from_buffer(mapped)))
         libc.call("mincore", address, ctypes.c_size_t(size), pages)
     return sum(page & 1 for page in pages) * mmap.PAGESIZE
+
+
+def open_unnamed(directory: Path) -> int | None:
+    """Create a private file without a name, for writing. None if this system or file system cannot."""
+    flag = getattr(os, "O_TMPFILE", None)
+    if flag is not None and DESCRIPTORS.is_dir():
+        with contextlib.suppress(OSError):
+            return os.open(directory, flag | os.O_WRONLY, 0o600)
+    return None
