@@ -304,3 +304,14 @@ def test_a_snapshot_that_comes_too_late_is_replaced_by_one_that_others_can_fetch
     assert file is not None
     file.close()
     story.check()
+
+
+def test_a_closed_transfer_keeps_no_lent_snapshot_open(story):
+    story.leave_behind()
+    lender = transfer_of(story.leader)
+    index = lender.snapshots.newest(GROUP, Index(0)).place.index
+    fetch = SnapshotFetch(GROUP, NodeId(3), NodeId(1), Term(0), index, 0)
+    piece = lender.lend(fetch, 0)
+    assert lender.lend(fetch, 0, is_newest=False) == piece
+    lender.close()
+    assert lender.lend(fetch, 0, is_newest=False) != piece
