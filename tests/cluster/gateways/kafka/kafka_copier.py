@@ -73,9 +73,10 @@ def with_kafka_python(servers, name):
     producer = kafka.KafkaProducer(
         bootstrap_servers=servers, transactional_id=name, transaction_timeout_ms=TIMEOUT_MS
     )
+    # Version 3.0.13 drops a request if its coordinator refuses the connection, and then waits for ever.
+    signal.alarm(15)
     producer.init_transactions()
     while True:
-        # Version 3.0.13 drops a request if its coordinator refuses the connection, and then waits for ever.
         signal.alarm(15)
         if polled := consumer.poll(1_000):
             producer.begin_transaction()
