@@ -198,7 +198,7 @@ def test_the_workload_of_a_scenario_can_use_kafkas_ports(raftdeck, tmp_path):
         (9, "client rebalance all", ""),
         (10, "node kill n1 --for 1s", ""),
     ]
-    text = 'title = "Kafka."\nseconds = 12\ncluster = { nodes = 3 }\n'
+    text = 'title = "Kafka."\nseconds = 20\ncluster = { nodes = 3 }\n'
     text += 'workload = { kind = "log", api = "kafka", rate = 0, concurrency = 3 }\n'
     for at, line, expected in steps:
         text += f'[[step]]\nat = {at}\ndo = "{line}"\nexpect = "{expected}"\n'
