@@ -8,12 +8,14 @@ GUARDS = {
     "kafka": "Kafka's clients while brokers die",
     "dlog": "the distributed log and its transactions",
     "walk": "an operator's actions in a seeded random order, compared with a model",
+    "servers": "the real etcd and the real Kafka as nodes; scripts/servers provides them",
 }
 
 OTHERS = {
     "seeds": "simulator seeds and examples of Hypothesis that are new in every run",
     "guests": "other programs as nodes: their hosts, each workload, and each stage of the Raft track once",
     "programs": "real programs under faults: kube-apiserver, Patroni, Quix Streams, aiokafka and the classic mistakes",
+    "server-scenarios": "scenarios, classic mistakes and known weaknesses on real servers",
     "simulator": "large campaigns, planted bugs, crash points, models of Raft and of the log",
     "scenarios": "every story, scenario and engine; a fault at each step of a transaction or the archiver; wrong guests, 20 seeds of each stage",
     "dashboard": "refusals of commands, recordings, the screen on terminals and in a browser, the exporter",

@@ -25,7 +25,7 @@ from scripts._suites import GUARDS, SUITES, resolve
 from tests.support.paths import ROOT
 from tests.support.waiting import wait_until
 
-pytest_plugins = ["tests.support.fixtures", "tests.support.reader"]
+pytest_plugins = ["tests.support.fixtures", "tests.support.pinned", "tests.support.reader"]
 
 PACKAGES = ("cluster", "node", "wal", "dashboard")
 LONG_SECONDS_MAX = 40 * 60  # for one long test that does not set its own timeout
