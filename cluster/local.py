@@ -21,7 +21,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from random import Random
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Final, Self
+from typing import TYPE_CHECKING, Any, Final, Self, Unpack
 
 import msgspec
 
@@ -36,6 +36,7 @@ from cluster.faults.typed_verbs import (
     NetVerbs,
     NodeVerbs,
 )
+from cluster.knobs.typed import KnobValues
 from cluster.spec import KEEPERS_S, ClusterSpec
 from cluster.supervisor.control import REQUEST_TIMEOUT_S, Control, FrameStream, read_messages
 from cluster.system.endpoints import HOST, WHOLE_CLUSTER, Api, Published
@@ -401,6 +402,18 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
         """
         done = self._control.request("add", {"count": count, "logs": logs}, ACT_TIMEOUT_S)
         return tuple(done["added"])
+
+    def tune(
+        self, *, unsafe: bool = False, restart: bool = False, **changes: Unpack[KnobValues]
+    ) -> view.knobs.Knobs:
+        """Change live settings, and return all of them when the change is in force: `tune(sync="naive", sync_ms=4)`.
+
+        `unsafe` confirms a policy that gives up durability. `restart` allows a rolling restart, if a running log
+        cannot make the change. Raises `CommandError`; after a `UsageError` nothing has changed.
+        """
+        args = {"options": changes, "unsafe": unsafe, "restart": restart, "step": self._step}
+        done = self._control.request("tune", args, ACT_TIMEOUT_S)
+        return msgspec.convert(done, view.knobs.Knobs)
 
     @contextlib.contextmanager
     def as_step(self, step: str) -> Iterator[None]:

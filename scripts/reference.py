@@ -1,6 +1,6 @@
 """Writes pages of docs/reference/ from the tables in the code: `.venv/bin/python -m scripts.reference`.
 
-tests/repo/test_docs.py fails if a page differs from what this would write. It also writes cluster/faults/typed_verbs.py.
+tests/repo/test_docs.py fails if a page differs from what this would write. It also writes the typed verbs and knobs.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from dashboard.cli.main import raftdeck
 from dashboard.screen import keymap
 from dashboard.screen.keys import PageSpec
 from node.exits import NodeExit
-from scripts import _typed_verbs
+from scripts import _typed_knobs, _typed_verbs
 
 DIRECTORY = Path(__file__).resolve().parents[1] / "docs" / "reference"
 COMMAND = ".venv/bin/python -m scripts.reference"
@@ -235,3 +235,5 @@ if __name__ == "__main__":
         print(f"wrote docs/reference/{name}")
     _typed_verbs.PATH.write_text(_typed_verbs.source(), encoding="utf-8")
     print("wrote cluster/faults/typed_verbs.py")
+    _typed_knobs.PATH.write_text(_typed_knobs.source(), encoding="utf-8")
+    print("wrote cluster/knobs/typed.py")

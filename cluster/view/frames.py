@@ -22,6 +22,7 @@ import msgspec
 
 from cluster.system.names import NodeNames
 from cluster.view.brokers import BrokerSessions
+from cluster.view.knobs import Knobs, LoadFigures
 from cluster.view.states import ProcessState as ProcessState  # noqa: PLC0414 - users import it from here
 from node.kinds import BUILT_IN, GUEST, NodeKind
 from node.raft.progress import ProgressState
@@ -236,6 +237,10 @@ class ClusterFrame:
     """Whether the nodes run a user's program. Such a node has a group only after its first status message."""
     brokers: BrokerSessions | None = field(default=None, kw_only=True)
     """Only a realistic cluster with Kafka's API has them."""
+    knobs: Knobs | None = field(default=None, kw_only=True)
+    """The live settings in force. Recordings of earlier releases have none."""
+    load: LoadFigures | None = field(default=None, kw_only=True)
+    """None until the cluster's own load has run."""
 
     @property
     def kind(self) -> NodeKind:

@@ -1,0 +1,184 @@
+"""The table of knobs. `raftdeck tune`, scenario steps, `LocalCluster.tune`, the dashboard and the manual come from it.
+
+The supervisor applies them (`cluster.supervisor.tuning`), and every frame has their values (`cluster.view.knobs`).
+"""
+
+from __future__ import annotations
+
+import reprlib
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Final, Literal
+
+from cluster.system.exits import UsageError
+from cluster.system.suggestions import choices
+from cluster.view.knobs import Knobs
+from node.config import NODES_MAX
+from node.kinds import BUILT_IN, NodeKind
+from node.limits import MIB, VALUE_BYTES_MAX
+from wal.common.quantities import read_quantity, read_whole
+from wal.compression import CODECS
+from wal.policy import policy_of_text
+
+Value = bool | int | float | str
+Changes = Mapping[str, Value]
+"""New values by the names of knobs."""
+
+NOT_DURABLE: Final = "without syncs, a power cut loses acknowledged writes"
+_SWITCH: Final = {"on": True, "true": True, "off": False, "false": False}
+
+
+@dataclass(frozen=True, slots=True)
+class Knob:
+    """One setting of a running cluster. `name` is its field in `Knobs` and its keyword in Python."""
+
+    name: str
+    label: str
+    part: Literal["load", "log", "members"]
+    kind: Literal["SWITCH", "WORD", "N", "RATE", "BYTES", "MS", "POLICY"]
+    help: str
+    steps: tuple[Value, ...]
+    """The values that the dashboard turns through. A WORD has no others."""
+    limits: tuple[float, float] = (0, 0)
+    may_be_unlimited: bool = False
+    """Whether 0 stands for "unlimited"."""
+    synonyms: Mapping[str, str] = field(default_factory=dict)
+    needs_restart: bool = False
+    """Whether a change may need a rolling restart."""
+
+    @property
+    def flag(self) -> str:
+        """Its option of `raftdeck tune`."""
+        return f"--{self.name.replace('_', '-')}"
+
+    @property
+    def values(self) -> str:
+        """The valid values in words."""
+        if self.kind in ("SWITCH", "WORD"):
+            return ", ".join(map(self.show, self.steps))
+        if self.kind == "POLICY":
+            return "as for `up --wal`"
+        return " to ".join(map(self.show, self.limits)) + ", or unlimited" * self.may_be_unlimited
+
+    def of(self, knobs: Knobs) -> Value:
+        """Return this knob's value."""
+        value: Value = getattr(knobs, self.name)
+        return value
+
+    def read(self, given: object) -> Value:
+        """Return the value for a person's text or a program's value. Raises `UsageError`."""
+        try:
+            if self.kind == "POLICY":
+                policy_of_text(str(given))
+                return str(given)
+            if self.kind in ("SWITCH", "WORD"):
+                return self._word(str(given).strip().lower())
+            return self._number(given)
+        except ValueError as error:
+            raise UsageError(f"{self.label}: {error}") from None
+
+    def show(self, value: Value) -> str:
+        """Return a value as people write it. `read` accepts the result."""
+        if isinstance(value, str):
+            return value
+        if self.kind == "SWITCH":
+            return "on" if value else "off"
+        if self.may_be_unlimited and not value:
+            return "unlimited"
+        if self.kind == "BYTES":
+            for unit, size in (("MiB", MIB), ("KiB", 1024)):
+                if value and not value % size:
+                    return f"{value // size} {unit}"
+        return f"{value:.10g}" + {"BYTES": " B", "MS": " ms", "RATE": "/s"}.get(self.kind, "")
+
+    def turned(self, value: Value, direction: int) -> Value:
+        """Return the next step above (1) or below (-1) a value; at the end, the value itself."""
+        steps = self.steps[::direction]
+        rank = self._rank(value)
+        return next((x for x in steps if self._rank(x) * direction > rank * direction), value)
+
+    def warning(self, value: Value) -> str:
+        """Say why a value needs a confirmation; empty if it needs none."""
+        is_buffered = self.kind == "POLICY" and policy_of_text(str(value)).commit == "buffered"
+        return NOT_DURABLE if is_buffered or (self.name, value) == ("sync", "off") else ""
+
+    def refusal(self, kind: NodeKind) -> str:
+        """Say why the knob does not work with this kind of node; empty if it does."""
+        if self.part == "members":
+            return kind.refused_verbs.get("add", "")
+        if self.part == "load":
+            return "a program of your own gets its load from --workload" * kind.runs_program
+        return (
+            "" if kind is BUILT_IN else f"it needs raftdeck's own nodes, and these run {kind.title}"
+        )
+
+    def _rank(self, value: Value) -> float:
+        if isinstance(value, str):
+            return self.steps.index(value) if value in self.steps else -1
+        return float("inf") if self.may_be_unlimited and not value else value
+
+    def _word(self, word: str) -> Value:
+        value = _SWITCH.get(word) if self.kind == "SWITCH" else self.synonyms.get(word, word)
+        if value is None or value not in self.steps:
+            valid = choices(word, map(self.show, self.steps))
+            raise ValueError(f"{reprlib.repr(word)} is not valid{valid}")
+        return value
+
+    def _number(self, given: object) -> float:
+        number, is_whole = given, self.kind in ("N", "BYTES")
+        if isinstance(given, str):
+            if self.may_be_unlimited and given.strip().lower() in ("unlimited", "max"):
+                return 0
+            if given.startswith("-"):
+                number = -1
+            elif is_whole:
+                number = read_whole(given, "count" if self.kind == "N" else "bytes")
+            else:
+                number = float(read_quantity(given, "ms" if self.kind == "MS" else "count/s"))
+        low, high = self.limits
+        if type(number) is int or (type(number) is float and not is_whole):  # noqa: SIM102
+            if low <= number <= high or (self.may_be_unlimited and not number):
+                return number
+        raise ValueError(f"{reprlib.repr(given)} is not valid; choose from {self.values}")
+
+
+_ROWS: Final = (
+    Knob("load", "load", "load", "SWITCH", "The cluster's own load, which overwrites a fixed set of keys.", (False, True)),
+    Knob("rate", "rate", "load", "RATE", "Most writes per second of the load.", (1, 10, 100, 1_000, 10_000, 0), (0.1, 1_000_000), may_be_unlimited=True),
+    Knob("writers", "writers", "load", "N", "Concurrent writers. Each waits for its answer before it writes again.", (1, 4, 16, 64, 256, 1_000), (1, 10_000)),
+    Knob("value_bytes", "value size", "load", "BYTES", "Size of each value of the load.", (16, 128, 1 << 10, 16 << 10, 128 << 10, MIB), (8, VALUE_BYTES_MAX)),
+    Knob(
+        "sync", "sync policy", "log", "WORD", "naive: one fsync per write. group: one per batch. off: none, which is not durable.",
+        ("naive", "group", "off"), synonyms={"record": "naive", "natural": "group", "buffered": "off", "none": "off"},
+    ),
+    Knob("batch", "batch size", "log", "N", "Most writes that share one fsync in a group commit.", (1, 10, 100, 1_000, 0), (1, 1_000_000), may_be_unlimited=True),
+    Knob("wait_ms", "batch wait", "log", "MS", "How long a group commit waits for its batch to fill.", (0, 1, 2, 5, 10, 50, 100), (0, 10_000)),
+    Knob("sync_ms", "sync time", "log", "MS", "Time added to every sync of the logs, as on a slower disk.", (0, 1, 2, 4, 10, 20, 50), (0, 1_000)),
+    Knob("compression", "compression", "log", "WORD", "Compression of new batches.", tuple(CODECS), synonyms={"off": "none"}),
+    Knob("nodes", "nodes", "members", "N", "Number of nodes. They join and leave while the cluster serves.", (1, 3, 5, 7, 9), (1, NODES_MAX)),
+    Knob("power_loss", "power-loss mode", "log", "SWITCH", "Keep unsynced data in memory, so that a power cut loses it.", (False, True), needs_restart=True),
+    Knob(
+        "wal", "log options", "log", "POLICY", "Presets and other fields of the log's policy, such as io=direct.",
+        ("natural", "prepare=append", "prepare=fallocate", "io=direct", "driver=pipeline"), needs_restart=True,
+    ),
+)  # fmt: skip
+KNOBS: Final[Mapping[str, Knob]] = {knob.name: knob for knob in _ROWS}
+
+
+def read_changes(given: Mapping[str, object], kind: NodeKind = BUILT_IN) -> dict[str, Value]:
+    """Check the names and values of a change. Raises `UsageError`."""
+    for name in given:
+        if name not in KNOBS:
+            raise UsageError(f"there is no knob {reprlib.repr(name)}{choices(name, KNOBS)}")
+        if why := KNOBS[name].refusal(kind):
+            raise UsageError(f"{KNOBS[name].label}: {why}")
+    return {name: KNOBS[name].read(value) for name, value in given.items()}
+
+
+def describe_change(before: Knobs, after: Knobs) -> str:
+    """Return "sync policy: naive → group; writers: 64 → 1"; empty if nothing differs."""
+    return "; ".join(
+        f"{knob.label}: {knob.show(knob.of(before))} → {knob.show(knob.of(after))}"
+        for knob in _ROWS
+        if knob.of(before) != knob.of(after)
+    )

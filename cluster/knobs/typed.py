@@ -1,0 +1,35 @@
+"""The keywords of `LocalCluster.tune`, for editors and type checkers.
+
+Generated from `cluster.knobs.table` by `python -m scripts.reference`. Do not edit.
+"""
+
+from typing import Literal, TypedDict
+
+
+class KnobValues(TypedDict, total=False):
+    """New values of knobs. A text may have a unit: "1MiB", "500us", "10k"."""
+
+    load: bool
+    """The cluster's own load, which overwrites a fixed set of keys."""
+    rate: float | str
+    """Most writes per second of the load."""
+    writers: int | str
+    """Concurrent writers. Each waits for its answer before it writes again."""
+    value_bytes: int | str
+    """Size of each value of the load."""
+    sync: Literal["naive", "group", "off"]
+    """naive: one fsync per write. group: one per batch. off: none, which is not durable."""
+    batch: int | str
+    """Most writes that share one fsync in a group commit."""
+    wait_ms: float | str
+    """How long a group commit waits for its batch to fill."""
+    sync_ms: float | str
+    """Time added to every sync of the logs, as on a slower disk."""
+    compression: Literal["none", "lz4", "zstd"]
+    """Compression of new batches."""
+    nodes: int | str
+    """Number of nodes. They join and leave while the cluster serves."""
+    power_loss: bool
+    """Keep unsynced data in memory, so that a power cut loses it."""
+    wal: str
+    """Presets and other fields of the log's policy, such as io=direct."""

@@ -1,0 +1,71 @@
+"""What a frame says about the knobs (`cluster.knobs.table`) and about the cluster's own load."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+TUNED: Final = "tuned"
+"""The kind of the event for a change of knobs."""
+AUDITED: Final = "audited"
+"""The kind of the event that reports whether acknowledged writes of the load were lost."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Knobs:
+    """The value of each knob. The table of knobs explains them."""
+
+    load: bool = False
+    rate: float = 0
+    """0: unlimited."""
+    writers: int = 64
+    value_bytes: int = 1024
+    sync: str = "group"
+    batch: int = 0
+    """0: unlimited."""
+    wait_ms: float = 0
+    sync_ms: float = 0
+    compression: str = "none"
+    nodes: int = 3
+    """The wanted number. The members may still be changing."""
+    power_loss: bool = False
+    wal: str = "natural"
+    """The fields of the log's policy that no other knob shows, if they differ from the default."""
+
+    @property
+    def is_durable(self) -> bool:
+        """Whether an acknowledged write survives a power cut."""
+        return self.sync != "off"
+
+    @property
+    def policy(self) -> str:
+        """The sync policy in words: "group commit, batch 10, wait 5 ms"."""
+        if self.sync == "naive":
+            return "one fsync per write"
+        words = ["group commit" if self.is_durable else "no fsync"]
+        words += [f"batch {self.batch:,}"] if self.batch else []
+        words += [f"wait {self.wait_ms:g} ms"] if self.wait_ms else []
+        return ", ".join(words)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LoadFigures:
+    """What the cluster's own load measures as a client. Rates and latencies cover the last two seconds."""
+
+    writes_per_s: float = 0
+    bytes_per_s: float = 0
+    """Acknowledged keys and values."""
+    p50_ms: float | None = None
+    p99_ms: float | None = None
+    writers: int = 0
+    """Writes that may be under way. With large values this is less than the knob says."""
+    acked: int = 0
+    """This and the next two count from the cluster's start."""
+    lost: int = 0
+    """Acknowledged writes that the cluster no longer has."""
+    audits: int = 0
+    """How often the load has read its keys back, to count `lost`."""
+    is_auditing: bool = False
+    """A node has ended or a leader has changed, and `lost` does not cover that yet."""
+    problem: str = ""
+    """Why the load has switched itself off, or why its writes fail."""

@@ -1,0 +1,33 @@
+"""Generates cluster/knobs/typed.py from `cluster.knobs.table`. `python -m scripts.reference` writes it."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+from cluster.knobs.table import KNOBS
+
+PATH = Path(__file__).resolve().parents[1] / "cluster" / "knobs" / "typed.py"
+_HEAD = '''"""The keywords of `LocalCluster.tune`, for editors and type checkers.
+
+Generated from `cluster.knobs.table` by `python -m scripts.reference`. Do not edit.
+"""
+
+from typing import Literal, TypedDict
+
+
+class KnobValues(TypedDict, total=False):
+    """New values of knobs. A text may have a unit: "1MiB", "500us", "10k"."""
+
+'''
+_TYPES = {
+    "SWITCH": "bool", "N": "int | str", "BYTES": "int | str", "RATE": "float | str", "MS": "float | str", "POLICY": "str",
+}  # fmt: skip
+
+
+def source() -> str:
+    """Return the text of the module."""
+    return _HEAD + "".join(
+        f'    {knob.name}: {_TYPES.get(knob.kind) or "Literal" + json.dumps(knob.steps)}\n    """{knob.help}"""\n'
+        for knob in KNOBS.values()
+    )
