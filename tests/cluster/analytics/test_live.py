@@ -90,6 +90,7 @@ def test_sql_equals_a_scan_of_all_records_whatever_the_archiver_has_done(
     assert frame["value"].to_list() == [x.value.decode() for x in sent[3:]]
 
 
+@pytest.mark.long("extended")
 def test_segments_merge_have_their_indexes_and_go_with_their_log(cluster, admin, work, warehouse):
     directory = cluster.spec.data_dir / DIRECTORY
     archive(admin, "log", {"n": "int"}, bloom=("n",), segment_s=0, search=True)

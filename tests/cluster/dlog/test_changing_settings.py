@@ -95,6 +95,7 @@ def test_a_new_node_is_caught_up_when_it_has_the_records_of_the_smaller_cluster(
 
 
 @pytest.mark.parametrize("command", ["kv put /dlog/catalog oops", "kv del /dlog/catalog"])
+@pytest.mark.long("extended")
 def test_records_outlive_a_lost_catalog_and_keep_their_node(home, capsys, command):
     with launched(home, 1, dlog_groups=1) as (cluster, admin):
         admin.create("log")

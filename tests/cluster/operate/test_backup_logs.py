@@ -189,6 +189,7 @@ def test_a_restore_keeps_all_data_on_any_number_of_nodes(original, tmp_path, ask
     assert_all_is_there(tmp_path / "new")
 
 
+@long
 def test_recovery_keeps_all_data_of_one_survivor(data, ask):
     drop_majority(data)
     told = ask("recover", data, "--yes")
@@ -198,6 +199,7 @@ def test_recovery_keeps_all_data_of_one_survivor(data, ask):
     assert_all_is_there(data, retain_s=0)
 
 
+@long
 def test_a_damaged_group_of_partitions_does_not_discard_the_survivor(data, ask):
     ask("recover", drop_majority(data), "--yes")
     for path in drop_majority(data).glob("n3/snap/00000[12]-*"):
@@ -281,6 +283,7 @@ def test_check_finds_deleted_records_and_segments(data, ask):
     assert [x["name"] for x in checks if x["verdict"] != "pass"] == ["records of n1", "archive"]
 
 
+@long
 def test_a_damaged_or_missing_member_of_a_backup_is_refused(original, tmp_path, call):
     content = (original / "backup").read_bytes()
     with tarfile.open(original / "backup") as tar:
@@ -387,6 +390,7 @@ def test_the_only_copy_is_saved_from_a_stopped_node(home, ask):
         assert read(admin) == list(range(6))
 
 
+@long
 def test_a_backup_without_records_lets_no_group_or_archive_skip(tmp_path, ask):
     old = unpack("a8dceb0", tmp_path) / "ledger.backup"
     told = ask("snapshot", "restore", old, "--data", tmp_path / "new")
@@ -399,6 +403,7 @@ def test_a_backup_without_records_lets_no_group_or_archive_skip(tmp_path, ask):
         assert column(cluster, "SELECT price FROM orders ORDER BY 1") == [0, 1, 2]
 
 
+@long
 def test_the_states_of_a_backup_bring_its_records_along(original, tmp_path, caplog):
     backup = Backup(original / "backup")
     create_cluster(new_cluster(backup.spec, "new", tmp_path / "new", 1), backup.states())
@@ -411,6 +416,7 @@ def test_check_takes_the_name_of_a_cluster(original, home, ask):
     assert ask("check", "second")["file"] == made["data_dir"]
 
 
+@long
 def test_check_does_not_pass_an_engine_that_it_has_not_read(home, ask):
     with launched(home, 1, dlog_groups=1, engine="ledger"):
         told = ask("check", home / "data")
@@ -418,6 +424,7 @@ def test_check_does_not_pass_an_engine_that_it_has_not_read(home, ask):
     assert "engine of n1 is not checked" in told["warnings"][0]
 
 
+@long
 def test_schemas_keep_their_ids_and_versions(home, ask):
     def register(cluster, *texts):
         with cluster.client() as client:
@@ -433,6 +440,7 @@ def test_schemas_keep_their_ids_and_versions(home, ask):
     assert third.id > before[1].id
 
 
+@long
 def test_progress_names_its_phases(home):
     shown = []
     with launched(home, 1, dlog_groups=1) as (cluster, admin):
@@ -446,6 +454,7 @@ def test_progress_names_its_phases(home):
     ]
 
 
+@long
 def test_a_backup_fails_with_the_cause_of_a_failed_snapshot(home, call):
     with launched(home, 1, dlog_groups=1) as (cluster, _):
         for index in range(1, 50):  # a file cannot replace a directory
@@ -455,6 +464,7 @@ def test_a_backup_fails_with_the_cause_of_a_failed_snapshot(home, call):
     assert "n1 cannot write a snapshot: " in error
 
 
+@long
 def test_a_process_that_is_paused_with_the_lock_hangs_no_command(home, call, monkeypatch, request):
     monkeypatch.setattr(hold, "WAIT_S", 0.1)
     with launched(home, 1, dlog_groups=1):
