@@ -20,7 +20,7 @@ FIELDS: Final[Mapping[str, tuple[str, ...]]] = {
     "slow": ("for_ms", "on", "delay_ms", "times", "odds", "seed", "number"),
     "stall": ("for_ms", "on", "number"),
     "fail": ("for_ms", "on", "times", "odds", "seed", "number"),
-    "full": ("for_ms", "quota", "number"),
+    "full": ("for_ms", "quota", "writes", "number"),
     "short": ("for_ms", "times", "odds", "seed", "number"),
     "at": ("for_ms", "point", "effect", "times", "number"),
     "flip": ("segment", "offset", "bit", "seed"),
@@ -48,6 +48,7 @@ NUMBERS: Final[Mapping[str, tuple[int, int]]] = {
 
 WORDS: Final[Mapping[str, tuple[str, ...]]] = {
     "on": OPERATIONS,
+    "writes": ("growing", "all"),
     "point": POINTS,
     "effect": get_args(Deed),
 }

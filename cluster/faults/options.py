@@ -100,6 +100,7 @@ OPTIONS: Final[Mapping[str, Option]] = {
     "on": Option("--on", "WORD", "The disk operation that it affects. [sync]", words=WORDS["on"]),
     "times": Option("--times", "N", "How many operations or requests it affects at most; 0: no limit. [0; fail, fail-after, short, at, lose-reply: 1 without --for; for clients, also without --odds]", NUMBERS["times"]),
     "quota": Option("--bytes", "N", "Bytes that can still be written before the disk is full. [0]", NUMBERS["quota"], unit="bytes"),
+    "writes": Option("--writes", "WORD", "Which writes need space. With growing, a log first uses up its prepared segments; all is a copy-on-write file system. [growing]", words=WORDS["writes"]),
     "segment": Option("--segment", "N", "Number of the log segment. [the newest]", NUMBERS["segment"]),
     "offset": Option("--offset", "N", "Byte in the segment. [random]", NUMBERS["offset"], unit="bytes"),
     "bit": Option("--bit", "N", "Bit in the byte, 0 to 7. [random]", NUMBERS["bit"]),

@@ -94,7 +94,7 @@ class DiskVerbs(Verbs, OldDiskCall[ActionResult]):
         def fail(self, selector: Selector, *, seconds: Time = ..., on: Literal["create", "write", "sync", "truncate", "rename", "unlink", "dir-sync"] = ..., times: int | str = ..., odds: int | str = ..., seed: int | None = None) -> ActionResult:
             """Make a sync (or another operation) fail with EIO."""
 
-        def full(self, selector: Selector, *, seconds: Time = ..., bytes: int | str = ..., seed: int | None = None) -> ActionResult:
+        def full(self, selector: Selector, *, seconds: Time = ..., bytes: int | str = ..., writes: Literal["growing", "all"] = ..., seed: int | None = None) -> ActionResult:
             """Make the disk full: no file can grow."""
 
         def short(self, selector: Selector, *, seconds: Time = ..., times: int | str = ..., odds: int | str = ..., seed: int | None = None) -> ActionResult:

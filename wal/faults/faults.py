@@ -63,6 +63,8 @@ class DiskFault:
     effect: Deed = "error"
     number: int = 0
     """Its number among all faults of a cluster; 0: it has none."""
+    writes: str = "growing"
+    """full: with "all", overwrites need space too, as on a copy-on-write file system."""
 
     def __str__(self) -> str:
         """Return one readable line."""
@@ -73,6 +75,8 @@ class DiskFault:
                 what = f"every {self.on} waits"
             case "fail":
                 what = f"{self.on} fails with EIO"
+            case "full" if self.writes == "all":
+                what = f"writes fail with ENOSPC after {self.quota:,} bytes"
             case "full":
                 what = f"files may grow by {self.quota:,} bytes"
             case "short":
@@ -211,16 +215,17 @@ class FaultBoard:
         with self._changed:  # all the time: other threads use the same space
             self._sweep()
             fulls = [each for each in self._standing if each.fault.kind == "full"]
-            for each in fulls:
-                if growth > each.left and self._bite(each, "write", path):
-                    stored = max(0, size - (growth - each.left)) & -_BLOCK
-                    each.left -= max(0, stored - (size - growth))
+            needs = [(each, size if each.fault.writes == "all" else growth) for each in fulls]
+            for each, needed in needs:
+                if needed > each.left and self._bite(each, "write", path):
+                    stored = max(0, size - (needed - each.left)) & -_BLOCK
+                    each.left -= max(0, stored - (size - needed))
                     return stored
             for each in self._standing:
                 if each.fault.kind == "short" and size and self._bite(each, "write", path):
                     return Stream(each.fault.seed, "short", each.met).below(size) & -_BLOCK
-            for each in fulls:
-                each.left -= growth
+            for each, needed in needs:
+                each.left -= needed
         return size
 
     def refuses_files(self, path: str) -> bool:
