@@ -226,6 +226,7 @@ def _announce(cluster: LocalCluster, frame: ClusterFrame, ready_s: float, *, as_
             f"host {host}: {', '.join(own)}{'; warning: the cluster stops if this host fails' if is_vital else ''}"
         )
     click.echo(f"data: {spec.data_dir}")
+    note(f"to watch it: raftdeck dash {spec.name}")
 
 
 def _give_up(cluster: LocalCluster, error: BaseException) -> None:
