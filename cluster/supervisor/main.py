@@ -426,6 +426,9 @@ class Supervisor:
                 logs = text({"logs": "protect", **args}, "logs")
                 operation = self._members.add(1 if count is None else count, logs=logs)
                 return self._begin(client, request.number, operation)
+            case "end_fault":
+                operation = self._faults.end(integer(args, "number", None))
+                return self._begin(client, request.number, operation)
             case "frame" if not args.get("fresh"):
                 payload = self._observer.frame(os.getpid()).encode()
             case "frame":

@@ -186,6 +186,16 @@ class Faults:
             and (verb.word == "heal" or fault.verb.undone_by == verb.name)
             and (is_all or set(fault.nodes) & set(nodes))
         ]
+        return (yield from self._end(ending)) or [f"nothing to {verb.word}"]
+
+    def end(self, number: int | None) -> Operation:
+        """End one fault, and leave all others. Return a line with its proof."""
+        if number is None or number not in self._running:
+            raise OperationFailedError(f"fault {number} does not stand; see: raftdeck faults --all")
+        (proof,) = yield from self._end([self._running[number][0]])
+        return {"proof": proof}
+
+    def _end(self, ending: list[Running]) -> Operation:
         for fault in ending:
             fault.healed = True
         deadline = time.monotonic() + HEAL_TIMEOUT_S
@@ -196,7 +206,7 @@ class Faults:
                     " waits for the nodes; see: raftdeck status"
                 )
             yield
-        return [str(self._truth(fault)) for fault in ending] or [f"nothing to {verb.word}"]
+        return [str(self._truth(fault)) for fault in ending]
 
     def _truth(self, fault: Running) -> FaultTruth:
         fault.read_tally()
