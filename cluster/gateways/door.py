@@ -1,13 +1,18 @@
 """The door of a port: it listens, hands each connection to a protocol, and applies the faults of connections.
 
-Theory of operation. A `_Passage` stands between the socket and the protocol of the API, and looks like the one
+Theory of operation. A `Passage` stands between the socket and the protocol of the API, and looks like the one
 to the other. While no fault stands, it only passes calls on. Under `hang`, `delay` and `bandwidth`, the bytes
 of each direction wait in a `_Queue`. A full queue stops its sender, so no byte is lost, and their order stays.
 When the fault ends, all that waits is delivered.
 
 Under `cut`, the door still accepts a connection, and resets it at once. The kernel could refuse it instead, but
 then nobody could count it as the proof of the fault.
+
+The proxy of a real server (`cluster.gateways.servers.proxy`) uses the same door. Other nodes call there too, so the
+proxy chooses the `Brake` of each queue itself.
 """
+
+# ruff: noqa: D102 - a `Passage` has the methods of asyncio's protocols and transports
 
 from __future__ import annotations
 
@@ -15,8 +20,10 @@ import asyncio
 import contextlib
 import socket
 import struct
+import threading
 from collections import deque
 from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
 from typing import Any, Final
 
 from cluster.faults.client_rules import ClientRule
@@ -46,25 +53,74 @@ def streams(handler: StreamHandler, limit: int = MIB) -> Callable[[], asyncio.Pr
     return lambda: asyncio.StreamReaderProtocol(asyncio.StreamReader(limit), handler)
 
 
+@dataclass(frozen=True, slots=True, kw_only=True, eq=False)
+class Brake:
+    """What the standing faults do to one direction of a connection."""
+
+    is_closed: bool = False
+    delay_s: float = 0.0
+    jitter_s: Callable[[], float] = float
+    """Draws a further delay for a piece."""
+    rate: int = 0
+    """Bytes per second; 0: no limit."""
+    busy_until_s: memoryview[float] | None = None
+    """One number, common to the connections that share the rate. None: each has the whole rate."""
+    count: Callable[[], None] = lambda: None
+    """Called when bytes are held back, for the proof."""
+
+
+class _Scratch(threading.local):
+    def __init__(self) -> None:
+        self.view = memoryview(bytearray(MIB // 4))
+
+
+class Receiver(asyncio.BufferedProtocol):
+    """Reads into the buffer of its thread. For a plain protocol, asyncio allocates 256 KiB at each read."""
+
+    _scratch: Final = _Scratch()
+
+    def __init__(self) -> None:
+        self.buffer = self._scratch.view
+
+    def get_buffer(self, sizehint: int) -> memoryview:
+        """See `asyncio.BufferedProtocol`."""
+        return self.buffer
+
+
 class Door:
     """The listening socket of one port. For one event loop."""
 
-    def __init__(self, faults: PortFaults, make_protocol: Callable[[], asyncio.Protocol]) -> None:
-        """`make_protocol` is called for each connection."""
+    def __init__(
+        self,
+        faults: PortFaults,
+        make_protocol: Callable[[], asyncio.Protocol],
+        *,
+        steer: Callable[[Passage], None] | None = None,
+    ) -> None:
+        """`make_protocol` is called for each connection that is admitted.
+
+        `steer` applies the faults to a connection, when it is new and when they change. By default, every
+        caller is a client.
+        """
         self.faults, self.make_protocol = faults, make_protocol
-        self.passages: set[_Passage] = set()
-        self.slowing: list[ClientRule] = []
-        """The standing faults that hold bytes back."""
+        self.passages: set[Passage] = set()
+        self.steer = steer or Passage.treat_as_client
         self._server: asyncio.Server | None = None
-        faults.listeners.append(self._follow_rules)
-        faults.verbs["reset"] = self._reset
-        self._follow_rules()
+        faults.listeners.append(self.follow_rules)
+        faults.verbs.setdefault("reset", self._reset)
+
+    async def serve(self, listener: socket.socket) -> None:
+        """Accept the connections of a bound socket."""
+        loop = asyncio.get_running_loop()
+        self._server = await loop.create_server(
+            lambda: Passage(self), sock=listener, backlog=BACKLOG
+        )
 
     async def open(self, port: int) -> int:
         """Listen on a port (0: any), and return it. Raises OSError."""
         checksum.load()  # later, clients may have taken the descriptors that an import needs
         loop = asyncio.get_running_loop()
-        self._server = await loop.create_server(lambda: _Passage(self), HOST, port, backlog=BACKLOG)
+        self._server = await loop.create_server(lambda: Passage(self), HOST, port, backlog=BACKLOG)
         return int(self._server.sockets[0].getsockname()[1])
 
     def close(self) -> None:
@@ -74,12 +130,10 @@ class Door:
         for passage in list(self.passages):
             passage.abort()
 
-    def _follow_rules(self) -> None:
-        self.slowing = [rule for rule in self.faults.rules if rule.effect in _SLOWING]
+    def follow_rules(self) -> None:
+        """Apply the present faults to all connections."""
         for passage in list(self.passages):
-            if cuts := self.faults.standing("cut"):
-                passage.interrupt(cuts)
-            passage.deliver()
+            self.steer(passage)
 
     def _reset(self, rule: ClientRule) -> None:
         for passage in list(self.passages):
@@ -91,19 +145,29 @@ def has_hung_up(connection: asyncio.BaseTransport | asyncio.StreamWriter) -> boo
     return connection.is_closing() or peer_has_closed(connection.get_extra_info("socket"))
 
 
+def reset(connection: asyncio.Transport) -> None:
+    """Break a connection with RST."""
+    with contextlib.suppress(OSError):  # the other side may have reset it already
+        connection.get_extra_info("socket").setsockopt(
+            socket.SOL_SOCKET, socket.SO_LINGER, _NO_LINGER
+        )
+    connection.abort()
+
+
 class _Queue:
     """The bytes that wait in one direction. An empty piece is the end of the stream."""
 
-    def __init__(
-        self, door: Door, send: Callable[[bytes], None], moved: Callable[[], None]
-    ) -> None:
+    def __init__(self, send: Callable[[bytes], None], moved: Callable[[], None]) -> None:
         self.size = 0
         self.is_stopped = False
         """Whether the receiver wants nothing now."""
-        self._door, self._send, self._moved = door, send, moved
+        self.brake: Brake | None = None
+        self._send, self._moved = send, moved
         self._pieces: deque[tuple[float, memoryview]] = deque()
-        self._free_s = 0.0
-        """When the last slice had passed a narrow connection."""
+        self._busy_until_s = [0.0]
+        """When the last slice has passed a narrow connection."""
+        self._booked = 0, 0.0
+        """The rate at which the next slice is passing, and when it arrives."""
         self._timer: asyncio.TimerHandle | None = None
         self._loop = asyncio.get_running_loop()
 
@@ -111,31 +175,38 @@ class _Queue:
     def stops_sender(self) -> bool:
         return self.is_stopped or self.size >= QUEUED_BYTES_MAX
 
+    @property
+    def is_stalled(self) -> bool:
+        return bool(self.size and self.brake and self.brake.is_closed)
+
+    def set_brake(self, brake: Brake | None) -> None:
+        if brake and brake is not self.brake and self._pieces and self._pieces[0][1]:
+            brake.count()
+        self.brake = brake
+
     def put(self, piece: bytes) -> None:
-        self._pieces.append((self._loop.time(), memoryview(piece)))
+        came_s = self._loop.time()
+        if self.brake and piece:
+            self.brake.count()
+            came_s += self.brake.jitter_s()
+        self._pieces.append((came_s, memoryview(piece)))
         self.size += len(piece) + _PIECE_BYTES
         self.deliver()
 
     def deliver(self) -> None:
         """Send what is due, and set a timer for the rest."""
-        rules = self._door.slowing
-        is_hanging = any(rule.effect == "hang" for rule in rules)
-        delay_s = sum(rule.delay_ms for rule in rules) / 1_000
-        rate = min((rule.rate for rule in rules if rule.rate), default=0)
         self._cancel_timer()
-        while self._pieces and not is_hanging and not self.is_stopped:
-            came_s, piece = self._pieces[0]
-            part, due_s = piece, came_s + delay_s
-            if rate:
-                part = piece[: max(1, rate // _SLICES_PER_S)]
-                # A connection that stood still has saved up no more than two slices.
-                begins_s = max(due_s, self._free_s, self._loop.time() - 2 / _SLICES_PER_S)
-                due_s = begins_s + len(part) / rate
+        while self._pieces and not self.is_stalled and not self.is_stopped:
+            (came_s, piece), brake = self._pieces[0], self.brake
+            part, due_s = piece, came_s + brake.delay_s if brake else 0.0
+            if brake and brake.rate and due_s <= self._loop.time():
+                part = piece[: max(1, brake.rate // _SLICES_PER_S)]
+                due_s = self._book(brake, len(part), due_s)
             if due_s > self._loop.time():
                 self._cancel_timer()  # the receiver may have called us meanwhile
                 self._timer = self._loop.call_at(due_s, self.deliver)
                 break
-            self._free_s = due_s
+            self._booked = 0, 0.0
             self.size -= len(part)
             if len(part) < len(piece):
                 self._pieces[0] = came_s, piece[len(part) :]
@@ -144,6 +215,16 @@ class _Queue:
                 self.size -= _PIECE_BYTES
             self._send(bytes(part))
         self._moved()
+
+    def _book(self, brake: Brake, size: int, ready_s: float) -> float:
+        """Return when the next slice arrives. It books its time once, so that connections take turns."""
+        if self._booked[0] != brake.rate:
+            busy_until_s = brake.busy_until_s or self._busy_until_s
+            # A connection that stood still has saved up no more than two slices.
+            begins_s = max(ready_s, busy_until_s[0], self._loop.time() - 2 / _SLICES_PER_S)
+            busy_until_s[0] = ends_s = begins_s + size / brake.rate
+            self._booked = brake.rate, ends_s
+        return self._booked[1]
 
     def clear(self) -> None:
         self._cancel_timer()
@@ -156,18 +237,49 @@ class _Queue:
             self._timer = None
 
 
-class _Passage(asyncio.Protocol, asyncio.Transport):
+class Passage(Receiver, asyncio.Transport):
     """One connection: the protocol of the socket, and the transport of the API's protocol."""
 
     def __init__(self, door: Door) -> None:
+        super().__init__()
+        self.is_admitted = False
         self._door = door
         self._socket: Any = None
         self._protocol: Any = asyncio.Protocol()
-        self._inbound = _Queue(door, self._to_protocol, self._pace_client)
-        self._outbound = _Queue(door, self._to_client, self._pace_protocol)
+        self.inbound = _Queue(self._to_protocol, self._pace_client)
+        self.outbound = _Queue(self._to_client, self._pace_protocol)
         self._counted: set[int] = set()
         """The faults that have counted this connection."""
         self._is_closing = self._protocol_waits = self._has_ended = False
+
+    def treat_as_client(self) -> None:
+        """Apply the faults of the group `client`."""
+        faults, brake = self._door.faults, None
+        if cuts := faults.standing("cut"):
+            (self.interrupt if self.is_admitted else self.reset_by)(cuts)
+        if rules := [rule for rule in faults.rules if rule.effect in _SLOWING]:
+            brake = Brake(
+                is_closed=any(rule.effect == "hang" for rule in rules),
+                delay_s=sum(rule.delay_ms for rule in rules) / 1_000,
+                rate=min((rule.rate for rule in rules if rule.rate), default=0),
+                count=lambda: self._count(rules),
+            )
+        self.admit()
+        self.set_brakes(brake, brake)
+
+    def admit(self) -> None:
+        """Hand the connection to its protocol, once. Until then, the inbound brake must be closed."""
+        if not self.is_admitted and not self._socket.is_closing():
+            self.is_admitted = True
+            self._protocol = self._door.make_protocol()
+            self._protocol.connection_made(self)
+
+    def set_brakes(self, inbound: Brake | None, outbound: Brake | None) -> None:
+        """Replace the brakes, and deliver what is due now."""
+        self.inbound.set_brake(inbound)
+        self.outbound.set_brake(outbound)
+        self.inbound.deliver()
+        self.outbound.deliver()
 
     def interrupt(self, rules: list[ClientRule]) -> None:
         """Break an open connection. If its client has hung up, that is no proof of a fault."""
@@ -180,23 +292,14 @@ class _Passage(asyncio.Protocol, asyncio.Transport):
         """Break the connection with RST, if one of these faults strikes."""
         if self._socket.is_closing() or not sum(map(self._door.faults.strike, rules)):
             return False
-        with contextlib.suppress(OSError):  # the client may have reset it already
-            self.get_extra_info("socket").setsockopt(
-                socket.SOL_SOCKET, socket.SO_LINGER, _NO_LINGER
-            )
-        self.abort()
+        reset(self)
         return True
 
-    def deliver(self) -> None:
-        self._inbound.deliver()
-        self._outbound.deliver()
-
-    def _hold(self, queue: _Queue, piece: bytes) -> None:
-        for rule in self._door.slowing:
-            if piece and rule.fault not in self._counted:
+    def _count(self, rules: list[ClientRule]) -> None:
+        for rule in rules:
+            if rule.fault not in self._counted:
                 self._counted.add(rule.fault)
                 self._door.faults.strike(rule)
-        queue.put(piece)
 
     def _to_protocol(self, piece: bytes) -> None:
         if self.is_closing():
@@ -211,19 +314,22 @@ class _Passage(asyncio.Protocol, asyncio.Transport):
             return
         if piece:
             self._socket.write(piece)
-        elif self._is_closing and not self._outbound.size:
+        elif self._is_closing and not self.outbound.size:
             self._socket.close()
         else:
-            self._socket.write_eof()
+            try:
+                self._socket.write_eof()
+            except OSError:  # the client has reset the connection
+                self.abort()
 
     def _pace_client(self) -> None:
-        if self._inbound.stops_sender:
+        if self.inbound.stops_sender:
             self._socket.pause_reading()
         elif not self._has_ended:
             self._socket.resume_reading()
 
     def _pace_protocol(self) -> None:
-        if self._outbound.stops_sender != self._protocol_waits and not self._socket.is_closing():
+        if self.outbound.stops_sender != self._protocol_waits and not self._socket.is_closing():
             self._protocol_waits = not self._protocol_waits
             if self._protocol_waits:
                 self._protocol.pause_writing()
@@ -234,44 +340,43 @@ class _Passage(asyncio.Protocol, asyncio.Transport):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._socket = transport
-        if not self.reset_by(self._door.faults.standing("cut")):
-            self._door.passages.add(self)
-            self._protocol = self._door.make_protocol()
-            self._protocol.connection_made(self)
+        self._door.passages.add(self)
+        self._door.steer(self)
 
-    def data_received(self, data: bytes) -> None:
-        if self._door.slowing or self._inbound.size:
-            self._hold(self._inbound, data)
+    def buffer_updated(self, nbytes: int) -> None:
+        piece = self.buffer[:nbytes].tobytes()
+        if self.inbound.brake or self.inbound.size:
+            self.inbound.put(piece)
         elif not self._is_closing:
-            self._protocol.data_received(data)
+            self._protocol.data_received(piece)
 
     def eof_received(self) -> bool:
         self._has_ended = True
-        self._hold(self._inbound, b"")
+        self.inbound.put(b"")
         return True
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._door.passages.discard(self)
-        self._inbound.clear()
-        self._outbound.clear()
+        self.inbound.clear()
+        self.outbound.clear()
         self._protocol.connection_lost(exc)
 
     def pause_writing(self) -> None:
-        self._outbound.is_stopped = True
+        self.outbound.is_stopped = True
         self._pace_protocol()
 
     def resume_writing(self) -> None:
-        self._outbound.is_stopped = False
+        self.outbound.is_stopped = False
         # Not at once: the socket's transport is in the middle of a write, and must not be closed there.
-        asyncio.get_running_loop().call_soon(self._outbound.deliver)
+        asyncio.get_running_loop().call_soon(self.outbound.deliver)
 
     # --- called by the API's protocol -------------------------------------------------------
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
         if not data or self.is_closing():
             return
-        if self._door.slowing or self._outbound.size:
-            self._hold(self._outbound, bytes(data))
+        if self.outbound.brake or self.outbound.size:
+            self.outbound.put(bytes(data))
         else:
             self._socket.write(data)
 
@@ -279,12 +384,12 @@ class _Passage(asyncio.Protocol, asyncio.Transport):
         return True
 
     def write_eof(self) -> None:
-        self._hold(self._outbound, b"")
+        self.outbound.put(b"")
 
     def close(self) -> None:
         if not self.is_closing():
             self._is_closing = True
-            self._hold(self._outbound, b"")
+            self.outbound.put(b"")
 
     def abort(self) -> None:
         self._socket.abort()
@@ -293,18 +398,18 @@ class _Passage(asyncio.Protocol, asyncio.Transport):
         return self._is_closing or bool(self._socket.is_closing())
 
     def pause_reading(self) -> None:
-        self._inbound.is_stopped = True
+        self.inbound.is_stopped = True
         self._pace_client()
 
     def resume_reading(self) -> None:
-        self._inbound.is_stopped = False
-        asyncio.get_running_loop().call_soon(self._inbound.deliver)
+        self.inbound.is_stopped = False
+        asyncio.get_running_loop().call_soon(self.inbound.deliver)
 
     def is_reading(self) -> bool:
-        return not self._inbound.is_stopped and not self.is_closing()
+        return not self.inbound.is_stopped and not self.is_closing()
 
     def get_write_buffer_size(self) -> int:
-        return self._outbound.size + int(self._socket.get_write_buffer_size())
+        return self.outbound.size + int(self._socket.get_write_buffer_size())
 
     def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
         self._socket.set_write_buffer_limits(high, low)

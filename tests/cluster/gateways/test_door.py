@@ -124,10 +124,10 @@ async def test_a_hang_holds_a_bounded_amount_and_loses_nothing(rig):
     sent = os.urandom(8 * QUEUED_BYTES_MAX)
     writer.write(sent)
     writer.write_eof()
-    await until(lambda: any(one._inbound.stops_sender for one in rig.door.passages))
+    await until(lambda: any(one.inbound.stops_sender for one in rig.door.passages))
     for _ in range(50):
         await asyncio.sleep(0)
-    assert sum(one._inbound.size for one in rig.door.passages) < 2 * QUEUED_BYTES_MAX
+    assert sum(one.inbound.size for one in rig.door.passages) < 2 * QUEUED_BYTES_MAX
     assert not rig.got
     assert rig.tally.read() == 1, "the idle connection has felt nothing"
     rig.faults.replace([])
