@@ -13,6 +13,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+import msgspec
+
+_RULES_FILE: Final = "client-rules.json"
 MARKER_KEY: Final = b"\0raftdeck/compact"
 """Written and deleted before a compaction, because a watch must miss a revision to be compacted."""
 
@@ -44,6 +47,21 @@ class ClientRule:
     revision: int = 0
     """Where the history was compacted; 0: not yet."""
     seed: int = 0
+
+
+def write_client_rules(run_dir: Path, rules: list[ClientRule]) -> None:
+    """Replace the rules for the proxies of real servers. Raises OSError."""
+    temporary = run_dir / f"{_RULES_FILE}.new"
+    temporary.write_bytes(msgspec.json.encode(rules))
+    temporary.replace(run_dir / _RULES_FILE)
+
+
+def read_client_rules(run_dir: Path) -> list[ClientRule]:
+    """Return what `write_client_rules` wrote last. Raises OSError."""
+    try:
+        return msgspec.json.decode((run_dir / _RULES_FILE).read_bytes(), type=list[ClientRule])
+    except FileNotFoundError:
+        return []
 
 
 class Tally:

@@ -45,6 +45,8 @@ class ActiveFault:
     healed: bool = field(default=False, kw_only=True)
     now_ns: Callable[[], int] = field(default=time.monotonic_ns, kw_only=True)
     names: NodeNames = field(default=NUMBERED, kw_only=True)
+    bypass: str = field(default="", kw_only=True)
+    """How traffic went around this fault of links. Its strikes then prove nothing."""
 
     def __post_init__(self) -> None:
         """Set the end."""
@@ -90,6 +92,8 @@ class ActiveFault:
         rules = [rule for rule in self.rules(members) if rule.is_on(now)] if stands else []
         strikes = sum(self.strikes.values())
         counted = f"{self.verb.counts}: {strikes:,}" if strikes else "no effect"
+        if self.bypass:
+            strikes, counted = 0, f"unknown: {self.bypass}"
         is_timed = stands and self.until_ns != FOREVER
         return FaultTruth(
             number=self.number,

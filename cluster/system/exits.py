@@ -49,6 +49,8 @@ class CommandError(Exception):
         """Rebuild an error that a supervisor sent. Never raises."""
         if not isinstance(payload, Mapping):
             return cls(Exit.FAILED, str(payload))
+        if payload.get("unsupported"):
+            return UnsupportedFaultError(str(payload.get("text")))
         code = payload.get("exit")
         members = {int(member): member for member in Exit}
         known = members.get(code, Exit.FAILED) if type(code) is int else Exit.FAILED
@@ -72,6 +74,14 @@ class UsageError(_TypedError):
     """An argument, a setting or a file that the caller gave is wrong."""
 
     exit_code = Exit.USAGE
+
+
+class UnsupportedFaultError(UsageError):
+    """This kind of node cannot have the fault; for example, a real server's disk cannot be broken."""
+
+    def encode(self) -> dict[str, Any]:
+        """See `CommandError`. The exit code alone would lose the type."""
+        return super().encode() | {"unsupported": True}
 
 
 class InconclusiveError(_TypedError):

@@ -1,0 +1,116 @@
+"""Which process has which socket, without root.
+
+Linux answers through netlink (`man 7 sock_diag`), and leaves out the thousands of closed connections of a busy
+machine. Elsewhere psutil asks each process.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import socket
+import struct
+from collections.abc import Collection, Iterator
+from typing import Final, Literal, NamedTuple
+
+_SOCK_DIAG, _BY_FAMILY, _DUMP, _DONE, _ERROR = 4, 20, 0x301, 3, 2
+_HEADER: Final = struct.Struct("=IHHII")
+_NOT_TIME_WAIT: Final = 0xFFF & ~(1 << 6)
+_ESTABLISHED: Final = 1 << 1
+_SHOW_PEER, _PEER = 4, 2
+
+Transport = Literal["TCP", "UDP", "Unix"]
+
+
+class OpenSocket(NamedTuple):
+    """`local` and `remote` are ports, or the inodes of Unix sockets. `remote` is 0 without a connection."""
+
+    transport: Transport
+    local: int
+    remote: int
+
+
+class SocketOwners(NamedTuple):
+    """The pid of each socket. If `has_others`, the sockets of all other processes are listed with pid 0."""
+
+    pids: dict[OpenSocket, int]
+    has_others: bool
+
+
+def socket_owners(pids: Collection[int], transport: Transport) -> SocketOwners:
+    """Return the sockets of some processes. Only Linux tells of Unix sockets. Raises OSError."""
+    try:
+        return SocketOwners(_from_linux(pids, transport), has_others=True)
+    except OSError:
+        return SocketOwners(_from_psutil(pids, transport), has_others=False)
+
+
+def _from_psutil(pids: Collection[int], transport: Transport) -> dict[OpenSocket, int]:
+    import psutil
+
+    found = {}
+    for pid in pids if transport != "Unix" else ():
+        with contextlib.suppress(psutil.Error):  # it has ended
+            for one in psutil.Process(pid).net_connections("tcp" if transport == "TCP" else "udp"):
+                if one.laddr:
+                    remote = one.raddr.port if one.raddr else 0
+                    found[OpenSocket(transport, one.laddr.port, remote)] = pid
+    return found
+
+
+def _from_linux(pids: Collection[int], transport: Transport) -> dict[OpenSocket, int]:
+    os.stat("/proc/self/fd")
+    # Descriptors first: a socket that is closed between the two steps must not seem to be a stranger's.
+    owners = {inode: pid for pid in pids for inode in _inodes(pid)}
+    found: dict[OpenSocket, int] = {}
+    for inode, local, remote in _unix() if transport == "Unix" else _internet(transport):
+        key = OpenSocket(transport, local, remote)
+        if inode and not found.get(key):
+            found[key] = owners.get(inode, 0)
+    return found
+
+
+def _inodes(pid: int) -> Iterator[int]:
+    with contextlib.suppress(FileNotFoundError, ProcessLookupError, PermissionError):  # ended
+        for name in os.listdir(f"/proc/{pid}/fd"):
+            try:
+                target = os.readlink(f"/proc/{pid}/fd/{name}")
+            except FileNotFoundError:
+                continue
+            if target.startswith("socket:["):
+                yield int(target[8:-1])
+
+
+def _internet(transport: Transport) -> Iterator[tuple[int, int, int]]:
+    """Read each `inet_diag_msg`. Java uses IPv6 sockets for IPv4 too."""
+    protocol = socket.IPPROTO_TCP if transport == "TCP" else socket.IPPROTO_UDP
+    for family in (socket.AF_INET, socket.AF_INET6):
+        for row in _dump(struct.pack("=BBxxI48x", family, protocol, _NOT_TIME_WAIT)):
+            local, remote = struct.unpack_from("!HH", row, 4)
+            yield struct.unpack_from("=I", row, 68)[0], local, remote
+
+
+def _unix() -> Iterator[tuple[int, int, int]]:
+    """Read each `unix_diag_msg`, and its first attribute."""
+    for row in _dump(struct.pack("=B3xI4xI8x", socket.AF_UNIX, _ESTABLISHED, _SHOW_PEER)):
+        inode, attribute, peer = struct.unpack_from("=4xI10xHI", row.ljust(24, b"\0"))
+        if attribute == _PEER:
+            yield inode, inode, peer
+
+
+def _dump(request: bytes) -> Iterator[bytes]:
+    if (family := getattr(socket, "AF_NETLINK", None)) is None:
+        raise OSError("no netlink")
+    with socket.socket(family, socket.SOCK_DGRAM, _SOCK_DIAG) as kernel:
+        kernel.send(_HEADER.pack(_HEADER.size + len(request), _BY_FAMILY, _DUMP, 0, 0) + request)
+        while True:
+            answer, at = kernel.recv(1 << 16), 0
+            while at < len(answer):
+                size, kind, *_ = _HEADER.unpack_from(answer, at)
+                row = answer[at + _HEADER.size : at + size]
+                if kind in (_DONE, _ERROR):
+                    if code := -struct.unpack_from("=i", row)[0]:
+                        raise OSError(code, os.strerror(code))
+                    return
+                yield row
+                at += (size + 3) & ~3
