@@ -395,6 +395,10 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
             done.get("fault", 0),
         )
 
+    def end_fault(self, number: int) -> str:
+        """End only the fault with this `ActionResult.fault`, and return its proof. Raises `CommandError`."""
+        return str(self._control.request("end_fault", {"number": number}, ACT_TIMEOUT_S)["proof"])
+
     def add_nodes(self, count: int = 1, *, logs: str = "protect") -> tuple[int, ...]:
         """Add new nodes, and return their numbers when they have the data and vote. Raises `CommandError`.
 

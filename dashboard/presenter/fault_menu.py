@@ -55,6 +55,16 @@ def menu_rows(menu: ChordView, size: Size) -> tuple[Row, ...]:
     return tuple(fit(row, size.width) for row in (*rows, ((f" {menu.outlook}", "warn"),)))
 
 
+def key_at(row: Row, x: int) -> str:
+    """Return the key of the verb at a cell of a row of the menu; empty if none is there."""
+    starts = [at for at, (_, style) in enumerate(row) if style == "key2"]
+    for at in starts:
+        has_whole_row = row[at + 1 : at + 2] and row[at + 1][1] == "strong"
+        if has_whole_row or width_of(row[:at]) <= x < width_of(row[: at + 2]):
+            return row[at][0].strip()
+    return ""
+
+
 def _squeezed(choices: Sequence[Choice], rows: Sequence[Row], size: Size) -> list[Row]:
     """Keep the effects of as many verbs as fit, and only name the others. Leave out those that do not apply."""
     usable = [choice for choice in choices if not choice.refused]

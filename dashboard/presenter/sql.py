@@ -90,7 +90,11 @@ def sql_page(view: View, size: Size, answer: Answer | None) -> tuple[Row, ...]:
         rows += paragraph("running …", inner)
     elif view.query == FIRST_QUERY and "'telemetry' not found" in answer.problem:
         text = "Each distributed log is a table. This query needs the log of metrics:"
-        rows += [*advice(text, inner, *_TELEMETRY), (), *paragraph(cell(answer.problem), inner)]
+        rows += advice(text, inner, *_TELEMETRY)
+        rows += [
+            (),
+            *paragraph("To list the tables of this cluster: enter, then SHOW TABLES", inner),
+        ]
     elif answer.problem:
         rows += paragraph(cell(answer.problem), inner, "warn")
     else:

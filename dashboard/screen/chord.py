@@ -42,7 +42,9 @@ def choices_for(
         if part is not None and other is not None and not refusal:
             refusal = f"{key} is {other}"
         effect = (action.effect or action.help).removesuffix(f", {_lasts(action, None)}")
-        if not action.effect:
+        if action.name == "disk-full":
+            effect = "its disk is full: every write fails with ENOSPC"
+        elif not action.effect:
             effect = effect[:1].lower() + effect[1:].removesuffix(".")
         found.append(Choice(key, action.name, effect, _lasts(action, frame), action.asks, refusal))
     return tuple(found)

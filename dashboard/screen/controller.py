@@ -253,7 +253,7 @@ class Controller:
     def refusal(self, key: Key) -> str:
         """Say why a command cannot work here; empty if it can."""
         if key.when == "act" and "act" not in self.features:
-            what = "no faults from here" if key.keys in ("x", "u") else key.keys
+            what = "no faults from here" if key.keys in ("x", "u") else key.keys or key.command
             if self.view.mode == "replay":
                 return f"{what}: in a recording nothing can be changed"
             return f"{what}: this dashboard is read-only"

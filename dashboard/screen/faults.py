@@ -25,6 +25,8 @@ class Faults:
         self.actions = tuple(actions)
         self.undo_list = None if runner is None else UndoList(runner)
         self._deck = deck
+        self._undos = 0
+        """Presses of `u` that wait until the last fault has begun."""
 
     @property
     def usable(self) -> Sequence[Action]:
@@ -78,6 +80,8 @@ class Faults:
             deck.say(f"{key}: this key does nothing for {deck.names(node)} now")
             return
         words = selector_for(action, frame, node) + options_for(action, frame)
+        if action.name == "disk-full":  # otherwise the log would first fill its prepared segments
+            words += " --writes all"
         self.ask_or_act(action, words, f"you (x {key})")
 
     def ask_or_act(self, action: Action, selector: str, cause: str) -> None:
@@ -117,18 +121,40 @@ class Faults:
         )
         for words in told:
             self._deck.say(words)
+        while self._undos and self.undo_list and not self.undo_list.awaits_fault:
+            self._undos -= 1
+            self._undo_last(self.undo_list)
         return bool(told)
 
     def undo(self) -> None:
-        """Undo the last reversible verb."""
-        last = self.undo_list.take_last(self.actions, self._deck.names) if self.undo_list else None
+        """Undo the last reversible verb whose effect lasts."""
+        self._undos += 1
+        self.collect()
+
+    def _undo_last(self, undo_list: UndoList) -> None:
+        last = undo_list.take_last(self._deck.source.latest())
         if last is None:
             self._deck.say("there is nothing to undo")
+        elif last.opposite.ends_faults:
+            undo_list.end_fault(last.fault)
         else:
-            self.act(*last, "you (u)", undoing=True)
+            self.act(last.opposite, self._deck.names.join(last.nodes), "you (u)", undoing=True)
+
+    def add_nodes(self, count: str = "1") -> None:
+        """Add as many nodes as the user has typed."""
+        deck = self._deck
+        if not count.isdecimal() or len(count) > 2 or not int(count):
+            deck.say(f"node add: {count!r} is no number of nodes, as in: node add 2")
+        elif self.undo_list is not None:
+            if deck.tour is not None:
+                deck.tour.take_over()
+            self.undo_list.add_nodes(int(count))
+            deck.say("node add: a new node gets the data first, and votes then …")
 
 
+ADD: Final = Key("", "node add", "add a node to the cluster (:node add 2 adds two)", lambda deck: deck.part(Faults).add_nodes(), when="act")  # fmt: skip
 KEYS: Final = (
     Key("x", "fault menu", "make a fault: x, then a verb", lambda deck: deck.part(Faults).open_menu(), "fault", "act"),
     Key("u", "undo", "undo the last reversible fault", lambda deck: deck.part(Faults).undo(), "undo", "act"),
+    ADD,
 )  # fmt: skip

@@ -26,6 +26,8 @@ _NEED_CLIENTS: Final[Mapping[str, str]] = {
 
 def key_refusal(kind: NodeKind, command: str) -> str:
     """Return why the command of a key cannot work; "" if it can."""
+    if command == "node add":
+        return kind.refused_verbs.get("add", "")
     if command == "time out":
         return refusal("timeout", kind)
     if command in ("groups", "previous group", "next group"):

@@ -22,7 +22,7 @@ from textual.content import Content
 from textual.screen import ModalScreen, Screen
 from textual.widgets import Button, Input, Label
 
-from dashboard.presenter.fault_menu import menu_rows
+from dashboard.presenter.fault_menu import key_at, menu_rows
 from dashboard.presenter.text import Row
 from dashboard.presenter.view import Size
 from dashboard.screen import palette
@@ -52,6 +52,7 @@ QuestionScreen { align: center middle; }
     border: round $primary; border-title-style: bold; border-subtitle-color: $dim;
 }
 PromptScreen .dialog { padding: 0 1; }
+PromptScreen Input:nocolor > .input--selection { text-style: underline; }
 MenuScreen .dialog { border: round $warning; }
 QuestionScreen .dialog { border: round $warning; max-width: 70; padding: 0 2; }
 QuestionScreen Label { width: 100%; }
@@ -115,9 +116,9 @@ class PromptScreen(ModalScreen[None], inherit_bindings=False):
         yield self._input
 
     def on_mount(self) -> None:
-        """Be ready for the keys that are already waiting."""
+        """Be ready for the keys that are already waiting. Typing replaces the suggestion."""
         self.set_focus(self._input)
-        self._input.action_end()
+        self._input.select_all()
 
     def on_screen_resume(self) -> None:
         """Scroll to the cursor as soon as the input has a width."""
@@ -198,9 +199,13 @@ class MenuScreen(ModalScreen[None], inherit_bindings=False):
         return rows
 
     def on_click(self, event: events.Click) -> None:
-        """Cancel after a click beside the menu."""
+        """Run the clicked verb, or cancel after a click beside the menu."""
+        rows, (x, y) = self.canvas.rows, event.screen_offset - self.canvas.region.offset
         if event.widget is self:
             clicked(self, partial(self._deck.faults.choose, "escape"))
+        # The first half of a double click may have opened the menu.
+        elif event.chain == 1 and 0 <= y < len(rows) and (key := key_at(rows[y], x)):
+            clicked(self, partial(self._deck.faults.choose, key))
 
     async def take(self, event: events.Key) -> None:
         """Handle a key."""

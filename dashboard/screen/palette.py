@@ -2,22 +2,28 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple, get_args
 
 from cluster.faults.actions import Action, Group
 from cluster.view.narrator import clock_ms
+from dashboard.screen.deck import Deck
 from dashboard.screen.dialogs import Palette
+from dashboard.screen.faults import ADD
 from dashboard.screen.keymap import PAGES
-from dashboard.screen.keys import Key
+from dashboard.screen.keys import Key, PageSpec
 from dashboard.screen.pages import groups
 
 if TYPE_CHECKING:
     from dashboard.screen.controller import Controller
 
-_ALIASES: Final = {"hold": "pause display", "chord": "fault menu"}
-"""Names that commands had in a release."""
+_ALIASES: Final = {"add": "node add", "hold": "pause display", "chord": "fault menu"}
+"""Short names, and those that commands had in a release."""
+_ALSO_VERBS: Final = ("deliver", "drop", "duplicate")
+"""Outside the page of messages, these words alone mean the verbs of `net`."""
 
 
 class Entry(NamedTuple):
@@ -34,7 +40,7 @@ class Entry(NamedTuple):
 
 def entries_for(deck: Controller, typed: str) -> list[Entry]:
     """Return the matches that work here, the best first. Without a text, the pages lead."""
-    keys = deck.offered(deck.keys)
+    keys = deck.offered([*deck.keys, *_of_other_pages(deck, deck.offered)])
     if not typed.strip():
         openers = {page.opener.command for page in PAGES.values()}
         keys = tuple(sorted(keys, key=lambda key: key.command not in openers))
@@ -48,7 +54,8 @@ def enter(deck: Controller, typed: str) -> str | None:
     completed text is returned.
     """
     # What is not offered runs too, because then it says why it is refused.
-    every = _matches(deck, typed, deck.faults.actions if deck.faults.usable else (), deck.keys)
+    keys = [*deck.keys, *_of_other_pages(deck, tuple)]
+    every = _matches(deck, typed, deck.faults.actions if deck.faults.usable else (), keys)
     offered = entries_for(deck, typed)
     found = [entry for entry in (*offered, *every) if entry.is_typed] or offered or every
     if not typed.strip():
@@ -67,6 +74,30 @@ def choose(deck: Controller, entry: Entry) -> None:
     """Close the palette, and run one of its rows."""
     deck.dialog = None
     entry.run()
+
+
+def _of_other_pages(deck: Controller, keep: Callable[[Sequence[Key]], Sequence[Key]]) -> list[Key]:
+    """Return the commands that the open page lacks. Each opens its own page first."""
+    taken = {key.command for key in deck.keys}
+    return [
+        replace(
+            key,
+            keys="",
+            command=key.command + " message" * (key.command in _ALSO_VERBS),
+            help=f"{page.title}: {key.help}",
+            run=partial(_run_on, deck, page, key),
+        )
+        for page in PAGES.values()
+        if keep([page.opener])
+        for key in keep(page.keys)
+        if key.command not in taken and key.when in {"", "act", *deck.features}
+    ]
+
+
+def _run_on(deck: Controller, page: PageSpec, key: Key, _: Deck) -> None:
+    deck.run(page.opener)
+    if deck.view.page == page.name:  # a browser tab may refuse the page
+        deck.run(key)
 
 
 def _matches(
@@ -90,6 +121,9 @@ def _matches(
 def _with_value(deck: Controller, typed: str) -> list[Entry]:
     first, _, rest = typed.strip().partition(" ")
     first, rest = first.lower(), rest.strip()
+    if found := re.fullmatch(r"(?:node +)?add +(.+)", typed.strip().lower()):
+        add = replace(ADD, run=lambda _: deck.faults.add_nodes(found[1]))
+        return [Entry(f"node add {found[1]}", "add so many nodes", partial(deck.run, add))]
     if first == "group" and rest.isdecimal() and len(rest) < 10:
         return [Entry(f"group {rest}", "show this group", partial(groups.select, deck, int(rest)))]
     if first == "seek" and (moment := clock_ms(rest)) is not None:

@@ -5,6 +5,7 @@ The thread ends with the process. So a supervisor that no longer answers does no
 
 from __future__ import annotations
 
+import contextlib
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future
@@ -43,7 +44,19 @@ class LiveRunner:
             command = parse_command(f"{action.command} {selector}")
             return cluster.act(action.name, command.selector, seed=None, **command.options)
 
-        return self._wish(act)
+        return self._aside(act) if action.name in ("remove", "replace") else self._wish(act)
+
+    def end_fault(self, number: int) -> Future[str]:
+        """End one fault. The result is its proof."""
+        return self._wish(lambda cluster: cluster.end_fault(number))
+
+    def add_nodes(self, count: int) -> Future[str]:
+        """Add nodes. The result names them."""
+
+        def add(cluster: LocalCluster) -> str:
+            return f"add: {cluster.spec.names.join(cluster.add_nodes(count), ', ')} running"
+
+        return self._aside(add)
 
     def mark(self, text: str) -> Future[Event]:
         """Add a note to the events and the recording."""
@@ -65,6 +78,20 @@ class LiveRunner:
                 future.set_exception(error)
 
         self._wishes.put(work)
+        return future
+
+    def _aside(self, what: Callable[[LocalCluster], _Value]) -> Future[_Value]:
+        """Run a change of members in its own thread. It may wait for a quorum that a later verb restores."""
+        future: Future[_Value] = Future()
+
+        def work() -> None:
+            try:
+                with contextlib.closing(LocalCluster(self._run_dir)) as cluster:
+                    future.set_result(what(cluster))
+            except Exception as error:  # the caller gets every error
+                future.set_exception(error)
+
+        self._wishes.put(threading.Thread(target=work, name="members", daemon=True).start)
         return future
 
     def _connected(self) -> LocalCluster:

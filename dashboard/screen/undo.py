@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from concurrent.futures import Future
 from dataclasses import dataclass, replace
 from typing import Final, Protocol
 
-from cluster.faults.actions import Action, ActionResult
+from cluster.faults.actions import ACTIONS_BY_NAME, Action, ActionResult
 from cluster.faults.outcome import outcome
 from cluster.system.exits import CommandError
 from cluster.system.names import NodeNames
-from cluster.view.frames import Event
+from cluster.view.frames import ClusterFrame, Event
 from dashboard.presenter.view import UndoStep
 from dashboard.screen.writer import Writer
 
@@ -29,16 +28,33 @@ class Runner(Protocol):
     def submit(self, action: Action, selector: str) -> Future[ActionResult]:
         """Begin a verb on the selected nodes."""
 
+    def end_fault(self, number: int) -> Future[str]:
+        """End one fault. The result is its proof."""
+
+    def add_nodes(self, count: int) -> Future[str]:
+        """Add nodes. The result names them."""
+
     def mark(self, text: str) -> Future[Event]:
         """Add a note to the events and the recording."""
 
 
 @dataclass(frozen=True, slots=True)
-class _Done:
-    """A finished verb that can be undone."""
+class Done:
+    """A finished verb that can be undone, and its opposite."""
 
-    action: Action
+    opposite: Action
     nodes: tuple[int, ...]
+    fault: int
+    at_ms: int
+
+    def is_over(self, frame: ClusterFrame | None) -> bool:
+        """Tell whether a later frame shows that nothing is left to undo."""
+        if frame is None or frame.unix_ms <= self.at_ms:
+            return False
+        if self.opposite.ends_faults:
+            return all(fault.number != self.fault for fault in frame.faults)
+        states = {part.process.state for part in frame.nodes if part.node in self.nodes}
+        return states.isdisjoint(self.opposite.applies_to)
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,9 +74,24 @@ class UndoList:
         self.all: tuple[UndoStep, ...] = ()
         """The causes of events. Of very many, the newest are kept."""
         self._runner = runner
-        self._done: list[_Done] = []
+        self._done: list[Done] = []
         self._at_work: list[_AtWork] = []
         self._marks: list[Future[Event]] = []
+        self._others: dict[Future[str], str] = {}
+        """Requests that are no verbs of the table, with their names."""
+
+    @property
+    def awaits_fault(self) -> bool:
+        """Whether a verb that can be undone has not ended yet."""
+        return any(work.action.reversible and not work.undoing for work in self._at_work)
+
+    def end_fault(self, number: int) -> None:
+        """End one fault."""
+        self._others[self._runner.end_fault(number)] = "undo"
+
+    def add_nodes(self, count: int) -> None:
+        """Add nodes to the cluster."""
+        self._others[self._runner.add_nodes(count)] = "add"
 
     def begin(
         self, action: Action, selector: str, step: UndoStep, *, undoing: bool = False
@@ -81,6 +112,9 @@ class UndoList:
         marked = [future for future in self._marks if future.done()]
         self._marks = [future for future in self._marks if not future.done()]
         told = [_marked(future) for future in marked]
+        for other in [other for other in self._others if other.done()]:
+            name, error = self._others.pop(other), other.exception()
+            told.append(f"{name}: {error}" if error else other.result())
         return [*told, *(self._finished(work, now_ms, names) for work in ended)]
 
     def _finished(self, work: _AtWork, now_ms: int, names: NodeNames) -> str:
@@ -93,19 +127,18 @@ class UndoList:
         if result is None:
             known = isinstance(error, CommandError)
             return f"{action.name}: {error if known else f'{type(error).__name__}: {error}'}"
-        undoable = action.reversible and not work.undoing
-        if undoable:
-            self._done.append(_Done(action, result.nodes))
-        undo = f"   u: {action.undone_by}" if undoable else ""
+        undo = ""
+        if action.undone_by and not work.undoing:
+            opposite = ACTIONS_BY_NAME[action.undone_by]
+            self._done.append(Done(opposite, result.nodes, result.fault, now_ms))
+            undo = f"   u: {'end it' if opposite.ends_faults else opposite.name}"
         return f"{outcome(result, names)}{undo}   {' '.join(result.notes)}".rstrip()
 
-    def take_last(self, actions: Sequence[Action], names: NodeNames) -> tuple[Action, str] | None:
-        """Remove the last verb that can be undone. Return its opposite, and the nodes."""
+    def take_last(self, frame: ClusterFrame | None) -> Done | None:
+        """Remove and return the last verb whose effect lasts."""
         while self._done:
-            done = self._done.pop()
-            undoing = next((a for a in actions if a.name == done.action.undone_by), None)
-            if undoing is not None:
-                return undoing, names.join(done.nodes)
+            if not (done := self._done.pop()).is_over(frame):
+                return done
         return None
 
 

@@ -23,7 +23,7 @@ def press(controller, *keys):
 
 
 def _type(controller, dialog, key):
-    text = _typed.pop(controller, getattr(dialog, "text", ""))
+    text = _typed.pop(controller, getattr(dialog, "text", "") if key == "enter" else "")
     if key == "escape":
         controller.dialog = None
     elif key != "enter":

@@ -58,7 +58,19 @@ class FakeRunner:
         names = [name for name in selector.split()[0].split(",") if name[1:].isdigit()] or ["n2"]
         states = {name: STATES.get(action.name, "running") for name in names}
         nodes = tuple(int(name[1:]) for name in names)
-        future.set_result(ActionResult(action.name, selector, nodes, states))
+        future.set_result(ActionResult(action.name, selector, nodes, states, fault=len(self.did)))
+        return future
+
+    def end_fault(self, number):
+        return self._note("end", number)
+
+    def add_nodes(self, count):
+        return self._note("add", count)
+
+    def _note(self, *what):
+        self.did.append(what)
+        future: Future = Future()
+        future.set_result(str(what))
         return future
 
     def mark(self, text):

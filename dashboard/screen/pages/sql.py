@@ -29,7 +29,7 @@ def _ask(deck: Deck) -> None:
     def entered(query: str) -> None:
         deck.view = replace(deck.view, query=query or deck.view.query, scroll=0)
 
-    deck.dialog = Prompt("SQL (ctrl+u clears)", deck.view.query, entered)
+    deck.dialog = Prompt("SQL (→ edits this query)", deck.view.query, entered)
 
 
 PAGE: Final = PageSpec(

@@ -54,7 +54,7 @@ def test_enter_only_completes_a_fault_that_is_not_typed_in_full(rig):
 @pytest.mark.long("extended")
 def test_a_prompt_takes_wide_characters_markup_and_pasted_lines(rig):
     async def story(app, pilot):
-        await send(app, f"/日本{LEFT}[/]\r/" + pasted(" a\r\nb\n"))
+        await send(app, f"/\x1b[C日本{LEFT}[/]\r/" + pasted(" a\r\nb\n"))
         await until(app, "日[/]本 a b")
         await send(app, "\r:remove [/b]\r")
         await until(app, "remove [/b]?")
@@ -167,3 +167,13 @@ def test_the_footer_offers_no_step_after_the_tour(make_rig):
         assert "pause tour" not in await until(app, "L large")
 
     run(story, make_rig(tour=tour), size=(80, 24))
+
+
+@pytest.mark.long("extended")
+def test_typing_replaces_a_suggestion_and_an_arrow_keeps_it(rig):
+    async def story(app, pilot):
+        for typed, words in (("n1", "n1"), ("n2", "n2"), ("", "n2"), ("\x1b[C up", "n2 up")):
+            await send(app, f"/{typed}\r")
+            assert rig.controller.view.filter == words
+
+    run(story, rig)

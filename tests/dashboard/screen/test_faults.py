@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.faults.actions import ACTIONS
+from cluster.faults.actions import ACTIONS, ActionResult
 from cluster.view.frames import FaultTruth
 from dashboard.presenter.fault_menu import menu_rows
 from dashboard.presenter.screen import Beside, compose, screen_text
@@ -34,8 +34,8 @@ def test_the_palette_shows_the_example_when_an_argument_is_missing(rig, typed):
 @pytest.mark.parametrize(
     ("typed", "notice"),
     [
-        ("client hang n2", "client-hang: set on n2   u: client-heal"),
-        ("net isolate n2", "net-isolate: set on n2   u: net-heal"),
+        ("client hang n2", "client-hang: set on n2   u: end it"),
+        ("net isolate n2", "net-isolate: set on n2   u: end it"),
         ("client heal n2", "client-heal: n2"),
     ],
 )
@@ -137,3 +137,26 @@ def test_the_palette_knows_released_names_and_lines_of_the_command_line(rig):
     assert rig.controller.view.mode == "held"
     rig.press(*":chord", "enter", "k", *":net loss n2 --messages Vote", "enter")
     assert rig.runner.did == [("kill", "n2"), ("net-loss", "n2 --messages Vote")]
+
+
+def test_undo_ends_one_fault_at_a_time_by_its_number(rig):
+    rig.press(*"xixyuuu")
+    assert rig.runner.did[2:] == [("end", 2), ("end", 1)]
+
+
+def test_undo_skips_faults_that_are_over(rig):
+    rig.press(*"xixyxk")
+    first = FaultTruth(1, "net-isolate", (2,), "net isolate n2", 0, None, None, 0, "")
+    rig.source.extend([replace(frame_of(20_000, rig.frames[-1].nodes), faults=(first,))])
+    rig.run()
+    rig.press("u")
+    assert rig.runner.did[3:] == [("end", 1)]
+
+
+def test_undo_waits_for_the_fault_that_is_just_beginning(rig):
+    rig.press(*"xi")
+    rig.runner.hold = True
+    rig.press(*"xyu")
+    rig.runner.held[0].set_result(ActionResult("net-delay", "n2", (2,), {}, fault=2))
+    rig.controller.collect()
+    assert rig.runner.did[2:] == [("end", 2)]

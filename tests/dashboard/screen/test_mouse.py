@@ -126,3 +126,16 @@ def test_the_rest_of_a_double_click_answers_no_question(rig):
 
     run(story, rig, size=(80, 24))
     assert rig.runner.did == []
+
+
+@pytest.mark.long("extended")
+def test_a_click_in_the_fault_menu_runs_that_verb(rig):
+    async def story(app, pilot):
+        for words, verb in (("gone at once", "kill"), ("disk-full", "disk-full")):
+            rig.runner.did.clear()
+            await send(app, "x")
+            await click(app, words)
+            await until(app, lambda: rig.runner.did and "Fault on" not in shown(app))
+            assert [name for name, _ in rig.runner.did] == [verb]
+
+    run(story, rig, size=(80, 24))

@@ -1,0 +1,49 @@
+"""Every command works from the palette on every page."""
+
+import pytest
+
+from cluster.faults.actions import ACTIONS
+from dashboard.cli.connect.serve_tab import READ_ONLY_REFUSED
+from dashboard.screen import palette
+from dashboard.screen.keymap import KEYS, PAGES
+from tests.support.suites import first_by_default
+
+
+@pytest.mark.parametrize("page", first_by_default(list(PAGES)))
+def test_every_command_and_verb_runs_from_a_page(rig, page):
+    deck, ran = rig.controller, []
+    deck.turn_to(page)
+    start, run = deck.view, deck.run
+    own = {key.command for key in deck.keys}
+
+    def noted(key):
+        ran.append((key.command, key in deck.keys or key in PAGES[deck.view.page].keys))
+        run(key)
+
+    deck.run = noted
+    for command in dict.fromkeys(key.command for key in KEYS if key.when in ("", "act")):
+        deck.travel.to_present()
+        deck.view, ran[:] = start, []
+        is_verb_too = command in {"deliver", "drop", "duplicate"} - own
+        assert palette.enter(deck, command + " message" * is_verb_too) is None
+        assert (command, True) in ran
+    for action in ACTIONS:
+        deck.view, deck.dialog, rig.runner.did[:] = start, None, []
+        rig.press(":", *action.example.removeprefix("raftdeck "), "enter", *"y" * action.asks)
+        assert [name for name, _ in rig.runner.did] == [action.name]
+
+
+def test_a_command_does_not_open_a_page_that_a_browser_refuses(rig):
+    deck = rig.controller
+    deck.refused = READ_ONLY_REFUSED
+    for command, page in (("query", "sql"), ("next frame", "wal")):
+        assert command not in [entry.name for entry in palette.entries_for(deck, "")]
+        rig.press(":", *command, "enter")
+        assert (deck.view.page, deck.dialog, deck.view.notice) == ("main", None, deck.refused[page])
+
+
+def test_node_add_takes_a_count_and_refuses_other_words(rig):
+    for typed in ("node add", "add 2", "node add 0", "node add n7"):
+        rig.press(":", *typed, "enter")
+    assert rig.runner.did == [("add", 1), ("add", 2)]
+    assert "'n7' is no number of nodes" in rig.controller.view.notice
