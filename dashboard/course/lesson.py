@@ -26,6 +26,7 @@ from dashboard.course.experiments import check_call
 from dashboard.course.lab import LessonCluster
 from dashboard.course.raft_experiments import chosen
 from dashboard.course.statements import statements
+from dashboard.presenter.view import Page
 from node.config import ENGINES
 
 LESSONS: Final = Path(__file__).parent / "lessons"
@@ -67,6 +68,8 @@ class Step(Struct, frozen=True, forbid_unknown_fields=True):
     """Nodes and kinds, as in "n1 vote". The output ends with these messages of the step."""
     logs: bool = False
     """Whether the output ends with the logs of all nodes."""
+    page: Page | None = None
+    """The page of the dashboard in presenter mode, if it is not the lesson's."""
 
     def measured(self, output: str) -> str | None:
         """Return the answer that the output gives: a choice, or a number as it is printed."""
@@ -92,6 +95,8 @@ class Lesson(Struct, frozen=True, forbid_unknown_fields=True):
     minutes: Annotated[int, Meta(ge=1)] = 3
     needs: tuple[str, ...] = ()
     cluster: LessonCluster | None = None
+    page: Page = "main"
+    """The page of the dashboard in presenter mode."""
 
 
 class Track(Struct, frozen=True, forbid_unknown_fields=True):

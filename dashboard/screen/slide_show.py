@@ -90,9 +90,11 @@ class SlideShow(Closing):
                 title = f"Not true at this moment: {', '.join(truth)}"
                 lines = tuple((text, "dim") for text, _ in lines)
             step = page.step
-            if step.messages and not step.logs:
-                return Slide(title, hint, lines, page="messages", only=step.messages)
-            return Slide(title, hint, lines, large=step.logs, only=step.messages)
+            usual = self._lesson.page
+            if step.messages and usual == "main":
+                usual = "messages"
+            shown = step.page or ("main" if step.logs else usual)
+            return Slide(title, hint, lines, large=step.logs, page=shown, only=step.messages)
 
     def turn(self, step: int) -> int | None:
         """See `Slides.turn`."""
