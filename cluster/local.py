@@ -177,7 +177,7 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
     def launch(cls, spec: ClusterSpec, program: processes.NodeProgram | None = None) -> Self:
         """Start a cluster that ends with this process. On return, its nodes are starting.
 
-        `program` is a user's program (`NodeProgram.of_guest`), or a special node for tests.
+        `program` is a user's program (`NodeProgram.of_guest`), a real server (`of_server`), or a special node for tests.
         """
         from cluster.supervisor.launch import start_supervisor
 
@@ -307,13 +307,15 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
         return frame
 
     def wait_ready(
-        self, timeout_s: float = READY_TIMEOUT_S, *, most: bool = False
+        self, timeout_s: float | None = None, *, most: bool = False
     ) -> view.frames.ClusterFrame:  # fmt: skip
         """Wait until every node answers and knows the leader of every group; with `hold` or guests, until all answer.
 
         If a node ends before that, its error is raised. With `most`, this happens only if
-        too few nodes remain to elect a leader.
+        too few nodes remain to elect a leader. The timeout is 20 s, or that of a server's recipe.
         """
+        if timeout_s is None:
+            timeout_s = self.spec.start_timeout_ms / 1000 if self.spec.server else READY_TIMEOUT_S
 
         def ready(frame: view.frames.ClusterFrame) -> bool:
             ended = [part for part in frame.nodes if not part.process.state.alive]
@@ -336,6 +338,11 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
             self.metrics_url(timeout_s)
         for name in self._starting_companions():
             self._await_companion(name, timeout_s)
+        if self.spec.server:
+            from cluster.servers.starting import await_servers
+
+            spare = (self.spec.nodes - 1) // 2 if most else 0
+            return await_servers(self.spec, self.frame, timeout_s, spare)
         what = "elected a leader" if self.spec.kind.runs_raft else "answered init"
         return self.wait_for(ready, timeout_s, f"the nodes have not {what}")
 
@@ -440,6 +447,11 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
         from cluster.client.connections import Endpoints
         from node.raft.types import NodeId
 
+        if self.spec.server:
+            raise UsageError(
+                f"cluster {self.spec.name!r} runs a real server, and this needs raftdeck's own nodes;"
+                f" use a client of {self.spec.server}, with the addresses from: raftdeck endpoints"
+            )
         if not self.spec.kind.serves_clients:
             raise UsageError(
                 f"cluster {self.spec.name!r} runs a program of your own, and this client needs"
@@ -451,6 +463,12 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
         return Endpoints(
             bytes.fromhex(spec.cluster_id), nodes, spec.groups, self.run_dir, slow=spec.slow
         )
+
+    def server_endpoints(self, port: str = "") -> dict[int, str]:
+        """Return "HOST:PORT" for each node of a real server. `port` is a name in its recipe; default: the first."""
+        from cluster.servers.layout import addresses_of
+
+        return addresses_of(self.spec, port)
 
     def etcd_endpoints(self) -> dict[int, str]:
         """See `api_endpoints`."""

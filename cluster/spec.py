@@ -47,7 +47,9 @@ _IGNORED: Final = frozenset({"entry_module", "entry_paths", "entry_options"})
 """Earlier versions stored a module here, which was run as a node. It is never run now."""
 _OF_GUESTS: Final = ("guests", "latency_ms", "latency_dist", "workload", "workload_rate")
 """Stored only for a cluster of guests."""
-_FIXED: Final = ("cluster_id", "name", "nodes", "groups", "dlog_groups", "engine")
+_OF_SERVERS: Final = ("server", "start_timeout_ms")
+"""Stored only for real servers. Earlier releases refuse these keys, and so leave such a directory alone."""
+_FIXED: Final = ("cluster_id", "name", "nodes", "groups", "dlog_groups", "engine", "server")
 _OWN_FILES: Final = frozenset({"LOCK", "supervisor.log", "supervisor.log.1"})
 _ADDRESS = re.compile(r"(?:([A-Za-z0-9.-]{1,253}):)?([0-9]{1,9})")
 _LEFTOVER = re.compile(r"\.CLUSTER\.json\.[0-9]+\.tmp")
@@ -86,6 +88,8 @@ class ClusterSpec(NodeSettings):
     """With `guests`: the name of the workload that runs as long as the cluster; "": none."""
     workload_rate: int = 10
     """Its operations per second. The default is slow enough to follow on the page of messages."""
+    start_timeout_ms: int = 30_000
+    """With `server`: how long it may take to become ready. Its recipe sets this, and `stop_timeout_ms`."""
     # The earlier way to give `LocalCluster.launch` a `NodeProgram`. These three are never stored.
     entry_module: str = field(default="node", repr=False, compare=False)
     entry_paths: tuple[Path, ...] = field(default=(), repr=False, compare=False)
@@ -102,8 +106,9 @@ class ClusterSpec(NodeSettings):
         if not re.fullmatch(r"[a-z-]{0,32}", self.workload):
             raise UsageError(f"workload: {self.workload!r:.40} is not the name of a workload")
         _require("workload_rate", self.workload_rate, 1, 1_000_000)
-        if self.on and self.kind.runs_program:
-            raise UsageError("--on: a program of your own runs only on this machine")
+        _require("start_timeout_ms", self.start_timeout_ms, 1, 180_000)
+        if self.on and self.kind.flag:
+            raise UsageError(f"--on: {self.kind.title} runs only on this machine")
         if self.metrics != "":
             _require("metrics: port", self.metrics_address[1], 0, 65_535)
         if self.on != "":
@@ -178,7 +183,8 @@ class ClusterSpec(NodeSettings):
     def to_json(self) -> str:
         """Return the content of `CLUSTER.json`. It does not contain its own place."""
         document = asdict(self) | {"format": SPEC_FORMAT}
-        for name in ("data_dir", *_IGNORED, *(() if self.guests else _OF_GUESTS)):
+        unused = (() if self.guests else _OF_GUESTS) + (() if self.server else _OF_SERVERS)
+        for name in ("data_dir", *_IGNORED, *unused):
             del document[name]
         return json.dumps(document, indent=2, sort_keys=True) + "\n"
 

@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import Any, Final, Literal, NamedTuple, get_args
 
 from node.exits import NodeExit, StartError
-from node.kinds import BUILT_IN, GUEST, NodeKind
+from node.kinds import BUILT_IN, GUEST, SERVER, NodeKind
 from node.limits import HISTORY_BYTES_MAX, LOG_QUEUE_BYTES_MIN, PARTITIONS_MAX
 from wal.compression import CODECS
 from wal.policy import RECOVERY_MODES, RecoveryMode, SyncPolicy
@@ -197,6 +197,8 @@ class NodeSettings:
     latency_ms: float = 0
     latency_dist: str = "constant"
     """With `guests`: the mean time of a message between nodes or services, and one of `LATENCY_DISTS`."""
+    server: str = ""
+    """The name of the real server that the nodes run. It is only a label: the recipe is never a setting."""
 
     @property
     def is_strict(self) -> bool:
@@ -220,7 +222,8 @@ class NodeSettings:
     @property
     def broker_session_ms(self) -> int:
         """For so long a silent broker of Kafka keeps its roles. 0: brokers have no sessions."""
-        return (self.failover_ms or BROKER_SESSION_MS) if self.realistic and self.kafka else 0
+        has_sessions = self.realistic and self.kafka and not self.server
+        return (self.failover_ms or BROKER_SESSION_MS) if has_sessions else 0
 
     def idle_settings(self) -> list[str]:
         """Return a warning for each setting that has no effect."""
@@ -291,15 +294,17 @@ class NodeSettings:
         if self.latency_dist not in LATENCY_DISTS:
             known = ", ".join(LATENCY_DISTS)
             raise ConfigError(f"latency_dist: {self.latency_dist!r} is not one of {known}")
-        defaults = {one.name: one.default for one in fields(NodeSettings)}
+        if type(self.server) is not str or not re.fullmatch(r"[\w.-]{0,32}", self.server):
+            raise ConfigError(f"server: {self.server!r:.40} is not the name of a server")
+        defaults = NodeSettings()
         for name, why in self.kind.refused_settings.items():
-            if getattr(self, name) != defaults[name]:
+            if getattr(self, name) != getattr(defaults, name):
                 raise ConfigError(f"{name}: {why}")
 
     @property
     def kind(self) -> NodeKind:
         """What the nodes can do."""
-        return GUEST if self.guests else BUILT_IN
+        return SERVER if self.server else GUEST if self.guests else BUILT_IN
 
     @property
     def nodes_max(self) -> int:

@@ -1,6 +1,6 @@
 """What each kind of node can do. Settings, the supervisor, the faults and the screens all ask this table.
 
-Files and frames store only the flag `guests`. Their property `kind` turns it into one of these values.
+Files and frames store only `guests` and `server`. Their property `kind` turns them into one of these values.
 """
 
 from __future__ import annotations
@@ -43,11 +43,15 @@ class NodeKind:
     """Why a verb or a group of verbs cannot work (`cluster.faults.actions`)."""
     caveats: Mapping[str, str] = field(default_factory=dict)
     """How a verb differs from its help."""
+    runs_server: bool = False
+    """The process runs a real server from a recipe, behind a proxy."""
+    flag: str = ""
+    """The option that chooses this kind."""
 
 
 BUILT_IN: Final = NodeKind(
     title="raftdeck's own Raft",
-    start_advice="use another --name or --data for --bin",
+    start_advice="use another --name or --data for --bin or --server",
     nodes_max=15,  # 15 processes of about 40 MB each fit on a desk
     counts_from_zero=False,
     runs_program=False,
@@ -69,6 +73,7 @@ _NO_TRANSFER: Final = (
 GUEST: Final = NodeKind(
     title="a program of your own",
     start_advice="name it with --bin",
+    flag="--bin",
     nodes_max=25,
     counts_from_zero=True,
     runs_program=True,
@@ -95,3 +100,51 @@ GUEST: Final = NodeKind(
     caveats={"net-hold": "the timers of the program keep running"},
 )  # fmt: skip
 """A user's program (`node.guest`)."""
+
+_OWN_SETTINGS: Final = (
+    "archive", "telemetry", "tcp_port", "preferred_leader", "groups", "dlog_groups", "engine", "heartbeat_ms",
+    "election_ms_min", "election_ms_max", "slow", "hold", "pre_vote", "append_batches", "wal", "compression",
+    "retain_bytes", "retain_s", "history_bytes", "kafka_dead_brokers", "failover_ms", "power_loss", "recovery",
+)  # fmt: skip
+_OF_MESSAGES: Final = (
+    "loss", "duplicate", "replay", "reorder", "corrupt", "jam", "hold", "release", "deliver", "drop", "copy",
+)  # fmt: skip
+_OF_REQUESTS: Final = (
+    "fail", "fail-after", "lose-reply", "end-watch", "compact", "expire-lease", "expire-token", "rebalance",
+    "move-leader", "expire-transaction",
+)  # fmt: skip
+
+SERVER: Final = NodeKind(
+    title="a real server",
+    start_advice="name it with --server",
+    flag="--server",
+    nodes_max=15,
+    counts_from_zero=False,
+    runs_program=False,
+    runs_server=True,
+    runs_raft=False,
+    serves_clients=False,
+    exposes_timers=False,
+    reports_log=False,
+    reports_latency=False,
+    always_logs=False,
+    names_messages=False,
+    refused_settings={
+        **dict.fromkeys(_OWN_SETTINGS, "only for raftdeck's own nodes; give a real server its own flags after --, or --property"),
+        **BUILT_IN.refused_settings,
+        "guests": "a cluster runs either --bin or --server",
+    },
+    refused_verbs={
+        **dict.fromkeys(("lead", "storm"), "raftdeck cannot ask a server to hand over its leadership; stop or isolate the leader"),
+        **dict.fromkeys(("add", "remove", "replace", "churn"), "a recipe names the members once, so they cannot change"),
+        "burst": "it writes to raftdeck's own map",
+        "timeout": "raftdeck cannot reach the timers of a server; isolate the node instead",
+        **dict.fromkeys(("descriptors", "memory"), "raftdeck cannot prove from outside that the limit has hit the server"),
+        "disk": "raftdeck cannot reach the disk of a server from outside; use node kill or node pause",
+        "file": "raftdeck does not know the files of a server",
+        "clock": "a server reads the machine's clock; use node pause or node throttle",
+        **{f"net-{word}": "the proxy sees streams of bytes, not single messages" for word in _OF_MESSAGES},
+        **{f"client-{word}": "the proxy sees connections, not single requests" for word in _OF_REQUESTS},
+    },
+)  # fmt: skip
+"""A real server (`cluster.gateways.servers`)."""

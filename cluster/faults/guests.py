@@ -18,7 +18,7 @@ def refusal(action: Action | str, kind: NodeKind = GUEST) -> str:
 def check_fits(verb: Action, given: Options, kind: NodeKind) -> None:
     """Raise `UsageError` if a verb with these options cannot work on a kind of node."""
     if why := refusal(verb, kind):
-        raise UsageError(f"{verb.command} does not work with --bin: {why}")
+        raise UsageError(f"{verb.command} does not work with {kind.flag}: {why}")
     how = "write type:NAME" if kind.names_messages else "type:NAME is only for a cluster with --bin"
     for word in str(given["messages"]).split(",") if "messages" in given else ():
         if word.startswith("type:") != kind.names_messages:

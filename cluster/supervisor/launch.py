@@ -48,9 +48,13 @@ def start_supervisor(spec: ClusterSpec, lifeline: int | None, program: NodeProgr
         program = NodeProgram(spec.entry_module, paths, spec.entry_options)
     if program is not None and program.is_guest:
         spec = replace(spec, guests=True)
-    elif spec.kind.runs_program:
-        remedy = "name it with --bin, or start another cluster with --name"
-        raise UsageError(f"cluster {spec.name!r} runs a program of your own; {remedy}")
+    elif program is not None and (server := program.server):
+        from cluster.servers.find import spec_for
+
+        spec = spec_for(server, spec)
+    elif spec.kind.flag:
+        remedy = f"{spec.kind.start_advice}, or start another cluster with --name"
+        raise UsageError(f"cluster {spec.name!r} runs {spec.kind.title}; {remedy}")
     require_extras(spec)
     assert program is None or not spec.on, "a special node runs only on this machine"
     if (found := load_spec(spec.data_dir)) is not None:
@@ -89,7 +93,7 @@ def require_extras(spec: ClusterSpec) -> None:
     """Check or install what the processes of this cluster import. They install nothing themselves."""
     if spec.on:
         require_extra("ray", "ray")
-    if spec.etcd:
+    if spec.etcd and not spec.server:
         require_extra("etcd", "aetcd")
     if spec.kafka:
         require_extra("kafka", "kafka")

@@ -64,6 +64,7 @@ from cluster.supervisor.startup import (
     STOP_SIGNALS,
     catch_signals,
     occupy_directories,
+    occupy_ports,
     parse_arguments,
     read_spec,
     report,
@@ -552,7 +553,10 @@ def supervise(spec: ClusterSpec, options: argparse.Namespace, starter: Starter) 
     wakeup = catch_signals()
     if spec.on:
         connect(spec.on)  # first, so that a failure leaves no data directory
-    with occupy_directories(spec, run_dir) as stored:
+    with (
+        occupy_directories(spec, run_dir) as stored,
+        occupy_ports(stored, run_dir, options.node_program),
+    ):
         supervisor = Supervisor(stored, run_dir, options.node_program, starter)
         with contextlib.closing(supervisor):
             supervisor.open()

@@ -21,11 +21,12 @@ from cluster.faults.actions import ACTIONS_BY_NAME, Action
 from cluster.faults.fault import with_peers
 from cluster.faults.guests import check_fits
 from cluster.faults.options import SELECTING, Options
+from cluster.servers.starting import last_lines, start_error
 from cluster.spec import KEEPERS_S, ClusterSpec
 from cluster.supervisor.children.ports import Ports
 from cluster.supervisor.children.processes import NodeProcess
 from cluster.supervisor.events import EventLog
-from cluster.supervisor.observe.observer import Observer
+from cluster.supervisor.observe.observer import REPEAT_S, Observer
 from cluster.supervisor.observe.replay import until_replayed
 from cluster.system.early_acks import end_early_acks
 from cluster.system.exits import (
@@ -40,6 +41,7 @@ from cluster.system.names import NUMBERED
 from cluster.system.paths import DATA_LOCK_FILE, FileLock
 from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.selectors import NoPartitionLeaderError, Selection, refuse_coordinators, select
+from cluster.view.servers import is_ready
 from wal.common.system.features import FEATURES
 
 Operation = Generator[None, None, Any]
@@ -53,6 +55,8 @@ KILL_TIMEOUT_S: Final = 10.0
 FREEZE_TIMEOUT_S: Final = 5.0
 START_TIMEOUT_S: Final = 30.0
 """Recovery of four full segments of 64 MiB takes less than 5 s on the slowest disk that was measured."""
+HINDERED_START_S: Final = 1.0
+"""Most servers that cannot start say so within this time."""
 BUSY_TIMEOUT_S: Final = 60.0
 ANSWER_TIMEOUT_S: Final = 5.0
 """A node answers in about 1 ms; one that recovers from a stall may take a second."""
@@ -193,7 +197,7 @@ class Operations:
 
     def _run(self, verb: Action, nodes: tuple[int, ...], request: ActionRequest) -> Operation:
         """Run a verb on the chosen nodes. Return lines for the user, and the number of the fault or 0."""
-        if verb.group == "disk" and not verb.counts:
+        if verb.group == "disk" and not verb.counts and not self.spec.kind.runs_server:
             up = [node for node in nodes if self.processes[node].state is ProcessState.RUNNING]
             told = yield from together([self.on_disk(node, {"kind": verb.word}) for node in up])
             if verb.word == "heal":
@@ -216,7 +220,7 @@ class Operations:
             **self.further,
         }
         chosen = [node for node in nodes if node in self.processes]
-        if verb in ("stop", "restart") and self.spec.kafka and self.spec.realistic:
+        if verb in ("stop", "restart") and self.spec.broker_session_ms:
             yield from together([self._prepare_stop(node) for node in chosen])
         return (yield from together([runs[verb](x) for x in chosen if x in self.processes]))
 
@@ -282,8 +286,31 @@ class Operations:
                 )
             yield
             self.observer.poll(started_at)
+        if self.spec.kind.runs_server:
+            return (yield from self._await_server(node))
         if not process.alive:
             raise _start_error(process, self.spec.names(node))
+        return None
+
+    def _await_server(self, node: int) -> Operation:
+        """Wait until a real server is ready. It may need a majority for that, so without one, return a note."""
+        process, name, began = self.processes[node], self.spec.names(node), time.monotonic()
+        while process.alive:
+            self.observer.poll(began)
+            frame = self.observer.newest_frame(os.getpid())
+            if is_ready(frame.node(node)):
+                return None
+            running = sum(part.process.state is ProcessState.RUNNING for part in frame.nodes)
+            is_hindered = 2 * running <= len(frame.nodes) or any(x.links for x in frame.faults)
+            waited_s = time.monotonic() - began
+            if is_hindered and waited_s > HINDERED_START_S:
+                return f"{name} runs, but is not ready yet; it may need other nodes"
+            if waited_s > self.spec.start_timeout_ms / 1000:
+                text = f"{name} runs, but is not ready after {waited_s:.0f} s"
+                raise UnfitEnvironmentError(f"{text}\n{last_lines(self.spec, node)}")
+            while time.monotonic() < began + waited_s + REPEAT_S:
+                yield
+        raise start_error(self.spec, node)
 
     def spawn(self, node: int) -> None:
         """Start the process of a node. The caller has checked that the node is not running."""
@@ -319,7 +346,7 @@ class Operations:
         """Stop the node if it runs, then start it."""
         if self.processes[node].alive:
             yield from self.stop(node)
-        yield from self.start(node)
+        return (yield from self.start(node))
 
     def pause(self, node: int) -> Operation:
         """Send SIGSTOP, and wait until the kernel shows the process as stopped."""

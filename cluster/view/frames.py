@@ -24,10 +24,11 @@ from cluster.system.names import NodeNames
 from cluster.view.brokers import BrokerSessions
 from cluster.view.knobs import Knobs, LoadFigures
 from cluster.view.states import ProcessState as ProcessState  # noqa: PLC0414 - users import it from here
-from node.kinds import BUILT_IN, GUEST, NodeKind
+from node.kinds import BUILT_IN, GUEST, SERVER, NodeKind
 from node.raft.progress import ProgressState
 from node.raft.quorum import quorum_size
 from node.status.metrics import GroupSnapshot, NodeSnapshot
+from node.status.server import ServerSnapshot
 
 FRAME_SCHEMA: Final = "raftdeck.frame/1"
 FRESH_MS: Final = 2_000
@@ -121,6 +122,15 @@ class NodeFrame:
             and self.snapshot_age_ms is not None
             and self.snapshot_age_ms <= FRESH_MS
         )
+
+    @property
+    def server(self) -> ServerSnapshot | None:
+        """What the host of a real server has last reported."""
+        return None if self.snapshot is None else self.snapshot.server
+
+    def knows(self, figure: str) -> bool:
+        """Tell whether a figure of its status is true. A real server reports only some (`ServerSnapshot.known`)."""
+        return self.server is None or figure in self.server.known
 
     def group(self, group: int = 0) -> GroupSnapshot | None:
         """Return the newest known state of a group on this node, whatever its age."""
@@ -241,11 +251,13 @@ class ClusterFrame:
     """The live settings in force. Recordings of earlier releases have none."""
     load: LoadFigures | None = field(default=None, kw_only=True)
     """None until the cluster's own load has run."""
+    server: str = field(default="", kw_only=True)
+    """The name of the real server that the nodes run."""
 
     @property
     def kind(self) -> NodeKind:
         """What the nodes can do."""
-        return GUEST if self.guests else BUILT_IN
+        return SERVER if self.server else GUEST if self.guests else BUILT_IN
 
     @property
     def names(self) -> NodeNames:
@@ -291,7 +303,8 @@ class ClusterFrame:
             for part in self.nodes
             if part.fresh
             and (state := part.group(group)) is not None
-            and (state.leader, state.term) == (leader, leading.term)
+            and (state.leader == leader or not (part.knows("leader") or state.role == "leader"))
+            and (state.term == leading.term or not (part.knows("term") and lead.knows("term")))
             and _has_heard(lead, part)
         )
 

@@ -13,7 +13,10 @@ from dataclasses import dataclass, field, fields
 from operator import attrgetter
 from typing import Any, Final, Literal
 
+import msgspec
+
 from node.dlog.status import DlogSnapshot
+from node.status.server import ServerSnapshot
 
 MetricKind = Literal["counter", "gauge"]
 Section = Literal["node", "group", "peer", "link", "wal", "lane", "traffic", "compression", "map"]
@@ -365,6 +368,8 @@ class NodeSnapshot:
     dlog: DlogSnapshot | None = None
     snapshot_problem: str = ""
     """Why the node keeps failing to write or fetch a snapshot; empty if it does not."""
+    server: ServerSnapshot | None = field(default=None, kw_only=True)
+    """Only the host of a real server has it."""
 
     def group(self, group: int) -> GroupSnapshot | None:
         """Return the status of one group; None if the node does not run it."""
@@ -380,6 +385,7 @@ class NodeSnapshot:
         document["links"] = [plain(link) for link in self.links]
         document["compression"] = plain(self.compression)
         document["map"] = plain(self.map)
+        document["server"] = msgspec.to_builtins(self.server)
         if self.dlog is not None:
             document["dlog"] = plain(self.dlog) | {
                 "partitions": [*map(plain, self.dlog.partitions)],

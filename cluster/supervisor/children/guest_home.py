@@ -1,4 +1,4 @@
-"""The home of a user's program: signals strike host and program together, and limits the program alone."""
+"""The home of a user's program or a real server: signals strike host and program together, and limits the program alone."""
 
 from __future__ import annotations
 

@@ -21,7 +21,7 @@ import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Final, Literal
+from typing import TYPE_CHECKING, Final, Literal
 
 import msgspec
 
@@ -35,10 +35,18 @@ from node.config import EntryOption, NodeConfig
 from node.exits import NodeExit
 from node.guest.program import Command
 
+if TYPE_CHECKING:
+    from cluster.servers.placeholders import Server
+
 CRASH_LINES: Final = 8
 INIT_TIMEOUT_S: Final = 10.0
 _HOST_MODULE: Final = "node.guest"
-_SHARED_MODULES: Final = {"node": "node.main", _HOST_MODULE: "node.guest.host"}
+_SERVER_MODULE: Final = "cluster.gateways.servers"
+_SHARED_MODULES: Final = {
+    "node": "node.main",
+    _HOST_MODULE: "node.guest.host",
+    _SERVER_MODULE: f"{_SERVER_MODULE}.host",
+}
 
 Intent = Literal["none", "kill", "stop"]
 
@@ -65,7 +73,7 @@ class Exited:
 
 @dataclass(frozen=True, slots=True)
 class NodeProgram:
-    """The program that runs as a node. raftdeck's own, the host of a user's program, or one with a planted bug.
+    """The program that runs as a node. raftdeck's own, the host of a user's program or of a server, or one with a planted bug.
 
     `LocalCluster.launch` takes it as an argument. It is never stored on disk, because a data
     directory must not be able to choose code that raftdeck runs.
@@ -100,6 +108,32 @@ class NodeProgram:
         guest = Command(whole, os.getcwd(), os.environ.get("PYTHONPATH"), init_timeout_s)
         return cls(_HOST_MODULE, options={"command": json.dumps(msgspec.to_builtins(guest))})
 
+    @classmethod
+    def of_server(
+        cls,
+        server: str | os.PathLike[str],
+        args: Sequence[str] = (),
+        *,
+        properties: Mapping[str, object] | None = None,
+    ) -> NodeProgram:
+        """Return a real server: "etcd", "kafka", the path of either, or a recipe. Raises `CommandError`.
+
+        `args` are further flags, and `properties` further lines of its configuration.
+        """
+        from cluster.servers.find import find_server
+
+        found = msgspec.to_builtins(find_server(server, args, properties))
+        return cls(_SERVER_MODULE, options={"server": json.dumps(found)})
+
+    @property
+    def server(self) -> Server | None:
+        """The real server, if this is one."""
+        if self.module != _SERVER_MODULE:
+            return None
+        from cluster.servers.placeholders import Server
+
+        return msgspec.convert(json.loads(str(self.options["server"])), Server)
+
     @property
     def is_guest(self) -> bool:
         """Whether this is a user's program."""
@@ -113,7 +147,7 @@ class NodeProgram:
     def home(self, config: NodeConfig, starter: Starter | None = None) -> LocalHome:
         """Return a home on this machine in which this program runs."""
         config = replace(config, entry_options=self.options)
-        kind = GuestHome if self.is_guest else LocalHome
+        kind = GuestHome if self.module in (_HOST_MODULE, _SERVER_MODULE) else LocalHome
         return kind(config, self.module, self.paths, starter or Starter())
 
     def encode(self) -> str:

@@ -363,6 +363,7 @@ class Observer:
             recording=self.recording,
             faults=self.faults(),
             guests=self._spec.guests,
+            server=self._spec.server,
         )
         frame = self.controller.marked(self._progress.marked(frame, int(now * 1000)), now)
         self._note_obstacles(frame, min(as_of_s, now))

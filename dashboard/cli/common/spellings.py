@@ -40,7 +40,7 @@ EXTRA_ARGUMENT: Final[Mapping[str, str]] = {"net partition": "--peer"}
 """The option that a further argument stands for. In a verb without arguments, it is the cluster."""
 
 NODE_ARGUMENTS: Final = "raftdeck.node_arguments"
-"""In a context's `meta`: the words after `--`, which belong to the program of `--bin`."""
+"""In a context's `meta`: the words after `--`, which belong to the program of `--bin` or `--server`."""
 
 _SHORT: Final = {"--cluster": "-c", "--out": "-o", "--output": "-o", "--group": "-g"}
 _FORMATS: Final = ("--html", "--svg", "--cast", "--jsonl")
@@ -101,7 +101,7 @@ def respelled(path: str, ctx: click.Context, words: list[str]) -> list[str]:
     arities = _arities(command)
     arities |= dict.fromkeys(_aliases(arities), 1)
     end = words.index("--") if "--" in words else 0
-    if "--bin" in arities and any(word.partition("=")[0] == "--bin" for word in words[:end]):
+    if {"--bin", "--server"} & arities.keys() & {word.partition("=")[0] for word in words[:end]}:
         words, ctx.meta[NODE_ARGUMENTS] = words[:end], words[end + 1 :]
     if ctx.resilient_parsing:
         return words

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import click
 
-from cluster.system.endpoints import APIS, Api
+from cluster.system.endpoints import APIS
+from cluster.system.exits import UsageError
+from cluster.system.suggestions import choices
 from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import cluster_option, json_option
@@ -15,12 +17,22 @@ from dashboard.cli.common.output import print_json
     "endpoints",
     example="raftdeck endpoints etcd\netcdctl --endpoints $(raftdeck endpoints etcd) put colour blue\nkcat -b $(raftdeck endpoints kafka) -L",
 )
-@click.argument("api", type=click.Choice(APIS))
+@click.argument("api", metavar="etcd|kafka|PORT", shell_complete=click.Choice(APIS).shell_complete)
 @cluster_option
 @json_option
-def endpoints(api: Api, cluster: str | None, as_json: bool) -> None:
-    """Print the address of every node, with commas between them. It needs `raftdeck up --etcd` or `--kafka`."""
-    found = attach(cluster).api_endpoints(api)
+def endpoints(api: str, cluster: str | None, as_json: bool) -> None:
+    """Print the address of every node, with commas between them.
+
+    It needs `raftdeck up --etcd`, `--kafka` or `--server`. PORT is the name of a port in the server's recipe.
+    """
+    running = attach(cluster)
+    known = next((one for one in APIS if one == api.lower()), None)
+    if running.spec.server and known not in running.spec.apis:
+        found = running.server_endpoints(api)
+    elif known is None:
+        raise UsageError(f"there is no API {api!r}{choices(api, APIS)}")
+    else:
+        api, found = known, running.api_endpoints(known)
     if as_json:
         nodes = {f"n{node}": address for node, address in found.items()}
         print_json({"schema": "raftdeck.endpoints/1", api: nodes})

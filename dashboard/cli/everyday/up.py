@@ -12,7 +12,8 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from cluster.system.exits import CommandError, Exit, is_interrupt
-from dashboard.cli.common import guests
+from cluster.system.names import NUMBERED
+from dashboard.cli.common import guests, servers
 from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import (
@@ -45,6 +46,7 @@ _POLICY: Final[tuple[str, ...]] = ("segment_bytes", "fill_step_bytes", "prepare"
     "raftdeck up --metrics 9464              # then: curl 127.0.0.1:9464/metrics\n"
     "raftdeck up -n 5 --on ray               # spread over the hosts of Ray\n"
     "raftdeck up --bin ./node.py -w lin-kv   # your own node; then: raftdeck dash\n"
+    "raftdeck up --server etcd               # the real etcd, or kafka, or a recipe\n"
     "raftdeck up --wal low_latency,io=direct\n"
     "raftdeck up --power-loss --detach       # then: raftdeck disk powercut all",
 )
@@ -55,9 +57,8 @@ _POLICY: Final[tuple[str, ...]] = ("segment_bytes", "fill_step_bytes", "prepare"
 @click.option(
     "--timeout",
     type=float,
-    default=20.0,
     metavar="S",
-    help="Seconds to wait until the cluster is ready; with --on, 80 more. [20]",
+    help="Seconds to wait until the cluster is ready; with --on, 80 more. [20, or the recipe's]",
 )
 @click.option(
     "--most",
@@ -95,6 +96,7 @@ _POLICY: Final[tuple[str, ...]] = ("segment_bytes", "fill_step_bytes", "prepare"
     help="Serve metrics for Prometheus, to everybody who reaches HOST (127.0.0.1 if you give none)."
     " 0: any free port. [off]",
 )
+@servers.server_options
 @guests.program_options
 @guests.workload_option
 @on_option("the nodes")
@@ -107,7 +109,12 @@ _POLICY: Final[tuple[str, ...]] = ("segment_bytes", "fill_step_bytes", "prepare"
 )
 @json_option
 def up(
-    detach: bool, timeout: float, most: bool, record: bool | None, as_json: bool, **settings: Any
+    detach: bool,
+    timeout: float | None,
+    most: bool,
+    record: bool | None,
+    as_json: bool,
+    **settings: Any,
 ) -> None:
     """Start a cluster, or start one again from its data directory.
 
@@ -118,7 +125,8 @@ def up(
 
     for name in remove_leftovers():
         note(f"removed the run directory of cluster {name!r}, whose supervisor died")
-    program = guests.take_program(settings)
+    server = servers.take_server(settings)
+    program = guests.take_program(settings) or server
     if record is not None:
         settings["recording_bytes"] = RECORDING_BYTES if record else 0
     if settings["metrics"] == "off":
@@ -126,7 +134,7 @@ def up(
     spec = chosen_spec({name: value for name, value in settings.items() if value is not None})
     if spec.wal.commit == "buffered":
         note("buffered logs: what is acknowledged outlives a killed process, not a power cut")
-    for warning in spec.idle_settings():
+    for warning in () if server else spec.idle_settings():
         note(f"warning: {warning}")
     if sys.stderr.isatty():
         count = len(spec.node_ids)
@@ -182,6 +190,7 @@ def replaced_policy(base: ClusterSpec, text: str, changes: dict[str, Any]) -> Sy
 
 def _announce(cluster: LocalCluster, frame: ClusterFrame, ready_s: float, *, as_json: bool) -> None:
     from cluster.local import node_error
+    from cluster.view.servers import title_of
 
     leader = frame.leader()
     spec = cluster.spec
@@ -202,6 +211,11 @@ def _announce(cluster: LocalCluster, frame: ClusterFrame, ready_s: float, *, as_
             "run_dir": str(cluster.run_dir),
             "data_dir": str(spec.data_dir),
             "metrics": cluster.metrics_url() if spec.metrics else None,
+            "server": spec.server or None,
+            "endpoints": {
+                name: {NUMBERED(node): address for node, address in addresses.items()}
+                for name, addresses in _endpoints(cluster).items()
+            },
         }
         print_json(document)
         return
@@ -210,13 +224,15 @@ def _announce(cluster: LocalCluster, frame: ClusterFrame, ready_s: float, *, as_
     state = "messages and timers are held" if spec.hold else "no leader"
     if leader:
         state = f"{spec.names(leader)} leads"
-    if not spec.kind.runs_raft:
+    if spec.server:
+        state = f"running {title_of(frame)}" + f", {state}" * bool(leader)
+    elif not spec.kind.runs_raft:
         state = f"the workload is {spec.workload}" if spec.workload else "no workload"
     click.echo(
         f"cluster {spec.name}: {count} node{'s' * (nodes != 1)} up, {state}, ready in {ready_s:.2f} s"
     )
-    for api in spec.apis:
-        click.echo(f"{api}: {','.join(cluster.api_endpoints(api).values())}")
+    for name, addresses in _endpoints(cluster).items():
+        click.echo(f"{name}: {','.join(addresses.values())}")
     if spec.metrics:
         click.echo(f"metrics: {cluster.metrics_url()}")
     for host in sorted({part.process.host for part in frame.nodes if part.process.host}):
@@ -227,6 +243,16 @@ def _announce(cluster: LocalCluster, frame: ClusterFrame, ready_s: float, *, as_
         )
     click.echo(f"data: {spec.data_dir}")
     note(f"to watch it: raftdeck dash {spec.name}")
+
+
+def _endpoints(cluster: LocalCluster) -> dict[str, dict[int, str]]:
+    """Return the addresses by API; for a recipe without one, by port."""
+    spec = cluster.spec
+    if spec.server and not spec.apis:
+        from cluster.servers.layout import read_layout
+
+        return {name: cluster.server_endpoints(name) for name in read_layout(spec.data_dir)[1]}
+    return {api: cluster.api_endpoints(api) for api in spec.apis}
 
 
 def _give_up(cluster: LocalCluster, error: BaseException) -> None:

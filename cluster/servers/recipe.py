@@ -1,0 +1,201 @@
+"""The format of a recipe (docs/reference/recipes.md), and its checks. Every mistake names its key."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Iterator
+from pathlib import Path, PurePosixPath
+from typing import Annotated, Final, Literal
+
+import msgspec
+
+from cluster.system.documents import prepared
+from cluster.system.endpoints import Api
+from cluster.system.exits import UsageError
+from cluster.system.suggestions import choices
+from cluster.system.text import parse_toml, read_text
+
+RECIPE_BYTES_MAX: Final = 16 << 10
+"""A recipe travels as JSON in a node's configuration, which has at most 64 KiB."""
+PORTS_MAX: Final = 8
+PLACEHOLDER: Final = re.compile(r"\{(\{[A-Za-z][\w.-]*\})\}|\{([A-Za-z][\w.-]*)\}")
+"""`{{name}}` is the text `{name}`. All other braces are plain text, because many configuration files have them."""
+ARGS: Final = "{args}"
+_NAME: Final = re.compile(r"[A-Za-z][\w-]{0,31}")
+
+Nodes = Literal["all", "first", "others"]
+Words = str | tuple[str, ...]
+
+
+class Command(msgspec.Struct, frozen=True):
+    """A `[[run]]` or `[[setup]]`."""
+
+    command: Words
+    on: Nodes = "all"
+    env: dict[str, str] = {}
+
+
+class File(msgspec.Struct, frozen=True):
+    """A `[[file]]`. With `keep` it is written only once, for a server that rewrites it."""
+
+    path: str
+    text: str
+    on: Nodes = "all"
+    keep: bool = False
+
+
+class NodeList(msgspec.Struct, frozen=True):
+    """A `[lists.NAME]`: a text with one item for each node."""
+
+    each: str
+    of: Literal["all", "others"] = "all"
+    join: str = ","
+
+
+class Probe(msgspec.Struct, frozen=True):
+    """A question to a server: a connection, some bytes, an HTTP request, or a command."""
+
+    port: str = ""
+    send: str = ""
+    get: str = ""
+    command: Words = ""
+    expect: str = ""
+
+
+class RoleProbe(Probe, frozen=True, kw_only=True):
+    """`[role]`. Its fields are regular expressions for the answer."""
+
+    leader: str
+    term: str = ""
+    commit: str = ""
+
+
+class Recipe(msgspec.Struct, frozen=True):
+    """How to run one node of a server."""
+
+    ports: tuple[str, ...]
+    run: tuple[Command, ...]
+    program: tuple[str, ...] = ()
+    install: str = ""
+    api: Api | None = None
+    setup: tuple[Command, ...] = ()
+    file: tuple[File, ...] = ()
+    lists: dict[str, NodeList] = {}
+    ready: Probe | None = None
+    role: RoleProbe | None = None
+    start_timeout_s: Annotated[float, msgspec.Meta(gt=0, le=180)] = 30
+    stop_timeout_s: Annotated[float, msgspec.Meta(ge=0.001, le=60)] = 5
+
+    def probes(self) -> Iterator[tuple[str, Probe]]:
+        """Yield each probe with its key."""
+        return ((key, one) for key, one in (("ready", self.ready), ("role", self.role)) if one)
+
+    def steps(self) -> Iterator[tuple[str, Command]]:
+        """Yield each `[[setup]]` and `[[run]]` with its place."""
+        for table, steps in (("setup", self.setup), ("run", self.run)):
+            yield from ((f"{table} {number}", step) for number, step in enumerate(steps, 1))
+
+    def commands(self) -> Iterator[tuple[str, Words]]:
+        """Yield each command with its key."""
+        yield from ((f"{place} command", step.command) for place, step in self.steps())
+        yield from ((f"{key}.command", one.command) for key, one in self.probes() if one.command)
+
+    def templates(self) -> Iterator[tuple[str, str]]:
+        """Yield each text that may have placeholders, with its key."""
+        for key, command in self.commands():
+            yield from ((key, word) for word in words_of(command) if word != ARGS)
+        for place, step in self.steps():
+            yield from ((f"{place} env.{name}", text) for name, text in step.env.items())
+        yield from ((f"file {number} text", one.text) for number, one in enumerate(self.file, 1))
+        yield from ((f"lists.{name}.each", one.each) for name, one in self.lists.items())
+        for key, probe in self.probes():
+            yield from ((f"{key}.send", probe.send), (f"{key}.get", probe.get))
+            yield from ((f"{key}.{name}", text) for name, text in _patterns(probe).items())
+
+
+def words_of(command: Words) -> list[str]:
+    """Split a command. This happens before placeholders are filled, so a value never becomes two words."""
+    return shlex.split(command.replace("\\\n", " ")) if isinstance(command, str) else list(command)
+
+
+def names_in(template: str) -> list[str]:
+    """Return the names of the placeholders in a text."""
+    return [name for _, name in PLACEHOLDER.findall(template) if name]
+
+
+def read_recipe(path: Path) -> Recipe:
+    """Read and check a recipe, except for its placeholders. Raises `CommandError`."""
+    try:
+        document = parse_toml(read_text(path, limit=RECIPE_BYTES_MAX), path)
+    except OSError as error:
+        raise UsageError(f"{path}: {error.strerror}") from None
+    try:
+        if isinstance(lists := document.get("lists"), dict):
+            for name, table in lists.items():
+                prepared(table, NodeList, f"lists.{name}")
+        recipe = msgspec.convert(prepared(document, Recipe), Recipe)
+        _check(recipe)
+    except msgspec.ValidationError as error:
+        problem, _, place = str(error).replace("`", "").partition(" - at $.")
+        place = re.sub(r"\[(\d+)\]\.?", lambda item: f" {int(item[1]) + 1} ", place).strip()
+        problem = problem.replace("Object missing required field", "missing key")
+        raise UsageError(": ".join(filter(None, (str(path), place, problem)))) from None
+    except ValueError as error:
+        raise UsageError(f"{path}: {error}") from None
+    return recipe
+
+
+def _check(recipe: Recipe) -> None:
+    ports = recipe.ports
+    if not 1 <= len(set(filter(_NAME.fullmatch, ports))) == len(ports) <= PORTS_MAX:
+        raise ValueError(f'ports: give 1 to {PORTS_MAX} different names, as in ["client", "peer"]')
+    for nodes in ("first", "others"):
+        if not any(step.on in ("all", nodes) for step in recipe.run):
+            raise ValueError(f'run: no command has on = "{nodes}" or "all"')
+    for key, command in recipe.commands():
+        _check_command(key, command)
+    for number, file in enumerate(recipe.file, 1):
+        path = PurePosixPath(file.path)
+        if path.is_absolute() or not path.parts or ".." in path.parts or names_in(file.path):
+            advice = "give a plain path within the node's directory, such as server.conf"
+            raise ValueError(f"file {number} path: {file.path!r}: {advice}")
+    for key, probe in recipe.probes():
+        if recipe.api:
+            raise ValueError(f"{key}: with `api`, raftdeck reads the status itself; remove one")
+        _check_probe(key, probe, ports)
+
+
+def _check_command(key: str, command: Words) -> None:
+    try:
+        words = words_of(command)
+    except ValueError as error:
+        raise ValueError(f"{key}: {str(error).lower()}") from None
+    if not words or not words[0]:
+        raise ValueError(f"{key}: is empty")
+    if isinstance(command, str) and (signs := {"|", "&", "&&", ";", ">", ">>", "2>&1"} & {*words}):
+        advice = "to pass it as an argument, write the command as a list"
+        raise ValueError(f"{key}: no shell runs a command, so {min(signs)} does not work; {advice}")
+
+
+def _check_probe(key: str, probe: Probe, ports: tuple[str, ...]) -> None:
+    if probe.port and probe.port not in ports:
+        raise ValueError(f"{key}.port: there is no {probe.port!r}{choices(probe.port, ports)}")
+    if sum(map(bool, (probe.send, probe.get, probe.command))) > 1:
+        raise ValueError(f"{key}: give only one of send, get and command")
+    if probe.get and not probe.get.startswith("/"):
+        raise ValueError(f"{key}.get: give only the path, such as /health")
+    if isinstance(probe, RoleProbe) and not probe.leader:
+        raise ValueError("role.leader: is empty")
+    for name, pattern in _patterns(probe).items():
+        try:
+            groups = re.compile(pattern).groups
+        except (re.error, OverflowError) as error:
+            raise ValueError(f"{key}.{name}: is no regular expression: {error}") from None
+        if name in ("term", "commit") and groups != 1:
+            raise ValueError(f"{key}.{name}: needs one group for the number, as in '{name}:(\\d+)'")
+
+
+def _patterns(probe: Probe) -> dict[str, str]:
+    names = "expect", "leader", "term", "commit"
+    return {name: pattern for name in names if (pattern := getattr(probe, name, ""))}
