@@ -107,7 +107,7 @@ _OWN_SETTINGS: Final = (
     "retain_bytes", "retain_s", "history_bytes", "kafka_dead_brokers", "failover_ms", "power_loss", "recovery",
 )  # fmt: skip
 _OF_MESSAGES: Final = (
-    "loss", "duplicate", "replay", "reorder", "corrupt", "jam", "hold", "release", "deliver", "drop", "copy",
+    "loss", "duplicate", "replay", "reorder", "corrupt", "hold", "release", "deliver", "drop", "copy",
 )  # fmt: skip
 _OF_REQUESTS: Final = (
     "fail", "fail-after", "lose-reply", "end-watch", "compact", "expire-lease", "expire-token", "rebalance",

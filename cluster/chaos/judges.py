@@ -30,6 +30,7 @@ from cluster.check.formats.detect import read_history
 from cluster.check.history import History, HistoryError, Status
 from cluster.check.judge import Judgement
 from cluster.check.verdict import Finding, Verdict, worst
+from cluster.faults.fault import BYPASSED
 from cluster.system.text import printable
 from cluster.view.frames import Event, FaultTruth, without_duration
 
@@ -236,6 +237,14 @@ def _faults_struck(evidence: Evidence) -> Finding:
 
     A fault on links that a user's nodes never use cannot strike, and need not.
     """
+    bypasses = [event.text for event in evidence.events if event.kind == "bypass"]
+    links = [one for one in evidence.faults.values() if one.action.startswith("net-")]
+    bypasses += [
+        one.proof.removeprefix(BYPASSED) for one in links if one.proof.startswith(BYPASSED)
+    ]
+    if bypasses and links:
+        reason = f"the faults of links prove nothing, because {bypasses[0]}"
+        return Finding("faults struck", Verdict.UNKNOWN, reason)
     spared = without_traffic(evidence)
     idle = [one for one in evidence.faults.values() if not one.strikes and one not in spared]
     needed = [fault for fault in idle if fault.number not in evidence.optional]

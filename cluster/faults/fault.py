@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable, Hashable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import permutations, product
-from typing import Any, get_args
+from typing import Any, Final, get_args
 
 from cluster.faults.actions import Action
 from cluster.faults.options import SELECTING, Options, message_kinds
@@ -21,6 +21,9 @@ from node.fault_rules import Link, LinkEffect, Rule
 from node.raft.types import FOREVER
 from wal.common.quantities import MS
 from wal.faults.draws import Stream
+
+BYPASSED: Final = "unknown: "
+"""Begins the proof of a fault that traffic went around."""
 
 
 @dataclass(slots=True)
@@ -93,7 +96,7 @@ class ActiveFault:
         strikes = sum(self.strikes.values())
         counted = f"{self.verb.counts}: {strikes:,}" if strikes else "no effect"
         if self.bypass:
-            strikes, counted = 0, f"unknown: {self.bypass}"
+            strikes, counted = 0, BYPASSED + self.bypass
         is_timed = stands and self.until_ns != FOREVER
         return FaultTruth(
             number=self.number,

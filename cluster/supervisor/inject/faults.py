@@ -15,13 +15,14 @@ import time
 import traceback
 from collections import deque
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from cluster.faults.actions import ACTIONS_BY_NAME, Action
-from cluster.faults.client_rules import ClientRule, Tally
+from cluster.faults.client_rules import ClientRule, Tally, write_client_rules
 from cluster.faults.fault import ActiveFault
+from cluster.supervisor.inject.proxies import LINK_STRIKES, Proxies
 from cluster.supervisor.members import Members
 from cluster.supervisor.operations import ActionRequest, Operation, Operations, together
 from cluster.system.exits import CommandError, OperationFailedError, UnfitEnvironmentError
@@ -89,6 +90,7 @@ class Faults:
         self._ended: deque[FaultTruth] = deque(maxlen=ENDED_MAX)
         self._number = 0
         self._rules: list[Rule] = []
+        self._proxies = Proxies(operations) if operations.spec.kind.runs_server else None
         operations.faults = self.carry_out
         operations.observer.faults = self.standing
         if operations.spec.hold:  # its first step writes the rules, before any node starts
@@ -138,6 +140,8 @@ class Faults:
         seed = random.SystemRandom().randrange(1 << 32) if request.seed is None else request.seed
         now = time.monotonic_ns()
         names = self.operations.spec.names
+        if self._proxies and verb.group == "net":
+            verb = replace(verb, counts=LINK_STRIKES)
         fault = Running(
             self._number, verb, nodes, request.options, seed, now, _unix_ms(), names=names
         )
@@ -148,6 +152,8 @@ class Faults:
 
     def step(self) -> None:
         """Run one step of every procedure."""
+        if self._proxies:
+            self._proxies.step()
         for number in list(self._running):
             self._step(number)
 
@@ -210,6 +216,8 @@ class Faults:
 
     def _truth(self, fault: Running) -> FaultTruth:
         fault.read_tally()
+        if self._proxies and self._proxies.bypasses and fault.verb.group == "net":
+            fault.bypass = self._proxies.bypasses[0]
         return fault.truth(tuple(self.operations.processes), time.monotonic_ns())
 
     # --- for the procedures ----------------------------------------------------------------
@@ -254,16 +262,24 @@ class Faults:
         process = self.operations.processes.get(node)
         while process is not None and not process.home.share_rules(self._rules):
             yield
-        yield from self.operations.tell(node, "rules", {})
+        if self._proxies:
+            yield from self._proxies.tell_rules(node)
+        else:
+            yield from self.operations.tell(node, "rules", {})
 
     def share_client_rules(self) -> None:
         """Send the ports the rules of all faults of clients."""
-        rules = (fault.client_rule for fault, _ in self._running.values())
-        self.operations.ports.share([rule for rule in rules if rule is not None])
+        rules = [fault.client_rule for fault, _ in self._running.values() if fault.client_rule]
+        self.operations.ports.share(rules)
+        if self._proxies:
+            with contextlib.suppress(FileNotFoundError):  # the run directory was removed
+                write_client_rules(self.run_dir, rules)
 
     def publish_client_rules(self) -> Operation:
         """Send the rules, and wait until the running ports apply them. Return those that are late."""
         self.share_client_rules()
+        if self._proxies:
+            yield from together([self._proxies.tell_rules(n) for n in self.operations.processes])
         return (yield from self.operations.ports.settle())
 
     def endpoints(self) -> Endpoints:
