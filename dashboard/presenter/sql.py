@@ -91,10 +91,8 @@ def sql_page(view: View, size: Size, answer: Answer | None) -> tuple[Row, ...]:
     elif view.query == FIRST_QUERY and "'telemetry' not found" in answer.problem:
         text = "Each distributed log is a table. This query needs the log of metrics:"
         rows += advice(text, inner, *_TELEMETRY)
-        rows += [
-            (),
-            *paragraph("To list the tables of this cluster: enter, then SHOW TABLES", inner),
-        ]
+        if logs := answer.problem.partition("the logs are: ")[2]:
+            rows += [(), *paragraph(cell(f"The logs of this cluster: {logs}"), inner)]
     elif answer.problem:
         rows += paragraph(cell(answer.problem), inner, "warn")
     else:
