@@ -1,6 +1,8 @@
 #!/usr/bin/env python3
 """The asymmetric partition: links that work in one direction only."""
 
+import _environment  # noqa: F401 - continues in .venv
+
 from cluster.chaos.stage import Stage
 
 with Stage.open(__doc__) as stage:

@@ -1,6 +1,8 @@
 #!/usr/bin/env python3
 """Frozen is not dead: a leader sleeps, is replaced, and wakes up with old beliefs."""
 
+import _environment  # noqa: F401 - continues in .venv
+
 from cluster.chaos.stage import Stage
 from cluster.client.types import LINEARIZABLE
 from node.raft.types import NodeId

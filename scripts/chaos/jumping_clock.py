@@ -1,6 +1,8 @@
 #!/usr/bin/env python3
 """The clock that jumps: Raft does not trust clocks, but a lease does."""
 
+import _environment  # noqa: F401 - continues in .venv
+
 from cluster.chaos.stage import Stage
 from cluster.client.types import LEASE, LINEARIZABLE
 from node.raft.types import NodeId

@@ -1,6 +1,8 @@
 #!/usr/bin/env python3
 """Losing a leader: the others elect a new one, and no write is lost."""
 
+import _environment  # noqa: F401 - continues in .venv
+
 from cluster.chaos.stage import Stage
 from cluster.view.elections import explain
 

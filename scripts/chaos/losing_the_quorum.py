@@ -1,6 +1,8 @@
 #!/usr/bin/env python3
 """Losing the quorum: the cluster stops, rather than give a wrong answer."""
 
+import _environment  # noqa: F401 - continues in .venv
+
 from cluster.chaos.stage import Stage
 
 with Stage.open(__doc__) as stage:

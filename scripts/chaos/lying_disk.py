@@ -3,6 +3,8 @@
 
 import time
 
+import _environment  # noqa: F401 - continues in .venv
+
 from cluster.chaos.stage import Stage
 
 with Stage.open(__doc__, power_loss=True) as stage:

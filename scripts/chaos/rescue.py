@@ -1,6 +1,8 @@
 #!/usr/bin/env python3
 """The rescue of a cluster: everything is down, and one disk is lost."""
 
+import _environment  # noqa: F401 - continues in .venv
+
 from cluster.chaos.stage import Stage
 from cluster.view.tables import lost_quorum
 

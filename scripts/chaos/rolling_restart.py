@@ -1,6 +1,8 @@
 #!/usr/bin/env python3
 """The rolling restart: every node restarts, and no client gets an error."""
 
+import _environment  # noqa: F401 - continues in .venv
+
 from cluster.chaos.stage import Stage
 
 with Stage.open(__doc__) as stage:

@@ -23,7 +23,7 @@ from tests.support import meters
 pytestmark = pytest.mark.process
 
 SIX = ("power-cut-partition", "pause-leader-read", "crash-mid-apply", "wire-bitflip", "amnesia-rejoin", "heal-leader-crash")  # fmt: skip
-SCRIPTS = sorted((ROOT / "scripts" / "chaos").glob("*.py"))
+SCRIPTS = sorted((ROOT / "scripts" / "chaos").glob("[!_]*.py"))
 
 
 @pytest.mark.parametrize(
@@ -156,3 +156,10 @@ def test_three_products_run_the_same_scenario(tmp_path, capsys):
     assert all(
         row["operations"]["ok"] > 50 and "faults struck" not in row["not_passed"] for row in rows
     )
+
+
+@pytest.mark.long("extended")
+@pytest.mark.parametrize("script", SCRIPTS, ids=lambda path: path.stem)
+def test_a_script_starts_from_a_python_without_packages(script, tmp_path):
+    said = subprocess.check_output([sys.executable, "-ES", script, "--help"], cwd=tmp_path)
+    assert b"--auto" in said
