@@ -28,13 +28,14 @@ from wal.compression import Codec
 from wal.faults.draws import Stream
 from wal.policy import Prepare
 
-Profile = Literal["lite", "swarm", "soak", "dlog", "transactions", "settings"]
+Profile = Literal["lite", "swarm", "soak", "dlog", "transactions", "settings", "failover"]
 DEFAULT_PROFILE: Profile = "lite"
 PROFILES: tuple[Profile, ...] = get_args(Profile)
 """lite: five nodes and eight virtual seconds, every kind of fault. swarm: sizes, latencies and the
 kinds of faults themselves are drawn. soak: a minute of many faults. dlog: producers and consumers of a
 distributed log, instead of clients of the map. transactions: the same in transactions, and Percolator.
-settings: a log whose settings and members change while group 0 lags."""
+settings: a log whose settings and members change while group 0 lags. failover: three nodes that lose
+one leader after the other."""
 
 
 _SEGMENT_BYTES = 64 << 10
@@ -325,10 +326,36 @@ def _draw_settings(seed: int) -> Plan:
     )
 
 
+def _draw_failover(seed: int) -> Plan:
+    """Draw three busy nodes. Each fault hits the leader, at about the time when the one before it ends."""
+    stream, at_ns, faults = Stream(seed, "failover"), 400 * MS, []
+    for number in range(stream.between(3, 5)):
+        kind = stream.pick((FaultKind.CUT, FaultKind.CUT, FaultKind.CUT_OUT, FaultKind.CRASH))
+        lasts_ns = stream.between(250, 500) * MS
+        faults.append(ScheduledFault(number, at_ns, kind, "leader", lasts_ns))
+        at_ns += lasts_ns + stream.between(-80, 40) * MS
+    return replace(
+        _draw_lite(seed),
+        nodes=3,
+        clients=3,
+        operations=15,
+        operations_min=0,
+        pace_ns=at_ns // 15,
+        safety_ns=at_ns,
+        heartbeat_ms=50,
+        election_ms_min=150,
+        election_ms_max=300,
+        faults=tuple(faults),
+        profile="failover",
+        virtual_ns_min=0,
+    )
+
+
 _DRAWN: dict[Profile, Callable[[int], Plan]] = {
     "lite": _draw_lite,
     "swarm": _draw_swarm,
     "soak": _draw_soak,
+    "failover": _draw_failover,
     "dlog": _draw_dlog,
     "settings": _draw_settings,
     "transactions": lambda seed: replace(
