@@ -18,6 +18,16 @@ UNKNOWN: Final = "–"
 """Shown for an unknown number. Unknown is never shown as 0."""
 MARK: Final = "mark"
 """Kind of the notes that a person adds, or a scenario with a measured value."""
+BRAILLE: Final = 0x2800
+"""The pattern without dots. Each dot adds a bit."""
+
+
+def _slope(bits: int) -> str:
+    """Return the ASCII character that is most like a piece of a line in Braille dots."""
+    if bits.bit_count() == 1:
+        return " "
+    is_high, is_low = bits & 0b00011011, bits & 0b11100100
+    return ":" if bits.bit_count() > 2 else "-" if is_high and is_low else "'" if is_high else "."
 
 
 def _table() -> dict[int, str]:
@@ -32,7 +42,9 @@ def _table() -> dict[int, str]:
         "╭": "+", "╮": "+", "╰": "+", "╯": "+", "┬": "+", "┴": "+", "┼": "+", "━": "=", "╌": "-",
         "┊": ":", "╎": ":", "═": "=", "║": "|", "╔": "+", "╗": "+", "╚": "+", "╝": "+", "▀": "=", "▐": ":",
     }  # fmt: skip
-    return {ord(sign): plain for sign, plain in pairs.items()}
+    pairs |= {"↘": ">", "↗": ">", "↙": "<", "↖": "<"}
+    dots = {BRAILLE + bits: _slope(bits) for bits in range(1, 256)}
+    return {ord(sign): plain for sign, plain in pairs.items()} | dots
 
 
 ASCII: Final = _table()

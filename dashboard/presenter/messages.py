@@ -48,6 +48,8 @@ class Traffic(NamedTuple):
     load: str = ""
     unmatched: str = ""
     """What to say if words of the filter match nothing."""
+    records: Sequence[MessageRecord] = ()
+    """Those that pass the filter, oldest first. The ring gets no `lines`."""
 
 
 def names_in(records: Iterable[MessageRecord]) -> tuple[str, ...]:

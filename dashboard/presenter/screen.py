@@ -28,6 +28,7 @@ from dashboard.presenter.messages import Traffic, message_page
 from dashboard.presenter.microscope import WalSight, microscope_page
 from dashboard.presenter.node_detail import NodeFiles, node_page
 from dashboard.presenter.overview import overview_rows
+from dashboard.presenter.ring import ring_page
 from dashboard.presenter.sql import Answer, sql_page
 from dashboard.presenter.text import Row, ascii_row, fit, plain
 from dashboard.presenter.view import (
@@ -88,6 +89,7 @@ def page_rows(picture: Picture, view: View, size: Size, beside: Beside) -> tuple
         "main": lambda: cluster_rows(picture, view, size),
         "overview": lambda: overview_rows(picture, view, size),
         "messages": lambda: message_page(picture, view, size, beside.traffic),
+        "ring": lambda: ring_page(picture, view, size, beside.traffic),
         "node": lambda: node_page(picture, view, size, beside.node_files),
         "link": lambda: link_page(picture, view, size),
         "wal": lambda: microscope_page(picture, view, size, beside.sight),

@@ -14,7 +14,18 @@ from dashboard.presenter.text import Row, first_shown
 
 Mode = Literal["live", "held", "replay"]
 Page = Literal[
-    "main", "overview", "messages", "node", "link", "wal", "groups", "keys", "dlog", "sql", "help"
+    "main",
+    "overview",
+    "messages",
+    "ring",
+    "node",
+    "link",
+    "wal",
+    "groups",
+    "keys",
+    "dlog",
+    "sql",
+    "help",
 ]
 PAGES: Final[tuple[Page, ...]] = get_args(Page)
 FIRST_QUERY: Final = (

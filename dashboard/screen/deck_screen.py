@@ -22,8 +22,11 @@ from dashboard.screen.canvas import Canvas
 from dashboard.screen.controller import Controller
 from dashboard.screen.keymap import KEYS, PAGES
 from dashboard.screen.keys import Key
+from dashboard.screen.modals import clicked
 
-TAB_KEYS_FROM: Final = 100
+TAB_GAPS_FROM: Final = sum(len(page.title) + 2 for page in PAGES.values())
+"""Below this width, only one cell separates the tabs."""
+TAB_KEYS_FROM: Final = TAB_GAPS_FROM + 2 * len(PAGES)
 """From this width on, each tab also names its key."""
 _ALWAYS: Final = ("help", "leave")
 """The commands at the end of even the narrowest footer."""
@@ -118,6 +121,7 @@ class DeckScreen(Screen[None], inherit_bindings=False):
         working = {key.command for key in self._deck.keys if key.keys}
         for tab, page in zip(self._tabs.query(Tab), PAGES.values(), strict=True):
             tab.display = not self._deck.refusal(page.opener)
+            tab.styles.padding = 0, int(width >= TAB_GAPS_FROM), 0, 1
             key = page.opener.labels[0] if page.opener.command in working else " "
             hint = f"{key} " if width >= TAB_KEYS_FROM else ""
             if tab.label_text != hint + page.title:
@@ -173,6 +177,8 @@ class DeckScreen(Screen[None], inherit_bindings=False):
             deck.travel.pause_at(
                 moment_at(deck.picture, deck.view, self.size.width, event.screen_x)
             )
+        elif event.widget is self.page and (click := PAGES[deck.view.page].click):
+            clicked(self, lambda: click(deck, event.screen_x, y, Size(*self.page.size)))
         elif event.widget is self.page and deck.frame and 0 <= y < len(self.page.rows):
             first = re.findall(r"\w+", plain(self.page.rows[y]))[:1]
             for part in deck.frame.nodes:

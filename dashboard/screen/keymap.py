@@ -12,14 +12,25 @@ from dashboard.screen import faults, time_travel
 from dashboard.screen.deck import Deck
 from dashboard.screen.dialogs import Palette
 from dashboard.screen.keys import Key, PageSpec, move_node, up_and_down
-from dashboard.screen.pages import cluster, dlog, groups, links, messages, node, overview, sql, wal
+from dashboard.screen.pages import (
+    cluster,
+    dlog,
+    groups,
+    links,
+    messages,
+    node,
+    overview,
+    ring,
+    sql,
+    wal,
+)
 from dashboard.screen.pages import help as help_page
 from dashboard.screen.pages import map as map_page
 from dashboard.screen.time_travel import TimeTravel
 
 PAGES: Final[dict[Page, PageSpec]] = {
     module.PAGE.name: module.PAGE
-    for module in (cluster, overview, messages, node, links, wal, groups, map_page, dlog, sql, help_page)
+    for module in (cluster, overview, messages, ring, node, links, wal, groups, map_page, dlog, sql, help_page)
 }  # fmt: skip
 
 

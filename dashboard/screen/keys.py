@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final, Literal, Protocol
 
 from dashboard.presenter.screen import Beside
-from dashboard.presenter.view import Page
+from dashboard.presenter.view import Page, Size
 from dashboard.screen.deck import Deck
 
 PAGE_STEP: Final = 10
@@ -72,6 +72,8 @@ class PageSpec:
     """Makes its reader from the cluster's data directory."""
     wheel: Callable[[Deck, int], None] | None = None
     """What the mouse wheel moves, on a page without a scroll bar."""
+    click: Callable[[Deck, int, int, Size], None] | None = None
+    """Takes the column and the row of a click, and the size of the page."""
 
 
 def up_and_down(what: str, move: Callable[[Deck, int], None]) -> tuple[Key, ...]:

@@ -289,6 +289,8 @@ def _on_screen(
             with live_controller(
                 cluster.run_dir, tour=tour, leave_question=question, large=large
             ) as controller:
+                if spec.slow and not large:
+                    controller.turn_to("ring")
                 code = run_app(controller, look)
         finally:
             tour.stop()

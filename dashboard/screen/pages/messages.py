@@ -56,7 +56,7 @@ class Messages:
         """What the page shows. Only an open page asks the source, and so makes the nodes record appends."""
         frame, view, now_ms = self._deck.frame, self._deck.view, self._deck.time.now_ms
         if frame is None or not (
-            view.page == "messages" or (view.is_large and wants_traffic(frame))
+            view.page in ("messages", "ring") or (view.is_large and wants_traffic(frame))
         ):
             return Traffic()
         present = () if view.mode == "replay" else self._deck.source.messages(group=view.group)
@@ -68,7 +68,7 @@ class Messages:
         writer = None if self._runner is None else self._runner.writer
         write = writer.write if writer else None
         events, _ = self._deck.time.events_around
-        origin = self._known, write, events[-1:], view.group, view.messages[1:]
+        origin = self._known, write, events[-1:], view.group, view.messages[1:], view.page
         if self._shown is None or self._shown[0] != (origin, write and now_ms):
             self._shown = (origin, write and now_ms), self._make_traffic()
         return self._shown[1]._replace(load=writer.load if writer else "")
@@ -86,6 +86,8 @@ class Messages:
         names = names_in(records)
         known = [*names, *(self._deck.names(part.node) for part in frame.nodes)]
         found, unmatched = matching(records, view.messages.only, known, view.group)
+        if view.page == "ring":
+            return Traffic(write=words, records=found)
         if found:
             found = merged(
                 found,
@@ -93,7 +95,7 @@ class Messages:
             )
         held = sum(record.fate == "held" for record in records)
         lines = lines_of(found, view.messages.opened)
-        return Traffic(lines, names, held, marked, words, unmatched=unmatched)
+        return Traffic(lines, names, held, marked, words, unmatched=unmatched, records=found)
 
     def _with_carriers(self, records: Sequence[MessageRecord], write: Write) -> list[MessageRecord]:
         """Keep the records that carry the write, because under load the source soon drops them."""
@@ -192,7 +194,7 @@ class Messages:
             self.on_chosen("net-deliver", "d")
 
     def _held(self) -> list[MessageRecord]:
-        records = (line.records[0] for line in self.traffic.lines)
+        records = self.traffic.records
         return [r for r in records if r.fate == "held" and r.sequence not in self._handled]
 
     def on_chosen(self, name: str, key: str) -> None:

@@ -1,0 +1,274 @@
+"""The ring, after RaftScope: nodes with role, term and election timer, their links, a client, and messages.
+
+Nodes and links come from one frame, and messages from their records (`ring_flights`).
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Iterable, Sequence
+from itertools import combinations
+from typing import Final
+
+from cluster.view.frames import HOLD, ClusterFrame
+from cluster.view.guests import listed
+from cluster.view.messages import HEARTBEATS
+from dashboard.presenter import cells, followed_write
+from dashboard.presenter.bars import side_by_side
+from dashboard.presenter.events import newest_event_rows
+from dashboard.presenter.large import wants_traffic
+from dashboard.presenter.large_messages import message_rows
+from dashboard.presenter.messages import Traffic
+from dashboard.presenter.nodes import brief_rows, fault_spans
+from dashboard.presenter.ring_flights import DROPPED_AT, Flight, in_real_time, sampled, token
+from dashboard.presenter.ring_seats import CLIENT, Seats, seats_for
+from dashboard.presenter.sketch import Area, Dot, Sketch
+from dashboard.presenter.text import Row, Span, box, fit, scaled, spread, width_of
+from dashboard.presenter.view import Picture, Size, View
+
+MESH_MAX: Final = 5
+"""With more nodes, all links would fill the ring. Only those of neighbours, leaders and faults are drawn."""
+FLIGHTS_MAX: Final = 60
+TAIL_DOTS: Final = 9
+PANES_FROM: Final = Size(100, 28)
+PANE_ROWS: Final = 6
+_ARROWS: Final = "→↘↓↙←↖↑↗"
+_LEVELS: Final = "▁▂▃▄▅▆▇█"
+_Legend = dict[str, Span]
+"""The signs on the screen, by their meanings."""
+
+
+def ring_page(picture: Picture, view: View, size: Size, traffic: Traffic) -> tuple[Row, ...]:
+    """Return the page in exactly `size`."""
+    frame, room = picture.frame, _room(view, size)
+    if frame is None or (seats := _seats(frame, room)) is None:
+        return brief_rows(picture, view, size)
+    sketch, seen = Sketch(room), cells.seen_by_node(picture, frame, view)
+    for node, one in seen.items():
+        area = seats.areas[node]
+        for y, row in enumerate(_card(one, area), area.y):
+            sketch.write(area.x, y, row)
+    legend = _draw_links(sketch, seats, frame, view)
+    legend |= _draw_client(sketch, seats, frame)
+    if seats.areas[frame.nodes[0].node].height > 1 and frame.kind.exposes_timers:
+        legend["election timer"] = "━━", "bar"
+    is_slow = wants_traffic(frame)
+    flights = (in_real_time if is_slow else sampled)(traffic.records, picture.now_ms * 1_000)
+    _draw_flights(sketch, seats, frame, flights[:FLIGHTS_MAX])
+    kinds = {record.kind: record for record in traffic.records[-200:] if record.receiver}
+    legend |= {
+        meaning: span for span, meaning in (token(kinds[k]) for k in sorted(kinds)) if meaning
+    }
+    note = "no messages recorded" if not kinds else "" if is_slow else "sampled, slowed"
+    rows = [*sketch.rows(), _legend_row(legend, note, size.width)]
+    rows += _news(picture, view, Size(size.width, size.height - len(rows)), traffic)
+    return tuple(fit(row, size.width) for row in [*rows, (), ()][: size.height])
+
+
+def node_at(frame: ClusterFrame, view: View, size: Size, x: int, y: int) -> int | None:
+    """Return the node at a cell of the page."""
+    seats = _seats(frame, _room(view, size))
+    areas = seats.areas.items() if seats else ()
+    return next((node for node, area in areas if node != CLIENT and area.has(x, y)), None)
+
+
+def _seats(frame: ClusterFrame, room: Size) -> Seats | None:
+    return seats_for(tuple(part.node for part in listed(frame)), room)
+
+
+def _room(view: View, size: Size) -> Size:
+    """Return the size of the drawing. Below it are the legend and, unless a slide tells them, the news."""
+    has_panes = size.width >= PANES_FROM.width and size.height >= PANES_FROM.height
+    return Size(size.width, size.height - 1 - (PANE_ROWS if has_panes else view.slide is None))
+
+
+# ---- nodes -------------------------------------------------------------------------------------
+
+
+def _card(seen: cells.Seen, area: Area) -> list[Row]:
+    """Draw a node. A leader has a double border, and a node that does not answer a dashed one."""
+    standing, is_selected = seen.standing, seen.part.node == seen.view.selected
+    name, term = cells.name(seen)[0], scaled(seen.state.term, 4) if seen.state else ""
+    badge = {"leader": "crown", "down": "alarm", "candidate": "held"}.get(standing.style)
+    cursor = "▸" if is_selected else " "
+    if area.height < 3:
+        share = seen.part.timer_share(seen.view.group)
+        level = "" if share is None else _LEVELS[round(share * (len(_LEVELS) - 1))]
+        style, text = badge or f"{standing.style} selected", f"{cursor}{name}"
+        text += standing.sign if area.height == 1 else ""
+        text += f" t{term}" if term and len(text + term) + 3 <= area.width else ""
+        first = spread([(text, style)], [(level, "bar selected")], area.width, style)
+        return [first, fit([(str(standing), style)], area.width, style)][: area.height]
+    leads = seen.state is not None and seen.state.role == "leader"
+    signs = "╭╮╰╯╌╎" if not seen.part.fresh else "╔╗╚╝═║" if leads else "╭╮╰╯─│"
+    edge, inner = "dim" if standing.style == "follower" else standing.style, area.width - 2
+    *corners, flat, side = ((sign, edge) for sign in signs)
+    title: Row = (cursor, "cursor"), (f"{name} ", "strong")
+    right = f" term {term} " if len(name + term) + 9 <= inner else f" t{term} "
+    title += (flat,) * (inner - width_of(title) - len(right) * bool(term))
+    title += ((right * bool(term), cells.term(seen)[1]),)
+    body = [(str(standing), badge or standing.style)]
+    body.append((f"commit {scaled(seen.state.commit, 7)}" if seen.state else "", "dim"))
+    return [
+        (corners[0], *fit(title, inner), corners[1]),
+        *((side, *fit([(t.center(inner), s)], inner), side) for t, s in body[: area.height - 2]),
+        (corners[2], *_timer(seen, inner, flat), corners[3]),
+    ]
+
+
+def _timer(seen: cells.Seen, width: int, flat: Span) -> Row:
+    """Draw the lower border: the time that is left, and its seconds or a candidate's votes."""
+    share, (votes, style) = seen.part.timer_share(seen.view.group), cells.vote(seen)
+    if share is None or seen.state is None:
+        return (flat,) * width
+    seconds, is_slow = seen.state.timer_ns / 1e9, cells.is_slow(seen.frame)
+    note = f" {seconds:.1f}s" * is_slow, "dim"
+    if style == "candidate":
+        note = f" ✓{votes}", style
+    room = width - len(note[0])
+    filled = math.ceil(share * room)
+    bar = "━" * filled, "warn" if is_slow and seconds < 1 else "bar"
+    return bar, ("─" * (room - filled), "frame"), note
+
+
+def _draw_client(sketch: Sketch, seats: Seats, frame: ClusterFrame) -> _Legend:
+    """Join the client with the nodes that answer it."""
+    rates = {p.node: p.rates.acks_per_s for p in frame.nodes if p.fresh and p.rates}
+    area, total = seats.areas[CLIENT], sum(rates.values())
+    sketch.write(area.x, area.y, ((" client ", "replay" if total else "dim selected"),))
+    for node, rate in rates.items():
+        if rate:
+            sketch.dots(seats.paths[CLIENT, node], "term5")
+    return {"replies/s": (scaled(math.ceil(total), 5).rjust(3), "term5")} if total else {}
+
+
+# ---- links and messages ------------------------------------------------------------------------
+
+
+def _draw_links(sketch: Sketch, seats: Seats, frame: ClusterFrame, view: View) -> _Legend:
+    """Draw the links between the processes that exist. A cut link has a gap, so the rest shows the shape."""
+    signs = {link: f.sign for f in frame.faults if f.action != HOLD for link in f.links}
+    cut, leader = _cut_links(frame), frame.leader(view.group)
+    alive = [part.node for part in listed(frame) if part.process.state.alive]
+    lines: dict[str, list[Dot]] = {
+        "term0": [],
+        "calm" if cut else "frame": [],
+        "spark": [],
+        "event": [],
+    }
+    legend: _Legend = {"held": ("‖", "frozen")} if frame.held() else {}
+    sketch.write(*seats.areas[CLIENT][:2], ((" " * seats.areas[CLIENT].width, "text"),))
+    for (at, a), (to, b) in combinations(enumerate(alive), 2):
+        path, ways = seats.paths[a, b], [link for link in ((a, b), (b, a)) if link not in cut]
+        sign = signs.get((a, b)) or signs.get((b, a))
+        if not ways:
+            legend["cut"] = "╳", "cut"
+            sketch.label(_near(path, 0.5), (legend["cut"],))
+            lines["term0"] += path[2::6] if len(cut) <= 4 * MESH_MAX else ()
+        elif len(ways) == 1:
+            legend["one way only"], path = ("→", "warn"), seats.paths[ways[0]]
+            lines["event"] += path
+            for share in (0.3, 0.65, 1) if len(path) > 30 else (0.6,):
+                sketch.label(_near(path, share), ((_arrow(path), "warn"),))
+        elif (
+            len(alive) <= MESH_MAX
+            or cut
+            or sign
+            or leader in (a, b)
+            or to - at in (1, len(alive) - 1)
+        ):
+            lines["spark" if leader in (a, b) else "calm" if cut else "frame"] += path
+            if sign:
+                sketch.label(_near(path, 0.5), ((sign, "event"),))
+    for style, dots in lines.items():
+        sketch.dots(dots, style)
+    return legend
+
+
+def _cut_links(frame: ClusterFrame) -> set[tuple[int, int]]:
+    return {link for fault in frame.faults if fault.sign == "CUT" for link in fault.links}
+
+
+def _draw_flights(
+    sketch: Sketch, seats: Seats, frame: ClusterFrame, flights: Iterable[Flight]
+) -> None:
+    numbers = {frame.names(part.node): part.node for part in frame.nodes}
+    # A sample can be older than a fault, and must not seem to pass it.
+    dead = {part.node for part in frame.nodes if not part.fresh}
+    closed = _cut_links(frame) | {link for link in seats.paths if dead.intersection(link)}
+    is_sample = not wants_traffic(frame)
+
+    def seat(name: str) -> int:
+        is_client = name == followed_write.CLIENT or re.fullmatch(r"c\d+", name)
+        return CLIENT if is_client else numbers.get(name, -1)
+
+    for record, share in flights:
+        link = seat(record.sender), seat(record.receiver)
+        if link not in seats.paths or (is_sample and link in closed and not record.failed):
+            continue
+        path, ((text, style), meaning) = seats.paths[link], token(record)
+        if record.failed and share >= DROPPED_AT:
+            text, style = "×" if meaning else f"×{text}", "cut"
+        elif not meaning:
+            arrow = _arrow(path)
+            text = arrow + text if arrow in "↙←↖" else text + arrow
+        if record.fate == "held":
+            text = f"‖{text}"
+        if not sketch.label(_near(path, share), ((text, style),)):
+            sketch.label(_near(path, share), ((token(record)[0][0][:1], style),))
+        at = round(share * len(path))
+        sketch.dots(path[max(0, at - TAIL_DOTS) : at], "strong")
+
+
+def _near(path: Sequence[Dot], share: float) -> list[Dot]:
+    """Return the dots around a point of a path, the nearest first."""
+    at = round(share * (len(path) - 1))
+    places = (at + side * step for step in range(16) for side in (-1, 1))
+    return [path[place] for place in places if 0 <= place < len(path)]
+
+
+def _arrow(path: Sequence[Dot]) -> str:
+    angle = math.atan2(path[-1][1] - path[0][1], path[-1][0] - path[0][0])
+    return _ARROWS[round(angle / math.tau * len(_ARROWS)) % len(_ARROWS)]
+
+
+# ---- below the drawing -------------------------------------------------------------------------
+
+
+def _legend_row(legend: _Legend, note: str, width: int) -> Row:
+    row: Row = ()
+    for meaning, sign in legend.items():
+        longer = (*row, (" ", "dim"), sign, (f" {meaning} ", "dim"))
+        row = longer if width_of(longer) + len(note) + 2 <= width else row
+    return spread(row, [(f"{note} ", "stale")], width)
+
+
+def _news(picture: Picture, view: View, size: Size, traffic: Traffic) -> Sequence[Row]:
+    """Return the followed write, the faults and the last events; with more room, also the last messages."""
+    faults = picture.frame.faults if picture.frame else ()
+    write: list[Row] = [((f" {traffic.write}", "mark"),)] if traffic.write else []
+    if size.height < PANE_ROWS:
+        standing = [tuple(fault_spans(faults, size.width))] if faults else []
+        return write or standing or newest_event_rows(picture, view, Size(size.width, 1))[0]
+    left, height = size.width * 11 // 20, size.height - len(write)
+    events, _ = newest_event_rows(picture, view, Size(left - 2, height - 2))
+    title = [("Events", "title"), *fault_spans(faults, left - 12)]
+    is_slow = picture.frame is not None and wants_traffic(picture.frame)
+    told = [
+        r
+        for r in traffic.records
+        if r.receiver and (not r.family or (is_slow and r.family != HEARTBEATS))
+    ]
+    line = Size(size.width - left - 2, 1)
+    words = [message_rows([record], line, with_senders=True)[0] for record in told[2 - height :]]
+    panes = (
+        box(title, events, left, height),
+        box(
+            [("Last messages" if is_slow else "Last votes and rare messages", "title")],
+            words,
+            size.width - left,
+            height,
+        ),
+    )
+    return [*write, *side_by_side(*panes)]

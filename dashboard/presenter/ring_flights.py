@@ -1,0 +1,88 @@
+"""Which recorded messages the ring shows, and how far each has come.
+
+In a slow or held cluster, a message moves by its own times. A fast cluster delivers hundreds between two
+pictures. There, each link shows its most important recent message, and requests and replies move in turns.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+from cluster.view.messages import HEARTBEATS, MessageRecord
+from dashboard.presenter.text import Span, clip
+from node.config import SLOW_LATENCY_MS
+
+FLIGHT_US: Final = SLOW_LATENCY_MS * 1_000
+"""The shortest time for which a message is shown."""
+RECENT_US: Final = 2 * FLIGHT_US
+HELD_AT: Final = 0.25
+DROPPED_AT: Final = 0.5
+OVERDUE_AT: Final = 0.9
+
+
+class Flight(NamedTuple):
+    """A message, and the share of its way that it has behind it."""
+
+    record: MessageRecord
+    share: float
+
+
+def in_real_time(records: Sequence[MessageRecord], now_us: int) -> list[Flight]:
+    """Return the messages on their way. One that has not arrived moves as fast as the last on its link."""
+    took: dict[tuple[str, str], int] = {}
+    flights = []
+    for record in records:
+        link, left_us = (record.sender, record.receiver), record.held_until_us or record.at_us
+        if record.received_us is not None:
+            took[link] = record.received_us - left_us
+        share = (now_us - left_us) / max(FLIGHT_US, took.get(link, 0))
+        if record.fate == "held":
+            flights.append(Flight(record, HELD_AT))
+        elif record.fate == "under way" and share >= 0:
+            flights.append(Flight(record, min(share, OVERDUE_AT)))
+        elif record.receiver and 0 <= share < 1:
+            flights.append(_flight(record, share))
+    return sorted(flights, key=lambda flight: -_rank(flight.record))
+
+
+def sampled(records: Sequence[MessageRecord], now_us: int) -> list[Flight]:
+    """Return at most one message of the last second for each link."""
+    turn, into_us = divmod(now_us % RECENT_US, FLIGHT_US)
+    chosen: dict[tuple[str, str], MessageRecord] = {}
+    for record in reversed(records):
+        if record.at_us < now_us - RECENT_US:
+            break
+        link = record.sender, record.receiver
+        is_due = record.receiver and record.at_us <= now_us and _is_reply(record) == turn
+        if is_due and (link not in chosen or _rank(record) > _rank(chosen[link])):
+            chosen[link] = record
+    ranked = sorted(chosen.values(), key=_rank, reverse=True)
+    return [_flight(record, into_us / FLIGHT_US) for record in ranked]
+
+
+def _flight(record: MessageRecord, share: float) -> Flight:
+    return Flight(record, min(share, DROPPED_AT) if record.failed else share)
+
+
+def _rank(record: MessageRecord) -> int:
+    return 0 if record.family == HEARTBEATS else 1 if record.family else 2
+
+
+def _is_reply(record: MessageRecord) -> bool:
+    return record.kind.endswith(("Reply", "_ok", "_res")) or "in_reply_to" in record.fields
+
+
+def token(record: MessageRecord) -> tuple[Span, str]:
+    """Return what stands for a message, and its meaning if it is no word."""
+    if record.family == HEARTBEATS:
+        return (("•", "good"), "reply") if _is_reply(record) else (("●", "good"), "heartbeat")
+    if record.kind == "Append":
+        return ("■", "starting"), "append"
+    if record.kind == "AppendReply" and record.accepted:
+        return ("✓", "starting"), "stored"
+    if record.accepted is not None:
+        return ("yes", "crown") if record.accepted else ("no", "alarm"), ""
+    if word := {"Vote": "vote?", "PreVote": "pre?"}.get(record.kind):
+        return (word, "held"), ""
+    return (clip(record.kind, 12), "strong selected"), ""

@@ -1,0 +1,28 @@
+"""The picture of the cluster. It has those keys of the page of messages that need no selected line."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from dashboard.presenter.ring import node_at
+from dashboard.presenter.view import Size
+from dashboard.screen.deck import Deck
+from dashboard.screen.keys import Key, PageSpec, move_node
+from dashboard.screen.pages import messages
+
+_SHARED: Final = ("back", "hold network", "deliver", "time out", "write", "only")
+
+
+def _click(deck: Deck, x: int, y: int, size: Size) -> None:
+    if deck.frame and (node := node_at(deck.frame, deck.view, size, x, y)):
+        deck.select(node)
+
+
+PAGE: Final = PageSpec(
+    "ring",
+    "Ring",
+    Key("R", "ring", "a picture of nodes, links and messages", lambda deck: deck.toggle("ring")),
+    tuple(key for key in messages.PAGE.keys if key.command in _SHARED),
+    wheel=move_node,
+    click=_click,
+)
