@@ -23,10 +23,10 @@ import threading
 import time
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field
 from functools import partial
 from itertools import chain, islice
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 
 from cluster.client.types import ClientError, DefiniteError
 from wal.common.quantiles import nearest_rank
@@ -43,6 +43,8 @@ OUTSTANDING_MAX: Final = 16_384
 """A quarter of the operations that a client can hold (65,536)."""
 TICK_S: Final = 0.1
 """How often `tick` reports the progress."""
+_LATE_NS_MAX: Final = 50_000_000
+"""With `LoadPlan.is_ceiling`, the load makes up for this much lost time, which covers a late wake-up."""
 _BUCKETS_PER_DOUBLING: Final = 64
 """Neighbouring buckets differ by 1.1 %, which is less than the difference between two runs."""
 
@@ -62,6 +64,18 @@ class LatencyHistogram:
         if latency_ns > self.longest_ns:  # noqa: PLR1730 - `max` is a call, and this runs for every put
             self.longest_ns = latency_ns
 
+    def merge(self, other: LatencyHistogram) -> None:
+        """Add the latencies of another histogram."""
+        for bucket, count in other._counts.items():
+            self._counts[bucket] += count
+        self._total += other._total
+        self.longest_ns = max(self.longest_ns, other.longest_ns)
+
+    @property
+    def count(self) -> int:
+        """How many operations were counted."""
+        return self._total
+
     def quantile_ms(self, fraction: float) -> float | None:
         """Return the middle of the bucket with the quantile; None if nothing was counted."""
         if not self._total:
@@ -73,6 +87,13 @@ class LatencyHistogram:
                 break
         middle: float = 2 ** ((bucket + 0.5) / _BUCKETS_PER_DOUBLING)
         return round(min(middle, self.longest_ns) / 1e6, 3)
+
+
+class Writable(Protocol):
+    """All that a plan without reads and bulks needs of a client."""
+
+    def put_nowait(self, key: bytes, value: bytes, timeout: float, /) -> Any:
+        """Start a put. Return a future of an `Outcome`, which fails only with a `ClientError`."""
 
 
 class Observer(Protocol):
@@ -107,6 +128,8 @@ class LoadPlan:
     """What the reads promise. None: linearizable."""
     existing: Sequence[bytes] = ()
     """Keys that can be read before this run has written any."""
+    is_ceiling: bool = field(default=False, kw_only=True)
+    """Whether `rate` only limits a closed loop. Then a stall leaves no backlog, and latencies count from submission."""
 
     def __post_init__(self) -> None:
         """Refuse a bulk that could never be submitted."""
@@ -147,8 +170,10 @@ class LoadReport:
 class Load:
     """One run."""
 
-    def __init__(self, client: Client, plan: LoadPlan, observer: Observer | None = None) -> None:
-        self._client = client
+    def __init__(
+        self, client: Client | Writable, plan: LoadPlan, observer: Observer | None = None
+    ) -> None:
+        self._client = cast("Client", client)
         self._plan = plan
         self._observer = observer
         self._items = plan.workload.rounds()
@@ -169,6 +194,7 @@ class Load:
         self._end = math.inf
         """When `seconds` end (monotonic ns)."""
         self._outstanding = 0
+        self._skipped_ns = 0
         self._latencies = LatencyHistogram()
         self.submitted = 0
         self.acked = 0
@@ -210,6 +236,12 @@ class Load:
         """Submit nothing more. `run` returns when everything is answered. Any thread may call this."""
         self._stopped = True
 
+    def take_latencies(self) -> LatencyHistogram:
+        """Return the latencies since the last call. The report leaves them out. Any thread may call this."""
+        with self._lock:
+            taken, self._latencies = self._latencies, LatencyHistogram()
+        return taken
+
     @contextlib.contextmanager
     def _heeding_interrupts(self) -> Iterator[None]:
         """Let the first SIGINT or SIGTERM end the submitting, and a second one everything at once.
@@ -249,7 +281,7 @@ class Load:
         """Return when the next operation is due; in a closed loop always now."""
         if self._plan.rate is None:
             return now
-        return self._started + int(self.submitted / self._plan.rate * 1e9)
+        return self._started + self._skipped_ns + int(self.submitted / self._plan.rate * 1e9)
 
     def _submit_due(self) -> None:
         """Submit operations until none is due or too many are pending. The caller holds the lock."""
@@ -267,6 +299,9 @@ class Load:
                     self._unsent = self._due_in_all() - self.submitted
                 elif full or due > now:
                     break
+                elif plan.is_ceiling:
+                    self._skipped_ns += max(0, now - due - _LATE_NS_MAX)
+                    self._submit(now)
                 else:
                     self._submit(due)
         except (

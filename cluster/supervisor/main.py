@@ -14,6 +14,7 @@ launcher in the foreground dies. A detached supervisor keeps running after its l
 
 Control (ROUTER, the layouts of `node/lanes/admin`): `hello`, `spec`, `frame {fresh}`, `events {since}`,
 `faults {since}`, `messages {since, watch_ms, fresh}`, `started {pid}` (from a companion),
+`tune {options, unsafe, restart, step}`, `load {figures, audits, stop}` (from the cluster's own load),
 `guests`, `add {count, logs}`, `act {action, selector, seed, step, options}`, `mark {text, effect, step}`. The answer to a refused
 request has the payload `{exit, text}`. The supervisor counts the requests that it serves, refuses, or
 cannot decode (`malformed`); `hello` returns these numbers. It publishes frames on an XPUB socket, see
@@ -34,6 +35,7 @@ import signal
 import sys
 import time
 from collections import deque
+from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
@@ -70,6 +72,7 @@ from cluster.supervisor.startup import (
     report,
     reset_signals,
 )
+from cluster.supervisor.tuning import Tuning
 from cluster.system.exits import (
     CommandError,
     Exit,
@@ -89,7 +92,6 @@ from cluster.view.frames import ProcessState
 from node.assertions import NO_ASSERTIONS
 from node.config import lane_endpoint
 from node.console import say
-from node.exits import NodeExit
 from node.lanes.admin import (
     MESSAGE_BYTES_MAX,
     AdminPool,
@@ -174,6 +176,7 @@ class Supervisor:
         self._publisher.on_frame = ports.see
         self._publisher.messages = self._messages.log
         self._companions = companions_of(spec, run_dir, self._events, starter)
+        self._tuning = Tuning(self._operations, self._members, run_dir, starter)
         self._poller = zmq.Poller()
         self._signals = -1
         self._lifelines: set[int] = set()
@@ -229,6 +232,7 @@ class Supervisor:
     def close(self) -> None:
         """Kill nodes that still run after a failure, and close the sockets."""
         self._ports.close()
+        self._tuning.close()
         for companion in self._companions:
             companion.close()
         for process in self._processes.values():
@@ -283,6 +287,7 @@ class Supervisor:
         self._publish_when_answered()
         self._members.step()
         self._faults.step()
+        self._tuning.step()
         self._step()
         self._ports.step(ready)
         self._publisher.publish_events()
@@ -318,21 +323,9 @@ class Supervisor:
             companion.step()
 
     def _reap(self, process: NodeProcess) -> None:
-        if (exited := process.reap()) is None:
-            return
-        self._messages.ended(process, self._spec.names)
-        lost = self._observer.lost(process.node)
-        self._observer.forget(process.node)
-        if exited.code == NodeExit.HOST_LOST:  # if only Ray is lost there, the node still runs
-            self._observer.tell(process.node, "stop", {})
-        state, cause = process.state, process.cause
-        text = f"{self._spec.names(process.node)} {state.value} ({exited})"
-        if state is ProcessState.CRASHED:
-            last = process.truth().last_log[-1:]
-            text += f": {last[0]}" if last else ""
-        process.log.note(f"raftdeck: {text}")
-        effect = f"exit {exited.number}" + (f" · {lost}" if lost else "")
-        self._events.add(state.value, text, cause=cause, node=process.node, effect=effect)
+        if process.reap() is not None:
+            self._messages.ended(process, self._spec.names)
+            self._operations.report_end(process)
 
     def _ask(self) -> None:
         """Check all nodes. A frame follows when they have sent their status for the newest instant.
@@ -413,36 +406,42 @@ class Supervisor:
                 payload = [plain(event) for event in self._events.since(since or 0)]
             case "faults":
                 payload = [plain(one) for one in self._faults.known(integer(args, "since", 0) or 0)]
-            case "messages":
-                return self._begin(client, request.number, self._messages.serve(args))
             case "mark":
                 effect = text({"effect": "", **args}, "effect")
                 payload = plain(self._events.mark(text(args, "text"), effect, step(args)))
+            case "load":
+                payload = self._tuning.serve_load(args)
             case "guests":
                 payload = self._guests.report()
+            case "frame" if not args.get("fresh"):
+                payload = self._observer.frame(os.getpid()).encode()
+            case other:
+                return self._begin(client, request.number, self._operation(other, args))
+        return self._answer(client, Reply(request.number, True, payload))
+
+    def _operation(self, verb: str, args: Mapping[str, Any]) -> Operation:
+        match verb:
+            case "messages":
+                return self._messages.serve(args)
+            case "tune":
+                return self._tuning.tune(args)
             case "add" if why := self._spec.kind.refused_verbs.get("add"):
                 raise UsageError(f"node add: {why}")
             case "add":
                 count = integer(args, "count", None)
                 logs = text({"logs": "protect", **args}, "logs")
-                operation = self._members.add(1 if count is None else count, logs=logs)
-                return self._begin(client, request.number, operation)
+                return self._members.add(1 if count is None else count, logs=logs)
             case "end_fault":
-                operation = self._faults.end(integer(args, "number", None))
-                return self._begin(client, request.number, operation)
-            case "frame" if not args.get("fresh"):
-                payload = self._observer.frame(os.getpid()).encode()
+                return self._faults.end(integer(args, "number", None))
             case "frame":
-                return self._begin(client, request.number, self._encoded_frame())
+                return self._encoded_frame()
             case "act":
                 action, selector = text(args, "action"), text(args, "selector")
                 seed = integer(args, "seed", None)
                 wanted = ActionRequest(action, selector, seed, step(args), options(args))
-                operation = self._operations.act(wanted)
-                return self._begin(client, request.number, operation)
+                return self._operations.act(wanted)
             case other:
                 raise UsageError(f"no control verb {other!r}")
-        return self._answer(client, Reply(request.number, True, payload))
 
     def _new_process(self, spec: ClusterSpec, node: int) -> NodeProcess:
         if self._hosts is not None:
@@ -453,6 +452,7 @@ class Supervisor:
     def _add_node(self, spec: ClusterSpec, node: int) -> None:
         """Keep what belongs to a node. Its process is started later."""
         self._processes[node] = self._new_process(spec, node)
+        self._processes[node].home.configure(self._tuning.settings)
         self._observer.add(node)
         socket = self._pool.add(node, lane_endpoint(self._run_dir, node, "admin"))
         self._poller.register(socket, zmq.POLLIN)
@@ -530,6 +530,7 @@ class Supervisor:
             self._refuse(pending.client, pending.number, error)
         self._pending.clear()
         self._faults.close()
+        self._tuning.close()
         self._lifelines.clear()
         self._leaving = self._operations.stop_all()
 

@@ -42,6 +42,7 @@ from cluster.system.paths import DATA_LOCK_FILE, FileLock
 from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.selectors import NoPartitionLeaderError, Selection, refuse_coordinators, select
 from cluster.view.servers import is_ready
+from node.exits import NodeExit
 from wal.common.system.features import FEATURES
 
 Operation = Generator[None, None, Any]
@@ -80,6 +81,7 @@ class Operations:
     """The operations of one supervisor on its nodes."""
 
     spec: ClusterSpec
+    """With the knobs in force, and the members that the cluster had at its start."""
     processes: Mapping[int, NodeProcess]
     observer: Observer
     events: EventLog
@@ -341,6 +343,23 @@ class Operations:
         except CommandError as error:
             self.processes[node].fail_to_start(str(error))
             self.events.add("crashed", str(error), cause="system", node=node)
+
+    def report_end(self, process: NodeProcess) -> None:
+        """Record how the process of a node has just ended, and forget its status."""
+        exited = process.exited
+        assert exited is not None
+        lost = self.observer.lost(process.node)
+        self.observer.forget(process.node)
+        if exited.code == NodeExit.HOST_LOST:  # if only Ray is lost there, the node still runs
+            self.observer.tell(process.node, "stop", {})
+        state, cause = process.state, process.cause
+        text = f"{self.spec.names(process.node)} {state.value} ({exited})"
+        if state is ProcessState.CRASHED:
+            last = process.truth().last_log[-1:]
+            text += f": {last[0]}" if last else ""
+        process.log.note(f"raftdeck: {text}")
+        effect = f"exit {exited.number}" + (f" · {lost}" if lost else "")
+        self.events.add(state.value, text, cause=cause, node=process.node, effect=effect)
 
     def restart(self, node: int) -> Operation:
         """Stop the node if it runs, then start it."""

@@ -69,3 +69,14 @@ class LoadFigures:
     """A node has ended or a leader has changed, and `lost` does not cover that yet."""
     problem: str = ""
     """Why the load has switched itself off, or why its writes fail."""
+
+
+@dataclass(frozen=True, slots=True)
+class Audit:
+    """What the load found when it read its keys back."""
+
+    epoch: int
+    """The supervisor's count of process changes and elections when the reading began."""
+    lost: int
+    vanished: int
+    """Acknowledged writes to keys that are gone, or were created anew. A user's delete has this effect too."""

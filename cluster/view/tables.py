@@ -7,7 +7,9 @@ from typing import Any, Final
 
 from cluster.view.frames import ClusterFrame, NodeFrame, Obstacle, ProcessState
 from cluster.view.guests import listed
+from cluster.view.knobs import Knobs, LoadFigures
 from cluster.view.signs import PROCESSES, ROLES, STARTING, UNKNOWN, ending, has_roles
+from node.kinds import BUILT_IN, NodeKind
 from node.status.metrics import GroupSnapshot
 
 _COLUMNS: Final = (
@@ -70,6 +72,25 @@ def headline(frame: ClusterFrame, group: int = 0) -> str:
         f"cluster {frame.name}: {words}{_saved(frame)}"
         f"{'; NOT RECORDED' if frame.recording is False else ''}"
     )
+
+
+def knob_lines(knobs: Knobs | None, load: LoadFigures | None, kind: NodeKind) -> list[str]:
+    """Name the sync policy in force, and say what the cluster's own load does."""
+    lines = []
+    if knobs is not None and kind is BUILT_IN:
+        slower = f"; syncs take {knobs.sync_ms:g} ms longer" if knobs.sync_ms else ""
+        risk = "" if knobs.is_durable else "; NOT DURABLE: a power cut loses acknowledged writes"
+        lines.append(f"sync policy: {knobs.policy}{slower}{risk}")
+    if knobs is not None and load is not None:
+        state = f"{load.writes_per_s:,.0f} writes/s" if knobs.load else "off"
+        if knobs.load and load.p50_ms is not None:
+            state += f", median {load.p50_ms:.1f} ms, p99 {load.p99_ms:.1f} ms"
+        if knobs.load and 0 < load.writers < knobs.writers:
+            state += f", only {load.writers:,} writers at this value size"
+        state += f" ({load.problem})" if load.problem else ""
+        lost = f"{load.lost:,} of {load.acked:,} acknowledged writes lost"
+        lines.append(f"load: {state}; {lost}{' so far, still checking' * load.is_auditing}")
+    return lines
 
 
 def obstacles(frame: ClusterFrame) -> list[str]:

@@ -44,6 +44,7 @@ _SECTIONS: Final = {
         "check": LazyVerb("dashboard.cli.testing.check", "check", "Check a history of requests, or a cluster's files."),
         "sim": LazyVerb("dashboard.cli.testing.sim", "sim", "Run simulated clusters, one per seed."),
         "load": LazyVerb("dashboard.cli.testing.load", "load", "Write and read under load; measure the speed."),
+        "tune": LazyVerb("dashboard.cli.inject.tune", "tune", "Change the load, sync policy or size of a running cluster."),
         "bench": LazyVerb("dashboard.cli.measure.bench", "bench", "Measure the speed of raftdeck on this machine."),
         "claims": LazyVerb("dashboard.cli.measure.claims", "claims_command", "Show which claims of the source documents hold."),
     },

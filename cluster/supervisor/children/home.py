@@ -14,8 +14,9 @@ from __future__ import annotations
 import os
 import signal
 import time
-from collections.abc import Sequence
-from typing import Final, NamedTuple, Protocol
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from typing import Any, Final, NamedTuple, Protocol
 
 import psutil
 
@@ -52,6 +53,9 @@ class Home(Protocol):
     """True from `spawn` until `reap` has returned the exit code."""
     clock_ahead_ns: int
     """The host's monotonic clock minus ours."""
+
+    def configure(self, settings: Mapping[str, Any]) -> None:
+        """Change fields of the configuration with which the next process starts."""
 
     def spawn(self) -> None:
         """Start a process. OSError if the files of the node cannot be written."""
@@ -95,6 +99,10 @@ class LocalHome:
         self._measured: psutil.Process | None = None
         self._measured_at = 0.0
         self._usage = Usage(False, None, None)
+
+    def configure(self, settings: Mapping[str, Any]) -> None:
+        """See `Home`."""
+        self._config = replace(self._config, **settings)
 
     def spawn(self) -> None:
         """See `Home`."""

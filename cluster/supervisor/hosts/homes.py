@@ -22,7 +22,7 @@ import signal
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import wait
 from dataclasses import replace
 from itertools import count
@@ -223,6 +223,10 @@ class RemoteHome:
         """Whether the host is lost, or slow to answer."""
         return self.is_lost or self._silent_s > SUSPECT_S
 
+    def configure(self, settings: Mapping[str, Any]) -> None:
+        """See `Home`."""
+        self._config = replace(self._config, **settings)
+
     def spawn(self) -> None:
         """See `Home`. If the host cannot start it, the process ends at once, with the reason."""
         self._shall_run, self.is_back = True, False
@@ -231,6 +235,7 @@ class RemoteHome:
         os.close(self.log.open())
         with self._changed:
             self.has_process, self._usage = True, Usage(False, None, None)
+            self._order("configure", self._config.shared_settings())
             self._order("spawn")
 
     def signal(self, number: signal.Signals) -> None:

@@ -13,7 +13,7 @@ import os
 import shutil
 import signal
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -107,6 +107,10 @@ class Keeper:
         if Addresses.read(self._run_dir) != addresses:
             addresses.write(self._run_dir)
         write_rules(self._run_dir, rules)
+
+    def configure(self, settings: Mapping[str, Any]) -> None:
+        """Change the settings with which the node starts."""
+        self._home.configure(settings)
 
     def spawn(self) -> None:
         """Start the node."""

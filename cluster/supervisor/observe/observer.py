@@ -80,6 +80,7 @@ class Observer:
         self.recording: bool | None = None
         self.faults: Callable[[], tuple[FaultTruth, ...]] = tuple
         """Returns the faults that stand."""
+        self.with_knobs: Callable[[ClusterFrame], ClusterFrame] = lambda frame: frame
         self.on_report: Callable[[int, object], None] = lambda _node, _report: None
         """Gets the notes that nodes send about their messages."""
         self._awaited: dict[int, int] = {}
@@ -367,7 +368,7 @@ class Observer:
         )
         frame = self.controller.marked(self._progress.marked(frame, int(now * 1000)), now)
         self._note_obstacles(frame, min(as_of_s, now))
-        return frame
+        return self.with_knobs(frame)
 
     def _note_obstacles(self, frame: ClusterFrame, as_of_s: float) -> None:
         """Report what newly keeps a running node from storing entries, and when that is over.

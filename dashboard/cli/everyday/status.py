@@ -100,12 +100,13 @@ def status(
 def _print(frame: ClusterFrame, group: int, *, ascii_only: bool) -> None:
     from cluster.view.dlog import troubles
     from cluster.view.signs import in_ascii
-    from cluster.view.tables import headline, status_table
+    from cluster.view.tables import headline, knob_lines, status_table
 
     shown = in_ascii if ascii_only else str
     width = _terminal_size().columns if sys.stdout.isatty() else None
     click.echo(shown(status_table(frame, group, width)))
-    note(shown("\n".join([headline(frame, group), *troubles(frame)])))
+    knobs = knob_lines(frame.knobs, frame.load, frame.kind)
+    note(shown("\n".join([headline(frame, group), *troubles(frame), *knobs])))
     for fault in frame.faults:
         if fault.left_ms is not None:
             note(shown(f"fault: {fault.text} ({fault.left_ms / 1000:.1f} s left)"))

@@ -1,0 +1,53 @@
+"""The process of the cluster's own load. The supervisor starts it when the knob `load` is first switched on.
+
+Ten times a second it sends its figures to the supervisor, whose answer has the knobs (`cluster.supervisor.own_load`).
+"""
+
+from __future__ import annotations
+
+import contextlib
+import sys
+import time
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from cluster.load.guard import LoadGuard
+from cluster.load.live import LiveLoad, OwnTarget, Target
+from cluster.local import ACT_TIMEOUT_S, LocalCluster
+from cluster.supervisor.control import Control
+from cluster.system.exits import CommandError
+from cluster.view.knobs import Knobs
+
+REPORT_S: Final = 0.1
+
+
+def target_of(cluster: LocalCluster) -> Target:
+    """Connect to what the load writes to. Raises `CommandError`."""
+    return OwnTarget(cluster.client())
+
+
+def main(run_dir: Path) -> None:
+    """Follow the knobs until the supervisor ends. Raises `CommandError`."""
+    with (
+        LocalCluster(run_dir) as cluster,
+        Control(run_dir) as control,
+        contextlib.closing(target_of(cluster)) as target,
+    ):
+        load, guard, stop = LiveLoad(target), LoadGuard(cluster.spec.data_dir), ""
+        while True:
+            figures, audits = load.take()
+            report = msgspec.to_builtins({"figures": figures, "audits": audits, "stop": stop})
+            answer = control.request("load", report, ACT_TIMEOUT_S)
+            knobs = msgspec.convert(answer["knobs"], Knobs)
+            if not (stop := guard.reason_to_stop(knobs, time.monotonic())):
+                load.steer(knobs, answer["epoch"])
+                time.sleep(REPORT_S)
+
+
+if __name__ == "__main__":
+    try:
+        main(Path(sys.argv[1]))
+    except CommandError as error:
+        sys.exit(str(error))

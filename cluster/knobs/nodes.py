@@ -1,0 +1,71 @@
+"""Translates between the knobs and the settings of nodes, for real and for simulated clusters."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict, replace
+from typing import Any, Final
+
+from cluster.knobs.table import Changes
+from cluster.system.exits import UsageError
+from cluster.view.frames import ClusterFrame
+from cluster.view.knobs import Knobs
+from wal.policy import Commit, SyncPolicy, policy_of_text
+
+_COMMITS: Final[Mapping[str, Commit]] = {"naive": "record", "group": "group", "off": "buffered"}
+_WITH_OWN_KNOB: Final = ("commit", "gather_records", "gather_us")
+
+
+def with_policy(knobs: Knobs, policy: SyncPolicy) -> Knobs:
+    """Return the knobs that describe a policy."""
+    usual = asdict(_usual(policy))
+    others = ",".join(
+        f"{name}={value}"
+        for name, value in asdict(policy).items()
+        if value != usual[name] and name not in _WITH_OWN_KNOB
+    )
+    (sync,) = (word for word, commit in _COMMITS.items() if commit == policy.commit)
+    if sync != "naive":  # it has no batches, so these two knobs keep their values for later
+        knobs = replace(knobs, batch=policy.gather_records, wait_ms=policy.gather_us / 1000)
+    return replace(knobs, sync=sync, wal=others or "natural")
+
+
+def policy_of(knobs: Knobs, first: SyncPolicy) -> SyncPolicy:
+    """Return the policy for the knobs of a cluster that began with `first`. Raises `UsageError`."""
+    has_batches = knobs.sync != "naive"
+    wait_us = round(knobs.wait_ms * 1000) * has_batches
+    own = f"commit={_COMMITS[knobs.sync]},gather_records={knobs.batch * has_batches},gather_us={wait_us}"
+    return _read(f"{knobs.wal},{own}{'' if wait_us else ',gather_bytes=0'}", _usual(first))
+
+
+def changed(knobs: Knobs, changes: Changes, first: SyncPolicy) -> Knobs:
+    """Return the knobs after a change. A preset in `wal` turns other knobs too. Raises `UsageError`."""
+    values: dict[str, Any] = dict(changes)
+    if (text := values.pop("wal", None)) is not None:
+        policy = _read(text, policy_of(replace(knobs, wal=""), first))
+        if policy.segment_bytes != first.segment_bytes:
+            raise UsageError(
+                "segment_bytes cannot change while the cluster runs; give it to: raftdeck up --wal"
+            )
+        knobs = with_policy(knobs, policy)
+    return replace(knobs, **values)
+
+
+def leavers(frame: ClusterFrame, members: Sequence[int], count: int) -> tuple[int, ...]:
+    """Choose the nodes that leave so that `count` stay: unhealthy ones, then the newest, and leaders last."""
+    leaders, healthy = {frame.leader(group) for group in range(frame.groups)}, frame.healthy()
+    order = sorted(members, key=lambda node: (node not in healthy, node not in leaders, node))
+    return tuple(sorted(order[count:]))
+
+
+def _usual(policy: SyncPolicy) -> SyncPolicy:
+    """Return the default policy with the segments of another."""
+    step = min(SyncPolicy().fill_step_bytes, policy.segment_bytes)
+    return SyncPolicy(segment_bytes=policy.segment_bytes, fill_step_bytes=step)
+
+
+def _read(text: str, base: SyncPolicy) -> SyncPolicy:
+    try:
+        return policy_of_text(text, base)
+    except ValueError as error:
+        raise UsageError(f"log options: {error}") from None

@@ -1,0 +1,180 @@
+"""The cluster's own load: a `Load` that follows the knobs, measures the last seconds, and counts lost writes.
+
+A thread runs one `Load` after the other. Each ends when a knob of the load turns, a put fails, or the supervisor
+announces a new epoch, which means that a process or a leader has changed. Between two runs no put is under way, so
+that is when the keys are read back (`cluster.load.audit`).
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections import deque
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
+
+from cluster.client.types import ClientError, KeyValue
+from cluster.load.audit import AuditedKeys, key_of
+from cluster.load.run import LatencyHistogram, Load, LoadPlan, Writable
+from cluster.view.knobs import Audit, Knobs, LoadFigures
+
+if TYPE_CHECKING:
+    from cluster.client.api import Client
+
+KEYS: Final = 1_024
+"""With more writers, each has one key."""
+BYTES_MAX: Final = 16 << 20
+"""The values of one size together, which also bounds those under way. A leader sends no more than this ahead."""
+WINDOW_S: Final = 2.0
+PUT_TIMEOUT_S: Final = 300.0
+"""A put waits through an outage, or while somebody delivers its messages by hand."""
+RETRY_S: Final = 0.25
+
+
+class Target(Writable, Protocol):
+    """A store with etcd's data model."""
+
+    def read(self, keys: Sequence[bytes], /) -> Sequence[KeyValue | None]:
+        """Read keys linearizably. Raises `ClientError`."""
+
+    def close(self) -> None:
+        """Disconnect, and fail the pending puts."""
+
+
+class OwnTarget:
+    """raftdeck's own nodes as a `Target`."""
+
+    def __init__(self, client: Client) -> None:
+        self._client = client
+        self.put_nowait, self.close = client.put_nowait, client.close
+
+    def read(self, keys: Sequence[bytes]) -> list[KeyValue | None]:
+        """See `Target`."""
+        return [result.item for result in self._client.get_many(keys)]
+
+
+class Shape(NamedTuple):
+    """The knobs of the load within its limits. No writers: it is off."""
+
+    writers: int = 0
+    keys: int = 0
+    value_bytes: int = 0
+    rate: float = 0
+
+    @classmethod
+    def of(cls, knobs: Knobs) -> Shape:
+        """Apply the limits."""
+        keys = min(max(KEYS, knobs.writers), BYTES_MAX // knobs.value_bytes)
+        writers = min(knobs.writers, keys)
+        return cls(writers, keys, knobs.value_bytes, knobs.rate) if knobs.load else cls()
+
+
+class _Slice(NamedTuple):
+    began_s: float
+    latencies: LatencyHistogram
+    acked_bytes: int
+
+
+class LiveLoad:
+    """One thread calls `steer` and `take` about ten times a second."""
+
+    def __init__(self, target: Target) -> None:
+        self._target = target
+        self._keys = AuditedKeys()
+        self._changed = threading.Condition()
+        """Guards the fields below."""
+        self._shape, self._epoch = Shape(), 0
+        self._running: tuple[Load, Shape] | None = None
+        self._window: deque[_Slice] = deque()
+        self._sliced_s = time.monotonic()
+        self._acked = 0
+        self._audits: list[Audit] = []
+        self._problem = ""
+        self._crash: Exception | None = None
+        threading.Thread(target=self._work, name="load", daemon=True).start()
+
+    def steer(self, knobs: Knobs, epoch: int) -> None:
+        """Follow the knobs. A new epoch causes an audit, also while the load is off."""
+        with self._changed:
+            if (wanted := (Shape.of(knobs), epoch)) != (self._shape, self._epoch):
+                self._shape, self._epoch = wanted
+                self._changed.notify()
+                if self._running is not None:
+                    self._running[0].stop()
+
+    def take(self) -> tuple[LoadFigures, list[Audit]]:
+        """Return the figures and the audits. `acked` and the audits are those since the last call."""
+        if self._crash is not None:
+            raise self._crash
+        with self._changed:
+            self._slice()
+            latencies, seconds = LatencyHistogram(), self._sliced_s - self._window[0].began_s
+            for part in self._window:
+                latencies.merge(part.latencies)
+            figures = LoadFigures(
+                writes_per_s=round(latencies.count / seconds, 1),
+                bytes_per_s=round(sum(part.acked_bytes for part in self._window) / seconds),
+                p50_ms=latencies.quantile_ms(0.5),
+                p99_ms=latencies.quantile_ms(0.99),
+                writers=self._shape.writers,
+                acked=self._acked,
+                problem=self._problem if self._shape.writers else "",
+            )
+            audits, self._audits, self._acked = self._audits, [], 0
+        return figures, audits
+
+    def _slice(self) -> None:
+        """Move the newest answers into the window."""
+        load, shape = self._running or (None, Shape())
+        latencies = LatencyHistogram() if load is None else load.take_latencies()
+        size = latencies.count * (len(key_of(0)) + shape.value_bytes)
+        self._window.append(_Slice(self._sliced_s, latencies, size))
+        self._sliced_s = time.monotonic()
+        self._acked += latencies.count
+        if latencies.count:
+            self._problem = ""
+        while len(self._window) > 1 and self._window[1].began_s <= self._sliced_s - WINDOW_S:
+            self._window.popleft()
+
+    def _work(self) -> None:
+        audited = 0
+        while True:
+            with self._changed:
+                while not self._shape.writers and self._epoch == audited:
+                    self._changed.wait()
+                shape, epoch = self._shape, self._epoch
+            try:
+                if epoch != audited or self._keys.has_unknown or shape.keys > len(self._keys):
+                    self._audit(max(shape.keys, len(self._keys)), epoch)
+                    audited = epoch
+                else:
+                    self._write(shape, epoch)
+            except ClientError as error:
+                self._problem = str(error)
+                time.sleep(RETRY_S)
+            except Exception as error:  # `take` raises it, so the process ends with the cause
+                self._crash = error
+                return
+
+    def _audit(self, keys: int, epoch: int) -> None:
+        names = [key_of(number) for number in range(keys)]
+        lost, vanished = self._keys.compare(names, self._target.read(names) if names else ())
+        with self._changed:
+            self._audits.append(Audit(epoch, lost, vanished))
+
+    def _write(self, shape: Shape, epoch: int) -> None:
+        plan = LoadPlan(
+            self._keys.workload(shape.keys, shape.value_bytes), shape.writers,
+            timeout_s=PUT_TIMEOUT_S, rate=shape.rate or None, is_ceiling=bool(shape.rate),
+        )  # fmt: skip
+        load = Load(self._target, plan, self._keys)
+        with self._changed:
+            if (shape, epoch) != (self._shape, self._epoch):
+                return
+            self._running = load, shape
+        try:
+            load.run()
+        finally:
+            with self._changed:
+                self._slice()
+                self._running = None
