@@ -11,6 +11,7 @@ from math import ceil
 from pathlib import Path
 from typing import Final
 
+from cluster.servers import kafka
 from cluster.servers.placeholders import Server, fill, node_placeholders
 from cluster.servers.recipe import ARGS, Recipe, names_in, read_recipe, words_of
 from cluster.spec import ClusterSpec
@@ -46,7 +47,10 @@ def find_server(
     except ValueError as error:
         raise UsageError(f"{path}: {error}") from None
     name = re.sub(r"[^\w.-]", "-", path.stem)[:32]
-    return Server(name, recipe, values, programs, words, texts, os.environ.get("PYTHONPATH"))
+    origin = str(which if which in APIS else place or path.absolute())
+    return Server(
+        name, recipe, values, programs, words, texts, os.environ.get("PYTHONPATH"), origin
+    )
 
 
 def spec_for(server: Server, spec: ClusterSpec) -> ClusterSpec:
@@ -87,6 +91,12 @@ def _recipe_and_place(which: str) -> tuple[Path, Path | None]:
 
 def _installation(recipe: Recipe, place: Path | None) -> dict[str, str]:
     """Return the placeholders that depend on where a server is installed."""
+    if recipe.api == "kafka" and any("classpath" in names_in(x) for _, x in recipe.templates()):
+        try:
+            found = kafka.values(place)
+        except LookupError as error:
+            raise MissingServerError(str(error)) from None
+        return found if recipe.program == ("java",) else {"classpath": found["classpath"]}
     return {"program": str(place)} if place and recipe.api == "etcd" else {}
 
 

@@ -19,7 +19,7 @@ FILES: Final = "files"
 """The server's directory, within its node's."""
 _OF_NODES: Final = (
     "dir", "node", "name", "nodes", "majority", "replicas", "host", "cluster_id", "cluster_uuid",
-    "properties", "setting.kafka_partitions",
+    "replicas_majority", "properties", "setting.kafka_partitions",
 )  # fmt: skip
 
 T = TypeVar("T", Command, File)
@@ -38,6 +38,8 @@ class Server(msgspec.Struct, frozen=True):
     properties: dict[str, str] = {}
     python_path: str | None = None
     """The launcher's PYTHONPATH. The host's own also contains raftdeck."""
+    origin: str = ""
+    """The value of `--server` that finds it from any directory."""
 
 
 def node_placeholders(recipe: Recipe) -> list[str]:
@@ -97,6 +99,7 @@ def _values(server: Server, config: NodeConfig, layout: Layout, node: int) -> di
         "nodes": len(layout),
         "majority": len(layout) // 2 + 1,
         "replicas": min(3, len(layout)),
+        "replicas_majority": min(2, len(layout)),
         "host": HOST,
         "cluster_id": config.cluster_id,
         # With a first byte of 0 it never begins with "-", which a program would read as a flag.

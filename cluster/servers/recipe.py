@@ -22,6 +22,7 @@ PORTS_MAX: Final = 8
 PLACEHOLDER: Final = re.compile(r"\{(\{[A-Za-z][\w.-]*\})\}|\{([A-Za-z][\w.-]*)\}")
 """`{{name}}` is the text `{name}`. All other braces are plain text, because many configuration files have them."""
 ARGS: Final = "{args}"
+_READ_PORTS: Final = {"etcd": "peer", "kafka": "controller"}
 _NAME: Final = re.compile(r"[A-Za-z][\w-]{0,31}")
 
 Nodes = Literal["all", "first", "others"]
@@ -150,6 +151,8 @@ def _check(recipe: Recipe) -> None:
     ports = recipe.ports
     if not 1 <= len(set(filter(_NAME.fullmatch, ports))) == len(ports) <= PORTS_MAX:
         raise ValueError(f'ports: give 1 to {PORTS_MAX} different names, as in ["client", "peer"]')
+    if recipe.api and (needed := _READ_PORTS[recipe.api]) not in ports:
+        raise ValueError(f'ports: with api = "{recipe.api}", one must be named "{needed}"')
     for nodes in ("first", "others"):
         if not any(step.on in ("all", nodes) for step in recipe.run):
             raise ValueError(f'run: no command has on = "{nodes}" or "all"')

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from cluster.system.exits import UsageError
+from cluster.view import kafka
 from cluster.view.dlog import missing_records, repairs, stopped
 from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.progress import crossing_appends
@@ -92,6 +93,8 @@ class Conditions:
         late = [f"the broker {frame.names(x)} waits for its session" for x in frame.late_brokers()]
         if any(term.name == "caughtup" and term.needs_logs(frame) for term in self.terms):
             late += repairs(frame)
+        if kafka.is_real(frame) and not kafka.is_replicated(frame):
+            late.append(kafka.summary(frame))
         return stopped(frame) + missing_records(frame) + late if is_asked else []
 
     def missing(self, frame: ClusterFrame) -> str:

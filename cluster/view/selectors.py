@@ -196,12 +196,16 @@ def _leader(frame: view.frames.ClusterFrame, group: int) -> int:
 
 
 def _partition_leader(frame: view.frames.ClusterFrame, log: str, number: str | None) -> int:
-    from cluster.view import dlog
+    from cluster.view import dlog, kafka
 
+    if frame.kind.runs_server:
+        if number is None and any(x.number for x in kafka.partitions(frame) if x.topic == log):
+            raise _several(log)
+        return _of_real_kafka(lambda: kafka.leader_of(frame, log, int(number or 0)))
     everything = dlog.partitions(frame)
     rows = {row.number: row for row in everything if row.log == log}
     if number is None and any(rows):
-        raise UsageError(f"{log} has several partitions; name one, as in leader:{log}/0")
+        raise _several(log)
     row, name = rows.get(int(number or 0)), f"{log}/{number or 0}"
     if row is not None:
         sessions = frame.brokers
@@ -217,10 +221,24 @@ def _partition_leader(frame: view.frames.ClusterFrame, log: str, number: str | N
     raise NoPartitionLeaderError(Exit.FAILED, f"{problem}; see: raftdeck dlog ls")
 
 
+def _several(log: str) -> UsageError:
+    return UsageError(f"{log} has several partitions; name one, as in leader:{log}/0")
+
+
+def _of_real_kafka(find: Callable[[], int]) -> int:
+    try:
+        return find()
+    except LookupError as error:
+        raise NoPartitionLeaderError(Exit.FAILED, f"{error}; see: raftdeck status") from None
+
+
 def _coordinator(frame: view.frames.ClusterFrame, name: str) -> int:
     """As in Kafka, every name has a coordinator, also before its first use."""
     from cluster.view.brokers import coordinator
+    from cluster.view.kafka import coordinator_of
 
+    if frame.kind.runs_server:
+        return _of_real_kafka(lambda: coordinator_of(frame, name))
     if not (frame.kind.runs_raft and (able := frame.able_brokers())):
         raise CommandError(Exit.FAILED, f"no node can coordinate {name!r}; see: raftdeck status")
     return coordinator(name, able, frame.brokers)
@@ -229,7 +247,8 @@ def _coordinator(frame: view.frames.ClusterFrame, name: str) -> int:
 def _valid(frame: view.frames.ClusterFrame) -> str:
     names = frame.names.join(_all(frame), ", ")
     sets = ["leader", "leader:GROUP" if frame.groups > 1 else "leader:0"]
-    of_kafka = ["leader:TOPIC/PARTITION", "coordinator:NAME"] if frame.kind.runs_raft else []
+    has_topics = frame.kind.runs_raft or any(x.server and x.server.kafka for x in frame.nodes)
+    of_kafka = ["leader:TOPIC/PARTITION", "coordinator:NAME"] if has_topics else []
     return ", ".join(
         [
             names,

@@ -8,11 +8,12 @@ from itertools import product
 from math import ceil
 from typing import Final
 
-from cluster.view import dlog
+from cluster.view import dlog, kafka
 from cluster.view.brokers import NO_LEADER
 from cluster.view.frames import ClusterFrame
 from cluster.view.signs import UNKNOWN
 from cluster.view.tables import missing_brokers
+from dashboard.presenter.kafka import partitions_box
 from dashboard.presenter.panels import Column, advice, byte_size, labelled, table
 from dashboard.presenter.text import Row, Span, box, clip, scaled
 from dashboard.presenter.view import Picture, Scrolled, Size, View, nodes_shown
@@ -39,6 +40,8 @@ _NARROW: Final = 100
 def dlog_page(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     """Return two or three boxes of exactly `size`."""
     frame = picture.frame
+    if frame is not None and kafka.is_real(frame):
+        return partitions_box(frame, size, view.scroll)
     total = max((each.total for each in dlog.reports(frame).values()), default=0) if frame else 0
     if frame is None or not total:
         return box([_TITLE], _nothing(frame, view, size.width - 2) if frame else [], *size)

@@ -3,6 +3,41 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import Final
+
+GROUPS_TOPIC: Final = "__consumer_offsets"
+TRANSACTIONS_TOPIC: Final = "__transaction_state"
+
+
+@dataclass(frozen=True, slots=True)
+class KafkaPartition:
+    """A partition of a real Kafka. Without a leader, `leader` is 0."""
+
+    topic: str
+    number: int
+    leader: int
+    epoch: int
+    replicas: tuple[int, ...]
+    in_sync: tuple[int, ...]
+
+    @property
+    def is_internal(self) -> bool:
+        """Whether its leader is a coordinator."""
+        return self.topic in (GROUPS_TOPIC, TRANSACTIONS_TOPIC)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class KafkaSnapshot:
+    """What one real broker knows."""
+
+    brokers: tuple[int, ...] = ()
+    """Those that are not fenced."""
+    partitions: tuple[KafkaPartition, ...] = ()
+    total: int = 0
+    """The number of partitions, with those that are too many to list."""
+    transactional_ids: tuple[str, ...] = ()
+    """Those that this broker coordinates."""
+    has_more_ids: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -20,5 +55,6 @@ class ServerSnapshot:
     """Whether its recipe can tell a leader."""
     counted_ns: int = 0
     """The uptime at which the counters of its log were read."""
+    kafka: KafkaSnapshot | None = None
     bypasses: tuple[str, ...] = ()
     """Its connections to other nodes that go around the proxy, as sentences."""
