@@ -7,7 +7,7 @@ import random
 import re
 import sys
 import warnings
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final
@@ -21,11 +21,15 @@ from cluster.chaos.inspector import PRELUDE_MS
 from cluster.chaos.judges import Result
 from cluster.chaos.pool import Borrowed, ClusterPool, can_share
 from cluster.chaos.report import conclude
-from cluster.chaos.run import Run, run_scenario, spec_of
+from cluster.chaos.run import Run, for_nodes, run_scenario, server_of, spec_of
 from cluster.chaos.scenario import Scenario, check, load
+from cluster.chaos.servers.fitting import adapted
+from cluster.chaos.servers.settings import take_server
 from cluster.check.verdict import Finding, Verdict
 from cluster.local import LocalCluster
-from cluster.system.exits import UsageError
+from cluster.supervisor.children.processes import NodeProgram
+from cluster.system.endpoints import APIS
+from cluster.system.exits import UnsupportedFaultError, UsageError
 from cluster.system.text import printable
 from wal import SyncPolicy
 
@@ -59,6 +63,8 @@ class Deck:
     results: list[Result] = field(default_factory=list)
     pool: ClusterPool | None = field(default=None, kw_only=True)
     """Keeps the cluster of `shared=True` between tests. The pytest plugin has one for each process."""
+    real: bool = field(default=False, kw_only=True)
+    """Whether a cluster with etcd's or Kafka's API is the real server, unless the test says `real=False`."""
     _open: dict[Path, Evidence] = field(default_factory=dict, init=False, repr=False)
     """The runs whose `with` block has not ended."""
 
@@ -70,31 +76,36 @@ class Deck:
         workload: str | None = None,
         bin: Program | None = None,
         shared: bool = False,
+        real: bool | None = None,
+        server: Program | None = None,
+        properties: Mapping[str, object] | None = None,
         **settings: Any,
     ) -> Iterator[LocalCluster]:
         """Yield a cluster that is ready. At the end of the block it is healed, judged and stopped.
 
         A `workload` runs beside the test's own clients. `settings` are fields of `ClusterSpec`.
         With `bin`, the nodes are that program (docs/how-to/own-node.md).
+        With `real`, they are the real etcd or Kafka. `server` names a recipe or an installation, perhaps followed
+        by flags, and `properties` are further lines of its configuration (docs/how-to/test-real-servers.md).
         With `shared`, it is not stopped, but emptied for the next test (docs/how-to/test-your-program.md).
         Raises `VerdictError` if the verdict is not `pass`. An error of the block gets the report's path.
         """
         __tracebackhide__ = True
         if shared and self.pool is None:
             raise UsageError("shared=True needs the pytest fixture `raftdeck`; leave it out here")
-        shape = {"nodes": nodes, "groups": settings.get("groups", 1)}
-        traffic: dict[str, Any] = {"kind": workload or "register"}
-        if bin is not None:
-            shape["latency_ms"] = settings.get("latency_ms", 0)
-            traffic = {"kind": workload or "lin-kv", "concurrency": nodes}
-        tables = {"cluster": shape, "workload": traffic}
-        scenario = msgspec.convert({"title": _TITLE, "name": self.name, **tables}, Scenario)
-        check(scenario)
-        program = program_for(scenario, bin)
+        apis = [api for api in APIS if settings.get(api)]
+        server = self._server(apis, real, server, bin)
+        if server is None and properties:
+            raise UsageError("properties are for a real server; add real=True, or name a server")
+        real_nodes = None if server is None else take_server(server, properties, settings)
+        scenario = self._scenario({**settings, "nodes": nodes}, workload, bin, real_nodes)
+        program = real_nodes or program_for(scenario, bin)
         directory = new_directory(Path(self.out), self.name, self.seed)
         evidence = Evidence(scenario, self.seed, command=command_of(bin))
-        spec = replace(spec_of(scenario, self.seed, directory), **{"power_loss": True} | settings)
-        for warning in spec.idle_settings() if spec.realistic or spec.failover_ms else ():
+        defaults: dict[str, Any] = {"power_loss": not real_nodes, "server": scenario.cluster.server}
+        spec = replace(spec_of(scenario, self.seed, directory), **defaults | settings)
+        imitates = (spec.realistic or spec.failover_ms) and not real_nodes
+        for warning in spec.idle_settings() if imitates else ():
             warnings.warn(f"raftdeck: {warning}", stacklevel=3)
         pool = self.pool if shared and can_share(spec) and "data_dir" not in settings else None
         if pool is None and self.pool is not None:
@@ -125,26 +136,71 @@ class Deck:
             self._demand(conclude(directory))
 
     def etcd(
-        self, nodes: int = 3, **settings: Any
+        self, nodes: int = 3, *, real: bool | None = None, **settings: Any
     ) -> contextlib.AbstractContextManager[LocalCluster]:
         """As `cluster`, with etcd's API on free ports: see `LocalCluster.etcd_endpoints`."""
         defaults: dict[str, Any] = {"etcd": True, "etcd_port": 0, "wal": SyncPolicy()}
-        return self.cluster(nodes, **defaults | settings)
+        return self.cluster(nodes, real=real, **defaults | settings)
 
     def kafka(
-        self, nodes: int = 3, **settings: Any
+        self, nodes: int = 3, *, real: bool | None = None, **settings: Any
     ) -> contextlib.AbstractContextManager[LocalCluster]:
         """As `cluster`, with Kafka's API on free ports: see `LocalCluster.kafka_bootstrap`."""
         defaults: dict[str, Any] = {"kafka": True, "kafka_port": 0, "wal": SyncPolicy()}
-        return self.cluster(nodes, **defaults | settings)
+        return self.cluster(nodes, real=real, **defaults | settings)
 
-    def play(self, scenario: str | Path, *, bin: Program | None = None) -> Result:
+    def play(
+        self,
+        scenario: str | Path,
+        *,
+        bin: Program | None = None,
+        real: bool | None = None,
+        server: Program | None = None,
+    ) -> Result:
         """Run a scenario, by its name or file. Raises `VerdictError` if the verdict is not `pass`."""
         __tracebackhide__ = True
         found = load(scenario)
+        server = self._server([api for api in APIS if api == found.workload.api], real, server, bin)
+        program = None if server is None else take_server(server, None, {})
+        if real_server := server_of(program):
+            found = for_nodes(adapted(found, real_server[1]), program)
         check_apis(found)
         directory = new_directory(Path(self.out), found.name, self.seed)
-        return self._demand(run_scenario(found, self.seed, directory, bin=bin))
+        return self._demand(run_scenario(found, self.seed, directory, program=program, bin=bin))
+
+    def _server(
+        self, apis: Sequence[str], real: bool | None, server: Program | None, bin: Program | None
+    ) -> Program | None:
+        """Return the real server that a test gets, if any."""
+        if server is not None and (bin is not None or real is False):
+            raise UsageError("server names a real server, so leave out bin and real=False")
+        if server is not None or not (self.real and apis if real is None else real):
+            return server
+        if len(apis) > 1:
+            raise UnsupportedFaultError("no real server has the APIs of both etcd and Kafka")
+        if not apis:
+            raise UsageError('real=True needs an API: use .etcd() or .kafka(), or server="etcd"')
+        return apis[0]
+
+    def _scenario(
+        self,
+        settings: Mapping[str, Any],
+        workload: str | None,
+        bin: Program | None,
+        program: NodeProgram | None,
+    ) -> Scenario:
+        """Return a scenario without steps, for the judges and the report."""
+        shape = {"nodes": settings["nodes"], "groups": settings.get("groups", 1)}
+        traffic: dict[str, Any] = {"kind": workload or "register"}
+        if bin is not None:
+            shape["latency_ms"] = settings.get("latency_ms", 0)
+            traffic = {"kind": workload or "lin-kv", "concurrency": settings["nodes"]}
+        if server := server_of(program):
+            shape["server"] = server[0]
+        tables = {"cluster": shape, "workload": traffic}
+        scenario = msgspec.convert({"title": _TITLE, "name": self.name, **tables}, Scenario)
+        check(scenario)
+        return for_nodes(scenario, program) if workload else scenario
 
     @contextlib.contextmanager
     def _opened(self, directory: Path, evidence: Evidence) -> Iterator[None]:

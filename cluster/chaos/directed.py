@@ -294,7 +294,7 @@ class DirectedPlayer(Player):
         return str(breach or "")
 
     def _until(
-        self, condition: Callable[[], bool], seconds: float = STEP_TIMEOUT_S
+        self, condition: Callable[[], bool], seconds: float | None = STEP_TIMEOUT_S
     ) -> Generator[None, None, bool]:
         return (yield from super()._until(lambda: self._has_failed() or condition(), seconds))
 

@@ -19,7 +19,7 @@ from cluster.client.types import (
     RangeResult,
 )
 from cluster.system.endpoints import HOST
-from node.kv.commands import Operation, OutcomeCode
+from node.kv.commands import Opcode, Operation, OutcomeCode
 from node.kv.outcomes import Outcome
 
 TIMEOUT_S: Final = 1.0
@@ -54,10 +54,12 @@ class Gateway:
 
     def ask(self, path: str, **fields: bytes) -> dict[str, Any]:
         """Send a request. Raises `ClientError`."""
+        return self._send(path, _encoded(**fields))
+
+    def _send(self, path: str, body: dict[str, Any]) -> dict[str, Any]:
         target = self._target
         if self.takes_turns:
             self._target = (target + 1) % len(self.ports)
-        body = {name: b64encode(value).decode() for name, value in fields.items()}
         with contextlib.closing(
             http.client.HTTPConnection(HOST, self.ports[target], self.timeout_s)
         ) as link:
@@ -95,5 +97,21 @@ class Gateway:
         return RangeResult((int(answer["header"]["revision"]),), items, more=False)
 
     def batch(self, operations: Sequence[Operation]) -> Outcome:
-        """Refuse: its workloads need no transactions."""
-        raise DefiniteError("this client has no transactions")
+        """Compare and set several keys in one transaction."""
+        compares, puts = [], []
+        for operation in operations:
+            if operation.opcode != Opcode.CAS:
+                raise DefiniteError("this client's transactions can only compare and set")
+            key, expected, value = operation.body
+            if operation.flags:  # the key must be absent
+                compares.append({"target": "VERSION", "version": 0, **_encoded(key=key)})
+            else:
+                compares.append({"target": "VALUE", **_encoded(key=key, value=expected)})
+            puts.append({"request_put": _encoded(key=key, value=value)})
+        answer = self._send("kv/txn", {"compare": compares, "success": puts})
+        code = OutcomeCode.OK if answer.get("succeeded") else OutcomeCode.BATCH_ABORTED
+        return Outcome(code, int(answer["header"]["revision"]))
+
+
+def _encoded(**fields: bytes) -> dict[str, str]:
+    return {name: b64encode(value).decode() for name, value in fields.items()}

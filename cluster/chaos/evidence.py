@@ -157,13 +157,13 @@ class Evidence:
         (directory / FAULTS).write_bytes(msgspec.json.format(faults))
         (directory / EVIDENCE).write_bytes(msgspec.json.encode(replace(self, faults={})))
 
-    def save_recipe(self, directory: Path) -> None:
-        """Write the scenario, and a script that runs it again. Raises OSError."""
+    def save_recipe(self, directory: Path, *, ending: Sequence[str] = ()) -> None:
+        """Write the scenario, and a script that runs it again with `ending` as its last words. Raises OSError."""
         (directory / "scenario.toml").write_text(as_toml(self.scenario), encoding="utf-8")
         is_exact = self.system == SIMULATED
         how = "exactly" if is_exact else "with the same steps. The timing of real processes differs"
         options = f"--seed {self.seed}" + (" --simulated" if is_exact else "")
-        before = after = ""
+        before, after = "", f" {shlex.join(ending)}" if ending else ""
         if self.command:  # the program's path and arguments may be relative
             before = (
                 f'here=$(cd "$(dirname "$0")" && pwd)\ncd {shlex.quote(str(Path.cwd()))} || exit\n'

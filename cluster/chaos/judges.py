@@ -108,6 +108,7 @@ class Result:
     def notes(self) -> list[str]:
         """What the count of successful operations leaves out."""
         evidence, rate, notes = self.evidence, self.evidence.scenario.workload.rate, []
+        notes += filter(None, [evidence.scenario.changes])
         if self.profile.counts_requests and (others := other_outcomes(self.history)):
             is_free = evidence.scenario.invariants.availability_min is None and not self.problems
             notes.append(
@@ -133,6 +134,7 @@ class Result:
         evidence = self.evidence
         struck = sum(bool(fault.strikes) for fault in evidence.faults.values())
         line = f"{self.verdict:<7} {evidence.scenario.name}, seed {evidence.seed}:"
+        line += f" {evidence.system}," * evidence.scenario.kind.runs_server
         has_faults = evidence.faults or not self.profile.counts_requests
         line += f" {struck} of {len(evidence.faults)} faults struck" if has_faults else " no faults"
         if self.profile.counts_requests and self.history.operations:

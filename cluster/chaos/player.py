@@ -39,6 +39,8 @@ if TYPE_CHECKING:
 
 STEP_TIMEOUT_S: Final = 20.0
 """Timeout for the command of a step, and for what the step expects."""
+SERVER_TIMEOUT_S: Final = 90.0
+"""The same for real servers. A restart of Kafka takes a new JVM, the end of a session, and perhaps an election."""
 SILENCE_S: Final = 1.0
 """How long "no writes" watches."""
 SLOW_SILENCE_S: Final = 4.0
@@ -78,6 +80,10 @@ class Player:
     _fault: int = 0
     _delay: float = 0.0
 
+    @property
+    def _timeout_s(self) -> float:
+        return SERVER_TIMEOUT_S if self.evidence.scenario.kind.runs_server else STEP_TIMEOUT_S
+
     def play(self) -> Iterator[None]:
         """Play all steps, and wait for the end of the scenario. Stops at the first step that fails."""
         scenario = self.evidence.scenario
@@ -86,7 +92,7 @@ class Player:
             yield from self._wait_until_due(step.at, number)
             if not step.optional:
                 self._delay = max(self._delay, self.now() - step.at - _LATE_S)
-            elif self.now() > scenario.seconds + self._delay + STEP_TIMEOUT_S:
+            elif self.now() > scenario.seconds + self._delay + self._timeout_s:
                 self.evidence.left_out.append(step.do)
                 continue
             problem = yield from self.play_step(step, number)
@@ -118,7 +124,7 @@ class Player:
         self, step: Step, number: int
     ) -> Generator[None, None, CommandError | None]:
         """Run the command until it succeeds. Return the last error if it never does."""
-        deadline = self.now() + (_OPTIONAL_S if step.optional else STEP_TIMEOUT_S)
+        deadline = self.now() + (_OPTIONAL_S if step.optional else self._timeout_s)
         while True:
             try:
                 self._do(step, number)
@@ -172,30 +178,30 @@ class Player:
             )
             return "a write was acknowledged, but none was expected" if wrote else ""
         if what == "writes":
-            wrote = yield from self._wait_for_write(STEP_TIMEOUT_S)
-            return "" if wrote else f"no write was acknowledged within {STEP_TIMEOUT_S:.0f} s"
+            wrote = yield from self._wait_for_write(self._timeout_s)
+            return "" if wrote else f"no write was acknowledged within {self._timeout_s:.0f} s"
         if what == "strike":
             struck = yield from self._until(self._has_struck)
-            return "" if struck else f"the fault did not strike within {STEP_TIMEOUT_S:.0f} s"
+            return "" if struck else f"the fault did not strike within {self._timeout_s:.0f} s"
         if what.startswith("logs "):
             differences = parse_logs(what)
             same = yield from self._until(lambda: not differences(self.system.frame()))
             found = [] if same else differences(self.system.frame())
-            return f"not within {STEP_TIMEOUT_S:.0f} s: {'; '.join(found)}" if found else ""
+            return f"not within {self._timeout_s:.0f} s: {'; '.join(found)}" if found else ""
         conditions = parse_conditions(what)
         held = yield from self._until(lambda: conditions(self.system.frame()))
         if held:
             return ""
-        return f"not within {STEP_TIMEOUT_S:.0f} s: {conditions.missing(self.system.frame())}"
+        return f"not within {self._timeout_s:.0f} s: {conditions.missing(self.system.frame())}"
 
     def _has_struck(self) -> bool:
         """Tell whether the last fault has struck, or is over. A later check finds one that never did."""
         return all(one.strikes for one in self.system.frame().faults if one.number == self._fault)
 
     def _until(
-        self, condition: Callable[[], bool], seconds: float = STEP_TIMEOUT_S
+        self, condition: Callable[[], bool], seconds: float | None = None
     ) -> Generator[None, None, bool]:
-        deadline = self.now() + seconds
+        deadline = self.now() + (self._timeout_s if seconds is None else seconds)
         while not condition():
             if self.now() > deadline:
                 return False
@@ -223,7 +229,7 @@ class Player:
         scenario = self.evidence.scenario
         left_s = max(1, scenario.seconds - step.at)
         if parse_command(step.do).verb.duration == "limit":
-            left_s += STEP_TIMEOUT_S * (1 + sum(bool(one.expect) for one in scenario.step))
+            left_s += self._timeout_s * (1 + sum(bool(one.expect) for one in scenario.step))
         return {"for_ms": min(FOR_MS_MAX, round(1000 * left_s))}
 
     def _wait_for_write(self, seconds: float) -> Generator[None, None, bool]:

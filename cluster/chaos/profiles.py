@@ -21,11 +21,12 @@ from cluster.chaos.guests import judges as guests
 from cluster.chaos.guests.inspector import GuestInspector
 from cluster.chaos.inspector import Inspector
 from cluster.chaos.scenario import Scenario
+from cluster.chaos.servers import inspector as servers
 from cluster.check.budget import Budget
 from cluster.check.history import History
 from cluster.check.judge import Judgement
 from cluster.check.verdict import Finding
-from node.kinds import BUILT_IN, GUEST
+from node.kinds import BUILT_IN, GUEST, SERVER
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -72,6 +73,15 @@ _PROFILES: Final = {
         lists_culprits=True,
         idle_links_note=" (no node sent a message over the affected links in that time)",
         diagram_notes=("The messages of clients are left out.",),
+    ),
+    SERVER: Profile(
+        inspector=servers.ServerInspector,
+        judge_history=built_in.judge_history,
+        judge_nodes=servers.judge_nodes,
+        draw_elections=lambda *_: ([], 0),
+        draw_failure=lambda *_: [],
+        counts_requests=False,
+        lists_culprits=False,
     ),
 }
 

@@ -29,12 +29,15 @@ from cluster.chaos.player import heal_all
 from cluster.chaos.profiles import profile_of
 from cluster.chaos.report import conclude
 from cluster.chaos.scenario import Scenario, parse_command
+from cluster.chaos.servers.fitting import fitted
+from cluster.chaos.servers.settings import options_for
 from cluster.check.verdict import Finding, Verdict
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.supervisor.control import MessageFeed
 from cluster.system.closing import Closing
+from cluster.system.endpoints import Api
 from cluster.system.exits import CommandError, UnfitEnvironmentError, UsageError
 from cluster.system.features import require
 from cluster.system.names import NUMBERED
@@ -65,9 +68,11 @@ def run_scenario(
     program = program_for(scenario, bin) or program
     if cluster is not None and (scenario.kind.runs_program or cluster.spec.kind.runs_program):
         raise UsageError("a test of your own node needs new nodes that have no state: no --cluster")
+    server = program.server if program else None
+    scenario = for_nodes(scenario, program, cluster)
     check_features(scenario)
     evidence = Evidence(scenario, seed, command=command_of(bin))
-    evidence.save_recipe(directory)
+    evidence.save_recipe(directory, ending=options_for(server) if server else ())
     run: Run | None = None
     try:
         with contextlib.ExitStack() as stack:
@@ -88,6 +93,27 @@ def run_scenario(
         evidence.found.insert(0, Finding(KEPT_UP, Verdict.UNKNOWN, reason))
         evidence.save(directory)
     return conclude(directory)
+
+
+def for_nodes(
+    scenario: Scenario, program: NodeProgram | None, cluster: LocalCluster | None = None
+) -> Scenario:
+    """Fit a scenario to the real server of a program or a running cluster, if there is one. Raises `UsageError`."""
+    if server := server_of(program, cluster):
+        return fitted(scenario, *server)
+    if scenario.cluster.server:
+        raise UsageError(f"{scenario.name} is for a real server; name it with --server")
+    return scenario
+
+
+def server_of(
+    program: NodeProgram | None, cluster: LocalCluster | None = None
+) -> tuple[str, Api | None] | None:
+    """Return the name and the API of a real server; None for other nodes."""
+    if cluster is not None and cluster.spec.server:
+        return cluster.spec.server, next(iter(cluster.spec.apis), None)
+    server = program.server if program else None
+    return (server.name, server.recipe.api) if server else None
 
 
 def check_features(scenario: Scenario) -> list[str]:
@@ -125,9 +151,14 @@ def spec_of(scenario: Scenario, seed: int, directory: Path) -> ClusterSpec:
     """Return the cluster of a scenario. Its name is unique, so that many can run at once."""
     shape = scenario.cluster
     segment_bytes = shape.segment_kib << 10
+    name, data_dir = f"test-{secrets.token_hex(4)}", directory / "data"
+    if scenario.kind.runs_server:
+        return ClusterSpec(
+            name=name, data_dir=data_dir, nodes=shape.nodes, etcd_port=0, kafka_port=0
+        )
     spec = ClusterSpec(
-        name=f"test-{secrets.token_hex(4)}",
-        data_dir=directory / "data",
+        name=name,
+        data_dir=data_dir,
         nodes=shape.nodes,
         guests=scenario.kind.runs_program,
         latency_ms=shape.latency_ms,
@@ -243,6 +274,8 @@ class Run(Closing):
         sample = evidence.sample(frame)
         processes = {NUMBERED(part.node): part.process for part in frame.nodes if part.fresh}
         pids = {name: process.pid for name, process in processes.items() if not process.host}
+        if frame.kind.runs_server:  # these are the hosts, which say nothing about the servers
+            pids = {}
         for name, truth in processes.items():
             if truth.host and truth.rss_bytes:
                 sample.memory_mb[name] = round(truth.rss_bytes / 1e6, 1)

@@ -50,7 +50,7 @@ from node.config import (
     NODES_MAX,
 )
 from node.faults import FOR_MS_MAX, NEEDS_POWER_LOSS
-from node.kinds import BUILT_IN, GUEST, NodeKind
+from node.kinds import BUILT_IN, GUEST, SERVER, NodeKind
 from wal.common.quantities import is_unit
 from wal.faults.draws import Stream
 
@@ -76,8 +76,12 @@ _NOT_OF_GUESTS: Final = {
     "workload": ("keys", "skew", "value_bytes", "input", "api"),
 }  # fmt: skip
 """By table, the keys that only one kind of node can follow."""
-_FOREIGN_KEYS: Final = {BUILT_IN: _OF_GUESTS, GUEST: _NOT_OF_GUESTS}
-_TITLES: Final = {BUILT_IN: "raftdeck's own nodes", GUEST: "your own node (--bin)"}
+_FOREIGN_KEYS: Final = {BUILT_IN: _OF_GUESTS, GUEST: _NOT_OF_GUESTS, SERVER: _OF_GUESTS}
+_TITLES: Final = {
+    BUILT_IN: "raftdeck's own nodes",
+    GUEST: "your own node (--bin)",
+    SERVER: SERVER.title,
+}
 
 
 class _Table(Struct, frozen=True, forbid_unknown_fields=True):
@@ -107,6 +111,8 @@ class ScenarioCluster(_Table, frozen=True):
     realistic: bool = False
     failover_ms: Annotated[int, Meta(ge=0, le=BROKER_SESSION_MS)] = 0
     """Both are as for `raftdeck up`, and need `workload.api`."""
+    server: str = ""
+    """The name of the real server of a run. It is only a label: `--server` chooses the program."""
 
 
 class Traffic(_Table, frozen=True):
@@ -199,11 +205,15 @@ class Scenario(_Table, frozen=True):
     nemesis: Nemesis = Nemesis()
     hint: str = ""
     """Advice that is shown if the verdict is not `pass`."""
+    changes: str = ""
+    """What raftdeck has changed for a real server. It is shown with the verdict."""
 
     @property
     def kind(self) -> NodeKind:
         """The kind of node that its workload is for. Every other difference follows from this choice."""
-        return GUEST if self.workload.kind in GUEST_WORKLOADS else BUILT_IN
+        if self.workload.kind in GUEST_WORKLOADS:
+            return GUEST
+        return SERVER if self.cluster.server else BUILT_IN
 
     @property
     def has_guests(self) -> bool:
@@ -427,7 +437,7 @@ def _check_workload(traffic: Traffic, groups: int) -> None:
 def _check_kind_of_nodes(scenario: Scenario) -> None:
     """Refuse the settings and faults that the scenario's nodes would ignore."""
     has = _TITLES[scenario.kind]
-    (needs,) = set(_TITLES.values()) - {has}
+    needs = _TITLES[BUILT_IN if scenario.kind.runs_program else GUEST]
     for table, keys in _FOREIGN_KEYS[scenario.kind].items():
         given = getattr(scenario, table)
         for key in keys:

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import random
 import sys
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -33,6 +33,29 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     group = parser.getgroup("raftdeck")
     group.addoption("--raftdeck-seed", type=int, metavar="N", help="seed of all clusters [random]")
     group.addoption("--raftdeck-out", type=Path, metavar="DIR", help="keep reports here [tmp_path]")
+    group.addoption(
+        "--raftdeck-real",
+        action="store_true",
+        help="run the real etcd and Kafka, and skip the tests whose faults cannot work on them",
+    )
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_runtest_makereport(
+    item: pytest.Item, call: pytest.CallInfo[object]
+) -> Generator[None, object, None]:
+    """With --raftdeck-real, turn the refusal of a fault into a skip."""
+    if call.excinfo is not None and item in _DECKS and _DECKS[item].real:
+        from cluster.system.exits import UnsupportedFaultError
+
+        error = call.excinfo.value
+        while isinstance(error, BaseExceptionGroup) and len(error.exceptions) == 1:
+            error = error.exceptions[0]
+        if isinstance(error, UnsupportedFaultError):
+            call.excinfo = pytest.CallInfo.from_call(
+                lambda: pytest.skip(str(error)), call.when
+            ).excinfo
+    yield
 
 
 def pytest_exception_interact(node: object, call: pytest.CallInfo[object]) -> None:
@@ -57,6 +80,7 @@ def raftdeck(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Deck]:
     """Start real clusters that a test can break: `raftdeck.cluster(5)`, `.etcd(3)`, `.kafka(3)`, `.play(FILE)`.
 
     With `shared=True`, tests use the same cluster, which is emptied in between.
+    With `real=True`, `.etcd` and `.kafka` run the real server.
     """
     if problems := hidden() or shared():
         text = f"the fixture `raftdeck` cannot work here: {'; '.join(problems)}; {REMEDY}"
@@ -69,6 +93,7 @@ def raftdeck(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Deck]:
     directory = request.config.invocation_params.dir / (out or tmp_path)
     pool, failures = request.getfixturevalue("_raftdeck_pool"), request.session.testsfailed
     deck = _DECKS[request.node] = Deck(directory, request.node.name, seed, pool=pool)
+    deck.real = request.config.getoption("--raftdeck-real")
     yield deck
     del _DECKS[request.node]
     if request.session.testsfailed > failures:

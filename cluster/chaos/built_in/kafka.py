@@ -4,11 +4,18 @@ from __future__ import annotations
 
 import contextlib
 import threading
+import time
 from collections.abc import Callable
 from concurrent.futures import Future
 from typing import Any, Final
 
-from kafka import ConsumerRebalanceListener, KafkaConsumer, KafkaProducer, TopicPartition
+from kafka import (
+    ConsumerRebalanceListener,
+    KafkaAdminClient,
+    KafkaConsumer,
+    KafkaProducer,
+    TopicPartition,
+)
 from kafka.errors import KafkaError
 
 from cluster.chaos.built_in.transport import Rows, read_log
@@ -23,6 +30,8 @@ TIMEOUT_MS: Final = 2_000
 """For a request. The library's default of 30 s would outlast most scenarios."""
 SESSION_MS: Final = 6_000
 """For a transaction, and for the member of the group."""
+STALL_S: Final = 45
+"""For the last read from a real Kafka, which looks for expired transactions every 10 s."""
 _POLL_MS: Final = 10
 
 
@@ -54,16 +63,19 @@ class KafkaTransport(Transport):
     """Each record has a transaction of its own. A producer is replaced after any error.
 
     At the end, raftdeck's own consumer and a new one of Kafka read the whole log, and so check each other.
+    A real Kafka has only the second.
     """
 
     def __init__(self, cluster: LocalCluster) -> None:
-        self._endpoints = cluster.endpoints()
         self._servers = cluster.kafka_bootstrap()
-        self._topic = ""
+        self._topic, self._partitions = "", 0
         self._producers: dict[str, Any] = {}
         self._discarded: set[str] = set()
         self._open = contextlib.ExitStack()
-        self._admin = self._open.enter_context(Admin(self._endpoints, 60))
+        self._admin: Admin | None = None
+        if cluster.spec.kind.serves_clients:
+            self._endpoints = cluster.endpoints()
+            self._admin = self._open.enter_context(Admin(self._endpoints, 60))
 
     def call(self, workload: Workload, client: Client, request: Any) -> Any:
         """See `Transport`."""
@@ -86,8 +98,11 @@ class KafkaTransport(Transport):
 
     def _create(self, topic: str, partitions: int) -> None:
         """Create the topic. The group has its name, and each transactional id adds a number to it."""
-        self._topic = topic
-        self._admin.create(topic, partitions)
+        self._topic, self._partitions = topic, partitions
+        if self._admin is None:
+            create_topic(self._servers, topic, partitions)
+        else:
+            self._admin.create(topic, partitions)
         self._member = KafkaConsumer(
             bootstrap_servers=self._servers, group_id=topic, isolation_level="read_committed",
             enable_auto_commit=False, auto_offset_reset="earliest", session_timeout_ms=SESSION_MS,
@@ -127,11 +142,36 @@ class KafkaTransport(Transport):
 
     def _read_all(self) -> Rows:
         # A transaction of a discarded producer would hide all later records.
+        if self._admin is None:
+            return self._read_from_brokers()
         for name in self._discarded:
             self._admin.session.run(self._admin.transactions.expire, name)
         rows = read_log(self._endpoints, self._topic)
         self._fetch_all(rows)
         return rows
+
+    def _read_from_brokers(self) -> Rows:
+        """Read up to the high watermarks. The stable offsets can lag behind an acknowledged commit."""
+        every = [TopicPartition(self._topic, number) for number in range(self._partitions)]
+        records, deadline = [], time.monotonic() + STALL_S
+        try:
+            with KafkaConsumer(bootstrap_servers=self._servers) as consumer:
+                ends = consumer.end_offsets(every)
+            with KafkaConsumer(
+                bootstrap_servers=self._servers, isolation_level="read_committed"
+            ) as consumer:
+                consumer.assign(every)
+                for each in every:
+                    consumer.seek(each, 0)
+                while any(consumer.position(each) < ends[each] for each in every):
+                    if polled := [x for some in consumer.poll(100).values() for x in some]:
+                        records += polled
+                        deadline = time.monotonic() + STALL_S
+                    elif time.monotonic() > deadline:
+                        raise DefiniteError("a Kafka consumer did not reach the end of the log")
+        except KafkaError as error:
+            raise DefiniteError(repr(error)) from None
+        return _rows(records)
 
     def _poll(self) -> Rows:
         try:
@@ -140,7 +180,7 @@ class KafkaTransport(Transport):
             raise DefiniteError(repr(error)) from None
         records = [record for some in polled.values() for record in some]
         self._positions.following |= {x.partition: x.offset + 1 for x in records}
-        return tuple((x.partition, x.offset, 0, int(x.key), int(x.value)) for x in records)
+        return _rows(records)
 
     def _fetch_all(self, rows: Rows) -> None:
         """Raise `DefiniteError` unless a new Kafka consumer gets all these records too."""
@@ -158,6 +198,19 @@ class KafkaTransport(Transport):
             raise DefiniteError(repr(error)) from None
         if unread:
             raise DefiniteError(f"a Kafka consumer did not get {len(unread):,} records of the log")
+
+
+def create_topic(servers: str, topic: str, partitions: int) -> None:
+    """Create a topic with the brokers' default number of replicas. Raises `IndefiniteError`."""
+    try:
+        with contextlib.closing(KafkaAdminClient(bootstrap_servers=servers)) as admin:
+            admin.create_topics({topic: {"num_partitions": partitions}}, wait_for_metadata=True)
+    except KafkaError as error:
+        raise IndefiniteError(repr(error)) from None
+
+
+def _rows(records: list[Any]) -> Rows:
+    return tuple((x.partition, x.offset, 0, int(x.key), int(x.value)) for x in records)
 
 
 def _with_timeout(work: Callable[[], object]) -> None:

@@ -29,8 +29,14 @@ from cluster.chaos.scenario import (
     warnings,
 )
 from cluster.check.verdict import Verdict
-from cluster.system.exits import CommandError, Exit, is_interrupt, is_of_output
-from dashboard.cli.common import completers, guests
+from cluster.system.exits import (
+    CommandError,
+    Exit,
+    UnsupportedFaultError,
+    is_interrupt,
+    is_of_output,
+)
+from dashboard.cli.common import completers, guests, servers
 from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import json_option, on_option
@@ -48,6 +54,7 @@ if TYPE_CHECKING:
     example="raftdeck test --list\nraftdeck test one-way-leader\n"
     "raftdeck test all --junit results.xml\nraftdeck test random --seconds 900\n"
     "raftdeck test mine.toml --simulated --repeat 100\n"
+    "raftdeck test pause-leader-read --server etcd\n"
     "raftdeck test own-raft --bin ./my_raft.py --junit results.xml\n"
     "raftdeck test --bin ./node.py -w lin-kv --time-limit 20 --nemesis partition,kill",
 )
@@ -133,6 +140,7 @@ if TYPE_CHECKING:
     metavar="FILE",
     help="Also write the verdicts as JUnit XML.",
 )
+@servers.server_options
 @guests.program_options
 @guests.test_options
 @on_option("the nodes")
@@ -146,10 +154,13 @@ def test(wanted: tuple[str, ...], *, listing: bool, as_json: bool, **given: Any)
     needed. Arguments after -- go to the program. See docs/how-to/own-node.md. The name own-raft runs all
     stages for your own Raft, and then fixed seeds of the simulator.
 
+    With --server, the nodes are the real etcd or Kafka. See docs/how-to/test-real-servers.md.
+
     Exit codes: 0 pass, 1 fail, 2 a wrong file or option, 3 unknown (a fault had no effect, for example).
     """
     if listing:
         return _list(as_json=as_json)
+    given["real_nodes"] = servers.take_server(given)
     given["command"] = guests.command_of(given)
     given["is_graded"] = any(map(_is_track, wanted))
     if given["is_graded"] and given["first"] is None:
@@ -165,6 +176,8 @@ def test(wanted: tuple[str, ...], *, listing: bool, as_json: bool, **given: Any)
     scenarios = [one for name in wanted for one in _chosen(name, given, cluster)]
     if not wanted:
         scenarios = [guests.scenario_of_flags(given)]
+    if not scenarios:
+        raise CommandError(Exit.USAGE, "no scenario fits these options")
     guests.check_program(scenarios, given["command"])
     if given["simulated"]:
         from cluster.sim.scenario import differences
@@ -197,6 +210,9 @@ def _check_options(wanted: Sequence[str], given: dict[str, Any]) -> None:
     """Raise `CommandError` if the options do not fit together."""
     if given["command"] and (given["simulated"] or given["running"] or given["on"]):
         text = "--bin starts new processes on this machine: no --simulated, --cluster or --on"
+        raise CommandError(Exit.USAGE, text)
+    if given["real_nodes"] and any(given[x] for x in ("simulated", "running", "on", "engine")):
+        text = "--server starts real servers on this machine: no --simulated, --cluster, --on or --engine"
         raise CommandError(Exit.USAGE, text)
     if not wanted and not given["command"]:
         text = "name a scenario, a file, or all; see: raftdeck test --list"
@@ -258,9 +274,13 @@ def _loaded(name: str, given: dict[str, Any]) -> list[Scenario]:
 
 def _chosen(name: str, given: dict[str, Any], cluster: LocalCluster | None) -> list[Scenario]:
     """Return the scenarios of one argument, with the options applied."""
-    chosen = []
+    from cluster.chaos.run import for_nodes, server_of
+    from cluster.chaos.servers.fitting import adapted
+
+    chosen, server = [], server_of(given["real_nodes"], cluster)
     traffic = {key: given[key] for key in ("kind", "rate") if given[key] is not None}
-    for found in _loaded(name, given):
+    for loaded in _loaded(name, given):
+        found = adapted(loaded, server[1]) if server else loaded
         shape = replace(
             found.cluster,
             nodes=given["size"] or found.cluster.nodes,
@@ -293,9 +313,11 @@ def _chosen(name: str, given: dict[str, Any], cluster: LocalCluster | None) -> l
             found, mix=mix, cluster=shape, workload=replace(found.workload, **traffic)
         )
         try:
-            scenario = guests.with_flags(scenario, given)
+            scenario = for_nodes(guests.with_flags(scenario, given), given["real_nodes"], cluster)
         except CommandError as error:
-            if name != "all" or not scenario.kind.runs_program:
+            if name != "all" or not (
+                scenario.kind.runs_program or isinstance(error, UnsupportedFaultError)
+            ):
                 raise
             note(f"left out: {found.name}: {error}")
             continue
@@ -330,6 +352,7 @@ def _run_all(
         else partial(
             run_scenario,
             cluster=cluster,
+            program=given["real_nodes"],
             on=given["on"],
             bin=given["command"],
             log=guests.logged(given),

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from random import Random
-from typing import Final
+from typing import ClassVar, Final
 
 from cluster.chaos.workloads.base import Routine
 from cluster.chaos.workloads.requests import Batch
@@ -20,6 +21,7 @@ class Bank(StoreWorkload):
     model = "bank"
     requests = "transfers, and reads of all accounts"
     promise = "No transaction is partly applied."
+    apis: ClassVar[Collection[str]] = ("raftdeck", "etcd")
     needs_one_group = True
     needs_few_keys = True
 

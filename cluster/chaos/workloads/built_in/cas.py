@@ -16,7 +16,6 @@ class CompareAndSet(Register):
 
     model = "cas"
     requests = "compare-and-set and reads of single keys"
-    apis = ("raftdeck",)
 
     def change(self, rng: Random) -> Routine[bool]:
         """Read a register, and replace that value."""

@@ -17,6 +17,7 @@ class ListAppend(StoreWorkload):
     model = "list-append"
     requests = "transactions that read one list and append to another"
     promise = "The transactions fit a serial order."
+    apis = ("raftdeck", "etcd")
     needs_one_group = True
     needs_few_keys = True
 

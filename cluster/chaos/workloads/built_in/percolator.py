@@ -16,6 +16,7 @@ from node.kv.outcomes import Outcome
 class PercolatorBank(Bank):
     """The bank, in transactions with snapshot isolation. Its accounts may be in different groups."""
 
+    apis = ("raftdeck",)
     requests = "transfers across groups"
     promise = "Each transaction reads a snapshot, and none is partly applied."
     needs_one_group = False

@@ -1,0 +1,122 @@
+"""Turns a scenario into one for a real server, and says what that changes.
+
+A user's scenario runs as it is written, or is refused. Those that come with raftdeck were written for nodes that fail
+over in 0.3 s, so they are stretched. They also lose their faults of clocks, which only sharpen their other faults.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from msgspec.structs import replace
+
+from cluster.chaos.scenario import (
+    Scenario,
+    ScenarioCluster,
+    Step,
+    check,
+    load,
+    names,
+    parse_command,
+)
+from cluster.chaos.workloads import WORKLOADS
+from cluster.faults.guests import check_fits
+from cluster.system.endpoints import Api
+from cluster.system.exits import UnsupportedFaultError, UsageError
+from node.kinds import SERVER
+
+_STRETCH: Final = {"etcd": 2, "kafka": 5}
+"""etcd elects a leader after 1 to 2 s, and Kafka fences a broker after 9 s."""
+_KAFKA_TRAFFIC: Final = {"kind": "log", "rate": 20, "concurrency": 4}
+"""Each record has a transaction of its own."""
+_KEPT: Final = "nodes", "nodes_min", "realistic"
+
+
+def adapted(scenario: Scenario, api: Api | None) -> Scenario:
+    """Adapt a scenario that comes with raftdeck. Any other stays as it is."""
+    if api is None or scenario.name not in names() or scenario != load(scenario.name):
+        return scenario
+    changes = [f"left out: {x.do}" for x in scenario.step if x.do.startswith("clock ")]
+    scenario = replace(scenario, step=tuple(_without_clocks(scenario.step)))
+    if api == "kafka":
+        if (kind := scenario.workload.kind) != "log":
+            changes.append(f"the workload log replaces {kind}")
+        shape = replace(scenario.cluster, nodes=max(3, scenario.cluster.nodes_min))
+        traffic = replace(scenario.workload, **_KAFKA_TRAFFIC)
+        scenario = replace(scenario, cluster=shape, workload=traffic)
+    return _noting(scenario.lasting(_STRETCH[api] * scenario.seconds), changes)
+
+
+def fitted(scenario: Scenario, server: str, api: Api | None) -> Scenario:
+    """Return the scenario for a server. Raises `UnsupportedFaultError` or `UsageError`."""
+    if api is None:
+        raise UsageError(
+            f"no workload speaks the protocol of {server}; test it with your own client, in"
+            " `with raftdeck.cluster(3, server=RECIPE)` (docs/how-to/test-real-servers.md)"
+        )
+    if problem := next(_obstacles(scenario, api), ""):
+        raise UnsupportedFaultError(problem)
+    given, limits = scenario.cluster, scenario.invariants
+    shape = ScenarioCluster(server=server, **{key: getattr(given, key) for key in _KEPT})
+    keys = [key for key in shape.__struct_fields__ if key != "server"]
+    unused = [f"cluster.{key}" for key in keys if getattr(given, key) != getattr(shape, key)]
+    unmeasured = dict.fromkeys(("memory_mb_max", "descriptors_max"))
+    unused += [f"invariants.{key}" for key in unmeasured if getattr(limits, key) is not None]
+    mix = {line: weight for line, weight in scenario.mix.items() if not _refusal(line)}
+    unused += dict.fromkeys(parse_command(x).verb.command for x in scenario.mix if x not in mix)
+    scenario = replace(
+        scenario,
+        cluster=shape,
+        workload=replace(scenario.workload, api=api),
+        invariants=replace(limits, **unmeasured),
+        mix=mix,
+    )
+    check(scenario)
+    return _noting(scenario, [f"left out: {', '.join(unused)}"] if unused else [])
+
+
+def _noting(scenario: Scenario, changes: list[str]) -> Scenario:
+    return replace(scenario, changes="; ".join(filter(None, [scenario.changes, *changes])))
+
+
+def _obstacles(scenario: Scenario, api: Api) -> Iterator[str]:
+    yield from filter(None, (_refusal(step.do) for step in scenario.step if step.do))
+    drawn = replace(scenario, step=(), mix={}, seconds=20 * scenario.nemesis.interval_s)
+    yield from filter(None, (_refusal(step.do) for step in drawn.steps_of(0)))
+    if all(refusals := [_refusal(line) for line in scenario.mix]):
+        yield from refusals
+    if scenario.cluster.hold or any(step.expect.startswith("logs ") for step in scenario.step):
+        yield "raftdeck cannot hold the messages of a real server, or read its log"
+    traffic = scenario.workload
+    if traffic.api not in ("raftdeck", api):
+        yield f'workload.api is "{traffic.api}", but the server speaks {api}'
+    if api not in WORKLOADS[traffic.kind].apis:
+        able = ", ".join(name for name, one in WORKLOADS.items() if api in one.apis)
+        yield f"the workload {traffic.kind} does not speak {api}'s API; these do: {able}"
+
+
+def _refusal(line: str) -> str:
+    verb, _, options = parse_command(line)
+    try:
+        check_fits(verb, options, SERVER)
+    except UsageError as error:
+        return str(error)
+    return ""
+
+
+def _without_clocks(steps: tuple[Step, ...]) -> Iterator[Step]:
+    """Where such a step names its nodes, the next step that uses the name selects them."""
+    selectors: dict[str, str] = {}
+    for step in steps:
+        if not step.do:
+            yield step
+            continue
+        verb, selector, options = parse_command(step.do)
+        if verb.group == "clock":
+            selectors[step.name] = selector
+            yield Step(at=step.at, expect="" if step.expect == "strike" else step.expect)
+        elif selector in selectors:
+            yield replace(step, do=verb.line(selectors.pop(selector), options), name=selector)
+        else:
+            yield step
