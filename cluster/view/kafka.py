@@ -7,6 +7,7 @@ node of the active controller counts.
 from __future__ import annotations
 
 import struct
+from collections import Counter
 from typing import Final
 
 from cluster.system.suggestions import did_you_mean
@@ -100,13 +101,23 @@ def leader_of(frame: ClusterFrame, topic: str, number: int) -> int:
 
 def coordinator_of(frame: ClusterFrame, name: str) -> int:
     """Return the coordinator of a transactional id that is in use, or else of a group. Raises LookupError."""
-    reports = _reports(frame).values()
-    is_transactional = any(name in report.transactional_ids for report in reports)
-    if not is_transactional and any(report.has_more_ids for report in reports):
-        raise LookupError(f"there are too many transactional ids to tell whether {name!r} is one")
-    topic = TRANSACTIONS_TOPIC if is_transactional else GROUPS_TOPIC
-    count = sum(row.topic == topic for row in partitions(frame))
-    return leader_of(frame, topic, _java_hash(name) % max(1, count))
+    reports, counts = _reports(frame), Counter(row.topic for row in partitions(frame))
+
+    def leader_in(topic: str) -> int:
+        return leader_of(frame, topic, _java_hash(name) % max(1, counts[topic]))
+
+    if not counts[TRANSACTIONS_TOPIC]:
+        return leader_in(GROUPS_TOPIC)
+    node = leader_in(TRANSACTIONS_TOPIC)
+    if any(name in x.transactional_ids for x in reports.values()) or node == leader_in(
+        GROUPS_TOPIC
+    ):
+        return node
+    if node not in reports or reports[node].has_more_ids:
+        raise LookupError(
+            f"{frame.names(node)} does not tell whether {name!r} is a transactional id"
+        )
+    return leader_in(GROUPS_TOPIC)
 
 
 def _java_hash(text: str) -> int:
