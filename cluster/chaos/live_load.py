@@ -13,6 +13,7 @@ from typing import Final
 
 import msgspec
 
+from cluster.load.etcd import EtcdTarget
 from cluster.load.guard import LoadGuard
 from cluster.load.live import LiveLoad, OwnTarget, Target
 from cluster.local import ACT_TIMEOUT_S, LocalCluster
@@ -25,6 +26,8 @@ REPORT_S: Final = 0.1
 
 def target_of(cluster: LocalCluster) -> Target:
     """Connect to what the load writes to. Raises `CommandError`."""
+    if cluster.spec.kind.runs_server:
+        return EtcdTarget(list(cluster.etcd_endpoints().values()))
     return OwnTarget(cluster.client())
 
 

@@ -6,7 +6,7 @@ import re
 import shlex
 from collections.abc import Iterator
 from pathlib import Path, PurePosixPath
-from typing import Annotated, Final, Literal
+from typing import Annotated, Final, Literal, TypeVar
 
 import msgspec
 
@@ -25,6 +25,7 @@ ARGS: Final = "{args}"
 _READ_PORTS: Final = {"etcd": "peer", "kafka": "controller"}
 _NAME: Final = re.compile(r"[A-Za-z][\w-]{0,31}")
 
+T = TypeVar("T")
 Nodes = Literal["all", "first", "others"]
 Words = str | tuple[str, ...]
 
@@ -134,17 +135,22 @@ def read_recipe(path: Path) -> Recipe:
     try:
         if isinstance(lists := document.get("lists"), dict):
             for name, table in lists.items():
-                prepared(table, NodeList, f"lists.{name}")
-        recipe = msgspec.convert(prepared(document, Recipe), Recipe)
+                _converted(table, NodeList, f"lists.{name}")
+        recipe = _converted(document, Recipe, "")
         _check(recipe)
-    except msgspec.ValidationError as error:
-        problem, _, place = str(error).replace("`", "").partition(" - at $.")
-        place = re.sub(r"\[(\d+)\]\.?", lambda item: f" {int(item[1]) + 1} ", place).strip()
-        problem = problem.replace("Object missing required field", "missing key")
-        raise UsageError(": ".join(filter(None, (str(path), place, problem)))) from None
     except ValueError as error:
         raise UsageError(f"{path}: {error}") from None
     return recipe
+
+
+def _converted(table: object, kind: type[T], place: str) -> T:
+    try:
+        return msgspec.convert(prepared(table, kind, place), kind)
+    except msgspec.ValidationError as error:
+        problem, _, inner = str(error).replace("`", "").partition(" - at $")
+        place += re.sub(r"\[(\d+)\]\.?", lambda item: f" {int(item[1]) + 1} ", inner)
+        problem = problem.replace("Object missing required field", "missing key")
+        raise ValueError(f"{place.strip('. ')}: {problem}".removeprefix(": ")) from None
 
 
 def _check(recipe: Recipe) -> None:
@@ -153,6 +159,8 @@ def _check(recipe: Recipe) -> None:
         raise ValueError(f'ports: give 1 to {PORTS_MAX} different names, as in ["client", "peer"]')
     if recipe.api and (needed := _READ_PORTS[recipe.api]) not in ports:
         raise ValueError(f'ports: with api = "{recipe.api}", one must be named "{needed}"')
+    if recipe.api == "etcd" and "peer" not in ports:
+        raise ValueError('ports: api = "etcd" needs one named peer')
     for nodes in ("first", "others"):
         if not any(step.on in ("all", nodes) for step in recipe.run):
             raise ValueError(f'run: no command has on = "{nodes}" or "all"')

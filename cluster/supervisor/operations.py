@@ -224,6 +224,11 @@ class Operations:
         chosen = [node for node in nodes if node in self.processes]
         if verb in ("stop", "restart") and self.spec.broker_session_ms:
             yield from together([self._prepare_stop(node) for node in chosen])
+        if verb == "stop" and self.spec.kind.runs_server and self.spec.etcd:
+            # etcd's leader would wait 7 s to hand over to a member that is stopping too.
+            leader = self.observer.newest_frame(os.getpid()).leader()
+            yield from together([self.stop(x) for x in chosen if x != leader])
+            chosen = [x for x in chosen if x == leader]
         return (yield from together([runs[verb](x) for x in chosen if x in self.processes]))
 
     def _prepare_stop(self, node: int) -> Operation:

@@ -113,6 +113,8 @@ class NodeFrame:
     """The groups whose leader waits for this follower in vain (`cluster.view.progress`)."""
     last_groups: tuple[GroupSnapshot, ...] = field(default=(), kw_only=True)
     """While there is no `snapshot`: the groups as an earlier process of the node last reported them."""
+    last_known: tuple[str, ...] | None = field(default=None, kw_only=True)
+    """With a real server: the `ServerSnapshot.known` of `last_groups`."""
 
     @property
     def fresh(self) -> bool:
@@ -130,7 +132,13 @@ class NodeFrame:
 
     def knows(self, figure: str) -> bool:
         """Tell whether a figure of its status is true. A real server reports only some (`ServerSnapshot.known`)."""
-        return self.server is None or figure in self.server.known
+        known = self.server.known if self.server else self.last_known
+        return known is None or figure in known
+
+    def figure(self, name: str, group: int = 0) -> int | None:
+        """Return a number of `last_group`, such as "term"; None if the node has not reported it."""
+        state = self.last_group(group)
+        return getattr(state, name) if state is not None and self.knows(name) else None
 
     def group(self, group: int = 0) -> GroupSnapshot | None:
         """Return the newest known state of a group on this node, whatever its age."""
@@ -281,11 +289,11 @@ class ClusterFrame:
         A frozen or cut-off leader of an older term may still claim to lead. It does not count.
         """
         claims = [
-            (state.term, part.node)
+            (state.term, part.server.leads_since_ns if part.server else 0, part.node)
             for part in self.nodes
             if part.fresh and (state := part.group(group)) is not None and state.role == "leader"
         ]
-        return max(claims)[1] if claims else None
+        return max(claims)[-1] if claims else None
 
     def following(self, group: int = 0) -> tuple[int, ...]:
         """Return the nodes that run, answer, and follow (or are) the leader in its term.

@@ -95,7 +95,7 @@ EVENTS: Final[Mapping[str, tuple[str, str]]] = {
     "frozen": ("‖", "frozen"), "thawed": ("▸", "text"), "forced": ("!", "bad"), "fault": ("!", "bad"),
     "fault bites": ("!", "bad"), "power cut": ("!", "bad"), "healed": ("✓", "text"), "hindered": ("!", "warn"),
     "removed": ("✖", "text"), "voter": ("•", "text"), "refused": ("•", "candidate"), "repaired": ("•", "warn"),
-    MARK: ("◆", "mark"),
+    "bypass": ("!", "bad"), MARK: ("◆", "mark"),
 }  # fmt: skip
 """Sign and colour by `Event.kind`. An event that changes a node's state has the sign of the new state."""
 OBSTACLES: Final[Mapping[Obstacle, Standing]] = {
@@ -147,20 +147,33 @@ def ending(process: ProcessTruth) -> str:
     return "no start" if process.state is ProcessState.CRASHED and not process.starts else ""
 
 
+def in_term(term: int) -> str:
+    """Return " in term 3" for a leader; nothing for a real server that reports no term."""
+    return f" in term {term}" if term else ""
+
+
 def has_roles(frame: ClusterFrame) -> bool:
     """Tell whether leaders and quorums mean something. A user's program shows that with a status message."""
-    return frame.kind.runs_raft or any(part.group() for part in frame.nodes)
+    return frame.kind.runs_raft or any(
+        part.group() or (part.server and part.server.has_roles) for part in frame.nodes
+    )
 
 
 def standings(frame: ClusterFrame, group: int) -> dict[int, Standing]:
     """Return the state of every node in a group: first by its process, then by its own status."""
     leader = frame.leader(group)
     return {
-        part.node: RUNNING
+        part.node: _without_role(part)
         if not frame.kind.runs_raft and part.fresh and part.group(group) is None
         else _standing(part, group, leader, frame.obstacle(part.node, group))
         for part in frame.nodes
     }
+
+
+def _without_role(part: NodeFrame) -> Standing:
+    if part.server is None or (part.server.ready and not part.server.has_roles):
+        return RUNNING
+    return Standing("?", "SILENT", "stale") if part.server.ready else STARTING
 
 
 def _standing(
@@ -175,6 +188,8 @@ def _standing(
     state = part.group(group)
     if state is None:
         return Standing("–", "no group", "dim")
+    if state.role == "follower" and leader is not None and not part.knows("leader"):
+        return ROLES[state.role]
     return _role(part.node, state, leader, obstacle)
 
 

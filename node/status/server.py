@@ -53,6 +53,8 @@ class ServerSnapshot:
     """Why it is not ready, or why its status cannot be read now."""
     has_roles: bool = False
     """Whether its recipe can tell a leader."""
+    leads_since_ns: int = 0
+    """When its host first saw it lead, on the machine's monotonic clock. Without terms, the newest claim wins."""
     counted_ns: int = 0
     """The uptime at which the counters of its log were read."""
     kafka: KafkaSnapshot | None = None

@@ -83,7 +83,7 @@ class Host:
         self._news = asyncio.Event()
         self._timer: asyncio.TimerHandle | None = None
         self._is_stopping = False
-        self._token = 0
+        self._token = self._leads_since_ns = 0
 
     async def run(self) -> None:
         """Run the server until a stop is requested. Raises `ServerError` or OSError."""
@@ -176,7 +176,11 @@ class Host:
             reading = _unknown(before, str(error))
         assert reading.server is not None
         assert before.server is not None
-        server = replace(reading.server, ready=reading.server.ready or before.server.ready)
+        if reading.groups:
+            leads = reading.groups[0].role == "leader"
+            self._leads_since_ns = (self._leads_since_ns or time.monotonic_ns()) if leads else 0
+        is_ready = reading.server.ready or before.server.ready
+        server = replace(reading.server, ready=is_ready, leads_since_ns=self._leads_since_ns)
         return replace(reading, server=server, uptime_ns=self._uptime_ns())
 
     def _uptime_ns(self) -> int:

@@ -116,18 +116,20 @@ class Programs:
         """Raise `ServerError` if other machines can connect to a process. This can take 50 ms."""
         with self._lock:
             members = self._family.attached()
+            self._guard.guard(self._family.groups())  # a fault may follow the readiness at once
         for pid in members:
             with contextlib.suppress(psutil.Error):  # it has ended
                 process = psutil.Process(pid)
                 for one in process.net_connections("tcp"):
-                    if one.status == psutil.CONN_LISTEN and not _is_loopback(one.laddr.ip):
+                    if one.status == psutil.CONN_LISTEN and not is_loopback(one.laddr.ip):
                         raise ServerError(
                             f"{process.name()} listens on {one.laddr.ip} port {one.laddr.port},"
                             " which other machines can reach; make it listen on {host}"
                         )
 
 
-def _is_loopback(address: str) -> bool:
+def is_loopback(address: str) -> bool:
+    """Tell whether only this machine can reach an address. Java listens on IPv4 through IPv6."""
     parsed = ipaddress.ip_address(address)
     return (getattr(parsed, "ipv4_mapped", None) or parsed).is_loopback
 

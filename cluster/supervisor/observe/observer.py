@@ -33,6 +33,7 @@ from cluster.view.frames import (
 )
 from cluster.view.progress import ProgressWatch
 from cluster.view.rates import HISTORY_MAX, Seen, rates_of, remember
+from cluster.view.signs import in_term
 from node.lanes.admin import REPORT_NUMBER, AdminPool, Reply
 from node.status.metrics import GroupSnapshot, NodeSnapshot, WalSnapshot
 
@@ -63,8 +64,8 @@ class Observer:
         self._pool = pool
         self._events = events
         self._history: dict[int, deque[Seen]] = {}
-        self._last_groups: dict[int, tuple[GroupSnapshot, ...]] = {}
-        """The newest groups of each node. They outlive its process."""
+        self._last: dict[int, NodeSnapshot] = {}
+        """The newest status of each node. It outlives its process."""
         self._views: dict[int, StatusView] = {}
         self._outstanding: dict[int, tuple[int, float]] = {}
         self._standing: dict[int, tuple[int, int]] = {}
@@ -108,7 +109,7 @@ class Observer:
         """Stop observing a node. Call it before its process leaves `processes`."""
         self.forget(node)
         self._obstacles.pop(node, None)
-        self._last_groups.pop(node, None)
+        self._last.pop(node, None)
         del self._history[node], self._views[node], self._states[node]
 
     def groups_of(self, node: int) -> tuple[GroupSnapshot, ...]:
@@ -269,7 +270,7 @@ class Observer:
         else:
             self._note_faults(history[-1].snapshot.wal, snapshot)
         remember(history, Seen(at_s, snapshot))
-        self._last_groups[node] = snapshot.groups
+        self._last[node] = snapshot
         if process.state is ProcessState.RUNNING:
             self._note_elections(snapshot, at_s)
 
@@ -308,7 +309,7 @@ class Observer:
             where = f" of group {taken.group}" if self._spec.groups > 1 else ""
             self._events.add(
                 "leader",
-                f"{self._spec.names(taken.node)} elected leader{where} in term {taken.term} (observed)",
+                f"{self._spec.names(taken.node)} elected leader{where}{in_term(taken.term)} (observed)",
                 cause="system",
                 node=taken.node,
                 effect=taken.effect,
@@ -401,7 +402,10 @@ class Observer:
     def _node(self, node: int, now: float, as_of_s: float) -> NodeFrame:
         process, history = self._processes[node], self._history[node]
         if not process.alive or not history:
-            return NodeFrame(node, process.truth(), last_groups=self._last_groups.get(node, ()))
+            if (last := self._last.get(node)) is None:
+                return NodeFrame(node, process.truth())
+            known = last.server.known if last.server else None
+            return NodeFrame(node, process.truth(), last_groups=last.groups, last_known=known)
         seen = [each for each in history if each.at_s <= as_of_s] or history
         newest = seen[-1]
         age_ms = int((now - newest.at_s) * 1000)

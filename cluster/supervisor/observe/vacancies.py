@@ -22,6 +22,7 @@ from dataclasses import dataclass
 from cluster.system.names import NUMBERED, NodeNames
 from cluster.view.ballots import GROUPS_WATCHED
 from cluster.view.elections import TRANSFERS, who_elected, why_elected
+from cluster.view.signs import in_term
 from node.status.metrics import GroupSnapshot, NodeSnapshot
 
 
@@ -44,6 +45,8 @@ class _Lead:
     term: int
     node: int
     lost_s: float | None = None
+    since_ns: int = 0
+    """Orders the leaders of a real server that reports no term."""
 
 
 class Vacancies:
@@ -67,10 +70,16 @@ class Vacancies:
             if group.role != "leader":
                 continue
             known = self._leads.get(group.group)
-            if known is not None and (known.term, known.node) == (group.term, snapshot.node):
+            since_ns = snapshot.server.leads_since_ns if snapshot.server else 0
+            is_termless = since_ns > 0 and not group.term
+            if known and known.node == snapshot.node and (is_termless or known.term == group.term):
                 known.lost_s = None  # it was frozen, and is still the leader
-            elif known is None or group.term > known.term:
-                self._leads[group.group] = _Lead(group.term, snapshot.node)
+            elif (
+                known is None
+                or group.term > known.term
+                or (is_termless and since_ns > known.since_ns)
+            ):
+                self._leads[group.group] = _Lead(group.term, snapshot.node, since_ns=since_ns)
                 led_ns = snapshot.uptime_ns - group.led_at_ns if group.led_at_ns >= 0 else None
                 effect = _effect(known, group, at_s, led_ns, self._names)
                 took_s = at_s - (led_ns or 0) / 1e9
@@ -97,7 +106,7 @@ def _effect(
     if (group.lost_reason, group.lost_leader) == ("connection", before.node) and led_ns is not None:
         noticed_s.append(took_s - (group.led_at_ns - group.lost_at_ns) / 1e9)
     if not noticed_s:
-        return reason or f"after {names(before.node)} in term {before.term}"
+        return reason or f"after {names(before.node)}{in_term(before.term)}"
     lost_s = min(noticed_s)
     gap_ms = max(0.0, took_s - lost_s) * 1000
     words = f"{'at most ' if led_ns is None else ''}{gap_ms:.0f} ms leaderless"

@@ -1,0 +1,121 @@
+"""A real etcd as the target of the cluster's own load (`cluster.load.live.Target`).
+
+It uses etcd's JSON gateway, which needs no extra. etcd keeps every revision until its quota of 2 GiB is full, so
+the target also compacts the history.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import http.client
+import json
+import threading
+from base64 import b64decode, b64encode
+from collections import deque
+from collections.abc import Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
+from typing import Any, Final
+
+from cluster.client.types import ClientError, DefiniteError, IndefiniteError, KeyValue
+from node.kv.commands import OutcomeCode
+from node.kv.outcomes import Outcome
+
+CONNECTIONS_MAX: Final = 256
+"""Each put under way takes a thread and a connection. Further puts wait for one."""
+TIMEOUT_S: Final = 3.0
+"""More than an election. Then the target looks for the leader again."""
+STATUS_TIMEOUT_S: Final = 0.5
+HISTORY_BYTES: Final = 32 << 20
+"""etcd keeps between one and two times this much of the load's history."""
+_REVISION_BYTES: Final = 256
+"""About what etcd needs for a revision, besides its value."""
+
+
+class EtcdTarget:
+    """Talks to the leader, and never repeats a put. Any thread may call it."""
+
+    def __init__(self, addresses: Sequence[str]) -> None:
+        self._idle = {address: deque[http.client.HTTPConnection]() for address in addresses}
+        self._leader = ""
+        self._threads = ThreadPoolExecutor(CONNECTIONS_MAX)
+        self._lock = threading.Lock()
+        self._written = self._marked_revision = 0
+
+    def put_nowait(self, key: bytes, value: bytes, _timeout: float, /) -> Future[Outcome]:
+        """See `Target`. Raises `ClientError` if there is no leader."""
+        return self._threads.submit(self._put, self._find_leader(), key, value)
+
+    def read(self, keys: Sequence[bytes], /) -> list[KeyValue | None]:
+        """See `Target`."""
+        self._leader = ""  # a read follows every change in the cluster
+        span = {"key": _text(min(keys)), "range_end": _text(max(keys) + b"\0")}
+        items = self._call(self._find_leader(), "kv/range", span).get("kvs", ())
+        found = {item.key: item for item in map(_item, items)}
+        return [found.get(key) for key in keys]
+
+    def close(self) -> None:
+        """See `Target`."""
+        self._threads.shutdown()
+        self._disconnect()
+
+    def _put(self, address: str, key: bytes, value: bytes) -> Outcome:
+        answer = self._call(address, "kv/put", {"key": _text(key), "value": _text(value)})
+        revision, old = int(answer["header"]["revision"]), 0
+        with self._lock:
+            self._written += len(value) + _REVISION_BYTES
+            if self._written >= HISTORY_BYTES:
+                old, self._marked_revision, self._written = self._marked_revision, revision, 0
+        if old:
+            with contextlib.suppress(ClientError):  # the next compaction covers it
+                self._call(address, "kv/compaction", {"revision": old})
+        return Outcome(OutcomeCode.OK, revision)
+
+    def _find_leader(self) -> str:
+        if not self._leader:
+            self._disconnect()  # a member may have restarted
+            claims, problem = [], "no member leads"
+            for address in self._idle:
+                try:
+                    status = self._call(address, "maintenance/status", {}, STATUS_TIMEOUT_S)
+                except ClientError as error:
+                    problem = f"no member that answers leads; {error}"
+                    continue
+                if status.get("leader") == status["header"]["member_id"]:
+                    claims.append((int(status["raftTerm"]), address))
+            if not claims:
+                raise DefiniteError(problem)
+            self._leader = max(claims)[1]
+        return self._leader
+
+    def _disconnect(self) -> None:
+        for idle in self._idle.values():
+            while idle:
+                idle.pop().close()
+
+    def _call(self, address: str, path: str, body: object, timeout_s: float = TIMEOUT_S) -> Any:
+        """Every failure counts as indefinite, so that the load reads its keys, which finds the leader."""
+        try:
+            link = self._idle[address].pop()
+        except IndexError:
+            link = http.client.HTTPConnection(address, timeout=timeout_s)
+        try:
+            link.request("POST", f"/v3/{path}", json.dumps(body).encode())
+            link.sock.settimeout(timeout_s)
+            response = link.getresponse()
+            answer = json.loads(response.read())
+        except (OSError, ValueError, http.client.HTTPException) as error:
+            link.close()
+            raise IndefiniteError(f"etcd at {address}: {error}") from None
+        self._idle[address].append(link)
+        if response.status != 200:
+            raise IndefiniteError(f"etcd at {address}: {answer.get('message', response.reason)}")
+        return answer
+
+
+def _text(raw: bytes) -> str:
+    return b64encode(raw).decode()
+
+
+def _item(item: dict[str, str]) -> KeyValue:
+    numbers = {name: int(item[name]) for name in ("create_revision", "mod_revision", "version")}
+    return KeyValue(b64decode(item["key"]), b64decode(item.get("value", "")), **numbers)
