@@ -50,6 +50,8 @@ class Traffic(NamedTuple):
     """What to say if words of the filter match nothing."""
     records: Sequence[MessageRecord] = ()
     """Those that pass the filter, oldest first. The ring gets no `lines`."""
+    frame: ClusterFrame | None = None
+    """An earlier frame that the ring draws, because the records of the present have not arrived yet."""
 
 
 def names_in(records: Iterable[MessageRecord]) -> tuple[str, ...]:

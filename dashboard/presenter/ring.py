@@ -33,7 +33,6 @@ FLIGHTS_MAX: Final = 60
 TAIL_DOTS: Final = 9
 PANES_FROM: Final = Size(100, 28)
 PANE_ROWS: Final = 6
-_ARROWS: Final = "→↘↓↙←↖↑↗"
 _LEVELS: Final = "▁▂▃▄▅▆▇█"
 _Legend = dict[str, Span]
 """The signs on the screen, by their meanings."""
@@ -41,7 +40,7 @@ _Legend = dict[str, Span]
 
 def ring_page(picture: Picture, view: View, size: Size, traffic: Traffic) -> tuple[Row, ...]:
     """Return the page in exactly `size`."""
-    frame, room = picture.frame, _room(view, size)
+    frame, room = traffic.frame or picture.frame, _room(view, size)
     if frame is None or (seats := _seats(frame, room)) is None:
         return brief_rows(picture, view, size)
     sketch, seen = Sketch(room), cells.seen_by_node(picture, frame, view)
@@ -54,7 +53,8 @@ def ring_page(picture: Picture, view: View, size: Size, traffic: Traffic) -> tup
     if seats.areas[frame.nodes[0].node].height > 1 and frame.kind.exposes_timers:
         legend["election timer"] = "━━", "bar"
     is_slow = wants_traffic(frame)
-    flights = (in_real_time if is_slow else sampled)(traffic.records, picture.now_ms * 1_000)
+    now_ms = traffic.frame.unix_ms if traffic.frame else picture.now_ms
+    flights = (in_real_time if is_slow else sampled)(traffic.records, now_ms * 1_000)
     _draw_flights(sketch, seats, frame, flights[:FLIGHTS_MAX])
     kinds = {record.kind: record for record in traffic.records[-200:] if record.receiver}
     legend |= {
@@ -74,7 +74,30 @@ def node_at(frame: ClusterFrame, view: View, size: Size, x: int, y: int) -> int 
 
 
 def _seats(frame: ClusterFrame, room: Size) -> Seats | None:
-    return seats_for(tuple(part.node for part in listed(frame)), room)
+    """Seat the nodes by name. If faults leave only a cycle of links, seat them along it."""
+    linked = _linked(frame)
+    cycle = list(linked)[:1]
+    if all(len(peers) == 2 for peers in linked.values()):
+        while later := [peer for peer in linked[cycle[-1]] if peer not in cycle]:
+            cycle.append(later[0])
+    return seats_for(tuple(cycle if len(cycle) == len(linked) else linked), room)
+
+
+def _linked(frame: ClusterFrame) -> dict[int, list[int]]:
+    """Return the peers with which each node has a link in at least one direction."""
+    nodes, cut = [part.node for part in listed(frame)], _cut_links(frame)
+    return {a: [b for b in nodes if b != a and not {(a, b), (b, a)} <= cut] for a in nodes}
+
+
+def _cut_words(frame: ClusterFrame) -> str:
+    """Name the parts of a divided cluster: "cut: n1 n2 │ n3 n4 n5"."""
+    parts: list[set[int]] = []
+    for node, peers in _linked(frame).items():
+        part = {node, *peers}
+        part = part.union(*(other for other in parts if other & part))
+        parts = [*(other for other in parts if not other & part), part]
+    words = " │ ".join(frame.names.join(sorted(part), " ") for part in sorted(parts, key=min))
+    return f"cut: {words}" if len(parts) > 1 and len(words) < 50 else "cut"
 
 
 def _room(view: View, size: Size) -> Size:
@@ -147,30 +170,26 @@ def _draw_client(sketch: Sketch, seats: Seats, frame: ClusterFrame) -> _Legend:
 
 
 def _draw_links(sketch: Sketch, seats: Seats, frame: ClusterFrame, view: View) -> _Legend:
-    """Draw the links between the processes that exist. A cut link has a gap, so the rest shows the shape."""
+    """Draw the links between the processes that exist. A cut link is faint, so the rest shows the shape."""
     signs = {link: f.sign for f in frame.faults if f.action != HOLD for link in f.links}
     cut, leader = _cut_links(frame), frame.leader(view.group)
     alive = [part.node for part in listed(frame) if part.process.state.alive]
-    lines: dict[str, list[Dot]] = {
-        "term0": [],
-        "calm" if cut else "frame": [],
-        "spark": [],
-        "event": [],
-    }
+    lines: dict[str, list[Dot]] = {"frame": [], "spark": [], "event": []}
+    cut_words = _cut_words(frame) if cut else ""
     legend: _Legend = {"held": ("‖", "frozen")} if frame.held() else {}
     sketch.write(*seats.areas[CLIENT][:2], ((" " * seats.areas[CLIENT].width, "text"),))
     for (at, a), (to, b) in combinations(enumerate(alive), 2):
         path, ways = seats.paths[a, b], [link for link in ((a, b), (b, a)) if link not in cut]
         sign = signs.get((a, b)) or signs.get((b, a))
         if not ways:
-            legend["cut"] = "╳", "cut"
-            sketch.label(_near(path, 0.5), (legend["cut"],))
-            lines["term0"] += path[2::6] if len(cut) <= 4 * MESH_MAX else ()
+            legend[cut_words] = "╳", "cut"
+            sketch.label(_near(path, 0.5), (legend[cut_words],))
+            lines["frame"] += path[2::5] if len(cut) <= 4 * MESH_MAX else ()
         elif len(ways) == 1:
-            legend["one way only"], path = ("→", "warn"), seats.paths[ways[0]]
+            legend["one way only"], path = ("►", "warn"), seats.paths[ways[0]]
             lines["event"] += path
-            for share in (0.3, 0.65, 1) if len(path) > 30 else (0.6,):
-                sketch.label(_near(path, share), ((_arrow(path), "warn"),))
+            for share in (0.2, 0.8) if len(path) > 30 else (0.6,):
+                sketch.label(_near(path, share), ((_arrow(path, "►▼◄▲"), "warn"),))
         elif (
             len(alive) <= MESH_MAX
             or cut
@@ -178,7 +197,7 @@ def _draw_links(sketch: Sketch, seats: Seats, frame: ClusterFrame, view: View) -
             or leader in (a, b)
             or to - at in (1, len(alive) - 1)
         ):
-            lines["spark" if leader in (a, b) else "calm" if cut else "frame"] += path
+            lines["spark" if cut or leader in (a, b) else "frame"] += path
             if sign:
                 sketch.label(_near(path, 0.5), ((sign, "event"),))
     for style, dots in lines.items():
@@ -207,6 +226,8 @@ def _draw_flights(
         link = seat(record.sender), seat(record.receiver)
         if link not in seats.paths or (is_sample and link in closed and not record.failed):
             continue
+        if link[0] in dead and record.fate == "under way":  # it waits within its frozen sender
+            continue
         path, ((text, style), meaning) = seats.paths[link], token(record)
         if record.failed and share >= DROPPED_AT:
             text, style = "×" if meaning else f"×{text}", "cut"
@@ -217,8 +238,9 @@ def _draw_flights(
             text = f"‖{text}"
         if not sketch.label(_near(path, share), ((text, style),)):
             sketch.label(_near(path, share), ((token(record)[0][0][:1], style),))
-        at = round(share * len(path))
-        sketch.dots(path[max(0, at - TAIL_DOTS) : at], "strong")
+        if record.fate != "held" and not record.failed:
+            at = round(share * len(path))
+            sketch.dots(path[max(0, at - TAIL_DOTS) : at], "strong")
 
 
 def _near(path: Sequence[Dot], share: float) -> list[Dot]:
@@ -228,9 +250,9 @@ def _near(path: Sequence[Dot], share: float) -> list[Dot]:
     return [path[place] for place in places if 0 <= place < len(path)]
 
 
-def _arrow(path: Sequence[Dot]) -> str:
+def _arrow(path: Sequence[Dot], arrows: str = "→↘↓↙←↖↑↗") -> str:
     angle = math.atan2(path[-1][1] - path[0][1], path[-1][0] - path[0][0])
-    return _ARROWS[round(angle / math.tau * len(_ARROWS)) % len(_ARROWS)]
+    return arrows[round(angle / math.tau * len(arrows)) % len(arrows)]
 
 
 # ---- below the drawing -------------------------------------------------------------------------

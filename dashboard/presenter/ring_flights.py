@@ -43,7 +43,9 @@ def in_real_time(records: Sequence[MessageRecord], now_us: int) -> list[Flight]:
             flights.append(Flight(record, min(share, OVERDUE_AT)))
         elif record.receiver and 0 <= share < 1:
             flights.append(_flight(record, share))
-    return sorted(flights, key=lambda flight: -_rank(flight.record))
+    # Messages pile up before a frozen node and behind a hold. One of each kind stands for the pile.
+    piles = {(f.record.sender, f.record.receiver, f.record.kind, f.share): f for f in flights}
+    return sorted(piles.values(), key=lambda flight: -_rank(flight.record))
 
 
 def sampled(records: Sequence[MessageRecord], now_us: int) -> list[Flight]:

@@ -16,8 +16,9 @@ CLIENT: Final = 0
 CARDS: Final = (Size(17, 4), Size(15, 3), Size(11, 2), Size(9, 1), Size(5, 1))
 """The sizes of a node. The ring takes the first that leaves room for the links."""
 TALL_FROM: Final = 24
-ASPECT_MAX: Final = 6
-"""Columns per row of the flattest ring."""
+ASPECT: Final = 3
+"""Columns per row. A low ring is flatter: it takes `SEAT_COLUMNS` for each seat."""
+SEAT_COLUMNS: Final = 11
 
 
 class Seats(NamedTuple):
@@ -46,7 +47,7 @@ def _areas(nodes: tuple[int, ...], size: Size, card: Size) -> dict[int, Area]:
     angles = [math.tau * at / len(seated) for at in range(len(seated))]
     widest = max(0.5, *map(math.sin, angles))
     lowest = max(0.5, *(-math.cos(angle) for angle in angles))
-    width = min(size.width - 2, ASPECT_MAX * size.height) - card.width
+    width = min(size.width - 2 - card.width, max(ASPECT * size.height, SEAT_COLUMNS * len(seated)))
     height = min(size.height - card.height, width // 2)
     top = (size.height - card.height - height) // 2
 

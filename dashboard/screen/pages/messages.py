@@ -33,6 +33,8 @@ from dashboard.sources.messages import newest
 
 RATE_MAX: Final = 5_000
 """More writes per second would take the screen's CPU time."""
+RECORDS_LATE_MS: Final = 300
+"""A record reaches the screen after one status of its node and one poll of the source."""
 
 
 class Messages:
@@ -69,9 +71,11 @@ class Messages:
         write = writer.write if writer else None
         events, _ = self._deck.time.events_around
         origin = self._known, write, events[-1:], view.group, view.messages[1:], view.page
+        is_behind = view.page == "ring" and view.mode == "live" and wants_traffic(frame)
+        earlier = self._deck.source.at(now_ms - RECORDS_LATE_MS) if is_behind else None
         if self._shown is None or self._shown[0] != (origin, write and now_ms):
             self._shown = (origin, write and now_ms), self._make_traffic()
-        return self._shown[1]._replace(load=writer.load if writer else "")
+        return self._shown[1]._replace(frame=earlier, load=writer.load if writer else "")
 
     def _make_traffic(self) -> Traffic:
         records, view, frame = self._known, self._deck.view, self._deck.frame
