@@ -159,8 +159,6 @@ def _check(recipe: Recipe) -> None:
         raise ValueError(f'ports: give 1 to {PORTS_MAX} different names, as in ["client", "peer"]')
     if recipe.api and (needed := _READ_PORTS[recipe.api]) not in ports:
         raise ValueError(f'ports: with api = "{recipe.api}", one must be named "{needed}"')
-    if recipe.api == "etcd" and "peer" not in ports:
-        raise ValueError('ports: api = "etcd" needs one named peer')
     for nodes in ("first", "others"):
         if not any(step.on in ("all", nodes) for step in recipe.run):
             raise ValueError(f'run: no command has on = "{nodes}" or "all"')

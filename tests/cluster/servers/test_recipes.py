@@ -42,7 +42,7 @@ LAYOUT = {
         ("[role]", '[lists.a]\neach = "{lists.a}"\n[role]', "lists.a.each: there is no placeholder"),
         ("[role]", '[lists.a]\neach = ""\nsep = ""\n[role]', "unknown field sep in lists.a"),
         ("[role]", '[lists.a]\n[role]', "lists.a: missing key each"),
-        ("install", 'api = "etcd"\ninstall', 'ports: api = "etcd" needs one named peer'),
+        ("install", 'api = "etcd"\ninstall', 'ports: with api = "etcd", one must be named "peer"'),
         ("install", "start_timeout_s = 0\ninstall", "start_timeout_s: Expected float > 0"),
     ],
 )  # fmt: skip
