@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from cluster.chaos.scenario import Scenario, parse_command
 from cluster.faults.apis import apis_for
+from cluster.knobs.steps import is_tune
 from cluster.system.endpoints import APIS
 from cluster.system.exits import UsageError
 
@@ -15,8 +16,8 @@ def check_apis(scenario: Scenario) -> None:
         raise UsageError(f'{scenario.name}: realistic needs workload.api = "etcd" or "kafka"')
     if shape.failover_ms and not shape.realistic:
         raise UsageError(f"{scenario.name}: cluster.failover_ms needs cluster.realistic = true")
-    lines = [(f"step {n}", step.do) for n, step in enumerate(scenario.step, 1) if step.do]
-    for place, line in (*lines, *(("mix", line) for line in scenario.mix)):
+    lines = [(f"step {n}", step.do) for n, step in enumerate(scenario.step, 1) if step.fault]
+    for place, line in (*lines, *(("mix", line) for line in scenario.mix if not is_tune(line))):
         verb, _, options = parse_command(line)
         if verb.group != "client" or not verb.counts:
             continue

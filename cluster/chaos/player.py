@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterator
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final, Protocol, Unpack
 
 from cluster.chaos.evidence import Evidence
 from cluster.chaos.nemesis import aimed
@@ -25,6 +25,8 @@ from cluster.chaos.scenario import AimedStep, Command, Step, parse_command
 from cluster.check.verdict import Finding, Verdict
 from cluster.faults.actions import ActionResult
 from cluster.faults.options import SELECTING, Options
+from cluster.knobs.steps import is_tune, parse_tune
+from cluster.knobs.typed import KnobValues
 from cluster.system.exits import CommandError, NoClusterError, OperationFailedError, UsageError
 from cluster.system.text import printable
 from cluster.view.conditions import parse_conditions
@@ -64,6 +66,11 @@ class System(Protocol):
         self, verb: str, selector: str, *, seed: int | None = None, **options: int | str
     ) -> ActionResult:
         """Run a verb. Raises `CommandError`."""
+
+    def tune(
+        self, *, unsafe: bool = False, restart: bool = False, **changes: Unpack[KnobValues]
+    ) -> object:
+        """Turn knobs. Raises `CommandError`."""
 
 
 @dataclass(slots=True)
@@ -138,6 +145,12 @@ class Player:
             yield from self._until(lambda: False, 0.1)
 
     def _do(self, step: Step, number: int) -> None:
+        if is_tune(step.do):
+            tune = parse_tune(step.do)
+            changes: dict[str, Any] = dict(tune.changes)
+            self.system.tune(unsafe=tune.unsafe, restart=tune.restart, **changes)
+            self._announce(f"  {step.do}")
+            return
         verb, selector, options = parse_command(step.do)
         options = {
             name: self._named(str(value)) if name in SELECTING else value

@@ -30,6 +30,7 @@ from cluster.system.closing import Closing
 from cluster.system.exits import CommandError
 from cluster.view.dlog import reports
 from cluster.view.frames import Event, FaultTruth
+from cluster.view.knobs import TUNED
 from cluster.view.messages import MessageRecord
 from node.kv.model import (
     Alarm,
@@ -162,6 +163,8 @@ def _obstacle(cluster: LocalCluster) -> str:
     spec, frame = cluster.spec, cluster.frame()
     if load_spec(spec.data_dir) != spec:
         return "its members had changed"
+    if any(event.kind == TUNED for event in cluster.events()):
+        return "a test turned its knobs"
     if frame.faults or not all(part.process.state.alive for part in frame.nodes):
         return "it was disturbed between two tests"
     if spec.apis:

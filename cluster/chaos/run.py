@@ -31,6 +31,7 @@ from cluster.chaos.report import conclude
 from cluster.chaos.scenario import Scenario, parse_command
 from cluster.chaos.servers.fitting import fitted
 from cluster.chaos.servers.settings import options_for
+from cluster.chaos.tuned import tuned
 from cluster.check.verdict import Finding, Verdict
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
@@ -85,7 +86,8 @@ def run_scenario(
                 )
             inspector = profile_of(scenario).inspector(cluster, evidence, tell, log)
             run = stack.enter_context(Run(cluster, evidence, directory, inspector=inspector))
-            _play(run, inspector)
+            with tuned(cluster, evidence):
+                _play(run, inspector)
     except CommandError as error:
         if run is None or not _is_late(error):
             raise
@@ -118,11 +120,10 @@ def server_of(
 
 def check_features(scenario: Scenario) -> list[str]:
     """Raise `CommandError` if this system lacks the fault of a step. Return why optional faults are left out."""
-    needed = {parse_command(x.do).verb.command for x in scenario.step if x.do and not x.optional}
+    needed = {parse_command(x.do).verb.command for x in scenario.step if x.fault and not x.optional}
     for command in sorted(needed.intersection(lacking())):
         require(command, f"{scenario.name}: {command}")
-    lines = [*scenario.mix, *(step.do for step in scenario.step if step.do)]
-    used = {parse_command(line).verb.command for line in lines}
+    used = {parse_command(line).verb.command for line in scenario.faults}
     return [f"{scenario.name}: {refusal(command)}" for command in lacking() if command in used]
 
 

@@ -33,6 +33,7 @@ from cluster.chaos.workloads import GUEST_WORKLOADS, WORKLOADS
 from cluster.faults.actions import ACTIONS_BY_COMMAND, Action
 from cluster.faults.guests import check_fits
 from cluster.faults.options import OPTIONS, SELECTING, Options
+from cluster.knobs.steps import Tune, is_tune, parse_tune
 from cluster.system.documents import prepared
 from cluster.system.exits import CommandError, Exit
 from cluster.system.names import NUMBERED, NodeNames
@@ -181,6 +182,11 @@ class Step(_Table, frozen=True):
     """Advice that is shown if this step fails."""
 
     @property
+    def fault(self) -> str:
+        """`do`, unless that turns knobs."""
+        return "" if is_tune(self.do) else self.do
+
+    @property
     def is_directed(self) -> bool:
         """Whether only a `cluster.chaos.directed.DirectedPlayer` can play it."""
         return bool(self.send) or self.expect in DIRECTED or self.expect.startswith(LEADER_NOT)
@@ -221,10 +227,24 @@ class Scenario(_Table, frozen=True):
         return self.kind.runs_program
 
     @property
+    def commands(self) -> list[str]:
+        """The commands of all steps and of the mix."""
+        return [*(step.do for step in self.step if step.do), *self.mix]
+
+    @property
+    def faults(self) -> list[str]:
+        """The commands that do not turn knobs."""
+        return [line for line in self.commands if not is_tune(line)]
+
+    @property
+    def tunes(self) -> list[Tune]:
+        """The commands that turn knobs."""
+        return [parse_tune(line) for line in self.commands if is_tune(line)]
+
+    @property
     def needs_power_loss(self) -> bool:
         """Whether the nodes must keep unsynced data in memory, so that a fault can take it."""
-        lines = [*self.mix, *(step.do for step in self.step if step.do)]
-        verbs = (parse_command(line).verb for line in lines)
+        verbs = (parse_command(line).verb for line in self.faults)
         return "powercut" in self.nemesis.faults or any(
             x.group == "disk" and x.word in (*NEEDS_POWER_LOSS, "at", "fail") for x in verbs
         )
@@ -246,9 +266,11 @@ class Scenario(_Table, frozen=True):
         weighted = [line for line, weight in self.mix.items() for _ in range(weight)]
         draws, at = Stream(seed, "mix"), 0.5
         while weighted and at < self.seconds - 0.4:
-            verb, selector, options = parse_command(draws.pick(weighted))
-            lasts = {"for_ms": draws.between(5, 20) * 100} if "for_ms" in verb.options else {}
-            steps.append(Step(at=at, do=verb.line(selector, {**lasts, **options}), optional=True))
+            if not is_tune(line := draws.pick(weighted)):
+                verb, selector, options = parse_command(line)
+                lasts = {"for_ms": draws.between(5, 20) * 100} if "for_ms" in verb.options else {}
+                line = verb.line(selector, {**lasts, **options})
+            steps.append(Step(at=at, do=line, optional=True))
             at += draws.between(4, 18) / 10
         times = {"interval_s": self.nemesis.interval_s, "seconds": self.seconds}
         for kind in dict.fromkeys(self.nemesis.faults):
@@ -328,7 +350,9 @@ def _command_choices(words: list[str]) -> str:
     near = did_you_mean(same[0] if same else " ".join(words[:2]), ACTIONS_BY_COMMAND)
     if verbs:
         return f"{near}; {first} has: {', '.join(verbs)}"
-    return f"{near}; a command begins with: {', '.join(dict.fromkeys(a.group for a in actions))}"
+    return (
+        f"{near}; a command begins with: {', '.join(dict.fromkeys(a.group for a in actions))}, tune"
+    )
 
 
 def names() -> list[str]:
@@ -450,7 +474,9 @@ def _check_kind_of_nodes(scenario: Scenario) -> None:
 
 def _check_for_guests(scenario: Scenario) -> None:
     """Refuse the faults that cannot strike a user's program, and the checks that any program would pass."""
-    for line in filter(None, (*(step.do for step in scenario.step), *scenario.mix)):
+    for line in filter(is_tune, scenario.commands):
+        parse_tune(line, GUEST)
+    for line in scenario.faults:
         verb, _, options = parse_command(line)
         check_fits(verb, options, GUEST)
     workload, has_written = scenario.workload, False
@@ -474,7 +500,7 @@ def warnings(scenario: Scenario) -> list[str]:
     found, at = [], 0.0
     for number, step in enumerate(scenario.step, 1):
         at = step.at or at
-        for_ms = parse_command(step.do).options.get("for_ms", 0) if step.do else 0
+        for_ms = parse_command(step.do).options.get("for_ms", 0) if step.fault else 0
         if (ends := at + int(for_ms) / 1000) > scenario.seconds + 0.001:  # --for is rounded to ms
             found.append(
                 f"{scenario.name}: step {number}: the fault would last until {ends:g} s, but the"
@@ -489,7 +515,9 @@ def check_step(step: Step, known: Collection[str]) -> None:
     if step.expect.startswith(LEADER_NOT):
         selectors.append(step.expect.removeprefix(LEADER_NOT))
     _check_selectors(selectors, [*known, step.name] if step.name else known)  # these follow `do`
-    if step.do:
+    if is_tune(step.do):
+        parse_tune(step.do)
+    elif step.do:
         _, selector, options = parse_command(step.do)
         peers = [str(options[name]) for name in SELECTING if name in options]
         _check_selectors([selector, *peers], known)
@@ -517,7 +545,9 @@ def _check_selectors(selectors: list[str], known: Collection[str]) -> None:
 
 
 def _check_name(step: Step) -> None:
-    if not step.do:
+    if is_tune(step.do):
+        problem = "tune selects no nodes to name; for a heading, use title"
+    elif not step.do:
         problem = "only a step with `do` has nodes to name; for a heading, use title"
     elif step.name.islower() and is_selector(step.name):
         problem = (
@@ -534,7 +564,7 @@ def _check_name(step: Step) -> None:
 
 
 def _stretched(line: str, factor: float) -> str:
-    if not line or "for_ms" not in parse_command(line).options:
+    if not line or is_tune(line) or "for_ms" not in parse_command(line).options:
         return line
     verb, selector, options = parse_command(line)
     for_ms = min(FOR_MS_MAX, max(1, round(int(options["for_ms"]) * factor)))

@@ -8,10 +8,11 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Iterator, Sequence
+from typing import Any
 
 from cluster.faults.actions import ACTIONS_BY_NAME, ActionResult
 from cluster.faults.fault import ActiveFault, with_peers
-from cluster.system.exits import OperationFailedError
+from cluster.system.exits import OperationFailedError, UsageError
 from cluster.view.frames import ClusterFrame, FaultTruth
 from cluster.view.selectors import select
 from node.fault_rules import Rule
@@ -36,6 +37,10 @@ class SteppedSystem(ABC):
     @abstractmethod
     def _procedure(self, fault: ActiveFault) -> Iterator[None]:
         """Return the procedure of a fault. Raises `UsageError` if the system has no such fault."""
+
+    def tune(self, *, unsafe: bool = False, restart: bool = False, **changes: Any) -> None:
+        """See `LocalCluster.tune`. A system with knobs overrides this."""
+        raise UsageError(f"this system has no knob {', '.join(changes)}")
 
     def act(
         self, verb: str, selector: str, *, seed: int | None = None, **options: int | str

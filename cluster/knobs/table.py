@@ -52,6 +52,11 @@ class Knob:
         return f"--{self.name.replace('_', '-')}"
 
     @property
+    def is_simulated(self) -> bool:
+        """Whether `raftdeck test --simulated` can turn it. The simulator has clients and disks of its own."""
+        return self.part == "members"
+
+    @property
     def values(self) -> str:
         """The valid values in words."""
         if self.kind in ("SWITCH", "WORD"):

@@ -12,7 +12,7 @@ from dataclasses import replace
 from functools import partial
 from itertools import count
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
@@ -26,6 +26,8 @@ from cluster.check.formats.exports import export_history
 from cluster.check.verdict import Finding, Verdict
 from cluster.faults.fault import ActiveFault
 from cluster.faults.rounds import churn, storm
+from cluster.knobs.nodes import leavers
+from cluster.knobs.table import KNOBS, Changes
 from cluster.sim.campaigns.campaign import SeedFailure, outcome_of
 from cluster.sim.campaigns.history import history_of
 from cluster.sim.checks.oracle import Op
@@ -88,11 +90,16 @@ def differences(scenario: Scenario) -> list[str]:
         for name in ("slow", "hold", "pre_vote", "append_batches", "realistic")
         if getattr(shape, name) != getattr(usual, name)
     ]
-    for line in dict.fromkeys([*(step.do for step in scenario.step if step.do), *scenario.mix]):
+    for line in dict.fromkeys(scenario.faults):
         verb, _, options = parse_command(line)
         if texts := verb.simulated_differences(options):
             found.append(f"{line}: {'; '.join(texts)}")
-    return found
+    return found + [why for tune in scenario.tunes if (why := _refusal(tune.changes))]
+
+
+def _refusal(changes: Changes) -> str:
+    flags = [KNOBS[name].flag for name in changes if not KNOBS[name].is_simulated]
+    return f"the simulator cannot play tune {', '.join(flags)}" if flags else ""
 
 
 def _plan_of(scenario: Scenario, seed: int) -> Plan:
@@ -217,6 +224,13 @@ class _SimulatedSystem(SteppedSystem):
         return ClusterFrame(
             0, now // MS, CLUSTER_ID.hex(), "simulated", 0, groups, nodes, faults=self.standing()
         )
+
+    def tune(self, *, unsafe: bool = False, restart: bool = False, **changes: Any) -> None:
+        if why := _refusal(changes):
+            raise UsageError(why)
+        wish = self._world.operator.wish
+        if (nodes := changes.get("nodes", len(wish))) != len(wish):
+            self._change(max(0, nodes - len(wish)), leavers(self.frame(), wish, nodes))
 
     def _procedure(self, fault: ActiveFault) -> Iterator[None]:
         verb = fault.verb

@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 
 from cluster.client.api import Client
 from cluster.client.types import Range, ReadMode, prefix_end
+from cluster.load.audit import PREFIX
 from node.raft.types import NodeId
 
 READ_TIMEOUT_S: Final = 60.0
@@ -29,10 +30,15 @@ class Stored(NamedTuple):
 def read_replica(
     client: Client, node: NodeId | None, prefix: bytes = b"", mode: ReadMode | None = None
 ) -> Iterator[tuple[bytes, Stored]]:
-    """Yield the keys of a node, or with None of the leader, in order. Raises `ClientError`."""
+    """Yield the keys of a node, or with None of the leader, in order. Raises `ClientError`.
+
+    The keys of the cluster's own load are left out. It may still write, and it checks them itself.
+    """
     for item in client.scan(
         Range(prefix, prefix_end(prefix)), READ_TIMEOUT_S, mode=mode, node=node
     ):
+        if item.key.startswith(PREFIX):
+            continue
         digest = hashlib.sha256(item.value).digest()
         yield (
             item.key,

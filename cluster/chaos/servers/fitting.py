@@ -22,6 +22,7 @@ from cluster.chaos.scenario import (
 )
 from cluster.chaos.workloads import WORKLOADS
 from cluster.faults.guests import check_fits
+from cluster.knobs.steps import is_tune, parse_tune
 from cluster.system.endpoints import Api
 from cluster.system.exits import UnsupportedFaultError, UsageError
 from node.kinds import SERVER
@@ -64,7 +65,9 @@ def fitted(scenario: Scenario, server: str, api: Api | None) -> Scenario:
     unmeasured = dict.fromkeys(("memory_mb_max", "descriptors_max"))
     unused += [f"invariants.{key}" for key in unmeasured if getattr(limits, key) is not None]
     mix = {line: weight for line, weight in scenario.mix.items() if not _refusal(line)}
-    unused += dict.fromkeys(parse_command(x).verb.command for x in scenario.mix if x not in mix)
+    unused += dict.fromkeys(
+        x if is_tune(x) else parse_command(x).verb.command for x in scenario.mix if x not in mix
+    )
     scenario = replace(
         scenario,
         cluster=shape,
@@ -97,9 +100,12 @@ def _obstacles(scenario: Scenario, api: Api) -> Iterator[str]:
 
 
 def _refusal(line: str) -> str:
-    verb, _, options = parse_command(line)
     try:
-        check_fits(verb, options, SERVER)
+        if is_tune(line):
+            parse_tune(line, SERVER)
+        else:
+            verb, _, options = parse_command(line)
+            check_fits(verb, options, SERVER)
     except UsageError as error:
         return str(error)
     return ""
@@ -109,7 +115,7 @@ def _without_clocks(steps: tuple[Step, ...]) -> Iterator[Step]:
     """Where such a step names its nodes, the next step that uses the name selects them."""
     selectors: dict[str, str] = {}
     for step in steps:
-        if not step.do:
+        if not step.fault:
             yield step
             continue
         verb, selector, options = parse_command(step.do)

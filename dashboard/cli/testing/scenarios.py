@@ -29,6 +29,7 @@ from cluster.chaos.scenario import (
     warnings,
 )
 from cluster.check.verdict import Verdict
+from cluster.knobs.steps import is_tune
 from cluster.system.exits import (
     CommandError,
     Exit,
@@ -287,8 +288,13 @@ def _chosen(name: str, given: dict[str, Any], cluster: LocalCluster | None) -> l
             engine=given["engine"] or found.cluster.engine,
         )
         if cluster is not None:
-            if any(parse_command(step.do).verb.name == "remove" for step in found.step if step.do):
+            if any(
+                parse_command(step.do).verb.name == "remove" for step in found.step if step.fault
+            ):
                 text = f"{found.name} removes nodes for good, so it needs a cluster of its own"
+                raise CommandError(Exit.USAGE, text)
+            if any("nodes" in tune.changes for tune in found.tunes):
+                text = f"{found.name} changes the number of nodes, so it needs a cluster of its own"
                 raise CommandError(Exit.USAGE, text)
             shape = replace(shape, nodes=len(cluster.frame().nodes), groups=cluster.spec.groups)
         if name == "all" and shape.nodes < shape.nodes_min:
@@ -331,7 +337,7 @@ def _chosen(name: str, given: dict[str, Any], cluster: LocalCluster | None) -> l
 
 
 def _needs_files(line: str) -> bool:
-    return bool(line) and parse_command(line).verb.group == "file"
+    return bool(line) and not is_tune(line) and parse_command(line).verb.group == "file"
 
 
 def _run_all(
