@@ -160,6 +160,8 @@ def status_table(frame: ClusterFrame, group: int = 0, width: int | None = None) 
             row[-1] += f", {obstacle.value}{fetched(part)}"
         if part.fresh and part.snapshot and part.snapshot.snapshot_problem:
             row[-1] += f", {part.snapshot.snapshot_problem}"
+        if part.server and part.server.bypasses:
+            row[-1] += f", {part.server.bypasses[0]}"
         if late_ms:
             row[-1] += f", as of {late_ms / 1000:.1f} s before the others"
         if part.process.host:
