@@ -6,6 +6,7 @@ Waves of load run beside the tour and after it. Everything else is the headless 
 
 from __future__ import annotations
 
+import contextlib
 import math
 import threading
 import time
@@ -13,7 +14,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from cluster.chaos.demo.writer import DemoWriter, Plan
+from cluster.load.demo import DemoWriter, Plan
 from cluster.system.exits import CommandError
 from dashboard.presenter.view import Verdict
 
@@ -156,8 +157,11 @@ class LiveTour:
         self._finish(run)
         if has_waves and self.report is not None and self.report.verdict == "pass":
             run.waves.start()  # after another verdict, the logs are evidence and must stay
-            with self._changed:
-                self._changed.wait_for(lambda: self._stopping)
+            while not self._stopping:
+                with contextlib.suppress(CommandError):  # the screen reports a cluster that is gone
+                    run.waves.see(run.cluster.last_frame())
+                with self._changed:
+                    self._changed.wait_for(lambda: self._stopping, 0.5)
 
     def _count_down(self, words: str, seconds: float) -> None:
         """Show the last result, announce the next step, and wait until it is due. A pause stops the clock."""

@@ -107,6 +107,7 @@ MOVED: Final[dict[str, str]] = {
     "cluster.chaos.demo.tour:Fault": "cluster.chaos.demo.tour:TourEvent",
     "cluster.chaos.demo.verify": "cluster.chaos.demo.judges",
     "cluster.chaos.demo.verify:READ_TIMEOUT_S": "cluster.chaos.built_in.replicas",
+    "cluster.chaos.demo.writer": "cluster.load.demo",
     "cluster.chaos.demo.writer:Writer": "cluster.chaos.demo.writer:DemoWriter",
     "cluster.chaos.guests.clients": "cluster.chaos.clients",
     "cluster.chaos.judges:CHANGES_MIN": "cluster.chaos.last_reads",

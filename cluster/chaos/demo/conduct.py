@@ -16,10 +16,10 @@ from cluster.chaos.demo.judges import judge_demo, verify
 from cluster.chaos.demo.report import NodeTotals, Report
 from cluster.chaos.demo.tour import Countdown, Tour, load_tour
 from cluster.chaos.demo.waves import Waves
-from cluster.chaos.demo.writer import DemoWriter, Plan
 from cluster.chaos.evidence import Evidence
 from cluster.check.verdict import Verdict
 from cluster.client.api import Client
+from cluster.load.demo import DemoWriter, Plan
 from cluster.local import LocalCluster
 from cluster.supervisor.control import MessageFeed
 from cluster.system.exits import CommandError, OperationFailedError, UnavailableError
@@ -106,6 +106,7 @@ class Demo(BuiltInInspector):
 
     def see(self, cluster: LocalCluster, frame: ClusterFrame) -> None:
         """Keep the counters of each node's log, and the newest sample only if its leaders have changed."""
+        self.waves.see(frame)
         samples = self.evidence.samples
         if len(samples) > 1 and samples[-1].leaders == samples[-2].leaders:
             samples.pop()  # a person may pause the tour for days
@@ -128,7 +129,7 @@ class Demo(BuiltInInspector):
         acked = self.writer.acknowledged
         self._findings = verify(
             self._client,
-            self.cluster.spec.node_ids,
+            tuple(part.node for part in self.cluster.frame().nodes),
             acked,
             lambda source: self.tell(f"reading everything back, now from {source}"),
         )

@@ -14,9 +14,9 @@ from typing import Final
 
 from cluster.chaos.built_in.replicas import read_replica
 from cluster.chaos.demo.tour import TourEvent
-from cluster.chaos.demo.writer import Acknowledged
 from cluster.check.verdict import Finding, Verdict
 from cluster.client.api import Client
+from cluster.load.demo import Acknowledged
 from node.raft.types import NodeId
 
 EXAMPLES_MAX: Final = 5

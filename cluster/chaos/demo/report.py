@@ -9,9 +9,9 @@ from typing import Any, Final
 
 from cluster.chaos.demo.judges import Findings
 from cluster.chaos.demo.tour import TourEvent
-from cluster.chaos.demo.writer import Acknowledged, Plan
 from cluster.chaos.judges import TEST_SCHEMA
 from cluster.check.verdict import Finding, Verdict, worst
+from cluster.load.demo import Acknowledged, Plan
 
 _MB: Final = 1_000_000
 

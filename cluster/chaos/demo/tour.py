@@ -13,12 +13,12 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
-from cluster.chaos.demo.writer import DemoWriter
 from cluster.chaos.evidence import Evidence
 from cluster.chaos.player import STEP_TIMEOUT_S, Player, Problem
 from cluster.chaos.scenario import Command, Scenario, Step, load, parse_command
 from cluster.faults.actions import ActionResult
 from cluster.faults.options import Options
+from cluster.load.demo import DemoWriter
 from cluster.local import LocalCluster
 from cluster.system.exits import CommandError, OperationFailedError
 from cluster.view.frames import ProcessState

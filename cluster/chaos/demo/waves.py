@@ -6,6 +6,7 @@ demo runs. Only one request is under way, so a busy machine gets less load, and 
 
 from __future__ import annotations
 
+import contextlib
 import math
 import random
 import threading
@@ -13,9 +14,12 @@ import time
 from itertools import cycle, islice
 from typing import Final
 
-from cluster.chaos.demo.writer import PUT_TIMEOUT_S, Acknowledged
 from cluster.client.api import Client
 from cluster.client.types import ClientError
+from cluster.load.demo import PUT_TIMEOUT_S, Acknowledged
+from cluster.load.run import Load, LoadPlan
+from cluster.load.workload import Item, Workload
+from cluster.view.frames import ClusterFrame
 from wal import SyncPolicy
 
 LOG_POLICY: Final = SyncPolicy(segment_bytes=16 << 20)
@@ -52,6 +56,7 @@ class Waves:
         self._client = client
         self._nodes = nodes
         self._acknowledged = acknowledged
+        self.is_paused = False
         self._began_s = time.monotonic()
         self._stopping = threading.Event()
         self._thread: threading.Thread | None = None
@@ -67,6 +72,10 @@ class Waves:
         excess_s = time.monotonic() - self._began_s - (LARGE_S - REVIVED_S)
         self._began_s += max(0, math.ceil(excess_s / PERIOD_S)) * PERIOD_S
 
+    def see(self, frame: ClusterFrame) -> None:
+        """Pause while the cluster's own load runs, so that its figures show only the effect of the knobs."""
+        self.is_paused = frame.knobs is not None and frame.knobs.load
+
     def finish(self, timeout_s: float) -> bool:
         """Stop, and wait for the last answer. False if it is missing in the end."""
         self._stopping.set()
@@ -81,10 +90,23 @@ class Waves:
             now_s = time.monotonic()
             puts, value_bytes, step_s = step_at(now_s - self._began_s, self._nodes)
             due_s = now_s + step_s
-            items = dict.fromkeys(islice(keys, puts), random.randbytes(value_bytes))
-            self._acknowledged.overwrites_sent.update(items.keys())
-            try:
-                self._client.put_many(list(items.items()), PUT_TIMEOUT_S)
-            except ClientError:
-                continue  # the user may have taken the quorum away; these puts count as unanswered
-            self._acknowledged.overwrites_acked.update(items.keys())
+            if not self.is_paused:
+                value = random.randbytes(value_bytes)
+                self._write([Item(key, value) for key in islice(keys, puts)])
+
+    def _write(self, items: list[Item]) -> None:
+        puts = len(items)
+        step = Workload("a wave", puts, puts * len(items[0].value), lambda _round: iter(items))
+        plan = LoadPlan(step, puts, operations=puts, timeout_s=PUT_TIMEOUT_S, bulk=puts)
+        with contextlib.suppress(ClientError):  # the demo has closed the client
+            Load(self._client, plan, self).run()
+
+    def submitted(self, key: bytes, value: bytes | None) -> bytes:
+        """See `cluster.load.run.Observer`."""
+        self._acknowledged.overwrites_sent[key] += 1
+        return key
+
+    def answered(self, operation: bytes, answer: object) -> None:
+        """Count a put, unless it has failed: the user may have taken the quorum away."""
+        if not isinstance(answer, ClientError):
+            self._acknowledged.overwrites_acked[operation] += 1

@@ -23,7 +23,7 @@ from dashboard.cli.common.screens import live_controller, look_of, run_app
 
 if TYPE_CHECKING:
     from cluster.chaos.demo.report import Report
-    from cluster.chaos.demo.writer import Plan
+    from cluster.load.demo import Plan
     from cluster.local import LocalCluster
     from cluster.spec import ClusterSpec
     from dashboard.screen.live_tour import LiveTour
@@ -186,7 +186,7 @@ def _prepare(
     nodes: int, seconds: float, source: Path | None, data: Path | None, *, slow: bool
 ) -> tuple[ClusterSpec, Plan]:
     """Return the cluster to start and what to write to it; CommandError for a wrong wish."""
-    from cluster.chaos.demo.writer import plan_rounds, plan_slowly
+    from cluster.load.demo import plan_rounds, plan_slowly
     from cluster.load.workload import WorkloadError, read_input, standard_library
     from cluster.spec import ClusterSpec
     from cluster.system.paths import default_data_dir

@@ -20,7 +20,12 @@ from cluster.chaos.demo.judges import Findings, View, judge_demo, verify
 from cluster.chaos.demo.report import NodeTotals, Report
 from cluster.chaos.demo.tour import Tour, TourEvent, load_tour
 from cluster.chaos.demo.waves import KEYS, step_at
-from cluster.chaos.demo.writer import (
+from cluster.chaos.player import heal_all
+from cluster.chaos.scenario import Scenario, Step
+from cluster.client.api import Client
+from cluster.client.types import KeyValue, RangeResult
+from cluster.faults.actions import ActionResult
+from cluster.load.demo import (
     BYTES_TARGET,
     FULL_S,
     ITEMS_TARGET,
@@ -30,11 +35,6 @@ from cluster.chaos.demo.writer import (
     plan_rounds,
     plan_slowly,
 )
-from cluster.chaos.player import heal_all
-from cluster.chaos.scenario import Scenario, Step
-from cluster.client.api import Client
-from cluster.client.types import KeyValue, RangeResult
-from cluster.faults.actions import ActionResult
 from cluster.load.workload import Workload, synthetic
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec

@@ -17,8 +17,8 @@ from typing import Any
 import pytest
 
 from cluster.chaos.demo.judges import Findings, verify
-from cluster.chaos.demo.writer import DemoWriter, Plan
 from cluster.client.api import Client
+from cluster.load.demo import DemoWriter, Plan
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from cluster.supervisor.children.processes import NodeProgram

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from cluster.chaos.demo.judges import verify
-from cluster.chaos.demo.writer import DemoWriter, Plan
 from cluster.client.api import Client
+from cluster.load.demo import DemoWriter, Plan
 from cluster.load.workload import Workload
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec

@@ -20,9 +20,9 @@ import pytest
 import zmq
 
 from cluster.chaos.demo.judges import verify
-from cluster.chaos.demo.writer import Acknowledged
 from cluster.client.api import Client
 from cluster.client.connections import Endpoints
+from cluster.load.demo import Acknowledged
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from cluster.supervisor.control import Control

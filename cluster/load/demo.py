@@ -1,4 +1,4 @@
-"""The demo's writer: writes a workload in the background, and remembers what was acknowledged.
+"""The demo's plans for `Load`, and the observer that remembers what was acknowledged.
 
 Each key is written once, so its version must be 1 at the end.
 """
