@@ -98,13 +98,18 @@ def status(
 
 
 def _print(frame: ClusterFrame, group: int, *, ascii_only: bool) -> None:
+    from cluster.view import kafka
     from cluster.view.dlog import troubles
     from cluster.view.signs import in_ascii
-    from cluster.view.tables import headline, knob_lines, status_table
+    from cluster.view.tables import aligned, headline, knob_lines, status_table
 
     shown = in_ascii if ascii_only else str
     width = _terminal_size().columns if sys.stdout.isatty() else None
     click.echo(shown(status_table(frame, group, width)))
+    if rows := [kafka.cells(frame, row) for row in kafka.partitions(frame) if not row.is_internal]:
+        click.echo(shown("\n" + aligned([x.upper() for x in kafka.COLUMNS], rows, frozenset({"EPOCH"}))))
+    if kafka.is_real(frame):
+        note(shown(kafka.summary(frame)))
     knobs = knob_lines(frame.knobs, frame.load, frame.kind)
     note(shown("\n".join([headline(frame, group), *troubles(frame), *knobs])))
     for fault in frame.faults:
