@@ -84,7 +84,9 @@ def sim() -> None:
 @_CRASH_POINTS
 @_OUT
 @click.option("--no-shrink", is_flag=True, help="Only report failing seeds; keep nothing.")
-@click.option("--fail-fast", is_flag=True, help="Stop soon after the first seed that fails.")
+@click.option(
+    "--fail-fast", is_flag=True, help="Stop soon after the first seed that fails, and keep only it."
+)
 @click.option(
     "--resume", type=click.Path(dir_okay=False, path_type=Path), metavar="FILE",
     help="Save the progress in FILE, and continue from it.",
@@ -125,7 +127,8 @@ def run_command(seeds: int, first: int, profile: Profile, jobs: int | None, **op
         if pool is not None:
             note(f"Ray has {pool.cpus} CPUs; the first results come when its workers have started")
         workers: Jobs = pool or jobs or _cores()
-        total, story, kept = _campaign(run, seeds, keep, resume or corpus, workers)
+        most = 1 if fail_fast else KEPT_MAX
+        total, story, kept = _campaign(run, seeds, keep, resume or corpus, workers, kept_max=most)
     missing = total.coverage.missing() if not task.crash_points else []
     if options["as_json"]:
         print_json(_document(total, first, kept) | ({"corpus_file": story} if story else {}))
@@ -322,6 +325,7 @@ def _campaign(
     jobs: Jobs = 1,
     *,
     guest: GuestProfile | None = None,
+    kept_max: int = KEPT_MAX,
 ) -> tuple[Campaign, dict[str, Any], list[str]]:
     """Run a campaign, report its failures as they come, and keep the first few in `out`."""
     from cluster.sim.campaigns.corpus import CorpusError
@@ -334,7 +338,7 @@ def _campaign(
     def on_chunk(total: Campaign, failed: list[SeedFailure]) -> None:
         for failure in failed:
             note(sim_guests.headline(failure) if guest else str(failure))
-            if out is not None and len(kept) < KEPT_MAX:
+            if out is not None and len(kept) < kept_max:
                 kept.append(_keep(out, failure, jobs))
         progress.tell(total)
 

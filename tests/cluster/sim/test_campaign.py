@@ -9,6 +9,7 @@ from cluster.sim.campaigns.campaign import Campaign, SeedFailure, run_campaign, 
 from cluster.sim.campaigns.parallel import Task, run_task
 from cluster.sim.world.plan import PROFILES, Profile, draw_plan
 from cluster.sim.world.schedule import GUESTS_ONLY, FaultKind
+from node.raft import voter
 from tests.support.suites import first_by_default
 from wal.common.quantities import SECOND
 
@@ -136,3 +137,14 @@ def test_a_fault_left_out_leaves_the_others_as_they_were() -> None:
         outcome = run_seed(seed, without=[fault.number])
         assert not isinstance(outcome, SeedFailure), str(outcome)
         assert outcome.faults == len(faults) - 1
+
+
+@pytest.mark.long("extended")
+@pytest.mark.parametrize("first", [1, 1_001, 2_001])
+def test_a_few_failover_seeds_find_votes_that_ignore_terms(first, monkeypatch) -> None:
+    with monkeypatch.context() as planted:
+        planted.setattr(voter, "is_up_to_date", lambda log, index, _: index >= log.last_index)
+        outcomes = (run_seed(seed, profile="failover") for seed in range(first, first + 40))
+        found = next(outcome for outcome in outcomes if isinstance(outcome, SeedFailure))
+    assert "leader completeness" in str(found)
+    assert not isinstance(run_seed(found.seed, profile="failover"), SeedFailure)
