@@ -50,8 +50,9 @@ def ring_page(picture: Picture, view: View, size: Size, traffic: Traffic) -> tup
             sketch.write(area.x, y, row)
     legend = _draw_links(sketch, seats, frame, view)
     legend |= _draw_client(sketch, seats, frame)
-    if seats.areas[frame.nodes[0].node].height > 1 and frame.kind.exposes_timers:
-        legend["election timer"] = "━━", "bar"
+    if frame.kind.exposes_timers:
+        is_small = seats.areas[frame.nodes[0].node].height < 3
+        legend["election timer"] = "▅" if is_small else "━━", "bar"
     is_slow = wants_traffic(frame)
     now_ms = traffic.frame.unix_ms if traffic.frame else picture.now_ms
     flights = (in_real_time if is_slow else sampled)(traffic.records, now_ms * 1_000)
@@ -159,7 +160,7 @@ def _draw_client(sketch: Sketch, seats: Seats, frame: ClusterFrame) -> _Legend:
     """Join the client with the nodes that answer it."""
     rates = {p.node: p.rates.acks_per_s for p in frame.nodes if p.fresh and p.rates}
     area, total = seats.areas[CLIENT], sum(rates.values())
-    sketch.write(area.x, area.y, ((" client ", "replay" if total else "dim selected"),))
+    sketch.write(area.x, area.y, ((" clients ", "replay" if total else "dim selected"),))
     for node, rate in rates.items():
         if rate:
             sketch.dots(seats.paths[CLIENT, node], "term5")

@@ -57,7 +57,7 @@ def _areas(nodes: tuple[int, ...], size: Size, card: Size) -> dict[int, Area]:
 
     areas = {n: area(math.sin(a), -math.cos(a)) for n, a in zip(seated, angles, strict=True)}
     x, y = cell_of(areas.get(CLIENT, area(0, 0)).centre)
-    return areas | {CLIENT: Area(x - 4, y, 8, 1)}
+    return areas | {CLIENT: Area(x - 4, y, 9, 1)}
 
 
 def _are_apart(a: Area, b: Area, gap: Size) -> bool:
