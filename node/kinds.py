@@ -101,6 +101,8 @@ GUEST: Final = NodeKind(
 )  # fmt: skip
 """A user's program (`node.guest`)."""
 
+NO_MESSAGES: Final = "raftdeck sees the connections of a real server, but not its messages"
+NO_ROLES: Final = "raftdeck knows no leader, because the recipe has no [role] or no node runs"
 _OWN_SETTINGS: Final = (
     "archive", "telemetry", "tcp_port", "preferred_leader", "groups", "dlog_groups", "engine", "heartbeat_ms",
     "election_ms_min", "election_ms_max", "slow", "hold", "pre_vote", "append_batches", "wal", "compression",

@@ -25,7 +25,13 @@ from cluster.supervisor.children.starter import Starter
 from cluster.supervisor.members import Members
 from cluster.supervisor.operations import ActionRequest, Operation, Operations
 from cluster.supervisor.own_load import OwnLoad
-from cluster.system.exits import CommandError, OperationFailedError, UnavailableError, UsageError
+from cluster.system.exits import (
+    CommandError,
+    OperationFailedError,
+    UnavailableError,
+    UnsupportedFaultError,
+    UsageError,
+)
 from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.knobs import TUNED, Knobs
 
@@ -92,6 +98,11 @@ class Tuning:
     def tune(self, args: Mapping[str, Any]) -> Operation:
         """Carry out `LocalCluster.tune`."""
         changes = read_changes(options(args), self._first.kind)
+        if changes and self._first.server and not self._first.etcd:
+            server = self._first.server
+            raise UnsupportedFaultError(
+                f"load: it speaks only etcd's API; use a client of {server}"
+            )
         if "nodes" in changes:
             yield from self._operations.replayed()
         if self._is_restarting and any(KNOBS[name].part != "load" for name in changes):

@@ -80,7 +80,7 @@ def listed(frame: ClusterFrame) -> tuple[NodeFrame, ...]:
 
 def lacks_wal(part: NodeFrame, kind: NodeKind = GUEST) -> bool:
     """Tell whether a node is known not to have used the service `wal`, whose log is created on demand."""
-    return not kind.always_logs and part.snapshot is not None and not part.snapshot.wal.segments
+    return kind.runs_program and part.snapshot is not None and not part.snapshot.wal.segments
 
 
 def describe(kind: str, fields: Mapping[str, Any]) -> tuple[str, str]:

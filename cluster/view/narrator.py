@@ -18,7 +18,7 @@ from typing import Final
 
 from cluster.view.frames import ClusterFrame, Event
 from cluster.view.guests import listed
-from cluster.view.signs import UNKNOWN, has_roles, in_ascii, standings
+from cluster.view.signs import UNKNOWN, has_roles, highest, in_ascii, standings
 from wal.common.quantities import read_quantity
 
 SHOWN_MS: Final = 1_000
@@ -106,8 +106,8 @@ def _line(event: Event, begin_ms: int, frame: ClusterFrame | None, group: int) -
     head = f"{clock_text(event.unix_ms, begin_ms):>10}  {event.kind:<11} "
     if frame is None:
         return f"{head}{UNKNOWN}  {words(event)}"
-    commits = [state.commit for part in frame.nodes if (state := part.group(group)) is not None]
-    commit = f"c{max(commits):,}" if commits else f"c{UNKNOWN}"
+    index = highest(frame, "commit", group)
+    commit = f"c{UNKNOWN}" if index is None else f"c{index:,}"
     is_lost = has_roles(frame) and len(frame.present(group)) < frame.quorum(group)
     quorum = "NO QUORUM  " if is_lost else ""
     return f"{head}{_roles(frame, group)} {commit:<12} {quorum}{words(event)}".rstrip()
@@ -115,5 +115,5 @@ def _line(event: Event, begin_ms: int, frame: ClusterFrame | None, group: int) -
 
 def _roles(frame: ClusterFrame, group: int) -> str:
     """Return the marks and the newest term."""
-    terms = [state.term for part in frame.nodes if (state := part.group(group)) is not None]
-    return f"{marks(frame, group)}  t{max(terms) if terms else UNKNOWN:<3}"
+    term = highest(frame, "term", group)
+    return f"{marks(frame, group)}  t{UNKNOWN if term is None else term:<3}"

@@ -15,6 +15,7 @@ from cluster import view
 from cluster.system.exits import CommandError, Exit, UsageError
 from cluster.system.suggestions import did_you_mean
 from cluster.view.states import ProcessState
+from node.kinds import NO_ROLES
 
 SELECTOR_LENGTH_MAX: Final = 256
 
@@ -180,10 +181,12 @@ def _random(
 def _leader(frame: view.frames.ClusterFrame, group: int) -> int:
     leader = frame.leader(group)
     if (
-        leader is None
-        and not frame.kind.runs_raft
-        and not any(part.group() for part in frame.nodes)
+        frame.server
+        and not any(x.server and x.server.has_roles for x in frame.nodes)
+        and not leader
     ):
+        raise CommandError(Exit.FAILED, f"{NO_ROLES}; name a node, such as n1")
+    if leader is None and frame.kind.runs_program and not any(part.group() for part in frame.nodes):
         text = "no node has sent a status message, so raftdeck knows no leader; name a node, such as n1"
         raise CommandError(Exit.FAILED, text)
     if leader is None:

@@ -159,6 +159,17 @@ def has_roles(frame: ClusterFrame) -> bool:
     )
 
 
+def why_no_roles(frame: ClusterFrame) -> str:
+    """Return what a headline says if not `has_roles`."""
+    return "roles unknown" if frame.server else "no status messages"
+
+
+def highest(frame: ClusterFrame, figure: str, group: int) -> int | None:
+    """Return the highest term or commit index of the living nodes; None if none reports one."""
+    values = (part.figure(figure, group) for part in frame.nodes if part.snapshot)
+    return max((value for value in values if value is not None), default=None)
+
+
 def standings(frame: ClusterFrame, group: int) -> dict[int, Standing]:
     """Return the state of every node in a group: first by its process, then by its own status."""
     leader = frame.leader(group)

@@ -8,7 +8,16 @@ from typing import Any, Final
 from cluster.view.frames import ClusterFrame, NodeFrame, Obstacle, ProcessState
 from cluster.view.guests import listed
 from cluster.view.knobs import Knobs, LoadFigures
-from cluster.view.signs import PROCESSES, ROLES, STARTING, UNKNOWN, ending, has_roles
+from cluster.view.signs import (
+    PROCESSES,
+    ROLES,
+    STARTING,
+    UNKNOWN,
+    ending,
+    has_roles,
+    in_term,
+    why_no_roles,
+)
 from node.kinds import BUILT_IN, NodeKind
 from node.status.metrics import GroupSnapshot
 
@@ -52,13 +61,15 @@ def headline(frame: ClusterFrame, group: int = 0) -> str:
     present = len(frame.present(group))
     state = None if leader is None else frame.node(leader).group(group)
     if not has_roles(frame):
-        words = f"{sum(part.fresh for part in frame.nodes)} of {nodes} nodes up, no status messages"
+        words = (
+            f"{sum(part.fresh for part in frame.nodes)} of {nodes} nodes up, {why_no_roles(frame)}"
+        )
     elif leader is None or state is None:
         words = f"{len(frame.reachable(group))} of {nodes} nodes up, no leader"
     else:
         healthy = len(frame.healthy(group))
         words = (
-            f"{healthy} of {nodes} nodes healthy, {frame.names(leader)} leads in term {state.term}"
+            f"{healthy} of {nodes} nodes healthy, {frame.names(leader)} leads{in_term(state.term)}"
         )
         if frame.is_leader_cut_off(group):
             words += " but is cut off from a majority"
@@ -188,8 +199,8 @@ def leaders(frame: ClusterFrame) -> list[dict[str, Any]]:
             {
                 "group": group,
                 "leader": leader,
-                "term": None if state is None else state.term,
-                "commit": None if state is None else state.commit,
+                "term": None if leader is None else frame.node(leader).figure("term", group),
+                "commit": None if leader is None else frame.node(leader).figure("commit", group),
                 "quiescent": None if state is None else state.quiescent,
                 "resting": None if state is None else state.quiescent,  # its earlier name
             }
@@ -226,10 +237,11 @@ def _row(part: NodeFrame, state: GroupSnapshot | None, leading: GroupSnapshot | 
         ]
     return [
         _role(part, state),
-        _whole(None if state is None else state.term),
-        _whole(None if state is None else state.commit),
-        _whole(None if state is None else state.applied),
-        _whole(lag if part.fresh else None),
+        *(
+            _whole(None if state is None else part.figure(name, state.group))
+            for name in ("term", "commit", "applied")
+        ),
+        _whole(lag if part.fresh and part.knows("commit") else None),
         *speeds,
         _decimal(process.cpu_percent, 0),
         _decimal(None if process.rss_bytes is None else process.rss_bytes / 1e6, 0),
@@ -259,6 +271,9 @@ def _process(part: NodeFrame) -> str:
         return f"{PROCESSES[process.state]}{f' ({why})' if why else ''}"
     if part.snapshot is None:
         return str(STARTING)
+    if part.fresh and part.server and (part.server.problem or not part.server.ready):
+        state = "running" if part.server.ready else STARTING
+        return f"{state}, {part.server.problem:.80}".removesuffix(", ")
     return (
         "running"
         if part.fresh

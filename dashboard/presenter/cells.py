@@ -49,6 +49,10 @@ class Seen(NamedTuple):
         """The state of the log, if it is current."""
         return self.part.snapshot.wal if self.part.fresh and self.part.snapshot else None
 
+    def figure(self, name: str) -> int | None:
+        """Return a number of `state`, if the node has reported it."""
+        return self.part.figure(name, self.view.group)
+
     @property
     def lags(self) -> bool:
         """Whether the node has lacked committed entries for longer than replication takes."""
@@ -59,8 +63,8 @@ class Seen(NamedTuple):
 
 def commit_index(frame: ClusterFrame, group: int) -> int | None:
     """Return the highest commit index that any node has reported, dead or alive."""
-    states = (part.last_group(group) for part in frame.nodes)
-    return max((state.commit for state in states if state is not None), default=None)
+    indexes = (part.figure("commit", group) for part in frame.nodes)
+    return max((index for index in indexes if index is not None), default=None)
 
 
 def seen_by_node(picture: Picture, frame: ClusterFrame, view: View) -> dict[int, Seen]:
@@ -108,9 +112,9 @@ def role(seen: Seen) -> Span:
 
 def term(seen: Seen) -> Span:
     """The current term."""
-    if seen.state is None:
+    if (number := seen.figure("term")) is None:
         return UNKNOWN, "dim"
-    return str(seen.state.term), _old(seen)
+    return str(number), _old(seen)
 
 
 def vote(seen: Seen) -> Span:
@@ -125,24 +129,24 @@ def vote(seen: Seen) -> Span:
 
 def last(seen: Seen) -> Span:
     """The index of the last entry."""
-    return scaled(None if seen.state is None else seen.state.last, 9), _old(seen)
+    return scaled(seen.figure("last"), 9), _old(seen)
 
 
 def commit(seen: Seen) -> Span:
     """The commit index that the node knows."""
-    return scaled(None if seen.state is None else seen.state.commit, 9), _old(seen)
+    return scaled(seen.figure("commit"), 9), _old(seen)
 
 
 def behind(seen: Seen) -> Span:
     """The group's commit index minus the node's. An older status proves only a long lag."""
-    if seen.state is None or (seen.late_ms and not seen.lags):
+    if seen.state is None or not seen.part.knows("commit") or (seen.late_ms and not seen.lags):
         return UNKNOWN, "dim"
     return scaled(seen.committed - seen.state.commit, 7), "warn" if seen.lags else _old(seen)
 
 
 def behind_time(seen: Seen) -> Span:
     """How long ago the leader committed this node's next entry: at most, or with > at least."""
-    if seen.state is None or (seen.late_ms and not seen.lags):
+    if seen.state is None or not seen.part.knows("commit") or (seen.late_ms and not seen.lags):
         return UNKNOWN, "dim"
     if seen.state.commit >= seen.committed:
         return "0", _old(seen)
@@ -164,7 +168,7 @@ def behind_time(seen: Seen) -> Span:
 def traffic(seen: Seen) -> Span:
     """Bytes per second from and to peers and clients."""
     rates = seen.rates
-    if rates is None:
+    if rates is None or seen.part.server:
         return UNKNOWN, "dim"
     both = (rates.received_bytes_per_s, rates.sent_bytes_per_s)
     return "/".join(map(short_byte_rate, both)), "text"
@@ -172,7 +176,7 @@ def traffic(seen: Seen) -> Span:
 
 def replies(seen: Seen) -> Span:
     """Replies to clients, without errors."""
-    return scaled(seen.rates.acks_per_s if seen.rates else None, 9), "text"
+    return scaled(seen.rates.acks_per_s if seen.rates and not seen.part.server else None, 9), "text"
 
 
 def wal_rate(seen: Seen) -> Span:
@@ -198,7 +202,7 @@ def per_fsync(seen: Seen) -> Span:
 def latencies(seen: Seen) -> Span:
     """The median and the 99th percentile of an fsync, in ms."""
     wal = seen.wal
-    if wal is None or not wal.fsyncs:
+    if wal is None or not wal.fsyncs or seen.part.server:
         return UNKNOWN, "dim"
     p99 = wal.fsync_p99_ns / 1e6
     style = "warn" if p99 > P99_WARN_MS else "text"

@@ -83,12 +83,7 @@ def _lacks_load(picture: Picture, view: View) -> bool:
     frame = picture.frame
     if view.mode != "live" or view.readonly or view.demo or view.slide or picture.problem:
         return False
-    if (
-        frame is None
-        or not frame.kind.serves_clients
-        or frame.faults
-        or frame.leader(view.group) is None
-    ):
+    if frame is None or frame.kind.runs_program or frame.faults or frame.leader(view.group) is None:
         return False
     samples = picture.history.between(picture.now_ms - IDLE_MS, picture.now_ms)
     rates = [rate for sample in samples for rate in sample.written]

@@ -59,7 +59,7 @@ def table_rows(nodes: Sequence[Seen], width: int, *, with_past: bool) -> tuple[R
     bars = _bars(nodes, (room - past - bool(past)) // 3)
     lanes = Lanes(picture, view.group, past, STEP_MS)
     gap = " " * bars.cells
-    middle = "   commit  behind" if has_roles(frame) else "replies/s"
+    middle = "   commit  behind" if has_roles(frame) or frame.server else "replies/s"
     titles = f"  node  role          {middle:>17}{gap}  entries/fsync{gap}  WAL MB/s{gap}"
     titles += "  election timer" * has_timers + f"  last {past} s" * bool(past)
     rows = [fit([(titles, "dim")], width)]
@@ -108,7 +108,7 @@ def _identity(seen: Seen, cut_off: Collection[int]) -> Row:
 
 
 def _progress(seen: Seen, bars: _Bars) -> list[Span]:
-    if not has_roles(seen.frame):
+    if not (has_roles(seen.frame) or seen.frame.server):
         return [_right(cells.replies(seen), 17), (" " * bars.cells, "text")]
     lag = bars.draw(seen.lag.ms / LAG_FULL_MS if seen.lag and seen.lags else 0, "warn")
     return [_right(cells.commit(seen), 9), _right(cells.behind(seen), 8), *lag]

@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import Final
 
 from cluster.view.frames import ClusterFrame
-from cluster.view.signs import ROLES, UNKNOWN, has_roles
+from cluster.view.servers import title_of
+from cluster.view.signs import ROLES, UNKNOWN, has_roles, why_no_roles
 from dashboard.presenter.text import (
     Row,
     Span,
@@ -39,6 +40,8 @@ def header_row(picture: Picture, view: View, width: int) -> Row:
     room = cells(name) + width - width_of(left)  # the name gives way to the health and the leader
     left[0] = f" {clip(name, max(NAME_CELLS_MIN, room))} ", "name"
     right = [(f" up {_uptime(frame)} ", "headdim")]
+    if frame.server:
+        right = [(f" {title_of(frame)} ", "head"), *right * (width >= 100)]
     return spread(left, right if width_of([*left, *right]) < width else [], width, "head")
 
 
@@ -73,7 +76,7 @@ def _health(frame: ClusterFrame, picture: Picture, view: View, width: int) -> li
         left += [GAP, (f"{states.nodes} nodes: " if width >= 100 else "", "head")]
         left += [(counts, "head" if states.up == states.nodes else "headwarn")]
     if not has_roles(frame):
-        return [*left, GAP, ("no status messages", "headdim")]
+        return [*left, GAP, (why_no_roles(frame), "headdim")]
     left += [GAP, *quorum_spans(frame, view.group)]
     if change:
         left += [GAP, (f"voters {change}", "headwarn")]
@@ -121,7 +124,9 @@ def _leader(frame: ClusterFrame, picture: Picture, group: int) -> list[Span]:
     assert state is not None
     return [
         (f"{ROLES['leader'].sign} {frame.names(leader)}", "headleader"),
-        (" CUT OFF ", "bad") if frame.is_leader_cut_off(group) else (f" term {state.term}", "head"),
+        (" CUT OFF ", "bad")
+        if frame.is_leader_cut_off(group)
+        else (f" term {state.term or UNKNOWN}", "head"),
     ]
 
 

@@ -92,6 +92,8 @@ def _log(seen: cells.Seen) -> Log | None:
     if seen.state is None:
         return None
     state = replace(seen.state, contents=()) if seen.view.hides_contents else seen.state
+    if not seen.part.knows("commit"):
+        return None
     return Log(state, not (seen.part.fresh and seen.part.group(seen.view.group)))
 
 

@@ -84,7 +84,7 @@ def link_rows(picture: Picture, _: View, size: Size) -> tuple[Row, ...]:
         return box(title, [], size.width, size.height)
     if not frame.kind.reports_latency:
         title[1] = (
-            " row hears column" if has_roles(frame) else " faults from column to row",
+            " row hears column" if _reports_links(frame) else " faults from column to row",
             "dim",
         )
     inner = size.width - 2
@@ -104,7 +104,7 @@ def link_rows(picture: Picture, _: View, size: Size) -> tuple[Row, ...]:
             else row
             for place, row in enumerate(rows)
         ]
-    elif len(rows) + 1 <= size.height - 2 and has_roles(frame):
+    elif len(rows) + 1 <= size.height - 2 and _reports_links(frame):
         legend = f"{_notes(frame)[0]}  ~ slow  ? never  · none expected"
         rows.append(fit([(legend, "dim")], inner))
     return box(title, rows, size.width, size.height)
@@ -123,7 +123,13 @@ def _matrix_row(
     return spans
 
 
+def _reports_links(frame: ClusterFrame) -> bool:
+    return has_roles(frame) and not frame.server
+
+
 def _notes(frame: ClusterFrame) -> list[str]:
+    if frame.server:
+        return ["– no fault"]
     fresh = [part.snapshot for part in frame.nodes if part.fresh and part.snapshot is not None]
     dropped = sum(snapshot.traffic.dropped for snapshot in fresh)
     malformed = sum(snapshot.traffic.malformed for snapshot in fresh)
@@ -182,9 +188,10 @@ def _matrix(frame: ClusterFrame, view: View, ends: tuple[int, int], size: Size) 
         rows.append(tuple(_matrix_row(frame, part, cell, other_end.get(part.node))))
     notes = _notes(frame)
     signs = [note for note in notes if not note[0].isalpha()]
-    rows += [(), *paragraph("   ".join(["ok heard"] * has_roles(frame) + signs), inner)]
-    rows += paragraph(f"Messages {', '.join(notes[len(signs) :])}", inner)
-    words = "row hears column" if has_roles(frame) else "faults from column to row"
+    rows += [(), *paragraph("   ".join(["ok heard"] * _reports_links(frame) + signs), inner)]
+    if not frame.server:
+        rows += paragraph(f"Messages {', '.join(notes[len(signs) :])}", inner)
+    words = "row hears column" if _reports_links(frame) else "faults from column to row"
     if frame.kind.reports_latency:
         words += ", round trip in ms"
         rows += paragraph("A round trip includes the time that the peer needs to answer.", inner)

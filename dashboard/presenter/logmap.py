@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 from cluster.view.frames import ClusterFrame, NodeFrame
 from cluster.view.signs import has_roles, standings
 from dashboard.presenter.bars import merged
+from dashboard.presenter.cells import commit_index
 from dashboard.presenter.text import Row, Span, box, count, fit, scaled
 from dashboard.presenter.view import Picture, Size, View, nodes_shown
 from node.status.metrics import GroupSnapshot, PeerSnapshot
@@ -45,8 +46,12 @@ def log_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     frame = picture.frame
     if frame is None:
         return box(title, [], size.width, size.height)
-    if not has_roles(frame):
-        words = " – a node reports its log in a status message"
+    if not has_roles(frame) or (frame.server and commit_index(frame, view.group) is None):
+        words = (
+            " – no server reports a commit index"
+            if frame.server
+            else " – a node reports its log in a status message"
+        )
         return box(title, [((words, "dim"),)], size.width, size.height)
     inner, room = size.width - 2, size.height - 2
     scale = _scale(picture, frame, view.group, max(8, inner - NAME_CELLS - 2))
@@ -60,8 +65,9 @@ def log_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     leading = None if leader is None else frame.node(leader).group(view.group)
     for part in nodes:
         sign, _, style = standing[part.node]
+        state = part.last_group(view.group) if part.knows("commit") else None
         name = ((f" {sign}", style), (f" {frame.names(part.node):<4}", "text"))
-        rows.append((*name, *_log(part, part.last_group(view.group), leading, scale)))
+        rows.append((*name, *_log(part, state, leading, scale)))
     note = f"{scaled(scale.step, 6)} entries per cell" if scale.step > 1 else ""
     return box(title, rows, size.width, size.height, note)
 

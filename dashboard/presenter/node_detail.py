@@ -62,7 +62,7 @@ def node_page(
     ]
     if node_files is None or node_files.node != part.node:
         node_files = NodeFiles(part.node)
-    if frame.kind.runs_program:
+    if frame.kind.runs_program or frame.server:
         node_files = replace(node_files, threads=())  # they are the host's
     inner, room = size.width - 2, size.height - 2
     crash = part.process.last_log[-4:] if part.process.state is ProcessState.CRASHED else ()
@@ -80,6 +80,7 @@ def _columns(seen: cells.Seen, files: NodeFiles, inner: int) -> list[Row]:
     number = 1 + (inner >= TWO_COLUMNS) + (inner >= THREE_COLUMNS)
     width = inner // number
     raft = f"Raft group {view.group}" if frame.kind.runs_raft else "The program's status"
+    raft = f"Status of {frame.server}" if frame.server else raft
     threads = [(one.name, f"{one.cpu_ms / 1000:,.1f} s") for one in files.threads]
     sections = [
         (raft, labelled(_raft(part, frame, view.group), width - 1)),
@@ -115,6 +116,7 @@ def _process(part: NodeFrame, frame: ClusterFrame) -> Values:
     whose = "by a command" if process.cause == "user" else "by itself"
     where = f" on {process.host}" if process.host else ""
     where += " (the program's host)" * (frame.kind.runs_program and bool(process.pid))
+    where += " (the server's host)" * bool(frame.server and process.pid)
     values: Values = [
         ("state", f"{process.state.value}{f' ({why})' if why else ''} for {since}"),
         ("changed", whose),
@@ -140,6 +142,8 @@ def _process(part: NodeFrame, frame: ClusterFrame) -> Values:
 
 def _raft(part: NodeFrame, frame: ClusterFrame, group: int) -> Values:
     """Return a group's state on a node. A user's program reports only a part of it."""
+    if frame.server:
+        return _of_server(part, frame.names)
     state, names = part.last_group(group), frame.names
     if state is None:
         return [("state", f"{UNKNOWN} no {'report' if frame.kind.runs_raft else 'status message'}")]
@@ -180,9 +184,32 @@ def _raft(part: NodeFrame, frame: ClusterFrame, group: int) -> Values:
     return [*known]
 
 
+def _of_server(part: NodeFrame, names: NodeNames) -> Values:
+    state, server, leader = part.last_group(), part.server, part.figure("leader")
+    known = [
+        ("version", (server.version if server else "") or UNKNOWN),
+        ("role", state.role if state else UNKNOWN),
+        ("term", count(part.figure("term"))),
+        ("leader", names(leader) if leader else UNKNOWN),
+        *((f"{name} index", count(part.figure(name))) for name in ("last", "commit", "applied")),
+    ]
+    problems = filter(None, (server.problem, *server.bypasses) if server else ())
+    return [
+        *((label, (text, "text" if part.fresh else "stale")) for label, text in known),
+        *(("problem", (text, "warn")) for text in problems),
+    ]
+
+
 def _wal(seen: cells.Seen) -> Values:
     """Return the figures of the log. Its rates are those of the first screen."""
     frame, part = seen.frame, seen.part
+    if frame.server:
+        rates = {
+            "WAL MB/s": cells.wal_rate,
+            "entries/fsync": cells.per_fsync,
+            "fsyncs/s": cells.fsyncs,
+        }
+        return [(label, cell(seen)) for label, cell in rates.items()]
     if lacks_wal(part, frame.kind):
         return [("wal", f"{UNKNOWN} the program has not used this service")]
     if part.snapshot is None:
@@ -217,7 +244,7 @@ def _followers(part: NodeFrame, view: View, names: NodeNames, width: int) -> lis
 
 
 def _network(part: NodeFrame, width: int) -> list[Row]:
-    if part.snapshot is None:
+    if part.snapshot is None or part.server:
         return []
     traffic = part.snapshot.traffic
     columns = [Column("lane", "left"), Column("received"), Column("sent")]

@@ -165,9 +165,12 @@ def _chosen(inner: int, frame: ClusterFrame) -> tuple[list[_Column], int]:
 
 
 def _guest_columns(frame: ClusterFrame) -> list[_Column]:
-    """Return the columns for a user's program, which reports no timer."""
+    """Return the columns for a user's program or a real server, which report no timer."""
     left_out = (cells.timer, cells.behind_time, *(() if has_roles(frame) else _OF_ROLES))
     columns = [column for column in _COLUMNS if column.cell not in left_out]
+    if frame.server:
+        unknown = cells.vote, cells.latencies, cells.traffic
+        return [column for column in columns if column.cell not in unknown]
     return [*columns, _Column("replies\nper s", 7, 5, cells.replies)]
 
 

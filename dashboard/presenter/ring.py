@@ -113,7 +113,7 @@ def _room(view: View, size: Size) -> Size:
 def _card(seen: cells.Seen, area: Area) -> list[Row]:
     """Draw a node. A leader has a double border, and a node that does not answer a dashed one."""
     standing, is_selected = seen.standing, seen.part.node == seen.view.selected
-    name, term = cells.name(seen)[0], scaled(seen.state.term, 4) if seen.state else ""
+    name, term = cells.name(seen)[0], scaled(seen.figure("term"), 4) if seen.state else ""
     badge = {"leader": "crown", "down": "alarm", "candidate": "held"}.get(standing.style)
     cursor = "▸" if is_selected else " "
     if area.height < 3:
@@ -133,7 +133,7 @@ def _card(seen: cells.Seen, area: Area) -> list[Row]:
     title += (flat,) * (inner - width_of(title) - len(right) * bool(term))
     title += ((right * bool(term), cells.term(seen)[1]),)
     body = [(str(standing), badge or standing.style)]
-    body.append((f"commit {scaled(seen.state.commit, 7)}" if seen.state else "", "dim"))
+    body.append((f"commit {scaled(seen.figure('commit'), 7)}" if seen.state else "", "dim"))
     return [
         (corners[0], *fit(title, inner), corners[1]),
         *((side, *fit([(t.center(inner), s)], inner), side) for t, s in body[: area.height - 2]),

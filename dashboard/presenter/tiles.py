@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 
 from cluster.view.frames import ClusterFrame
 from cluster.view.guests import lacks_wal
-from cluster.view.signs import ROLES, UNKNOWN, has_roles
+from cluster.view.signs import ROLES, UNKNOWN, has_roles, why_no_roles
 from dashboard.presenter import cells
 from dashboard.presenter.bars import column, nice_ceiling, side_by_side
 from dashboard.presenter.cells import Seen
@@ -76,13 +76,15 @@ def _drawn(picture: Picture, tile: _Tile, size: Size) -> tuple[Row, ...]:
 def _leader(picture: Picture, frame: ClusterFrame, group: int) -> _Tile:
     titles = (f"Leader of group {group}", "Leader") if frame.groups > 1 else ("Leader",)
     if not has_roles(frame):
-        return _Tile(titles, (UNKNOWN, "dim"), "no status sent")
+        return _Tile(
+            titles, (UNKNOWN, "dim"), why_no_roles(frame) if frame.server else "no status sent"
+        )
     leader, present = frame.leader(group), len(frame.present(group))
     has_quorum = present >= frame.quorum(group)
     if leader is None or (state := frame.node(leader).group(group)) is None:
         detail = leaderless(picture, group).strip() if has_quorum else "NO QUORUM"
         return _Tile(titles, ("NO LEADER", "alarm"), detail)
-    text = f"{ROLES['leader'].sign} {frame.names(leader)}  term {state.term}"
+    text = f"{ROLES['leader'].sign} {frame.names(leader)}  term {state.term or UNKNOWN}"
     if not has_quorum or frame.is_leader_cut_off(group):
         return _Tile(titles, (text, "alarm"), "NO QUORUM")
     return _Tile(titles, (text, "crown"), f"reaches {present} of {len(frame.deciding(group))}")

@@ -103,7 +103,7 @@ def chord_view(frame: ClusterFrame, node: int, group: int, actions: Sequence[Act
     standing = standings(frame, group)[node]
     pid = f" · pid {part.process.pid}" if part.process.pid else ""
     state = part.group(group)
-    term = f" term {state.term}" if state is not None and part.fresh else ""
+    term = f" term {state.term}" if state is not None and part.fresh and part.knows("term") else ""
     target = f"{frame.names(node)} {standing}{term}{pid}"
     choices = [
         replace(choice, effect=f"splits {selector_for(action, frame, node)} from the other nodes")

@@ -10,7 +10,7 @@ from cluster.faults.actions import Action
 from cluster.faults.guests import refusal
 from cluster.view.frames import HOLD
 from dashboard.screen.keys import Key
-from node.kinds import NodeKind
+from node.kinds import NO_MESSAGES, NodeKind
 
 _NO_WRITES: Final = (
     "the dashboard cannot write to a program; up --bin -w WORKLOAD sends it requests"
@@ -22,6 +22,15 @@ _NEED_CLIENTS: Final[Mapping[str, str]] = {
     "dlog": "the distributed log needs raftdeck's own nodes, not a program",
     "sql": "SQL needs raftdeck's own nodes, not a program",
 }
+_NOT_OF_SERVERS: Final[Mapping[str, str]] = {
+    **dict.fromkeys(
+        ("messages", "hold network", "deliver", "drop", "duplicate", "write"), NO_MESSAGES
+    ),
+    **dict.fromkeys(("groups", "previous group", "next group"), "a real server has no groups"),
+    "wal": "raftdeck cannot read the log files of a real server",
+    "keys": "use the server's own client to read its keys",
+    "sql": "SQL needs raftdeck's own nodes, not a real server",
+}
 
 
 def key_refusal(kind: NodeKind, command: str) -> str:
@@ -30,6 +39,8 @@ def key_refusal(kind: NodeKind, command: str) -> str:
         return kind.refused_verbs.get("add", "")
     if command == "time out":
         return refusal("timeout", kind)
+    if kind.runs_server:
+        return _NOT_OF_SERVERS.get(command, "")
     if command in ("groups", "previous group", "next group"):
         return "" if kind.runs_raft else "a program has no groups"
     return "" if kind.serves_clients else _NEED_CLIENTS.get(command, "")

@@ -60,3 +60,14 @@ class ServerSnapshot:
     kafka: KafkaSnapshot | None = None
     bypasses: tuple[str, ...] = ()
     """Its connections to other nodes that go around the proxy, as sentences."""
+
+    def reports(self, section: str, field: str) -> bool:
+        """Tell whether a metric of `node.status.metrics.CATALOGUE` has a true value."""
+        if section == "wal":
+            return "wal" in self.known and field in (
+                "fsyncs",
+                "entries",
+                "bytes_written",
+                "fsync_ns",
+            )
+        return field == "uptime_ns" or (section == "group" and field in self.known)

@@ -15,6 +15,7 @@ from prometheus_client import Metric, generate_latest
 
 from cluster.view import dlog
 from cluster.view.frames import ClusterFrame, NodeFrame, ProcessState
+from cluster.view.signs import has_roles
 from node.lanes.peers import PEER_LANES
 from node.status.metrics import MetricSpec, NodeSnapshot, WalSnapshot, samples
 
@@ -82,6 +83,8 @@ def own_points(frame: ClusterFrame) -> Iterator[Point]:
     for part in frame.nodes:
         yield from _of_node(part)
     known = (part.snapshot.groups for part in frame.nodes if part.snapshot is not None)
+    if frame.server and not has_roles(frame):
+        return
     for group in sorted({0, *(state.group for state in chain.from_iterable(known))}):
         yield from _of_group(frame, group)
 
@@ -98,7 +101,8 @@ def _of_node(part: NodeFrame) -> Iterator[Point]:
         for spec, own_labels, value in samples(part.snapshot):
             family = family_of(spec)
             yield Point(family, own_labels, value / 1e9 if "_seconds" in family.name else value)
-        yield from _histogram(SYNCS, labels, part.snapshot.wal)
+        if part.server is None:
+            yield from _histogram(SYNCS, labels, part.snapshot.wal)
 
 
 def _of_group(frame: ClusterFrame, group: int) -> Iterator[Point]:
@@ -123,7 +127,7 @@ def family_of(spec: MetricSpec) -> Family:
 
 def etcd_points(frame: ClusterFrame, part: NodeFrame) -> Iterator[Point]:
     """Yield what a member of etcd would say in the place of this node; nothing if it does not answer."""
-    if not part.fresh or part.snapshot is None:
+    if not part.fresh or part.snapshot is None or part.server:  # a real etcd speaks for itself
         return
     if frame.groups == 1:  # etcd has one group, one leader and one revision
         yield from _of_only_group(part.snapshot)

@@ -107,7 +107,9 @@ def _print(frame: ClusterFrame, group: int, *, ascii_only: bool) -> None:
     width = _terminal_size().columns if sys.stdout.isatty() else None
     click.echo(shown(status_table(frame, group, width)))
     if rows := [kafka.cells(frame, row) for row in kafka.partitions(frame) if not row.is_internal]:
-        click.echo(shown("\n" + aligned([x.upper() for x in kafka.COLUMNS], rows, frozenset({"EPOCH"}))))
+        click.echo(
+            shown("\n" + aligned([x.upper() for x in kafka.COLUMNS], rows, frozenset({"EPOCH"})))
+        )
     if kafka.is_real(frame):
         note(shown(kafka.summary(frame)))
     knobs = knob_lines(frame.knobs, frame.load, frame.kind)

@@ -9,11 +9,13 @@ from cluster.system.names import NUMBERED
 from cluster.view.elections import explain, who_elected
 from cluster.view.frames import ClusterFrame
 from cluster.view.guests import listed
+from cluster.view.signs import UNKNOWN, has_roles
 from cluster.view.tables import leaders, leaders_table, lost_quorum
 from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import verb, verb_group
 from dashboard.cli.common.options import cluster_option, group_option, json_option
 from dashboard.cli.common.output import note, print_json
+from node.kinds import NO_ROLES
 
 
 @verb_group(
@@ -38,7 +40,9 @@ def show(cluster: str | None, group: int, every: bool, as_json: bool) -> None:
         return
     _check_group(frame, group)
     found = frame.leader(group)
-    if found is None and not frame.kind.runs_raft:
+    if frame.server and not has_roles(frame):
+        raise CommandError(Exit.NO_QUORUM, NO_ROLES)
+    if found is None and frame.kind.runs_program:
         text = (
             "no node of your program has sent a status as the leader; see docs/how-to/own-node.md"
         )
@@ -48,14 +52,13 @@ def show(cluster: str | None, group: int, every: bool, as_json: bool) -> None:
             Exit.NO_QUORUM,
             f"no node leads group {group}; wait with: raftdeck status --wait leader=1",
         )
-    state = frame.node(found).group(group)
-    assert state is not None
+    figures = {name: frame.node(found).figure(name, group) for name in ("term", "commit")}
     if as_json:
         document = {"schema": "raftdeck.leader/1", "group": group, "leader": found}
-        print_json(document | {"term": state.term, "commit": state.commit})
+        print_json(document | figures)
     else:
         click.echo(frame.names(found))
-        note(f"term {state.term}, commit {state.commit}")
+        note(", ".join(f"{name} {UNKNOWN if x is None else x}" for name, x in figures.items()))
 
 
 def _check_group(frame: ClusterFrame, group: int) -> None:
@@ -97,6 +100,8 @@ def why(cluster: str | None, group: int, as_json: bool) -> None:
     attached = attach(cluster)
     frame = attached.frame()
     _check_group(frame, group)
+    if frame.server:
+        raise UsageError("raftdeck cannot explain a real server's elections; see: raftdeck logs")
     if not frame.kind.runs_raft:
         raise UsageError("raftdeck cannot explain your program's elections; see: raftdeck messages")
     try:
