@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import socket
 import subprocess
 import sys
 import time
@@ -13,6 +14,7 @@ from typing import Any, Final, TypeVar
 
 from cluster.supervisor.children.processes import module_environment
 from cluster.system.closing import Closing
+from cluster.system.endpoints import HOST
 from wal.common.system.waiting import readable
 
 ANSWER_TIMEOUT_S: Final = 60.0
@@ -33,6 +35,13 @@ class Resources(Closing):
     def close(self) -> None:
         """End its processes, and remove its files."""
         self._stack.close()
+
+
+def free_ports(count: int) -> list[int]:
+    """Return ports of this machine that nobody uses now."""
+    with contextlib.ExitStack() as stack:
+        bound = [stack.enter_context(socket.create_server((HOST, 0))) for _ in range(count)]
+        return [int(one.getsockname()[1]) for one in bound]
 
 
 def wait_until(look: Callable[[], T | None], trouble: str) -> T:

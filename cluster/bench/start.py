@@ -22,16 +22,17 @@ from pathlib import Path
 from typing import Final
 
 from cluster.bench.children import ANSWER_TIMEOUT_S, run_python, wait_until
-from cluster.bench.clusters import restart_seconds
+from cluster.bench.clusters import bench_spec, restart_seconds
 from cluster.bench.harness import Bench, Needs, Results, Say, by_turns, temporary, timed
 from cluster.bench.page import Columns, Section, spread_of, table
-from cluster.bench.peers.etcd import etcd_command, find_etcd
-from cluster.bench.peers.members import Members
+from cluster.bench.peers.etcd import find_etcd
+from cluster.bench.peers.side import Product, started_s
 from cluster.bench.report import BenchReport, Ratio, median, quotient
 from cluster.chaos.etcd_client import Gateway
 from cluster.client.api import Client
 from cluster.client.types import ClientError
 from cluster.local import LocalCluster, end_cluster_of
+from cluster.servers.layout import read_layout
 from cluster.spec import require_extra
 from cluster.system.endpoints import Published
 from node.limits import MIB
@@ -109,8 +110,8 @@ def _round(directory: Path, etcd: Path | None) -> dict[str, float]:
     """Return the seconds of each case and reference."""
     seconds: dict[str, float] = {}
     where = "--cluster", str(directory)
-    with _scratch(directory):
-        seconds["up"], _ = timed(_up, directory)
+    with scratch(directory):
+        seconds["up"], _ = timed(up, directory)
         seconds[PYTHON], _ = timed(run_python, "-c", "import zmq, msgpack, psutil")
         seconds["kv_put"], _ = timed(_raftdeck, "kv", "put", _KEY, _VALUE, *where)
         seconds["status"], _ = timed(_raftdeck, "status", *where)
@@ -119,22 +120,22 @@ def _round(directory: Path, etcd: Path | None) -> dict[str, float]:
             Client(cluster.endpoints(), ANSWER_TIMEOUT_S) as client,
         ):
             seconds["restart"] = restart_seconds(cluster, client, _KEY.encode(), _VALUE.encode())
-    with _scratch(directory):
-        up_s, run_dir = timed(_up, directory, "--etcd", "--etcd-port", "0")
-        seconds["up_etcd"] = up_s + timed(_await_put, Published.read(run_dir, "etcd").ports[1])[0]
+    with scratch(directory):
+        up_s, run_dir = timed(up, directory, "--etcd", "--etcd-port", "0")
+        seconds["up_etcd"] = up_s + timed(await_put, Published.read(run_dir, "etcd").ports[1])[0]
     if etcd is not None:
-        began = time.monotonic()
+        spec = bench_spec(NODES, directory)
         with (
             temporary(directory),
-            Members(etcd_command(etcd), NODES, directory, proxies=False) as members,
+            LocalCluster.launch(spec, Product(etcd).direct(directory)) as cluster,
         ):
-            _await_put(members.ports[0])
-            seconds[ETCD] = time.monotonic() - began
+            await_put(read_layout(spec.data_dir)[1]["client"].inner)
+            seconds[ETCD] = time.time() - started_s(cluster.run_dir)  # without raftdeck's start
     return seconds
 
 
 @contextlib.contextmanager
-def _scratch(directory: Path) -> Iterator[None]:
+def scratch(directory: Path) -> Iterator[None]:
     """Make a directory. Afterwards, stop the cluster that uses it, and remove it."""
     directory.mkdir()
     try:
@@ -150,14 +151,16 @@ _raftdeck: Final = partial(
 """Runs what the installed command runs, also in a checkout that is not installed."""
 
 
-def _up(data_dir: Path, *flags: str) -> Path:
+def up(data_dir: Path, *flags: str) -> Path:
     """Start a cluster, and return its run directory."""
     where = ("--name", f"bench-{secrets.token_hex(4)}", "--data", str(data_dir))
     printed = _raftdeck("up", "--detach", "--json", "--nodes", str(NODES), *where, *flags)
     return Path(json.loads(printed)["run_dir"])
 
 
-def _await_put(port: int) -> None:
+def await_put(port: int) -> None:
+    """Wait until a port of etcd has taken a put."""
+
     def is_stored() -> bool:
         with contextlib.suppress(ClientError):  # it does not listen yet, or has no leader
             Gateway([port]).put(_KEY.encode(), _VALUE.encode())

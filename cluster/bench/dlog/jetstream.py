@@ -13,9 +13,8 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
-from cluster.bench.children import ChildError
+from cluster.bench.children import ChildError, free_ports
 from cluster.bench.dlog.stage import TIMEOUT_S, VALUE
-from cluster.bench.peers.members import free_ports
 from wal.common.system.orphans import die_with_parent
 
 

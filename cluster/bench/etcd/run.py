@@ -1,4 +1,4 @@
-"""The parts of the bench: `calls`, `gateway` and `keys`."""
+"""The parts of the bench: `calls`, `gateway`, `keys` and `proxy`."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from typing import Final
 from cluster.bench.children import Child
 from cluster.bench.clusters import launched, restart_seconds
 from cluster.bench.engines.worker import key_of
+from cluster.bench.etcd.proxy import measure_proxy
 from cluster.bench.harness import (
     LEAST_S,
     Bench,
@@ -52,6 +53,9 @@ _KEYS_COLUMNS: Final = {
     "first_scan_per_s": "FIRST SCAN/s", "scan_per_s": "SCAN/s", "compaction_p99_ms": "PUT p99 ms",
     "compaction_max_ms": "MAX",
 }  # fmt: skip
+_PROXY_COLUMNS: Final = {
+    "who": "WHO", "puts_per_s": "PUTS/s", "single_puts_per_s": "ONE CLIENT", "up_adds_s": "UP ADDS",
+}  # fmt: skip
 _CALLS_ROWS: Final = {
     "put_ms": "one put, ms", "get_ms": "one get, ms", "event_ms": "put until its event, ms",
     "create_watch_ms": "creating a watch, ms", "idle_watches_cores": "200 idle watches, cores",
@@ -61,11 +65,11 @@ _CALLS_ROWS: Final = {
 
 @dataclass(frozen=True, slots=True)
 class EtcdBench(Bench):
-    """`seconds` is one turn of the parts `calls` and `gateway`."""
+    """`seconds` is one turn of the parts `calls`, `gateway` and `proxy`."""
 
     name = "etcd"
     directory: Path
-    parts: Sequence[str] = ("gateway", "keys", "calls")
+    parts: Sequence[str] = ("gateway", "keys", "calls", "proxy")
     engines: Sequence[str] = ENGINES
     keys: int = 1_000_000
     rounds: int = 5
@@ -113,6 +117,10 @@ class EtcdBench(Bench):
                 for name in _CALLS_ROWS
                 for who in (("etcd", "echo") if name.endswith("_ms") else ("etcd",))
             ]
+        if "proxy" in self.parts:
+            found = measure_proxy(self.directory, self.rounds, self.seconds, say)
+            rows += found.rows
+            ratios += found.ratios
         return Results(rows, ratios)
 
 
@@ -129,6 +137,14 @@ def sections(report: BenchReport) -> Iterator[Section]:
         )
         table = [[title, *(row[name] for row in rows)] for name, title in _CALLS_ROWS.items()]
         yield Section("Single calls", [text], ("CASE", *(x["who"].upper() for x in rows)), table)
+    if rows := report.section("proxy"):
+        text = (
+            "PUTS/s: etcdctl check perf --load=xl. ONE CLIENT: one put at a time. UP ADDS: the seconds that"
+            " `up --server etcd` takes beyond etcd's own start."
+        )
+        table = [[row[name] for name in _PROXY_COLUMNS] for row in rows]
+        title = f"etcd {rows[0]['version']}, alone and behind raftdeck's proxies"
+        yield Section(title, [text], tuple(_PROXY_COLUMNS.values()), table)
     if rows := report.section("keys"):
         text = (
             "RESTART: from killing a follower until it answers a linearizable read. REBUILD: the same"
@@ -159,7 +175,7 @@ def _calls(bench: EtcdBench, say: Say) -> dict[str, dict[str, float | None]]:
         sides = (
             Side("raftdeck", [*cluster.etcd_endpoints().values()], [cluster.supervisor_pid]),
             Side("echo", [f"{HOST}:{echo.hear()['port']}"], [echo.pid], stores=False),
-            Side("etcd", [f"{HOST}:{port}" for port in real.members.ports], real.members.pids),
+            Side("etcd", [*real.endpoints.values()], [*map(real.pid_of, real.endpoints)]),
         )
         say("single calls")
         turns = {side.name: partial(measure, side, bench.seconds) for side in sides}

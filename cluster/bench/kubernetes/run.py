@@ -28,7 +28,6 @@ from cluster.bench.page import Section
 from cluster.bench.peers.speed import EtcdSide, require_etcd
 from cluster.bench.report import BenchReport, judge, limit, median, quotient, required
 from cluster.spec import require_extra
-from cluster.system.endpoints import HOST
 from cluster.system.exits import UnfitEnvironmentError
 from node.config import DISK_ENGINES, ENGINES
 from wal import SyncPolicy
@@ -165,10 +164,13 @@ def _turn(bench: KubernetesBench, part: str, who: str, say: Say) -> Row:
 @contextlib.contextmanager
 def _etcd(who: str, directory: Path) -> Iterator[_Members]:
     with EtcdSide(directory / who) as side:
-        real = side.members
-        leader = wait_until(lambda: real.frame().leader(), f"{who} has no leader")
-        endpoints = {node: f"{HOST}:{port}" for node, port in enumerate(real.ports, 1)}
-        yield _Members(endpoints, leader, real.pid_of, real.freeze, real.thaw)
+        yield _Members(
+            side.endpoints,
+            side.leader(),
+            side.pid_of,
+            lambda node: side.cluster.node.pause(f"n{node}"),
+            lambda node: side.cluster.node.resume(f"n{node}"),
+        )
 
 
 @contextlib.contextmanager

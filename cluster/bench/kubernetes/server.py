@@ -13,8 +13,7 @@ from http import HTTPStatus
 from pathlib import Path
 from typing import Final
 
-from cluster.bench.children import ChildError, wait_until
-from cluster.bench.peers.members import free_ports
+from cluster.bench.children import ChildError, free_ports, wait_until
 from cluster.system.closing import Closing
 from cluster.system.endpoints import HOST
 

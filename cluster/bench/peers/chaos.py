@@ -19,22 +19,20 @@ from msgspec.structs import replace
 
 from cluster.bench.harness import Bench, Needs, Results, Say
 from cluster.bench.page import Section
-from cluster.bench.peers.etcd import etcd_command
-from cluster.bench.peers.members import Command, Members
-from cluster.bench.peers.speed import require_peers, syncobj_command
+from cluster.bench.peers.side import PYSYNCOBJ, Product
+from cluster.bench.peers.speed import require_peers
 from cluster.bench.report import BenchReport, limit, required
-from cluster.chaos.built_in.transport import GatewayTransport
-from cluster.chaos.clients import Clients
-from cluster.chaos.evidence import HISTORY, REAL, SAMPLE_S, Evidence, new_directory
-from cluster.chaos.inspector import RECOVERY_S, TICK_S
+from cluster.chaos.etcd_client import Gateway
+from cluster.chaos.evidence import REAL, Evidence, new_directory
+from cluster.chaos.inspector import TICK_S
 from cluster.chaos.judges import Result
-from cluster.chaos.player import Player
 from cluster.chaos.report import conclude
-from cluster.chaos.run import run_scenario
+from cluster.chaos.run import Run, run_scenario, spec_of
 from cluster.chaos.scenario import Scenario, ScenarioCluster, Traffic, load
-from cluster.check.verdict import Finding, Verdict
+from cluster.chaos.servers.inspector import ServerInspector
+from cluster.check.verdict import Verdict
+from cluster.local import LocalCluster
 from cluster.system.exits import UnfitEnvironmentError
-from cluster.view.tables import headline
 
 SCENARIOS: Final = (
     "power-cut-all", "power-cut-partition", "restart-all-skewed", "pause-leader-read",
@@ -69,8 +67,8 @@ class PeersBench(Bench):
         etcd = require_peers()
         runs: dict[str, Callable[[Scenario, int, Path], Result]] = {
             REAL: run_scenario,
-            "etcd": partial(run_on, "etcd", etcd_command(etcd)),
-            "PySyncObj": partial(run_on, "PySyncObj", syncobj_command),
+            "etcd": partial(run_on, "etcd", Product(etcd)),
+            "PySyncObj": partial(run_on, "PySyncObj", PYSYNCOBJ),
         }
         rows = []
         for name in self.names:
@@ -98,40 +96,19 @@ def for_all_products(scenario: Scenario) -> Scenario:
     return replace(scenario, step=tuple(steps), workload=workload, cluster=shape).lasting(SECONDS)
 
 
-def run_on(
-    product: str, command: Command, scenario: Scenario, seed: int, directory: Path
-) -> Result:
-    """Do what `run_scenario` does, on another product."""
-    with Members(command, scenario.cluster.nodes, directory) as members:
-        if _recovery(members).verdict is not Verdict.PASS:
-            raise UnfitEnvironmentError(f"{product} did not start; see {directory / 'logs'}")
-        evidence = Evidence(scenario, seed, f"{product} {members.version}")
-        members.began_ns = time.monotonic_ns()
-        with (
-            (directory / HISTORY).open("w", encoding="utf-8") as history,
-            Clients(
-                evidence, GatewayTransport(members.ports), history, members.began_ns
-            ) as clients,
-        ):
-            clients.start(members.frame())
-            evidence.sample(members.frame())
-            player = Player(
-                members,
-                evidence,
-                clients.now,
-                lambda: clients.scheduler.newest_write,
-                lambda _: None,
-            )
-            for _ in player.play():
+def run_on(name: str, product: Product, scenario: Scenario, seed: int, directory: Path) -> Result:
+    """Do what `run_scenario` does. That would refuse PySyncObj, which has only a part of etcd's API."""
+    scenario = replace(scenario, cluster=replace(scenario.cluster, server=product.recipe.stem))
+    evidence, spec = Evidence(scenario, seed), spec_of(scenario, seed, directory)
+    with LocalCluster.launch(spec, product.behind_proxies(directory)) as cluster:
+        inspector = ServerInspector(cluster, evidence)
+        with Run(cluster, evidence, directory, inspector=inspector) as run:
+            port = int(cluster.server_endpoints()[1].rpartition(":")[2])
+            evidence.system = f"{name} {Gateway([port]).ask('maintenance/status')['version']}"
+            run.start_workload()
+            for _ in inspector.player().play():
                 time.sleep(TICK_S)
-                members.step()
-                if clients.now() > evidence.samples[-1].at_s + SAMPLE_S:
-                    evidence.sample(members.frame())
-            members.act("heal", "all")
-            evidence.found.append(_recovery(members))
-            clients.finish()
-        evidence.take(members.faults())
-    evidence.save(directory)
+            run.finish()
     return conclude(directory)
 
 
@@ -157,12 +134,3 @@ def _row(result: Result) -> dict[str, Any]:
         "history": document["checks"][0]["verdict"],
         "not_passed": [finding.judge for finding in result.problems],
     }
-
-
-def _recovery(members: Members) -> Finding:
-    deadline = time.monotonic() + RECOVERY_S
-    while len((frame := members.frame()).following()) < len(frame.nodes):
-        if time.monotonic() > deadline:
-            return Finding("recovery", Verdict.FAIL, f"after {RECOVERY_S:.0f} s: {headline(frame)}")
-        time.sleep(SAMPLE_S)
-    return Finding("recovery", Verdict.PASS, "all members follow one leader")

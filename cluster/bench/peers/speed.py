@@ -3,18 +3,16 @@
 from __future__ import annotations
 
 import subprocess
-import sys
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
 from cluster.bench.children import wait_until
-from cluster.bench.peers.etcd import etcd_command, find_etcd
-from cluster.bench.peers.members import PeerSide
+from cluster.bench.peers.etcd import find_etcd
+from cluster.bench.peers.side import PYSYNCOBJ, STATUS, PeerSide, Product
 from cluster.bench.replication.contestants import Case, Sample
 from cluster.spec import require_extra
-from cluster.system.endpoints import HOST
 from cluster.system.exits import MissingExtraError
 from wal.common.extras import install_hint
 
@@ -64,29 +62,20 @@ def check_perf(endpoint: str, puts: Callable[[], int], seconds: float) -> float:
     return rate
 
 
-def syncobj_command(
-    directory: Path, member: int, client: int, inner: int, outer: Sequence[int]
-) -> list[str]:
-    """Return how to start a member of PySyncObj (see `Command`)."""
-    ports = [inner, *outer[member:], *outer[:member]]
-    module = [sys.executable, "-P", "-m", "cluster.bench.peers.syncobj"]
-    return [*module, str(directory), str(client), *(f"{HOST}:{port}" for port in ports)]
-
-
 class EtcdSide(PeerSide):
     """etcd, loaded by its own tool."""
 
-    def __init__(self, directory: Path) -> None:
-        super().__init__(etcd_command(require_etcd()), directory)
+    def __init__(self, directory: Path, *, proxies: bool = False) -> None:
+        super().__init__(Product(require_etcd()), directory, proxies=proxies)
 
     def measure(self, seconds: float) -> Sample:
         """Count puts by the revision."""
-        leader = self._leader()
+        leader = self.leader()
 
         def revision() -> int:
-            return int(self._ask(leader, "/v3/maintenance/status")["header"]["revision"])
+            return int(self.ask(leader, STATUS)["header"]["revision"])
 
-        rate = check_perf(f"{HOST}:{self.members.ports[leader - 1]}", revision, seconds)
+        rate = check_perf(self.endpoints[leader], revision, seconds)
         return Sample(rate, rate * ETCD_PUT_BYTES / 1e6)
 
 
@@ -94,12 +83,12 @@ class SyncObjSide(PeerSide):
     """PySyncObj. It is a library, so the load runs inside its leader. It never syncs its journal."""
 
     def __init__(self, directory: Path) -> None:
-        super().__init__(syncobj_command, directory)
+        super().__init__(PYSYNCOBJ, directory)
 
     def measure(self, case: Case, seconds: float) -> Sample:
         """Drive a case for about `seconds`."""
-        rate = self._ask(
-            self._leader(), "/load",
+        rate = self.ask(
+            self.leader(), "/load",
             seconds=seconds, outstanding=case.outstanding, value_bytes=case.value_bytes, keys=case.keys,
         )["ops_per_s"]  # fmt: skip
         return Sample(rate, rate * case.value_bytes / 1e6)

@@ -1,6 +1,6 @@
 """One member of a PySyncObj cluster. It answers three requests of etcd's HTTP gateway, so one client fits both.
 
-    python -m cluster.bench.peers.syncobj DIRECTORY CLIENT_PORT BIND_ADDRESS OWN_ADDRESS OTHER_ADDRESS...
+    python syncobj.py DIRECTORY CLIENT_PORT BIND_ADDRESS OWN_ADDRESS OTHER_ADDRESS,...
 
 All settings are the defaults, with a journal and a dump on disk. A read goes through the log, because
 PySyncObj promises nothing for a local read. A request for `/load` measures its speed.
@@ -71,9 +71,16 @@ class _Gateway(BaseHTTPRequestHandler):
                 answer = self.store.serve(request, sync=True, timeout=TIMEOUT_S)
             else:
                 answer = self._status()
-            self.send_response_only(200)
-            self.end_headers()
-            self.wfile.write(json.dumps(answer).encode())
+            self._reply(answer)
+
+    def do_GET(self) -> None:
+        with contextlib.suppress(OSError):
+            self._reply(self._status())
+
+    def _reply(self, answer: dict[str, Any]) -> None:
+        self.send_response_only(200)
+        self.end_headers()
+        self.wfile.write(json.dumps(answer).encode())
 
     def _status(self) -> dict[str, Any]:
         status = self.store.getStatus()
@@ -87,10 +94,10 @@ class _Gateway(BaseHTTPRequestHandler):
 
 def main() -> None:
     """Serve until the process is killed."""
-    directory, port, bind, own, *others = sys.argv[1:]
+    directory, port, bind, own, others = sys.argv[1:]
     Path(directory).mkdir(exist_ok=True)
     files = {"journalFile": f"{directory}/journal", "fullDumpFile": f"{directory}/dump"}
-    _Gateway.store = _Map(own, others, SyncObjConf(bindAddress=bind, **files))
+    _Gateway.store = _Map(own, others.split(","), SyncObjConf(bindAddress=bind, **files))
     ThreadingHTTPServer.request_queue_size = 128
     ThreadingHTTPServer(("127.0.0.1", int(port)), _Gateway).serve_forever()
 

@@ -155,7 +155,7 @@ def _peers(bench: ReplicationBench, say: Say) -> Row:
             "etcd": partial(etcd.measure, bench.seconds),
             "pysyncobj": partial(syncobj.measure, SMALL, bench.seconds),
         }
-        versions = {"etcd": etcd.members.version, "pysyncobj": syncobj.members.version}
+        versions = {"etcd": etcd.version, "pysyncobj": syncobj.version}
         head = head_of("peers", 3, SMALL) | {"batch": 1, "versions": versions}
         return take_turns(head, sides, bench.rounds, say)
 

@@ -40,7 +40,7 @@ class ServerInspector(Inspector):
             from cluster.chaos.built_in.kafka import KafkaTransport
 
             return KafkaTransport(self.cluster)
-        addresses = self.cluster.etcd_endpoints().values()
+        addresses = self.cluster.server_endpoints().values()
         return GatewayTransport([int(x.rpartition(":")[2]) for x in addresses])
 
     def listen(self, feed: MessageFeed) -> None:

@@ -174,7 +174,7 @@ def engines_command(*, peers: bool, **options: Any) -> int:
     "etcd", "Measure etcd's API, and a million keys.", "--only gateway", "--only keys --engine lmdb"
 )
 @flag("--quick", "50,000 keys, short rounds: three minutes.")
-@parts_option("gateway", "keys", "calls")
+@parts_option("gateway", "keys", "calls", "proxy")
 @choices_option("--engine", "engines", ENGINES, "In `keys`: only this one.")
 @flag("--in-order", "In `keys`: write them in order, not at random.")
 @rounds_option()
@@ -188,6 +188,7 @@ def etcd_command(**options: Any) -> int:
     gateway  `etcdctl check perf` against raftdeck, etcd, and a gRPC server that does nothing
     keys     a million keys on each engine: restart, scan, and writes during a compaction
     calls    the latency of a put, a get, an event and a new watch, and the CPU of idle watches
+    proxy    a real etcd alone, and behind the proxies of `up --server etcd`
     """  # noqa: D301 - click needs the character
     from cluster.bench.etcd.run import EtcdBench, sections
 

@@ -102,10 +102,10 @@ def test_the_other_products_are_measured_and_named(home: Path) -> None:
 def test_etcd_recovers_from_each_failover_case(home: Path) -> None:
     with EtcdSide(find_etcd(), home / "etcd") as etcd:
         for case in ("kill", "freeze", "transfer"):
-            leader = etcd.members.frame().leader()
+            leader = etcd.leader()
             assert etcd.measure(case).gap_ms > 0
-            assert etcd.members.frame().leader() != leader
-            assert len(processes_naming(home)) == 3
+            assert etcd.leader() != leader
+            assert len({*map(etcd.pid_of, etcd.endpoints)}) == 3
     assert not processes_naming(home)
     assert not (home / "etcd").exists()
 

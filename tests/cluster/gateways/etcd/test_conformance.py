@@ -98,7 +98,7 @@ def both(request, home):
     with LocalCluster.launch(spec) as cluster, EtcdSide(home / "etcd") as real:
         cluster.wait_ready(60)
         yield (
-            [f"127.0.0.1:{port}" for port in real.members.ports],
+            [f"127.0.0.1:{port}" for port in real.ports],
             [*cluster.etcd_endpoints().values()],
         )
 

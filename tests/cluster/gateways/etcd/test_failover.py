@@ -75,8 +75,13 @@ def calls_of(channel):
     }
 
 
-def story(system, addresses, act):
+def story(system):
     """Yield the errors that the client of a follower sees in each situation."""
+
+    addresses = system.etcd_endpoints()
+
+    def act(verb, node):
+        system.act(verb, f"n{node}")
 
     def status():
         return stubs.MaintenanceStub(channel).Status(pb.StatusRequest(), WAIT_S)
@@ -118,15 +123,9 @@ def test_clients_see_the_errors_of_etcd_when_leaders_die_and_freeze(home):
     spec = ClusterSpec("harsh", home / "data", etcd=True, etcd_port=0, realistic=True)
     with (
         LocalCluster.launch(spec) as cluster,
-        EtcdSide(home / "etcd") as side,
+        EtcdSide(home / "etcd", proxies=True) as side,
         ThreadPoolExecutor() as pool,
     ):
         cluster.wait_ready(WAIT_S)
-        real = side.members
-        verbs = {"kill": real.kill, "pause": real.freeze, "start": real.start}
-        addresses = {node: f"127.0.0.1:{port}" for node, port in enumerate(real.ports, 1)}
-        theirs = pool.submit(dict, story(real, addresses, lambda verb, node: verbs[verb](node)))
-        ours = story(
-            cluster, cluster.etcd_endpoints(), lambda verb, node: cluster.act(verb, f"n{node}")
-        )
-        assert dict(ours) == theirs.result() == EXPECTED
+        theirs = pool.submit(dict, story(side.cluster))
+        assert dict(story(cluster)) == theirs.result() == EXPECTED

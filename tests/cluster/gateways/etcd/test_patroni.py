@@ -14,7 +14,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from cluster.bench.peers.members import free_ports
+from cluster.bench.children import free_ports
 from cluster.client.store import Store
 from cluster.system.endpoints import HOST
 from node.kv.model import Select

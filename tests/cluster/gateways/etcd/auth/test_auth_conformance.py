@@ -9,10 +9,9 @@ import pytest
 from google.protobuf.json_format import MessageToDict
 
 from cluster import ClusterSpec, LocalCluster
-from cluster.bench.peers.etcd import etcd_command, find_etcd
-from cluster.bench.peers.members import Members
+from cluster.bench.peers.etcd import find_etcd
+from cluster.bench.peers.side import PeerSide, Product
 from tests.cluster.gateways.etcd.auth.caller import WAIT_S, Caller
-from tests.support.waiting import until
 
 pytestmark = [
     pytest.mark.process,
@@ -26,13 +25,11 @@ CALLERS = (None, "forged", "empty", "bob", "ann", "root")
 @pytest.fixture
 def both(home):
     spec = ClusterSpec("users", home / "data", 1, etcd=True, etcd_port=0, strict=True)
-    (home / "etcd").mkdir()
     with (
-        Members(etcd_command(find_etcd()), 1, home / "etcd", proxies=False) as real,
+        PeerSide(Product(find_etcd()), home / "etcd", 1) as real,
         LocalCluster.launch(spec) as cluster,
     ):
         cluster.wait_ready(WAIT_S)
-        until(lambda: real.ask(1, "/v3/kv/range", {"key": "YQ=="}))
         yield f"127.0.0.1:{real.ports[0]}", cluster.etcd_endpoints()[1]
 
 
