@@ -154,7 +154,7 @@ _ROWS: Final = (
     Knob("value_bytes", "value size", "load", "BYTES", "Size of each value of the load.", (16, 128, 1 << 10, 16 << 10, 128 << 10, MIB), (8, VALUE_BYTES_MAX)),
     Knob(
         "sync", "sync policy", "log", "WORD", "naive: one fsync per write. group: one per batch. off: none, which is not durable.",
-        ("naive", "group", "off"), synonyms={"record": "naive", "natural": "group", "buffered": "off", "none": "off"},
+        ("naive", "group", "off"), synonyms={"record": "naive", "natural": "group", "buffered": "off"},
     ),
     Knob("batch", "batch size", "log", "N", "Most writes that share one fsync in a group commit.", (1, 10, 100, 1_000, 0), (1, 1_000_000), may_be_unlimited=True),
     Knob("wait_ms", "batch wait", "log", "MS", "How long a group commit waits for its batch to fill.", (0, 1, 2, 5, 10, 50, 100), (0, 10_000)),
