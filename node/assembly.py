@@ -16,6 +16,7 @@ from node.kv.commands import as_first_of_term, encode_noop
 from node.kv.machine import KeyValueMachine
 from node.lanes.codec import batch_builder
 from node.lanes.pacer import IsCrossing, never_crossing
+from node.lanes.write_meter import WriteMeter
 from node.multiraft import MultiRaft
 from node.ports import Clock, LogStore, ReplySink, SnapshotError, StoredGroup, Transport
 from node.raft.core import Core
@@ -126,6 +127,7 @@ def assemble(member: Member, stored: Mapping[GroupId, StoredGroup], ports: Ports
     """Create every group from the recovered log. Nothing is applied or sent yet."""
     contacts: dict[NodeId, int] = {}
     compression = BatchCompression(member.compression, ports.clock.now_ns)
+    meter = WriteMeter(ports.clock.now_ns)
 
     def create(group: GroupId, noop: bytes, found: StoredGroup | None) -> GroupRuntime:
         now = ports.clock.now_ns()
@@ -142,7 +144,7 @@ def assemble(member: Member, stored: Mapping[GroupId, StoredGroup], ports: Ports
         elif member.hurries and group < member.groups:
             core.postpone(-config.election_ns_min * 9 // 10)  # the random part stays
         runtime = _runtime(core, ports)
-        runtime.compression, runtime.noop = compression, noop
+        runtime.compression, runtime.noop, runtime.meter = compression, noop, meter
         return runtime
 
     numbers = map(GroupId, range(member.groups))

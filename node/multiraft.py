@@ -109,6 +109,7 @@ class MultiRaft:
         """Start with all groups awake. The cores share `contacts`."""
         self.groups = dict(sorted(groups.items()))
         self._first = next(iter(self.groups.values()))
+        self.meter = self._first.meter
         self.key_groups = len(groups)
         """The groups below this number hold the keys of clients."""
         self.unused: dict[GroupId, Callable[[], GroupRuntime]] = {}

@@ -224,6 +224,7 @@ class NodeProcess:
     def _run_turns(self) -> None:
         node, clients, admin, transport = self._node, self._clients, self._admin, self._transport
         waiter, clock, guard, log = self._waiter, self._clock, self._start.guard, self._store.log
+        node.meter.clock = time.monotonic_ns
         transport.paced.lag_ns = lambda: node.pulse.stalls.lag_p99_ns
         replied = 0
         while True:

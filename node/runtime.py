@@ -38,6 +38,7 @@ from node.lanes.client_wire import (
 from node.lanes.codec import build_batch
 from node.lanes.retries import Retries, WriteKey
 from node.lanes.waits import TooManyWaitsError, Waits
+from node.lanes.write_meter import WriteMeter, Writes, writes_of
 from node.limits import (
     BATCH_BYTES_TARGET,
     BATCH_ENTRIES_MAX,
@@ -68,6 +69,7 @@ class _Waiting(msgspec.Struct, frozen=True):
 
     term: Term
     requests: tuple[tuple[bytes, int, int, WriteKey | None], ...]
+    writes: Writes
 
 
 class GroupRuntime:
@@ -88,6 +90,8 @@ class GroupRuntime:
         """`bytes_applied` when the latest snapshot began."""
         self.compression = BatchCompression(Codec.NONE, lambda: 0)
         """All groups of the node share it (see `node.assembly`)."""
+        self.meter = WriteMeter()
+        """Shared in the same way."""
         self.noop = encode_noop()
         """The entry with which we tell the time, as a leader."""
         self.has_ledger = False
@@ -110,6 +114,8 @@ class GroupRuntime:
         self._group = core.config.group
         self._gathered: list[WriteRequest] = []
         self._gathered_bytes = 0
+        self._gathered_ns = 0
+        """When the first of them arrived, by the meter's clock."""
         self._waiting: dict[Index, _Waiting] = {}
         self._retries = Retries()
         self._reads: dict[object, ReadRequest] = {}
@@ -216,6 +222,8 @@ class GroupRuntime:
             self._refuse(request.client, request.request_id, status, text)
             return
         self.attention[self._group] = self
+        if not self._gathered:
+            self._gathered_ns = self.meter.clock()
         self._gathered.append(request)
         self._gathered_bytes += len(request.body)
 
@@ -295,7 +303,8 @@ class GroupRuntime:
         waiting = tuple(
             (x.client, x.request_id, x.count, self._retries.expect(x)) for x in requests
         )
-        self._waiting[base] = _Waiting(self.core.term, waiting)
+        writes = writes_of(requests, self._gathered_ns)
+        self._waiting[base] = _Waiting(self.core.term, waiting, writes)
 
     def _append(self, parts: Sequence[tuple[int, Buffer]], now: int) -> Index:
         core = self.core
@@ -452,6 +461,7 @@ class GroupRuntime:
                 self._refuse(*retry, Status.LEAD_LOST)
 
     def _answer_batch(self, waiting: _Waiting, outcomes: Outcomes) -> None:
+        self.meter.acknowledge(waiting.writes)
         parts = outcomes.split([count for _, _, count, _ in waiting.requests])
         for (client, request_id, count, key), part in zip(waiting.requests, parts, strict=True):
             self.entries_acked += count

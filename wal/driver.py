@@ -8,13 +8,12 @@ driver in `cluster/sim`, which can crash between any two operations.
 from __future__ import annotations
 
 import threading
-from collections import deque
 from collections.abc import Callable, Sequence
 from queue import Empty, SimpleQueue
 from typing import Final, Protocol
 
 from wal.committer import Committer
-from wal.common.quantiles import quantile
+from wal.common.quantiles import RecentTimes
 from wal.job import AppendHandle, Job
 from wal.operations import BARRIERS, Operation
 from wal.segment_io import SegmentIO
@@ -23,24 +22,6 @@ BUCKETS: Final = 40
 """Buckets of the histograms. The last one begins at 2^38 µs, three days."""
 
 OnComplete = Callable[[Sequence[AppendHandle]], None]
-
-
-class SyncTimes:
-    """Times of recent jobs (from start to durable) in ns, the newest last. Limited."""
-
-    __slots__ = ("recent",)
-
-    def __init__(self, size: int = 256) -> None:
-        """Keep the last `size` times."""
-        self.recent: deque[int] = deque(maxlen=size)
-
-    def add(self, elapsed_ns: int) -> None:
-        """Add the time of one job."""
-        self.recent.append(elapsed_ns)
-
-    def quantiles(self, *fractions: float) -> list[int]:
-        """Return the quantiles (nearest rank) of the kept times; 0 without times."""
-        return [quantile(self.recent, fraction) or 0 for fraction in fractions]
 
 
 def bucket_of(value: int) -> int:
@@ -70,7 +51,7 @@ class JobRunner:
         self.committer = committer
         self.io = io
         self.clock = clock
-        self.times = SyncTimes()
+        self.times = RecentTimes()
         self.syncs = 0
         self.bytes_written = 0
         self.entries = 0
@@ -112,7 +93,7 @@ class JobRunner:
         if syncs:
             self.syncs += syncs
             self.sync_ns += elapsed_ns
-            self.times.recent.append(elapsed_ns)
+            self.times.add(elapsed_ns, self.clock())
             self.sync_entries[bucket_of(entries)] += 1
             self.sync_latency_us[bucket_of(elapsed_ns // 1_000)] += 1
 

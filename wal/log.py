@@ -103,7 +103,7 @@ class OpenOptions:
 
 @was_dataclass
 class LogStats(msgspec.Struct, frozen=True):
-    """What a log did since it was opened. Latencies in ns over the last jobs (`wal.driver.SyncTimes`)."""
+    """What a log did since it was opened. Latencies in ns cover the two seconds up to the newest sync."""
 
     syncs: int
     jobs: int

@@ -98,6 +98,10 @@ class NodeRates:
     acks_per_s: float
     received_bytes_per_s: float = 0.0
     sent_bytes_per_s: float = 0.0
+    writes_per_s: float | None = field(default=None, kw_only=True)
+    user_bytes_per_s: float | None = field(default=None, kw_only=True)
+    file_bytes_per_s: float | None = field(default=None, kw_only=True)
+    dlog_bytes_per_s: float = field(default=0.0, kw_only=True)
 
 
 @dataclass(frozen=True, slots=True)

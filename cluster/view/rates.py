@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from cluster.view.frames import NodeRates
-from node.status.metrics import LaneSnapshot, NodeSnapshot
+from node.status.metrics import LaneSnapshot, NodeSnapshot, WritesSnapshot
 
 RATE_WINDOW_S: Final = 1.0
 NEW_S: Final = 3.0
@@ -59,6 +59,13 @@ def rates_of(history: Sequence[Seen]) -> NodeRates | None:
 def _rates(old: NodeSnapshot, new: NodeSnapshot, elapsed: float) -> NodeRates:
     fsyncs = new.wal.fsyncs - old.wal.fsyncs
     entries = new.wal.entries - old.wal.entries
+    writes = user_bytes = file_bytes = None
+    if (after := new.writes) is not None:
+        before = old.writes or WritesSnapshot(file_bytes=0)
+        writes = _eighths((after.acked - before.acked) / elapsed)
+        user_bytes = _eighths((after.user_bytes - before.user_bytes) / elapsed)
+        if min(before.file_bytes, after.file_bytes) >= 0:
+            file_bytes = _eighths((after.file_bytes - before.file_bytes) / elapsed)
     return NodeRates(
         fsyncs_per_s=_eighths(fsyncs / elapsed),
         entries_per_fsync=_eighths(entries / fsyncs) if fsyncs else None,
@@ -67,6 +74,10 @@ def _rates(old: NodeSnapshot, new: NodeSnapshot, elapsed: float) -> NodeRates:
         acks_per_s=_eighths((new.traffic.acks - old.traffic.acks) / elapsed),
         received_bytes_per_s=_eighths((_received(new) - _received(old)) / elapsed),
         sent_bytes_per_s=_eighths((_sent(new) - _sent(old)) / elapsed),
+        writes_per_s=writes,
+        user_bytes_per_s=user_bytes,
+        file_bytes_per_s=file_bytes,
+        dlog_bytes_per_s=_eighths((_dlog_bytes(new) - _dlog_bytes(old)) / elapsed),
     )
 
 
@@ -86,6 +97,10 @@ def _received(snapshot: NodeSnapshot) -> int:
 
 def _sent(snapshot: NodeSnapshot) -> int:
     return sum(lane.bytes_out for lane in _lanes(snapshot))
+
+
+def _dlog_bytes(snapshot: NodeSnapshot) -> int:
+    return snapshot.dlog.written_bytes if snapshot.dlog else 0
 
 
 def _applied(snapshot: NodeSnapshot) -> int:

@@ -13,6 +13,7 @@ from collections.abc import Iterable, Sequence
 from math import isnan, nan
 from typing import Final, NamedTuple
 
+from cluster.view.figures import Figures, figures_of
 from cluster.view.frames import ClusterFrame, ProcessState
 
 WINDOW_MS: Final = 10 * 60_000
@@ -48,6 +49,7 @@ class Sample(NamedTuple):
     """Bytes per second that each node wrote to its log; NaN if unknown."""
     halted: tuple[int, ...] = ()
     """The nodes that were dead or frozen."""
+    figures: Figures = Figures()
 
     @property
     def told_ms(self) -> int:
@@ -103,6 +105,7 @@ def sample_of(frame: ClusterFrame) -> Sample:
         per_fsync=per_fsync,
         written=array("f", [nan if rate is None else rate.wal_bytes_per_s for rate in rates]),
         halted=tuple(p.node for p in frame.nodes if p.process.state is not ProcessState.RUNNING),
+        figures=figures_of(frame),
     )
 
 

@@ -19,7 +19,9 @@ from node.dlog.status import DlogSnapshot
 from node.status.server import ServerSnapshot
 
 MetricKind = Literal["counter", "gauge"]
-Section = Literal["node", "group", "peer", "link", "wal", "lane", "traffic", "compression", "map"]
+Section = Literal[
+    "node", "group", "peer", "link", "wal", "lane", "traffic", "compression", "map", "writes"
+]
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +52,7 @@ CATALOGUE: Final[tuple[MetricSpec, ...]] = (
         "node_incarnation", "gauge", "How often the node was started from its data directory.", "node", "incarnation"
     ),
     MetricSpec(
-        "loop_lag_p99_ns", "gauge", "Lateness of the turn loop, recent turns.", "node",
+        "loop_lag_p99_ns", "gauge", "Lateness of the turn loop, in its last 512 turns.", "node",
         "loop_lag_p99_ns",
     ),
     MetricSpec(
@@ -103,8 +105,8 @@ CATALOGUE: Final[tuple[MetricSpec, ...]] = (
     MetricSpec("wal_fsyncs_total", "counter", "Data syncs of the log.", "wal", "fsyncs"),
     MetricSpec("wal_entries_total", "counter", "Entries made durable.", "wal", "entries"),
     MetricSpec("wal_written_bytes_total", "counter", "Bytes written to the log.", "wal", "bytes_written"),
-    MetricSpec("wal_fsync_latency_p50_ns", "gauge", "Median time of a recent write and sync.", "wal", "fsync_p50_ns", unknown=0),
-    MetricSpec("wal_fsync_latency_p99_ns", "gauge", "99th percentile of the time of a recent write and sync.", "wal", "fsync_p99_ns", unknown=0),
+    MetricSpec("wal_fsync_latency_p50_ns", "gauge", "Median time of a write and sync, in the 2 s up to the newest one.", "wal", "fsync_p50_ns", unknown=0),
+    MetricSpec("wal_fsync_latency_p99_ns", "gauge", "99th percentile of the time of a write and sync, in the 2 s up to the newest one.", "wal", "fsync_p99_ns", unknown=0),
     MetricSpec("wal_fsync_ns_total", "counter", "Time spent on writes with their syncs.", "wal", "fsync_ns"),
     MetricSpec("wal_queued_bytes", "gauge", "Bytes submitted and not yet durable.", "wal", "queued_bytes"),
     MetricSpec("wal_segments_count", "gauge", "Segments in use.", "wal", "segments"),
@@ -150,6 +152,11 @@ CATALOGUE: Final[tuple[MetricSpec, ...]] = (
     MetricSpec("frames_foreign_total", "counter", "Frames of another cluster or an earlier incarnation, or received before.", "traffic", "foreign"),
     MetricSpec("client_requests_total", "counter", "Requests received from clients.", "traffic", "client_requests"),
     MetricSpec("client_operations_acked_total", "counter", "Client operations acknowledged.", "traffic", "acks"),
+    MetricSpec("writes_acked_total", "counter", "Writes and records that the node acknowledged to clients.", "writes", "acked"),
+    MetricSpec("writes_user_bytes_total", "counter", "Bytes of their keys, values and records.", "writes", "user_bytes"),
+    MetricSpec("write_latency_p50_ns", "gauge", "Median time from a write's arrival to its reply, in the 2 s up to the newest one.", "writes", "p50_ns", unknown=0),
+    MetricSpec("write_latency_p99_ns", "gauge", "99th percentile of the time from a write's arrival to its reply, in the 2 s up to the newest one.", "writes", "p99_ns", unknown=0),
+    MetricSpec("files_written_bytes_total", "counter", "Bytes written to all files: logs, engines and snapshots. Only on Linux.", "writes", "file_bytes", unknown=-1),
 )  # fmt: skip
 
 BY_NAME: Final[Mapping[str, MetricSpec]] = {spec.name: spec for spec in CATALOGUE}
@@ -338,6 +345,17 @@ class MapSnapshot:
 
 
 @dataclass(frozen=True, slots=True)
+class WritesSnapshot:
+    """The writes that a node has acknowledged since its start, and what it has written to files (-1: unknown)."""
+
+    acked: int = 0
+    user_bytes: int = 0
+    p50_ns: int = 0
+    p99_ns: int = 0
+    file_bytes: int = -1
+
+
+@dataclass(frozen=True, slots=True)
 class NodeSnapshot:
     """The complete status of a node at one moment."""
 
@@ -370,6 +388,8 @@ class NodeSnapshot:
     """Why the node keeps failing to write or fetch a snapshot; empty if it does not."""
     server: ServerSnapshot | None = field(default=None, kw_only=True)
     """Only the host of a real server has it."""
+    writes: WritesSnapshot | None = field(default=None, kw_only=True)
+    """Only raftdeck's own nodes count them, and those of earlier releases did not."""
 
     def group(self, group: int) -> GroupSnapshot | None:
         """Return the status of one group; None if the node does not run it."""
@@ -386,6 +406,7 @@ class NodeSnapshot:
         document["compression"] = plain(self.compression)
         document["map"] = plain(self.map)
         document["server"] = msgspec.to_builtins(self.server)
+        document["writes"] = msgspec.to_builtins(self.writes)
         if self.dlog is not None:
             document["dlog"] = plain(self.dlog) | {
                 "partitions": [*map(plain, self.dlog.partitions)],
@@ -431,8 +452,9 @@ def samples(snapshot: NodeSnapshot) -> Iterator[Sample]:
 def _parts(snapshot: NodeSnapshot, section: Section) -> Iterator[tuple[dict[str, str], object]]:
     if section == "node":
         yield {}, snapshot
-    elif section in ("wal", "traffic", "compression", "map"):
-        yield {}, getattr(snapshot, section)
+    elif section in ("wal", "traffic", "compression", "map", "writes"):
+        if (part := getattr(snapshot, section)) is not None:
+            yield {}, part
     elif section == "link":
         for link in snapshot.links:
             yield {"peer": f"n{link.node}"}, link

@@ -16,6 +16,7 @@ from node.kv.machine import KeyValueMachine
 from node.lanes.admin import AdminLane
 from node.lanes.clients import ClientLane
 from node.lanes.peers import PEER_LANES, PeerTransport
+from node.lanes.write_meter import WriteMeter
 from node.multiraft import MultiRaft
 from node.pulse import Pulse
 from node.raft.types import NO_NODE
@@ -31,6 +32,7 @@ from node.status.metrics import (
     PeerSnapshot,
     TrafficSnapshot,
     WalSnapshot,
+    WritesSnapshot,
 )
 from node.storage.store import WalStore
 from wal import Recovered
@@ -89,7 +91,14 @@ def snapshot(
         compression=_compression(node.compression),
         map=_map(node, source),
         dlog=node.service.snapshot() if isinstance(node.service, Dlog) else None,
+        writes=writes_snapshot(node.meter, node.meter.file_bytes()),
     )
+
+
+def writes_snapshot(meter: WriteMeter, file_bytes: int = -1) -> WritesSnapshot:
+    """Return the writes of clients. A simulated node has no files of its own."""
+    p50_ns, p99_ns = meter.times.quantiles(0.5, 0.99)
+    return WritesSnapshot(meter.acked, meter.user_bytes, p50_ns, p99_ns, file_bytes)
 
 
 def links(

@@ -9,6 +9,7 @@ from node.status.metrics import (
     PeerSnapshot,
     TrafficSnapshot,
     WalSnapshot,
+    WritesSnapshot,
 )
 
 SNAPSHOT = NodeSnapshot(
@@ -37,4 +38,5 @@ SNAPSHOT = NodeSnapshot(
     loop_lag_p99_ns=9,
     links=(LinkSnapshot(2, 10, 20),),
     compression=CompressionSnapshot("zstd", 1, 2, 300, 100, 5, 6),
+    writes=WritesSnapshot(6, 600, 200_000, 900_000, 8192),
 )

@@ -8,6 +8,8 @@ from functools import wraps
 from itertools import islice
 from typing import Any, Final, TypeVar
 
+from wal.common.quantiles import QuantileWindow
+
 _Class = TypeVar("_Class", bound=type)
 _Value = TypeVar("_Value")
 
@@ -138,3 +140,15 @@ def was_dataclass(struct: _Class) -> _Class:
     """Let `dataclasses.asdict`, `replace` and `fields` work on a `msgspec.Struct`."""
     struct.__dataclass_fields__ = _Fields()  # type: ignore[attr-defined]  # what makes a dataclass
     return struct
+
+
+class SyncTimes(QuantileWindow):
+    """The last `size` times. A log now uses `wal.common.quantiles.RecentTimes`."""
+
+    def __init__(self, size: int = 256) -> None:
+        super().__init__(size)
+        self.recent = self._ring
+
+    def quantiles(self, *fractions: float) -> list[int]:
+        """Return the quantiles of the kept times; 0 without times."""
+        return [self.quantile(fraction) for fraction in fractions]

@@ -521,6 +521,7 @@ MOVED: Final[dict[str, str]] = {
     "wal.cwal_reader": "wal.cwal.reader",
     "wal.cwal_writer": "wal.cwal.writer",
     "wal.driver:JobRunner.settle": "wal.driver:JobRunner.finish",
+    "wal.driver:SyncTimes": "wal.common.compat",
     "wal.excerpt": "wal.tools.excerpt",
     "wal.extras": "wal.common.extras",
     "wal.faultfs": "wal.faults.filesystem",

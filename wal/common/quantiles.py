@@ -8,11 +8,18 @@ of the two middle ones. The module is in `wal` because every package may import 
 from __future__ import annotations
 
 import math
+from bisect import bisect_left
 from collections import deque
 from collections.abc import Iterable
-from typing import TypeVar
+from itertools import accumulate
+from typing import Final, TypeVar
 
 Number = TypeVar("Number", bound=float)
+
+_SLOT_NS: Final = 500_000_000
+_SLOTS: Final = 4
+_BITS_KEPT: Final = 7
+"""A slot has at most 64 counters for each power of two, and a time is at most 1.6 % too low."""
 
 
 def nearest_rank(count: int, fraction: float) -> int:
@@ -48,3 +55,39 @@ class QuantileWindow:
     def quantile(self, fraction: float) -> int:
         """Return the value at `fraction` (0 to 1) of the sorted values (nearest rank); 0 without values."""
         return quantile(self._ring, fraction) or 0
+
+
+class RecentTimes:
+    """Quantiles of the durations that ended in the two seconds up to the newest one.
+
+    A window of the last n values would cover minutes on a slow disk, and milliseconds on a fast one.
+    This keeps a histogram for each half second. One thread may add while another one reads.
+    """
+
+    __slots__ = ("_counts", "_slot", "_slots")
+
+    def __init__(self) -> None:
+        self._slot = 0
+        self._counts: dict[int, int] = {}
+        self._slots = {self._slot: self._counts}
+
+    def add(self, elapsed_ns: int, now_ns: int, count: int = 1) -> None:
+        """Add a duration `count` times."""
+        dropped = elapsed_ns.bit_length() - _BITS_KEPT
+        if dropped > 0:
+            elapsed_ns = elapsed_ns >> dropped << dropped
+        slot = now_ns // _SLOT_NS
+        if slot == self._slot:
+            self._counts[elapsed_ns] = self._counts.get(elapsed_ns, 0) + count
+            return
+        self._slot, self._counts = slot, {elapsed_ns: count}
+        kept = {old: counts for old, counts in self._slots.items() if slot - _SLOTS < old < slot}
+        self._slots = kept | {slot: self._counts}
+
+    def quantiles(self, *fractions: float) -> list[int]:
+        """Return the quantiles (nearest rank) in ns; 0 without durations."""
+        pairs = sorted([pair for counts in self._slots.values() for pair in counts.copy().items()])
+        if not pairs:
+            return [0] * len(fractions)
+        ranks = list(accumulate([count for _, count in pairs]))
+        return [pairs[bisect_left(ranks, nearest_rank(ranks[-1], q))][0] for q in fractions]

@@ -18,6 +18,7 @@ from node.status.metrics import (
     PeerSnapshot,
     TrafficSnapshot,
     WalSnapshot,
+    WritesSnapshot,
     metric,
     samples,
 )
@@ -32,6 +33,7 @@ SECTIONS = {
     "wal": WalSnapshot,
     "lane": LaneSnapshot,
     "traffic": TrafficSnapshot,
+    "writes": WritesSnapshot,
     "map": MapSnapshot,
     "compression": CompressionSnapshot,
 }
@@ -67,6 +69,8 @@ def test_every_number_in_a_snapshot_is_declared_and_every_declaration_has_its_nu
             "compression",
             "map",
             "dlog",
+            "server",
+            "writes",
             "strikes",
         )
         and spec.type != "tuple[int, ...]"

@@ -80,14 +80,30 @@ def run_only_when_idle() -> None:
 
 def written_by_this_thread() -> int:
     """Return the bytes that this thread has written, or 0 if the system does not count them by thread."""
+    return (_writes("/proc/thread-self/io") or (0, 0))[0]
+
+
+def written_to_files() -> int | None:
+    """Return the bytes that this process has written to files; None if the system does not count them.
+
+    Sockets use `send`, which is not counted. Threads wake each other with writes of 8 bytes, which are.
+    Taking 8 bytes off every call removes those, so an idle node shows no writes.
+    """
+    writes = _writes("/proc/self/io")
+    return None if writes is None else writes[0] - 8 * writes[1]
+
+
+def _writes(path: str) -> tuple[int, int] | None:
+    """Return bytes and calls: `wchar` and `syscw` of proc(5)."""
     try:
-        descriptor = os.open("/proc/thread-self/io", os.O_RDONLY)
+        descriptor = os.open(path, os.O_RDONLY)
     except OSError:
-        return 0
+        return None
     try:
-        return int(os.read(descriptor, 256).split()[3])  # `wchar` of proc(5)
+        words = os.read(descriptor, 256).split()
     finally:
         os.close(descriptor)
+    return int(words[3]), int(words[7])
 
 
 def thread_name(pid: int, thread: int) -> str | None:

@@ -1,0 +1,83 @@
+"""The figures of a whole cluster: writes, their latency, and the bytes that they cause.
+
+`status`, the dashboard and the report all take them from here (docs/reference/figures.md).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from cluster.view.frames import ClusterFrame
+from cluster.view.guests import lacks_wal
+
+
+class Figures(NamedTuple):
+    """Rates cover the last second, and latencies the last two. None is unknown."""
+
+    writes_per_s: float | None = None
+    """Acknowledged writes of all clients, in all groups and distributed logs."""
+    p50_ms: float | None = None
+    p99_ms: float | None = None
+    at_client: bool = False
+    """Whether the cluster's own load measured the latencies. If not, they are those of the slowest leader."""
+    user_bytes_per_s: float | None = None
+    """Keys, values and records of the acknowledged writes, counted once."""
+    wal_bytes_per_s: float | None = None
+    """The logs of all nodes."""
+    all_bytes_per_s: float | None = None
+    """Everything that all nodes write to files: logs and their preallocation, engines and snapshots."""
+
+    @property
+    def measured_at(self) -> str:
+        """Where the latencies were measured."""
+        return "client" if self.at_client else "leader"
+
+
+def figures_of(frame: ClusterFrame) -> Figures:
+    """Add up the nodes that run and answer."""
+    parts = [part for part in frame.nodes if part.fresh]
+    rates = [part.rates for part in parts if part.rates]
+    logs = [p.rates for p in parts if p.rates and p.knows("wal") and not lacks_wal(p, frame.kind)]
+    timed = [
+        writes
+        for part in parts
+        if part.rates and part.rates.writes_per_s and part.snapshot
+        if (writes := part.snapshot.writes) and writes.p50_ns
+    ]
+    figures = Figures(
+        writes_per_s=_sum(rate.writes_per_s for rate in rates),
+        p50_ms=max((writes.p50_ns / 1e6 for writes in timed), default=None),
+        p99_ms=max((writes.p99_ns / 1e6 for writes in timed), default=None),
+        user_bytes_per_s=_sum(rate.user_bytes_per_s for rate in rates),
+        wal_bytes_per_s=_sum(rate.wal_bytes_per_s + rate.dlog_bytes_per_s for rate in logs),
+        all_bytes_per_s=_sum(rate.file_bytes_per_s for rate in rates),
+    )
+    load = frame.load
+    if load is None or frame.knobs is None or not frame.knobs.load:
+        return figures
+    if figures.writes_per_s is None:  # a real server does not count them
+        figures = figures._replace(
+            writes_per_s=load.writes_per_s, user_bytes_per_s=load.bytes_per_s
+        )
+    if load.p50_ms is None or not figures.writes_per_s:
+        return figures
+    return figures._replace(p50_ms=load.p50_ms, p99_ms=load.p99_ms, at_client=True)
+
+
+def amplification(moments: Iterable[Figures]) -> float | None:
+    """Return the bytes that all nodes wrote for each byte of the user; None without writes.
+
+    Pass several seconds, because snapshots, compactions and preallocation come in bursts.
+    """
+    user = written = 0.0
+    for figures in moments:
+        if figures.user_bytes_per_s is not None and figures.all_bytes_per_s is not None:
+            user += figures.user_bytes_per_s
+            written += figures.all_bytes_per_s
+    return written / user if user else None
+
+
+def _sum(values: Iterable[float | None]) -> float | None:
+    known = [value for value in values if value is not None]
+    return sum(known) if known else None
