@@ -44,6 +44,8 @@ def rates_of(history: Sequence[Seen]) -> NodeRates | None:
     """
     first, newest = history[0], history[-1]
     new = newest.snapshot
+    if new.server is not None:
+        return _of_server([seen.snapshot for seen in history])
     working_s = max(new.uptime_ns / 1e9, newest.at_s - first.at_s)
     older = [seen for seen in history if seen.at_s <= newest.at_s - RATE_WINDOW_S / 2]
     if older and working_s >= RATE_WINDOW_S:
@@ -54,6 +56,27 @@ def rates_of(history: Sequence[Seen]) -> NodeRates | None:
     # Counters begin at 0. The applied index does not, so it counts from the first report.
     zero = NodeSnapshot(new.node, new.incarnation, new.pid, 0, first.snapshot.groups)
     return _rates(zero, new, max(working_s, RATE_WINDOW_S))
+
+
+def _of_server(history: Sequence[NodeSnapshot]) -> NodeRates | None:
+    """A real server's counters are read less often than its status is sent, so their own times count."""
+    counted = {
+        x.server.counted_ns / 1e9: x.wal for x in history if x.server and "wal" in x.server.known
+    }
+    now_s = history[-1].server.counted_ns / 1e9 if history[-1].server else 0
+    older = [at_s for at_s in counted if at_s <= now_s - RATE_WINDOW_S / 4]
+    if now_s not in counted or not older:
+        return None
+    start_s = min(older, key=lambda at_s: abs(now_s - at_s - RATE_WINDOW_S))
+    old, new, elapsed = counted[start_s], counted[now_s], now_s - start_s
+    fsyncs, entries = new.fsyncs - old.fsyncs, new.entries - old.entries
+    return NodeRates(
+        fsyncs_per_s=_eighths(fsyncs / elapsed),
+        entries_per_fsync=_eighths(entries / fsyncs) if fsyncs else None,
+        wal_bytes_per_s=_eighths((new.bytes_written - old.bytes_written) / elapsed),
+        applied_per_s=_eighths(entries / elapsed),
+        acks_per_s=0,
+    )
 
 
 def _rates(old: NodeSnapshot, new: NodeSnapshot, elapsed: float) -> NodeRates:

@@ -15,6 +15,7 @@ from typing import Final, NamedTuple
 
 from cluster.view.figures import Figures, figures_of
 from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.signs import highest
 
 WINDOW_MS: Final = 10 * 60_000
 SAMPLES_MAX: Final = 6_600
@@ -111,10 +112,7 @@ def sample_of(frame: ClusterFrame) -> Sample:
 
 def _group(frame: ClusterFrame, group: int) -> tuple[int, int, int | None]:
     leader = frame.leader(group)
-    states = [state for part in frame.nodes if (state := part.group(group)) is not None]
-    commits = [state.commit for state in states]
-    term = max((state.term for state in states), default=0)
-    return leader or 0, term, max(commits, default=None)
+    return leader or 0, highest(frame, "term", group) or 0, highest(frame, "commit", group)
 
 
 class History:

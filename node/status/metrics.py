@@ -444,6 +444,8 @@ Sample = tuple[MetricSpec, dict[str, str], int | float]
 def samples(snapshot: NodeSnapshot) -> Iterator[Sample]:
     """Yield every metric of a snapshot whose value is known, for exporters."""
     for spec in CATALOGUE:
+        if snapshot.server is not None and not snapshot.server.reports(spec.section, spec.field):
+            continue
         for labels, part in _parts(snapshot, spec.section):
             if (value := getattr(part, spec.field)) != spec.unknown:
                 yield spec, {"node": f"n{snapshot.node}"} | labels, value

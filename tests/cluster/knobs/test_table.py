@@ -67,7 +67,9 @@ def test_batch_size_and_wait_return_after_a_time_with_one_sync_per_write():
     preset = changed(Knobs(), {"wal": "low_latency"}, first)
     naive = changed(preset, {"sync": "naive"}, first)
     assert policy_of(naive, first) == SyncPolicy(commit="record")
-    assert policy_of(changed(naive, {"sync": "group"}, first), first) == policy_of_text("low_latency")
+    assert policy_of(changed(naive, {"sync": "group"}, first), first) == policy_of_text(
+        "low_latency"
+    )
 
 
 def test_the_newest_nodes_leave_first(healthy_frame):
@@ -75,7 +77,9 @@ def test_the_newest_nodes_leave_first(healthy_frame):
 
 
 def test_a_step_takes_units_quotes_and_equals_signs():
-    tune = parse_tune('raftdeck tune --value-bytes "1 MiB" --wait-ms=500us --wal io=direct --restart')
+    tune = parse_tune(
+        'raftdeck tune --value-bytes "1 MiB" --wait-ms=500us --wal io=direct --restart'
+    )
     assert tune == ({"value_bytes": 1 << 20, "wait_ms": 0.5, "wal": "io=direct"}, False, True)
 
 
@@ -102,5 +106,10 @@ def simulated(directory, *steps):
 
 @pytest.mark.long("extended")
 def test_the_simulator_adds_nodes_and_refuses_the_load_by_name(tmp_path):
-    result = simulated(tmp_path, Step(do="tune --nodes 5", expect="healthy=5"), Step(do="tune --load on"))
-    assert "step 2: `tune --load on` could not be done: the simulator cannot play tune --load" in str(result)
+    result = simulated(
+        tmp_path, Step(do="tune --nodes 5", expect="healthy=5"), Step(do="tune --load on")
+    )
+    assert (
+        "step 2: `tune --load on` could not be done: the simulator cannot play tune --load"
+        in str(result)
+    )

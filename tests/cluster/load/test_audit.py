@@ -19,12 +19,16 @@ def stored(log):
     versions, created, items = Counter(), {}, {}
     for revision, (key, value, _) in enumerate(log, 1):
         versions[key] += 1
-        items[key] = KeyValue(key, value, created.setdefault(key, revision), revision, versions[key])
+        items[key] = KeyValue(
+            key, value, created.setdefault(key, revision), revision, versions[key]
+        )
     return [items.get(name) for name in NAMES]
 
 
 @pytest.mark.parametrize("seed", range(50))
-def test_lost_writes_are_counted_exactly_despite_overwrites_other_clients_and_unknown_outcomes(seed):
+def test_lost_writes_are_counted_exactly_despite_overwrites_other_clients_and_unknown_outcomes(
+    seed,
+):
     draw, keys, log, lost = random.Random(seed), AuditedKeys(), [], 0
     keys.compare(NAMES, stored(log))
     items = keys.workload(len(NAMES), 16).rounds()
