@@ -127,7 +127,7 @@ def run_command(seeds: int, first: int, profile: Profile, jobs: int | None, **op
         if pool is not None:
             note(f"Ray has {pool.cpus} CPUs; the first results come when its workers have started")
         workers: Jobs = pool or jobs or _cores()
-        most = 1 if fail_fast else KEPT_MAX
+        most = 1 if options["fail_fast"] else KEPT_MAX
         total, story, kept = _campaign(run, seeds, keep, resume or corpus, workers, kept_max=most)
     missing = total.coverage.missing() if not task.crash_points else []
     if options["as_json"]:
