@@ -23,7 +23,7 @@ from dashboard.presenter.messages import Traffic
 from dashboard.presenter.nodes import brief_rows, fault_spans
 from dashboard.presenter.ring_flights import DROPPED_AT, Flight, in_real_time, sampled, token
 from dashboard.presenter.ring_seats import CLIENT, Seats, seats_for
-from dashboard.presenter.sketch import Area, Dot, Sketch
+from dashboard.presenter.sketch import Area, Dot, Sketch, cell_of
 from dashboard.presenter.text import Row, Span, box, fit, scaled, spread, width_of
 from dashboard.presenter.view import Picture, Size, View
 
@@ -176,6 +176,7 @@ def _draw_links(sketch: Sketch, seats: Seats, frame: ClusterFrame, view: View) -
     cut, leader = _cut_links(frame), frame.leader(view.group)
     alive = [part.node for part in listed(frame) if part.process.state.alive]
     lines: dict[str, list[Dot]] = {"frame": [], "spark": [], "event": []}
+    spoke = seats.paths[CLIENT, leader] if leader else ()
     cut_words = _cut_words(frame) if cut else ""
     legend: _Legend = {"held": ("‖", "frozen")} if frame.held() else {}
     sketch.write(*seats.areas[CLIENT][:2], ((" " * seats.areas[CLIENT].width, "text"),))
@@ -184,7 +185,7 @@ def _draw_links(sketch: Sketch, seats: Seats, frame: ClusterFrame, view: View) -
         sign = signs.get((a, b)) or signs.get((b, a))
         if not ways:
             legend[cut_words] = "╳", "cut"
-            sketch.label(_near(path, 0.5), (legend[cut_words],))
+            sketch.label(_beside(_near(path, 0.5), spoke), (legend[cut_words],))
             lines["frame"] += path[2::5] if len(cut) <= 4 * MESH_MAX else ()
         elif len(ways) == 1:
             legend["one way only"], path = ("►", "warn"), seats.paths[ways[0]]
@@ -214,7 +215,7 @@ def _draw_flights(
     sketch: Sketch, seats: Seats, frame: ClusterFrame, flights: Iterable[Flight]
 ) -> None:
     numbers = {frame.names(part.node): part.node for part in frame.nodes}
-    # A sample can be older than a fault, and must not seem to pass it.
+    # A sample can be older than a fault, and must not seem to pass it. Retries would hide its shape.
     dead = {part.node for part in frame.nodes if not part.fresh}
     closed = _cut_links(frame) | {link for link in seats.paths if dead.intersection(link)}
     is_sample = not wants_traffic(frame)
@@ -225,13 +226,13 @@ def _draw_flights(
 
     for record, share in flights:
         link = seat(record.sender), seat(record.receiver)
-        if link not in seats.paths or (is_sample and link in closed and not record.failed):
+        if link not in seats.paths or (is_sample and link in closed):
             continue
         if link[0] in dead and record.fate == "under way":  # it waits within its frozen sender
             continue
         path, ((text, style), meaning) = seats.paths[link], token(record)
         if record.failed and share >= DROPPED_AT:
-            text, style = "×" if meaning else f"×{text}", "cut"
+            text, style = "×", "cut"
         elif not meaning:
             arrow = _arrow(path)
             text = arrow + text if arrow in "↙←↖" else text + arrow
@@ -249,6 +250,12 @@ def _near(path: Sequence[Dot], share: float) -> list[Dot]:
     at = round(share * (len(path) - 1))
     places = (at + side * step for step in range(16) for side in (-1, 1))
     return [path[place] for place in places if 0 <= place < len(path)]
+
+
+def _beside(places: Sequence[Dot], other: Sequence[Dot]) -> list[Dot]:
+    """Put the places on another line last, because a cross there would seem to cut that line."""
+    taken = {(x + dx, y) for x, y in map(cell_of, other[::2]) for dx in range(-2, 3)}
+    return sorted(places, key=lambda dot: cell_of(dot) in taken)
 
 
 def _arrow(path: Sequence[Dot], arrows: str = "→↘↓↙←↖↑↗") -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Final
 
 from dashboard.presenter.ring import node_at
@@ -11,6 +12,8 @@ from dashboard.screen.keys import Key, PageSpec, move_node
 from dashboard.screen.pages import messages
 
 _SHARED: Final = ("back", "hold network", "deliver", "time out", "write", "only")
+_IN_FOOTER: Final = ("back", "write")
+"""The others leave their room to the keys of faults."""
 
 
 def _click(deck: Deck, x: int, y: int, size: Size) -> None:
@@ -22,7 +25,11 @@ PAGE: Final = PageSpec(
     "ring",
     "Ring",
     Key("R", "ring", "a picture of nodes, links and messages", lambda deck: deck.toggle("ring")),
-    tuple(key for key in messages.PAGE.keys if key.command in _SHARED),
+    tuple(
+        key if key.command in _IN_FOOTER else replace(key, footer="")
+        for key in messages.PAGE.keys
+        if key.command in _SHARED
+    ),
     wheel=move_node,
     click=_click,
 )
