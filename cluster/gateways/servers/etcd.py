@@ -39,7 +39,8 @@ class Reader:
             for pair in (client, own.get("metrics", client), own["peer"])
         )
         self._node = config.node
-        self._by_url = {f"http://{HOST}:{x['peer'].outer}": node for node, x in layout.items()}
+        # Inner ports too: a recipe that advertises them should get as far as the report of the bypass.
+        self._by_port = {str(port): node for node, x in layout.items() for port in x["peer"]}
         self._by_id: dict[int, int] = {0: 0}
         self._samples: dict[str, float] = {}
         self._first: dict[str, float] = {}
@@ -101,7 +102,7 @@ class Reader:
     def _node_of(self, member: int) -> int:
         if member not in self._by_id:
             for one in json.loads(fetch(self._peer, "/members")):
-                self._by_id[one["id"]] = self._by_url.get(one["peerURLs"][0], 0)
+                self._by_id[one["id"]] = self._by_port.get(one["peerURLs"][0].rpartition(":")[2], 0)
             self._peer.close()
         return self._by_id.get(member, 0)
 
