@@ -45,6 +45,7 @@ from cluster.system.exits import (
     NoClusterError,
     OperationFailedError,
     UnfitEnvironmentError,
+    UnsupportedFaultError,
     UsageError,
     WaitTimeoutError,
     exit_of_node,
@@ -66,6 +67,7 @@ from cluster.system.paths import (
 from cluster.view.states import ProcessState
 from node.config import lane_endpoint
 from node.exits import NodeExit
+from node.kinds import NO_MESSAGES
 
 if TYPE_CHECKING:
     from cluster.client.api import Client
@@ -265,6 +267,8 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
 
         Votes and rejections are always recorded. With `watch_s`, all messages are, for that time from now.
         """
+        if self.spec.server:
+            raise UnsupportedFaultError(f"messages: {NO_MESSAGES}")
         return read_messages(self._control, 0, watch_s, fresh=True)[0]
 
     def faults(self, since: int = 0) -> tuple[view.frames.FaultTruth, ...]:
@@ -448,7 +452,7 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
         from node.raft.types import NodeId
 
         if self.spec.server:
-            raise UsageError(
+            raise UnsupportedFaultError(
                 f"cluster {self.spec.name!r} runs a real server, and this needs raftdeck's own nodes;"
                 f" use a client of {self.spec.server}, with the addresses from: raftdeck endpoints"
             )

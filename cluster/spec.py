@@ -25,7 +25,13 @@ from typing import Any, Final
 
 from cluster.compat import takes_old_spec_order
 from cluster.system.endpoints import APIS, HOST, Api
-from cluster.system.exits import CommandError, MissingExtraError, UnfitEnvironmentError, UsageError
+from cluster.system.exits import (
+    CommandError,
+    MissingExtraError,
+    UnfitEnvironmentError,
+    UnsupportedFaultError,
+    UsageError,
+)
 from cluster.system.names import NUMBERED, NodeNames
 from cluster.system.paths import SPEC_FILE, check_name
 from node.config import ConfigError, EntryOption, NodeConfig, NodeSettings, policy_from
@@ -159,7 +165,10 @@ class ClusterSpec(NodeSettings):
         return found[1] or HOST, int(found[2])
 
     def require_local(self, what: str) -> None:
-        """Raise `UsageError` if the files of the nodes are on other hosts."""
+        """Raise `UsageError` if the files of the nodes are on other hosts, or a real server's."""
+        if self.server:
+            text = f"{what} needs the files of raftdeck's own nodes, and these ran {self.server}"
+            raise UnsupportedFaultError(f"{text}; use that server's own tools")
         if self.on:
             text = f"{what} needs the files of the nodes, and these are on the hosts of Ray; see docs/how-to/hosts.md"
             raise UsageError(text)

@@ -32,7 +32,7 @@ from cluster.system.paths import (
 _NODE: Final = re.compile(r"n([1-9][0-9]{0,9})", re.ASCII)
 _MADE: Final = re.compile(
     r"archive|log-ends|message-counts|intact|cluster\.key|hosts\.json|recording|CLUSTER\.json|supervisor\.log(\.1)?|\..*\.tmp"
-    r"|timeline(\.stamp)?"
+    r"|timeline(\.stamp)?|ports\.json"
 )
 """The names that raftdeck creates in a data directory, besides its lock and its nodes' directories."""
 

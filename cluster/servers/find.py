@@ -46,7 +46,7 @@ def find_server(
         programs = _programs(recipe, values, directory)
     except ValueError as error:
         raise UsageError(f"{path}: {error}") from None
-    name = re.sub(r"[^\w.-]", "-", path.stem)[:32]
+    name = re.sub(r"[^a-z0-9_]+", "-", path.stem.lower()).strip("-_")[:32] or "server"
     origin = str(which if which in APIS else place or path.absolute())
     return Server(
         name, recipe, values, programs, words, texts, os.environ.get("PYTHONPATH"), origin

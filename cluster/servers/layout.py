@@ -19,10 +19,10 @@ import msgspec
 from cluster.spec import ClusterSpec
 from cluster.system.endpoints import HOST
 from cluster.system.exits import UnfitEnvironmentError, UsageError
+from cluster.system.paths import LAYOUT_FILE
 from cluster.system.suggestions import choices
 from node.identity import write_atomically
 
-LAYOUT_FILE: Final = "ports.json"
 _NUMBERS: Final = range(10_000, 20_000)
 """Below the ports of outgoing connections, which could take the port of a dead node."""
 _ATTEMPTS: Final = 200

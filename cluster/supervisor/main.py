@@ -79,6 +79,7 @@ from cluster.system.exits import (
     NoClusterError,
     OperationFailedError,
     UnfitEnvironmentError,
+    UnsupportedFaultError,
     UsageError,
 )
 from cluster.system.paths import (
@@ -324,6 +325,7 @@ class Supervisor:
 
     def _reap(self, process: NodeProcess) -> None:
         if process.reap() is not None:
+            if not self._spec.server:
             self._messages.ended(process, self._spec.names)
             self._operations.report_end(process)
 
@@ -426,7 +428,7 @@ class Supervisor:
             case "tune":
                 return self._tuning.tune(args)
             case "add" if why := self._spec.kind.refused_verbs.get("add"):
-                raise UsageError(f"node add: {why}")
+                raise UnsupportedFaultError(f"node add: {why}")
             case "add":
                 count = integer(args, "count", None)
                 logs = text({"logs": "protect", **args}, "logs")

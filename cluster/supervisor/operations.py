@@ -143,7 +143,7 @@ class Operations:
         verb = ACTIONS_BY_NAME.get(action)
         if verb is None:
             raise UsageError(f"no action {action!r}; choose from: {', '.join(ACTIONS_BY_NAME)}")
-        if verb.group == "file" and verb.word != "heal":
+        if verb.group == "file" and verb.word != "heal" and self.spec.on:
             self.spec.require_local(verb.command)
         if verb.command in FEATURES:
             require(verb.command)

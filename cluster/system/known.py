@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from cluster.system.paths import DEFAULT_NAME, SPEC_FILE, default_data_dir, list_runs
+from cluster.system.paths import DEFAULT_NAME, LAYOUT_FILE, SPEC_FILE, default_data_dir, list_runs
 
 
 def known_clusters() -> list[tuple[str, Path]]:
@@ -25,7 +25,11 @@ def how_to_begin() -> str:
     """Return the command that starts a cluster: a stopped one with a name, or else a new one."""
     # The old data that `raftdeck recover` keeps has a point in its name, and cannot be started by it.
     stopped = [
-        name for name, path in known_clusters() if (path / SPEC_FILE).is_file() and not path.suffix
+        name
+        for name, path in known_clusters()
+        if (path / SPEC_FILE).is_file()
+        and not path.suffix
+        and not (path / LAYOUT_FILE).exists()  # only the user knows its --server
     ]
     if not stopped:
         return "begin: raftdeck up -n 3"

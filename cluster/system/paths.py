@@ -42,6 +42,8 @@ DEFAULT_NAME: Final = "deck"
 LOCK_BYTES_MAX: Final = 16 << 10
 LOCK_FILE: Final = "supervisor.lock"
 """In the run directory. It names the process that holds the directory."""
+LAYOUT_FILE: Final = "ports.json"
+"""Only a cluster of real servers has it (`cluster.servers.layout`)."""
 SPEC_FILE: Final = "CLUSTER.json"
 DATA_LOCK_FILE: Final = "LOCK"
 """In the data directory. While it is locked, the data is in use."""

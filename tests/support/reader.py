@@ -22,7 +22,9 @@ PROMPT = "what next?"
 ASKS = " and its cluster?"
 COMMAND_S_MAX = 900
 MARKS = r"[\^oxrv,?s](?: [\^oxrv,?s]){4}"
-OTHER_PROGRAMS = re.compile(r"(?:^|\| )(kcat|etcdctl|sqlite3|curl|promtool|openssl|kube[\w-]+) ")
+OTHER_PROGRAMS = re.compile(
+    r"(?:^|\| )(kcat|nats-server|etcdctl|sqlite3|curl|promtool|openssl|kube[\w-]+) "
+)
 COPIED = ("cluster", "node", "wal", "dashboard", "scripts", "tests", "docs")
 
 

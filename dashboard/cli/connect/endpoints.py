@@ -17,15 +17,22 @@ from dashboard.cli.common.output import print_json
     "endpoints",
     example="raftdeck endpoints etcd\netcdctl --endpoints $(raftdeck endpoints etcd) put colour blue\nkcat -b $(raftdeck endpoints kafka) -L",
 )
-@click.argument("api", metavar="etcd|kafka|PORT", shell_complete=click.Choice(APIS).shell_complete)
+@click.argument(
+    "api", default="", metavar="[etcd|kafka|PORT]", shell_complete=click.Choice(APIS).shell_complete
+)
 @cluster_option
 @json_option
 def endpoints(api: str, cluster: str | None, as_json: bool) -> None:
     """Print the address of every node, with commas between them.
 
     It needs `raftdeck up --etcd`, `--kafka` or `--server`. PORT is the name of a port in the server's recipe.
+    The default is the cluster's only API, or the recipe's first port.
     """
     running = attach(cluster)
+    if not api and len(running.spec.apis) == 1:
+        api = running.spec.apis[0]
+    if not api and not running.spec.server:
+        raise UsageError(f"name an API; choose from: {', '.join(APIS)}")
     known = next((one for one in APIS if one == api.lower()), None)
     if running.spec.server and known not in running.spec.apis:
         found = running.server_endpoints(api)
@@ -35,6 +42,6 @@ def endpoints(api: str, cluster: str | None, as_json: bool) -> None:
         api, found = known, running.api_endpoints(known)
     if as_json:
         nodes = {f"n{node}": address for node, address in found.items()}
-        print_json({"schema": "raftdeck.endpoints/1", api: nodes})
+        print_json({"schema": "raftdeck.endpoints/1", api or running.spec.server: nodes})
     else:
         click.echo(",".join(found.values()))

@@ -119,7 +119,8 @@ def up(
     """Start a cluster, or start one again from its data directory.
 
     Without --detach the cluster runs until Ctrl-C, and raftdeck prints its events. The name, the engine
-    and the numbers of nodes and groups are fixed when the data directory is created.
+    and the numbers of nodes and groups are fixed when the data directory is created. With --server, the
+    default name is that of the server.
     """
     from cluster.local import LocalCluster, remove_leftovers
 
@@ -127,6 +128,8 @@ def up(
         note(f"removed the run directory of cluster {name!r}, whose supervisor died")
     server = servers.take_server(settings)
     program = guests.take_program(settings) or server
+    if server and server.server and settings["name"] is settings["data"] is None:
+        settings["name"] = server.server.name
     if record is not None:
         settings["recording_bytes"] = RECORDING_BYTES if record else 0
     if settings["metrics"] == "off":

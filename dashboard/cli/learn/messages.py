@@ -18,7 +18,7 @@ from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import cluster_option, json_option
 from dashboard.cli.common.output import note
 from dashboard.cli.common.recorded import open_recording
-from node.kinds import BUILT_IN, NodeKind
+from node.kinds import BUILT_IN, NO_MESSAGES, NodeKind
 
 if TYPE_CHECKING:
     from cluster.view.messages import MessageRecord
@@ -65,6 +65,8 @@ def messages(**options: Any) -> None:
     if options["profile"] and options["seed"] is None:
         raise UsageError("--profile needs --seed")
     names, node_kind = _senders(options)
+    if node_kind.runs_server:
+        raise UsageError(f"{NO_MESSAGES}; see: raftdeck logs")
     nodes, kinds = _nodes(options["nodes"], names), _kinds(options, node_kind)
     printed = 0
     for batch in _batches(options):

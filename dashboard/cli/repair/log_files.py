@@ -52,6 +52,8 @@ def _node_directory(cluster: str, node: str) -> str:
     data_dir = find_stored(cluster).data_dir
     directory = data_dir / node
     if node == "n0" and (spec := load_spec(data_dir)):  # no other name needs an intact spec
+        if spec.server:
+            spec.require_local("wal")
         directory = spec.node_dir(spec.names.number(node))
     if not directory.is_dir():
         there = ", ".join(sorted(path.name for path in data_dir.glob("n[0-9]*"))) or "none"

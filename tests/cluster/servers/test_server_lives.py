@@ -10,8 +10,11 @@ import psutil
 import pytest
 
 from cluster.gateways.servers.programs import is_loopback
+from cluster.local import LocalCluster
 from cluster.servers.layout import read_layout
-from cluster.system.exits import OperationFailedError
+from cluster.spec import ClusterSpec
+from cluster.supervisor.children.processes import NodeProgram
+from cluster.system.exits import OperationFailedError, WaitTimeoutError
 from tests.support.commands import call_raftdeck
 from tests.support.servers import TOY, ask, servers, toy_recipe
 from tests.support.waiting import has_ended, until
@@ -61,10 +64,24 @@ def test_a_second_up_keeps_ports_and_files_and_skips_the_setup(home):
         assert call_raftdeck("endpoints", "client").stdout == f"{address}\n"
         assert ask(address, "role") == "old boss"
         assert "the toy listens" in call_raftdeck("logs", "n1").stdout
+        for words in (
+            "kv get a",
+            "messages",
+            "leader why",
+            "tune --load on",
+            "wal dump n1",
+            f"check {data}",
+        ):
+            refused = call_raftdeck(*words.split())
+            assert refused.returncode == 2
+            assert "real server" in refused.stderr or "toy" in refused.stderr
     finally:
         call_raftdeck("down")
     assert (data / "n1" / "files" / "count").read_text() == "n1"
     assert "n1 elected leader (observed)" in call_raftdeck("replay", data).stdout
+    assert "these ran toy" in call_raftdeck("recover", data, "--yes").stderr
+    call_raftdeck("rm", data, "--yes")
+    assert not data.exists()
 
 
 @extended
@@ -122,6 +139,16 @@ def test_without_terms_the_newest_claim_leads_and_a_stubborn_server_is_killed(ho
         cluster.node.throttle("n2", seconds=60)
         until(lambda: cluster.faults()[-1].strikes)
         assert cluster.node.stop("leader").states == {"n1": "killed"}
+
+
+@extended
+def test_a_server_that_never_becomes_ready_times_out_with_its_answer(home):
+    recipe = toy_recipe(home, more='[ready]\nsend = "a\\n"\nexpect = "PONG"')
+    spec = ClusterSpec("late", home / "data", 1)
+    with LocalCluster.launch(spec, NodeProgram.of_server(recipe)) as cluster:
+        cluster.wait_for(lambda frame: "boss" in str(frame.node(1).server), 60)
+        with pytest.raises(WaitTimeoutError, match=r"(?s)n1 is not ready: ready.*the toy listens"):
+            cluster.wait_ready(0)
 
 
 def test_only_addresses_of_this_machine_count_as_loopback():

@@ -1,0 +1,72 @@
+"""The shipped recipe, the reader and the load, on the real etcd."""
+
+import contextlib
+
+import pytest
+
+from cluster.chaos.etcd_client import Gateway
+from cluster.client.types import ClientError
+from cluster.load.etcd import EtcdTarget
+from tests.support.commands import call_raftdeck
+from tests.support.servers import servers
+
+pytestmark = [pytest.mark.process, pytest.mark.long("servers")]
+
+
+def gateway(cluster):
+    return Gateway([int(x.split(":")[1]) for x in cluster.etcd_endpoints().values()], timeout_s=30)
+
+
+def test_frames_follow_etcd_through_load_failover_and_a_second_up(home, pinned_etcd):
+    with servers(home, "etcd") as cluster:
+        gateway(cluster).put(b"colour", b"blue")
+        cluster.tune(load=True, rate=100)
+        cluster.wait_for(lambda frame: frame.load and frame.load.acked > 100, 60)
+        frame = cluster.wait_for(
+            lambda frame: all(
+                x.rates
+                and x.rates.entries_per_fsync
+                and x.figure("commit") > 100
+                and x.snapshot.wal.bytes_written > 100 * 1024
+                for x in frame.nodes
+            ),
+            60,
+        )
+        (old,) = cluster.node.kill("leader").nodes
+        after = cluster.wait_for("leader=1,healthy=2", 60)
+        assert after.node(after.leader()).figure("term") > frame.node(old).figure("term")
+        load = cluster.wait_for(lambda frame: frame.load.acked > after.load.acked + 100, 60).load
+        assert load.lost == 0
+        cluster.tune(load=False)
+        cluster.node.kill("all")
+        assert "it may need other nodes" in cluster.node.start("n1").notes[0]
+        cluster.node.start("down")
+        cluster.wait_ready(90)
+    with servers(home, pinned_etcd) as cluster:
+        assert gateway(cluster).get(b"colour").item.value == b"blue"
+
+
+def test_the_load_compacts_the_history_and_keeps_the_versions(home, pinned_etcd, monkeypatch):
+    monkeypatch.setattr("cluster.load.etcd.HISTORY_BYTES", 1)
+    with (
+        servers(home, "etcd", nodes=1) as cluster,
+        contextlib.closing(EtcdTarget([cluster.etcd_endpoints()[1]])) as target,
+    ):
+        first, *_ = [target.put_nowait(b"a", b"%d" % n, 30).result() for n in range(3)]
+        item, absent = target.read([b"a", b"b"])
+        assert (item.value, item.version, item.create_revision, absent) == (
+            b"2",
+            3,
+            first.revision,
+            None,
+        )
+        with pytest.raises(ClientError, match="has been compacted"):
+            target._call(
+                cluster.etcd_endpoints()[1], "kv/range", {"key": "YQ==", "revision": first.revision}
+            )
+
+
+def test_a_wrong_flag_is_shown_above_etcds_usage_text(pinned_etcd):
+    done = call_raftdeck("up", "-d", "--server", "etcd", "--etcd-port", 0, "--", "--colour")
+    assert done.returncode == 1
+    assert "flag provided but not defined: -colour" in done.stderr

@@ -1,0 +1,62 @@
+"""No screen, table or metric shows a figure that a real server has not reported."""
+
+from dataclasses import replace
+
+import pytest
+
+from cluster.gateways.metrics.families import all_points
+from cluster.view.rates import Seen, rates_of
+from cluster.view.tables import leaders_table, status_table
+from dashboard.presenter.screen import Beside, compose, screen_text
+from dashboard.presenter.view import PAGES, Size
+from dashboard.screen.guests import key_refusal
+from node.kinds import SERVER
+from node.status.metrics import NodeSnapshot, WalSnapshot
+from node.status.server import ServerSnapshot
+from tests.dashboard.scenes import picture_of, view_of
+from tests.support.frames import frame_of, node_frame
+
+VIEWS = [{"page": page} for page in PAGES if not key_refusal(SERVER, page)] + [{"large": True}]
+
+
+def frame_with(number, known):
+    """n1 leads and n3 is dead. Every index is `number`."""
+    indexes = dict.fromkeys(("last", "commit", "applied", "durable"), number)
+    server = ServerSnapshot(ready=True, has_roles=True, known=known)
+    parts = [
+        node_frame(n, role=role, term=0, **indexes) for n, role in ((1, "leader"), (2, "follower"))
+    ]
+    parts = [replace(x, snapshot=replace(x.snapshot, server=server), rates=None) for x in parts]
+    dead = replace(node_frame(3, "killed"), last_groups=parts[1].snapshot.groups, last_known=known)
+    return replace(frame_of(*parts, dead), server="toy")
+
+
+def screen(frame, **changes):
+    view = view_of("healthy", **changes)
+    return screen_text(compose(picture_of([frame]), view, Size(160, 48), Beside()))
+
+
+@pytest.mark.parametrize("changes", VIEWS, ids=str)
+def test_a_page_does_not_depend_on_unreported_figures(changes):
+    text = screen(frame_with(0, ()), **changes)
+    assert text == screen(frame_with(777, ()), **changes)
+    assert [word for word in ("term 0", "program", "UNAWARE", "0.0/0.0") if word in text] == []
+
+
+@pytest.mark.parametrize(
+    "show", [screen, status_table, leaders_table, lambda x: str([*all_points(x)])]
+)
+def test_a_commit_index_is_shown_only_if_it_was_reported(show):
+    assert "777" in show(frame_with(777, ("commit",)))
+    assert "777" not in show(frame_with(777, ()))
+
+
+def test_rates_use_the_times_at_which_the_counters_were_read():
+    def seen(at_s, counted_s, known=("wal",)):
+        server = ServerSnapshot(known=known, counted_ns=int(counted_s * 1e9))
+        wal = WalSnapshot(*(int(counted_s * rate) for rate in (10, 40, 1000)))
+        return Seen(at_s, NodeSnapshot(1, 1, 1, int(at_s * 1e9), wal=wal, server=server))
+
+    rates = rates_of([seen(5, 4.5), seen(6, 6)])
+    assert (rates.fsyncs_per_s, rates.entries_per_fsync, rates.wal_bytes_per_s) == (10, 4, 1000)
+    assert rates_of([seen(5, 4.5), seen(6, 6, ())]) is None
