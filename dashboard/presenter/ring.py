@@ -21,7 +21,14 @@ from dashboard.presenter.large import wants_traffic
 from dashboard.presenter.large_messages import message_rows
 from dashboard.presenter.messages import Traffic
 from dashboard.presenter.nodes import brief_rows, fault_spans
-from dashboard.presenter.ring_flights import DROPPED_AT, Flight, in_real_time, sampled, token
+from dashboard.presenter.ring_flights import (
+    DROPPED_AT,
+    LAST_KEPT,
+    Flight,
+    in_real_time,
+    sampled,
+    token,
+)
 from dashboard.presenter.ring_seats import CLIENT, Seats, seats_for
 from dashboard.presenter.sketch import Area, Dot, Sketch, cell_of
 from dashboard.presenter.text import Row, Span, box, fit, scaled, spread, width_of
@@ -49,7 +56,7 @@ def ring_page(picture: Picture, view: View, size: Size, traffic: Traffic) -> tup
         for y, row in enumerate(_card(one, area), area.y):
             sketch.write(area.x, y, row)
     legend = _draw_links(sketch, seats, frame, view)
-    legend |= _draw_client(sketch, seats, frame)
+    replies = _draw_client(sketch, seats, frame)
     if frame.kind.exposes_timers:
         is_small = seats.areas[frame.nodes[0].node].height < 3
         legend["election timer"] = "▅" if is_small else "━━", "bar"
@@ -57,12 +64,12 @@ def ring_page(picture: Picture, view: View, size: Size, traffic: Traffic) -> tup
     now_ms = traffic.frame.unix_ms if traffic.frame else picture.now_ms
     flights = (in_real_time if is_slow else sampled)(traffic.records, now_ms * 1_000)
     _draw_flights(sketch, seats, frame, flights[:FLIGHTS_MAX])
-    kinds = {record.kind: record for record in traffic.records[-200:] if record.receiver}
+    kinds = {record.kind: record for record in traffic.records[-LAST_KEPT:] if record.receiver}
     legend |= {
         meaning: span for span, meaning in (token(kinds[k]) for k in sorted(kinds)) if meaning
     }
     note = "no messages recorded" if not kinds else "" if is_slow else "sampled, slowed"
-    rows = [*sketch.rows(), _legend_row(legend, note, size.width)]
+    rows = [*sketch.rows(), _legend_row(legend | replies, note, size.width)]
     rows += _news(picture, view, Size(size.width, size.height - len(rows)), traffic)
     return tuple(fit(row, size.width) for row in [*rows, (), ()][: size.height])
 
@@ -164,7 +171,7 @@ def _draw_client(sketch: Sketch, seats: Seats, frame: ClusterFrame) -> _Legend:
     for node, rate in rates.items():
         if rate:
             sketch.dots(seats.paths[CLIENT, node], "term5")
-    return {"replies/s": (scaled(math.ceil(total), 5).rjust(3), "term5")} if total else {}
+    return {"replies/s": (scaled(math.ceil(total), 5), "term5")} if total else {}
 
 
 # ---- links and messages ------------------------------------------------------------------------
@@ -178,6 +185,7 @@ def _draw_links(sketch: Sketch, seats: Seats, frame: ClusterFrame, view: View) -
     lines: dict[str, list[Dot]] = {"frame": [], "spark": [], "event": []}
     spoke = seats.paths[CLIENT, leader] if leader else ()
     cut_words = _cut_words(frame) if cut else ""
+    lines["frame"] += spoke
     legend: _Legend = {"held": ("‖", "frozen")} if frame.held() else {}
     sketch.write(*seats.areas[CLIENT][:2], ((" " * seats.areas[CLIENT].width, "text"),))
     for (at, a), (to, b) in combinations(enumerate(alive), 2):

@@ -16,6 +16,8 @@ from node.config import SLOW_LATENCY_MS
 FLIGHT_US: Final = SLOW_LATENCY_MS * 1_000
 """The shortest time for which a message is shown."""
 RECENT_US: Final = 2 * FLIGHT_US
+LAST_KEPT: Final = 200
+"""The newest records give the legend and the speed of each link."""
 HELD_AT: Final = 0.25
 DROPPED_AT: Final = 0.5
 OVERDUE_AT: Final = 0.9
@@ -26,6 +28,13 @@ class Flight(NamedTuple):
 
     record: MessageRecord
     share: float
+
+
+def current(records: Sequence[MessageRecord], now_us: int) -> list[MessageRecord]:
+    """Leave out the routine messages that ended too long ago to be drawn. Under load they are most."""
+    since_us, older = now_us - RECENT_US, records[:-LAST_KEPT]
+    kept = [r for r in older if r.receiver and (not r.family or (r.ended_us or now_us) > since_us)]
+    return [*kept, *records[-LAST_KEPT:]]
 
 
 def in_real_time(records: Sequence[MessageRecord], now_us: int) -> list[Flight]:

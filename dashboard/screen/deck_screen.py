@@ -121,7 +121,8 @@ class DeckScreen(Screen[None], inherit_bindings=False):
         working = {key.command for key in self._deck.keys if key.keys}
         for tab, page in zip(self._tabs.query(Tab), PAGES.values(), strict=True):
             tab.display = not self._deck.refusal(page.opener)
-            tab.styles.padding = 0, int(width >= TAB_GAPS_FROM), 0, 1
+            tab.styles.padding = 0, int(width >= TAB_GAPS_FROM)
+            tab.styles.margin = 0, 0, 0, int(width < TAB_GAPS_FROM)
             key = page.opener.labels[0] if page.opener.command in working else " "
             hint = f"{key} " if width >= TAB_KEYS_FROM else ""
             if tab.label_text != hint + page.title:
