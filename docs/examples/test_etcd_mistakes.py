@@ -49,12 +49,12 @@ async def test_no_retry(cluster, mended):
     async with connect(cluster, node=leader % 3 + 1) as etcd:
         await save(etcd)
         kill = asyncio.create_task(asyncio.to_thread(cluster.node.kill, leader))
-        saved = []
-        while not kill.done():
-            saved.append(await save(etcd))
+        saves = []
+        while not kill.done():  # a write that has reached a follower survives, so begin many
+            await asyncio.sleep(0.05)
+            saves.append(asyncio.create_task(save(etcd)))
         await kill
-        saved.append(await save(etcd))
-        assert all(saved), "a write was dropped"
+        assert all(await asyncio.gather(*saves)), "a write was dropped"
 
 
 @in_loop
