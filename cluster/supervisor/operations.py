@@ -61,6 +61,8 @@ HINDERED_START_S: Final = 1.0
 BUSY_TIMEOUT_S: Final = 60.0
 ANSWER_TIMEOUT_S: Final = 5.0
 """A node answers in about 1 ms; one that recovers from a stall may take a second."""
+KAFKA_SELECT_S: Final = 10.0
+"""A new topic must reach a real broker, and then the reader of its status. A busy JVM takes seconds."""
 LEAD_TIMEOUT_S: Final = 2.0
 """A transfer takes about 10 ms, or fails after an election timeout."""
 
@@ -126,7 +128,8 @@ class Operations:
 
     def _select(self, request: ActionRequest, verb: Action) -> Operation:
         """Return a frame and the selection in it. The partition of a new topic gets some time to elect."""
-        deadline = time.monotonic() + LEAD_TIMEOUT_S
+        is_kafka = self.spec.server and self.spec.kafka
+        deadline = time.monotonic() + (KAFKA_SELECT_S if is_kafka else LEAD_TIMEOUT_S)
         while True:
             frame: ClusterFrame = yield from self.fresh_frame()
             able = tuple(n.node for n in frame.nodes if n.process.state in verb.applies_to)

@@ -14,7 +14,7 @@ import random
 import sys
 from collections.abc import Generator, Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import pytest
 
@@ -43,19 +43,23 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_makereport(
     item: pytest.Item, call: pytest.CallInfo[object]
-) -> Generator[None, object, None]:
+) -> Generator[None, Any, None]:
     """With --raftdeck-real, turn the refusal of a fault into a skip."""
-    if call.excinfo is not None and item in _DECKS and _DECKS[item].real:
-        from cluster.system.exits import UnsupportedFaultError
+    outcome = yield
+    if call.excinfo is None or item not in _DECKS or not _DECKS[item].real:
+        return
+    from cluster.system.exits import UnsupportedFaultError
 
-        error = call.excinfo.value
-        while isinstance(error, BaseExceptionGroup) and len(error.exceptions) == 1:
-            error = error.exceptions[0]
-        if isinstance(error, UnsupportedFaultError):
-            call.excinfo = pytest.CallInfo.from_call(
-                lambda: pytest.skip(str(error)), call.when
-            ).excinfo
-    yield
+    error = call.excinfo.value
+    while isinstance(error, BaseExceptionGroup) and len(error.exceptions) == 1:
+        error = error.exceptions[0]
+    if isinstance(error, UnsupportedFaultError):
+        report, (path, line, _) = outcome.get_result(), item.reportinfo()
+        report.outcome, report.longrepr = (
+            "skipped",
+            (str(path), (line or 0) + 1, f"Skipped: {error}"),
+        )
+        call.excinfo = None  # so that it is noted as no failure, and --pdb does not stop
 
 
 def pytest_exception_interact(node: object, call: pytest.CallInfo[object]) -> None:

@@ -31,6 +31,8 @@ REASONS = {
     "work_after_a_rebalance": r"cooked twice.*\[b'pizza', b'pizza'\] ==",
 }
 """What the failed assertion of each careless program says, followed by its log."""
+REAL = {"no_retry": "etcd", "acks_1": "kafka", "short_delivery_timeout": "kafka"}
+"""The mistakes that need no injected answer, with their server."""
 
 
 def test_the_page_lists_every_example():
@@ -39,12 +41,22 @@ def test_the_page_lists_every_example():
 
 
 @pytest.mark.process
-@pytest.mark.long("programs")
-@pytest.mark.parametrize("name", EXAMPLES)
-def test_the_careless_program_fails_of_its_mistake_and_the_mended_one_passes(name, tmp_path):
+@pytest.mark.parametrize(
+    ("name", "server"),
+    [
+        *(pytest.param(x, "", marks=pytest.mark.long("programs"), id=x) for x in EXAMPLES),
+        *(pytest.param(*x, marks=pytest.mark.long("server-scenarios")) for x in REAL.items()),
+    ],
+)
+def test_the_careless_program_fails_of_its_mistake_and_the_mended_one_passes(
+    name, server, tmp_path, request
+):
     copy = shutil.copy(EXAMPLES[name], tmp_path)
     command = [sys.executable, "-m", "pytest", "-vv", f"{copy}::test_{name}", "--basetemp=temp"]
     command += ["--raftdeck-out=reports", "--junit-xml=junit.xml", "-o", "junit_logging=log"]
+    if server:
+        request.getfixturevalue(f"pinned_{server}")
+        command.append("--raftdeck-real")
     said = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
     print(said.stdout, said.stderr)
 
@@ -54,6 +66,34 @@ def test_the_careless_program_fails_of_its_mistake_and_the_mended_one_passes(nam
     reason = careless.find("failure").get("message") + careless.findtext("system-out")
     assert re.match(f"AssertionError: .*{REASONS[name]}", reason, re.S)
     results = [json.loads(path.read_text()) for path in tmp_path.glob("reports/*/results.json")]
+    assert {result["system"].split()[0] for result in results} == {server or "raftdeck"}
     checks = [(x["name"], x["verdict"]) for result in results for x in result["checks"]]
     assert checks.count(("faults struck", "pass")) == 2
     assert [check for check in checks if check[1] != "pass"] == [("the test", "fail")]
+
+
+def on_real_servers(source, directory):
+    (directory / "test_it.py").write_text(source)
+    command = [sys.executable, "-m", "pytest", "--raftdeck-real", "--basetemp=temp"]
+    return subprocess.run(
+        command, cwd=directory, capture_output=True, text=True, check=False
+    ).stdout
+
+
+@pytest.mark.process
+@pytest.mark.long("server-scenarios")
+def test_the_example_of_the_readme_passes_on_the_real_kafka(pinned_kafka, tmp_path):
+    blocks = re.findall(r"```python\n(.*?)```", (ROOT / "README.md").read_text("utf-8"), re.S)
+    said = on_real_servers(next(x for x in blocks if "raftdeck.kafka(" in x), tmp_path)
+    assert "= 1 passed" in said, said
+    assert json.loads(next(tmp_path.rglob("results.json")).read_text())["system"].startswith(
+        "kafka"
+    )
+
+
+@pytest.mark.process
+@pytest.mark.long("server-scenarios")
+@pytest.mark.parametrize("attempt", range(5))
+def test_the_real_kafka_loses_records_with_acks_1_every_time(attempt, pinned_kafka, tmp_path):
+    said = on_real_servers((ROOT / "docs/examples/test_real_kafka.py").read_text("utf-8"), tmp_path)
+    assert "AssertionError: 10 of 10 acknowledged records are lost" in said, said

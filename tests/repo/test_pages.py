@@ -49,8 +49,11 @@ def test_the_example_that_launches_a_cluster_works_twice(person: Person) -> None
 @pytest.mark.parametrize(
     "page", core_in_ci([page for page in PAGES[1:] if has_work(page)], CORE), ids=name_of
 )
-def test_every_command_does_what_the_page_says(person: Person, page: Path) -> None:
-    person.follows(page.read_text(encoding="utf-8"))
+def test_every_command_does_what_the_page_says(page: Path, request: pytest.FixtureRequest) -> None:
+    if page.name == "test-real-servers.md":
+        request.getfixturevalue("pinned_etcd")
+        request.getfixturevalue("pinned_kafka")
+    request.getfixturevalue("person").follows(page.read_text(encoding="utf-8"))
 
 
 @pytest.mark.long("manual")
