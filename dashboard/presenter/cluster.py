@@ -17,6 +17,7 @@ from dashboard.presenter.bars import side_by_side
 from dashboard.presenter.cells import Seen, seen_by_node
 from dashboard.presenter.cluster_table import table_rows, width_min
 from dashboard.presenter.events import news_rows
+from dashboard.presenter.lab import summary_spans
 from dashboard.presenter.logmap import log_rows
 from dashboard.presenter.nodes import brief_rows, fault_spans, is_tiny
 from dashboard.presenter.overview import overview_rows
@@ -30,7 +31,7 @@ WIDE: Final = 110
 EVENTS_MIN: Final = 3
 EVENTS_BELOW_CHART: Final = 5
 LANE_ROWS_MAX: Final = 6
-IDLE_MS: Final = 5_000
+IDLE_MS: Final = 2_000
 
 
 def cluster_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
@@ -72,7 +73,8 @@ def _fault_row(picture: Picture, view: View, nodes: Iterable[Seen], hidden: int,
     words = dict.fromkeys(seen.standing.word for seen in nodes if seen.standing.style == "warn")
     notes += [(f"  {word}: {MEANINGS[word]} ", "dim") for word in words if word in MEANINGS]
     if _lacks_load(picture, view):
-        notes.append(("  no writes: M, then W starts a load ", "dim"))
+        notes.append(("  no writes: W starts a load ", "key2"))
+    notes += summary_spans(picture)
     while notes and width_of([*left, *notes]) > width:
         notes.pop()
     return spread(left, notes[::-1], width)
@@ -84,6 +86,8 @@ def _lacks_load(picture: Picture, view: View) -> bool:
     if view.mode != "live" or view.readonly or view.demo or view.slide or picture.problem:
         return False
     if frame is None or frame.kind.runs_program or frame.faults or frame.leader(view.group) is None:
+        return False
+    if frame.knobs and frame.knobs.load:
         return False
     samples = picture.history.between(picture.now_ms - IDLE_MS, picture.now_ms)
     rates = [rate for sample in samples for rate in sample.written]

@@ -31,6 +31,8 @@ def header_row(picture: Picture, view: View, width: int) -> Row:
     frame = picture.frame
     name = frame.name if frame else "raftdeck"
     left: list[Span] = [(f" {name} ", "name"), mode_span(picture, view)]
+    if frame and frame.knobs and not frame.knobs.is_durable:
+        left += [(" ", "head"), (" NOT DURABLE ", "bad")]
     if frame is None or picture.problem:
         words = picture.problem or "waiting for the first frame"
         return fit([*left, GAP, (words, "headwarn")], width, "head")

@@ -51,6 +51,8 @@ class Sample(NamedTuple):
     halted: tuple[int, ...] = ()
     """The nodes that were dead or frozen."""
     figures: Figures = Figures()
+    batching: float | None = None
+    """Entries per fsync on the leader of the first group; None if it does not sync now."""
 
     @property
     def told_ms(self) -> int:
@@ -97,6 +99,7 @@ def sample_of(frame: ClusterFrame) -> Sample:
     ages = [part.snapshot_age_ms or 0 for part in frame.nodes if part.fresh]
     values = (nan if rate is None else rate.entries_per_fsync for rate in rates)
     per_fsync = array("f", [_IDLE if value is None else value for value in values])
+    leading = frame.node(groups[0][0]).rates if groups and groups[0][0] else None
     return Sample(
         frame.unix_ms,
         groups,
@@ -107,6 +110,7 @@ def sample_of(frame: ClusterFrame) -> Sample:
         written=array("f", [nan if rate is None else rate.wal_bytes_per_s for rate in rates]),
         halted=tuple(p.node for p in frame.nodes if p.process.state is not ProcessState.RUNNING),
         figures=figures_of(frame),
+        batching=leading.entries_per_fsync if leading else None,
     )
 
 

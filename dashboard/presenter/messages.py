@@ -45,7 +45,6 @@ class Traffic(NamedTuple):
     marked: frozenset[int] = frozenset()
     """The records that carry the followed write."""
     write: str = ""
-    load: str = ""
     unmatched: str = ""
     """What to say if words of the filter match nothing."""
     records: Sequence[MessageRecord] = ()
@@ -128,7 +127,7 @@ def message_page(picture: Picture, view: View, size: Size, traffic: Traffic) -> 
             for margin, row in zip(margins, rows, strict=False)
         ]
 
-    notes = _notes(picture, view, traffic)
+    notes = _notes(picture, traffic)
     head = [
         ((" " * left, "text"), *row, (" " + note, style))
         for row, (note, style) in zip(_heads(picture, view, lanes), notes, strict=True)
@@ -180,7 +179,7 @@ def _nothing(view: View) -> str:
     return "No messages yet. A client's write causes some."
 
 
-def _notes(picture: Picture, view: View, traffic: Traffic) -> list[Span]:
+def _notes(picture: Picture, traffic: Traffic) -> list[Span]:
     """Return the three lines beside the heads of the lanes."""
     notes: list[Span] = []
     if is_held(frame := picture.frame):
@@ -188,8 +187,9 @@ def _notes(picture: Picture, view: View, traffic: Traffic) -> list[Span]:
         rest = f", {hidden:,} filtered out" if hidden else ""
         timers = "stand" if frame is None or frame.kind.exposes_timers else "run"
         notes.append((f"‖ HOLD: timers {timers}, {traffic.held:,} held{rest}", "frozen"))
-    if traffic.load and view.mode == "live":
-        notes.append((traffic.load, "warn"))
+    if frame and frame.knobs and frame.knobs.load:
+        rate = f"{frame.knobs.rate:,.10g} writes/s" if frame.knobs.rate else "full speed"
+        notes.append((f"load: {rate}, {frame.load.acked if frame.load else 0:,} answered", "warn"))
     legend = ["─> arrived  ┄> under way  ‖ held  ╳ lost", "← role, term, and election timer", ""]
     if frame is not None and frame.kind.names_messages:
         legend[1:] = "← role and term" if has_roles(frame) else "", GUEST_FILTER

@@ -22,6 +22,7 @@ from dashboard.presenter.footer import caption_rows, timeline_row
 from dashboard.presenter.groups import group_page
 from dashboard.presenter.header import header_row
 from dashboard.presenter.keys import Help, help_page
+from dashboard.presenter.lab import lab_page
 from dashboard.presenter.large import large_rows
 from dashboard.presenter.links import link_page
 from dashboard.presenter.messages import Traffic, message_page
@@ -87,6 +88,7 @@ def page_rows(picture: Picture, view: View, size: Size, beside: Beside) -> tuple
         return large_rows(picture, view, size, beside.traffic)
     pages: dict[Page, Callable[[], tuple[Row, ...]]] = {
         "main": lambda: cluster_rows(picture, view, size),
+        "lab": lambda: lab_page(picture, view, size),
         "overview": lambda: overview_rows(picture, view, size),
         "messages": lambda: message_page(picture, view, size, beside.traffic),
         "ring": lambda: ring_page(picture, view, size, beside.traffic),

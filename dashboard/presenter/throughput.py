@@ -86,10 +86,11 @@ def throughput_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]
     title = [("WAL of each node", "title"), (f"  0 to {lanes.top / 1e6:g} MB/s", "dim")]
     legend = (f"{event_sign(kind)[0]} {_MARKS[kind]}" for kind in ("killed", "started", "leader"))
     *upper, edge = box(title, rows, size.width, size.height, "  ".join(legend))
-    return (*upper, _axis(edge, step_ms))
+    return (*upper, time_axis(edge, step_ms))
 
 
-def _axis(edge: Row, step_ms: int) -> Row:
+def time_axis(edge: Row, step_ms: int) -> Row:
+    """Write the times into the lower edge of a chart."""
     signs = [(sign, style) for text, style in edge for sign in text]
     for ago_ms in range(0, WINDOW_MS, TICK_MS):
         label = f" -{ago_ms // 1000} s " if ago_ms else " now "

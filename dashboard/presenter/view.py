@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final, Literal, NamedTuple, get_args
 
+from cluster.knobs.table import Value
 from cluster.system.names import NUMBERED, NodeNames
 from cluster.view.frames import ClusterFrame, Event, NodeFrame, ProcessState
 from cluster.view.guests import listed
@@ -15,6 +16,7 @@ from dashboard.presenter.text import Row, first_shown
 Mode = Literal["live", "held", "replay"]
 Page = Literal[
     "main",
+    "lab",
     "overview",
     "messages",
     "ring",
@@ -101,6 +103,15 @@ class MessageView(NamedTuple):
     """Records that have a line each, although they could share one."""
 
 
+class LabView(NamedTuple):
+    """The user's choices in the laboratory: the selected knob or button, and the charted figure."""
+
+    control: str = "load"
+    figure: int = 0
+    wanted: tuple[tuple[str, Value], ...] = ()
+    """Values of knobs that are requested, but not yet in force."""
+
+
 @dataclass(frozen=True, slots=True)
 class Picture:
     """Everything that is known at `now_ms`, the time of the cursor.
@@ -162,6 +173,7 @@ class View:
     """The page of keys lists only those that begin with this."""
     hides_contents: bool = field(default=False, kw_only=True)
     """Whether the viewer may not read the keys and values in entries."""
+    lab: LabView = field(default=LabView(), kw_only=True)
 
     def with_slide(self, slide: Slide) -> View:
         """Show a slide. The user's choice of view and page lasts until a slide asks for a change."""

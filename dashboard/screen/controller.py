@@ -31,6 +31,7 @@ from dashboard.screen.keys import Key, Reader
 from dashboard.screen.pages.messages import Messages
 from dashboard.screen.time_travel import TimeTravel
 from dashboard.screen.tour import Slides, Tour
+from dashboard.screen.tuning import Tuning
 from dashboard.screen.undo import Runner
 from dashboard.sources.source import FrameSource
 from dashboard.sources.timeline import Timeline
@@ -73,6 +74,7 @@ class Controller:
         self.travel: TimeTravel = TimeTravel(self)
         self.faults: Faults = Faults(self, runner, actions)
         self.messages: Messages = Messages(self, runner)
+        self.tuning: Tuning = Tuning(self, runner)
         self._leave_question = leave_question
         self._notice_until_ms = 0
         self._first_seen = False
@@ -86,9 +88,11 @@ class Controller:
             self.view = replace(self.view, speed=1.0)
 
     def part(self, kind: type[Part]) -> Part:
-        """Return the part that keeps the state of time travel, faults or messages."""
+        """Return the part that keeps the state of time travel, faults, knobs or messages."""
         return next(
-            one for one in (self.travel, self.faults, self.messages) if isinstance(one, kind)
+            one
+            for one in (self.travel, self.faults, self.tuning, self.messages)
+            if isinstance(one, kind)
         )
 
     # ---- what is to be seen ----------------------------------------------------------------
@@ -178,6 +182,7 @@ class Controller:
     def collect(self) -> bool:
         """Read what has arrived since the last call. Tell whether there is something new."""
         changed = self.faults.collect()
+        changed = self.tuning.collect() or changed
         changed = self._expire_notice() or changed
         if self.tour is not None and self.tour.caption != self.view.caption:
             self.view = replace(self.view, caption=self.tour.caption)
@@ -253,7 +258,9 @@ class Controller:
     def refusal(self, key: Key) -> str:
         """Say why a command cannot work here; empty if it can."""
         if key.when == "act" and "act" not in self.features:
-            what = "no faults from here" if key.keys in ("x", "u") else key.keys or key.command
+            what = (
+                "no faults from here" if key.keys in ("x", "u") else [*key.labels, key.command][0]
+            )
             if self.view.mode == "replay":
                 return f"{what}: in a recording nothing can be changed"
             return f"{what}: this dashboard is read-only"

@@ -18,6 +18,7 @@ _NO_WRITES: Final = (
 _NEED_CLIENTS: Final[Mapping[str, str]] = {
     "write": _NO_WRITES,
     "load": _NO_WRITES,
+    "toggle load": _NO_WRITES,
     "keys": "raftdeck cannot read the keys of a program",
     "dlog": "the distributed log needs raftdeck's own nodes, not a program",
     "sql": "SQL needs raftdeck's own nodes, not a program",

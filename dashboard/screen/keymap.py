@@ -8,7 +8,7 @@ from functools import cache, partial
 from typing import Final
 
 from dashboard.presenter.view import Page
-from dashboard.screen import faults, time_travel
+from dashboard.screen import faults, time_travel, tuning
 from dashboard.screen.deck import Deck
 from dashboard.screen.dialogs import Palette
 from dashboard.screen.keys import Key, PageSpec, move_node, up_and_down
@@ -16,6 +16,7 @@ from dashboard.screen.pages import (
     cluster,
     dlog,
     groups,
+    lab,
     links,
     messages,
     node,
@@ -30,7 +31,7 @@ from dashboard.screen.time_travel import TimeTravel
 
 PAGES: Final[dict[Page, PageSpec]] = {
     module.PAGE.name: module.PAGE
-    for module in (cluster, overview, messages, ring, node, links, wal, groups, map_page, dlog, sql, help_page)
+    for module in (cluster, lab, overview, messages, ring, node, links, wal, groups, map_page, dlog, sql, help_page)
 }  # fmt: skip
 
 
@@ -83,6 +84,7 @@ _SCREEN: Final = (
 )  # fmt: skip
 COMMON: Final = {
     "Tour": _TOUR,
+    "Load": tuning.KEYS,
     "Faults": faults.KEYS,
     "Look": _LOOK,
     "Pages": tuple(page.opener for page in PAGES.values()),

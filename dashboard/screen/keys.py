@@ -22,6 +22,7 @@ _LABELS: Final = {
     "equals_sign": "=", "apostrophe": "'", "quotation_mark": '"', "less_than_sign": "<",
     "greater_than_sign": ">", "left_square_bracket": "[", "right_square_bracket": "]",
     "left_curly_bracket": "{", "right_curly_bracket": "}", "backspace": "bksp",
+    "plus": "+", "underscore": "_",
 }  # fmt: skip
 
 

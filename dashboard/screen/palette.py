@@ -9,6 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple, get_args
 
 from cluster.faults.actions import Action, Group
+from cluster.knobs.table import KNOBS
 from cluster.view.narrator import clock_ms
 from dashboard.screen.deck import Deck
 from dashboard.screen.dialogs import Palette
@@ -16,6 +17,7 @@ from dashboard.screen.faults import ADD
 from dashboard.screen.keymap import PAGES
 from dashboard.screen.keys import Key, PageSpec
 from dashboard.screen.pages import groups
+from dashboard.screen.tuning import spellings, typed_changes
 
 if TYPE_CHECKING:
     from dashboard.screen.controller import Controller
@@ -115,6 +117,7 @@ def _matches(
             )
             commands.setdefault(key.command, entry)
     found = [*commands.values(), *_with_value(deck, typed), *_verbs(deck, typed, actions)]
+    found += _knobs(deck, typed)
     return sorted(found, key=lambda entry: (not entry.is_typed, not entry.name.startswith(text)))
 
 
@@ -132,6 +135,29 @@ def _with_value(deck: Controller, typed: str) -> list[Entry]:
     if first == "mark" and rest:
         return [Entry(f"mark {rest}", "put this mark here", partial(deck.travel.mark, rest))]
     return []
+
+
+def _knobs(deck: Controller, typed: str) -> list[Entry]:
+    """Match "sync naive", "tune --writers 1 --wait-ms 10", or the beginning of a knob's name or label."""
+    text = " ".join(typed.split())
+    rest = re.sub(r"^tune\b ?", "", text, flags=re.IGNORECASE)
+    if changes := typed_changes(rest):
+        help = " ".join(KNOBS[name].help for name in changes)
+        return [Entry(text, help, partial(deck.tuning.change, changes), acts=True)]
+    rest = rest.lower().removeprefix("--")
+    return [
+        Entry(
+            f"tune {knob.label}",
+            knob.help,
+            partial(deck.tuning.edit, knob),
+            rest in spellings(knob),
+            acts=True,
+        )
+        for knob in KNOBS.values()
+        if "act" in deck.features
+        and not knob.refusal(deck.kind)
+        and any(f" {rest}" in f" {words}" for words in spellings(knob))
+    ]
 
 
 def _verbs(deck: Controller, typed: str, actions: Sequence[Action]) -> list[Entry]:

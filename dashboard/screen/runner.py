@@ -11,12 +11,14 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from pathlib import Path
 from queue import SimpleQueue
-from typing import Final, TypeVar
+from typing import Any, Final, TypeVar
 
 from cluster.chaos.scenario import parse_command
 from cluster.faults.actions import Action, ActionResult
+from cluster.knobs.table import KNOBS, Changes
 from cluster.local import LocalCluster
 from cluster.view.frames import Event
+from cluster.view.knobs import Knobs
 from dashboard.screen.writer import LiveWriter
 
 CLOSE_S: Final = 1.0
@@ -32,6 +34,7 @@ class LiveRunner:
         """It connects when the first verb comes."""
         self.writer = LiveWriter(run_dir)
         self._run_dir = run_dir
+        self._owns_load = False
         self._cluster: LocalCluster | None = None
         self._wishes: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
         self._thread = threading.Thread(target=self._work, name="runner", daemon=True)
@@ -58,12 +61,26 @@ class LiveRunner:
 
         return self._aside(add)
 
+    def tune(self, changes: Changes) -> Future[Knobs]:
+        """Turn knobs. The user has confirmed what needs a confirmation."""
+        options: dict[str, Any] = {
+            **changes,
+            "unsafe": any(KNOBS[name].warning(value) for name, value in changes.items()),
+            "restart": any(KNOBS[name].needs_restart for name in changes),
+        }
+        self._owns_load = bool(changes.get("load", self._owns_load))
+        # Other changes wait for the nodes, which may need a later verb.
+        run = self._wish if all(KNOBS[name].part == "load" for name in changes) else self._aside
+        return run(lambda cluster: cluster.tune(**options))
+
     def mark(self, text: str) -> Future[Event]:
         """Add a note to the events and the recording."""
         return self._wish(lambda cluster: cluster.mark(text))
 
     def close(self) -> None:
-        """Disconnect. A verb that does not end is left alone."""
+        """Stop a load that was started from here, and disconnect. A verb that does not end is left alone."""
+        if self._owns_load:
+            self.tune({"load": False})
         self._wishes.put(None)
         self.writer.close()
         self._thread.join(CLOSE_S)

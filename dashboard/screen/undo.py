@@ -8,9 +8,11 @@ from typing import Final, Protocol
 
 from cluster.faults.actions import ACTIONS_BY_NAME, Action, ActionResult
 from cluster.faults.outcome import outcome
+from cluster.knobs.table import Changes
 from cluster.system.exits import CommandError
 from cluster.system.names import NodeNames
 from cluster.view.frames import ClusterFrame, Event
+from cluster.view.knobs import Knobs
 from dashboard.presenter.view import UndoStep
 from dashboard.screen.writer import Writer
 
@@ -33,6 +35,9 @@ class Runner(Protocol):
 
     def add_nodes(self, count: int) -> Future[str]:
         """Add nodes. The result names them."""
+
+    def tune(self, changes: Changes) -> Future[Knobs]:
+        """Turn knobs. The user has confirmed what needs a confirmation."""
 
     def mark(self, text: str) -> Future[Event]:
         """Add a note to the events and the recording."""

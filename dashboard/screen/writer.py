@@ -1,4 +1,4 @@
-"""Writes from the dashboard: one key that is followed to its commit, and a steady load."""
+"""Writes one key from the dashboard, and follows it to its commit."""
 
 from __future__ import annotations
 
@@ -12,8 +12,6 @@ from typing import Any, Final, Protocol
 from cluster.client.api import Client
 from cluster.client.core import group_of
 from cluster.client.types import ClientConfig, ClientError, DefiniteError
-from cluster.load.run import Load, LoadPlan
-from cluster.load.workload import synthetic
 from cluster.local import LocalCluster
 from cluster.system.exits import CommandError
 from dashboard.presenter.followed_write import Write
@@ -33,21 +31,11 @@ class Writer(Protocol):
     def write(self) -> Write | None:
         """The last write."""
 
-    @property
-    def load(self) -> str:
-        """The load's progress in words; empty if none runs."""
-
     def put(self, key: str, value: str) -> None:
         """Begin a write. It replaces `write`."""
 
     def forget(self) -> None:
         """Stop following the write. It may still be applied."""
-
-    def start_load(self, rate: float) -> None:
-        """Begin to write `rate` keys per second."""
-
-    def stop_load(self) -> None:
-        """End the load."""
 
 
 class LiveWriter:
@@ -58,17 +46,6 @@ class LiveWriter:
         self._run_dir = run_dir
         self._lock = threading.Lock()
         self._client: Client | None = None
-        self._load: Load | None = None
-        self._rate = 0.0
-        self._problem = ""
-
-    @property
-    def load(self) -> str:
-        """See `Writer.load`."""
-        if not self._rate:
-            return ""
-        acked = self._load.acked if self._load else 0
-        return f"load: {self._problem or f'{self._rate:,g} writes/s, {acked:,} answered'}"
 
     def put(self, key: str, value: str) -> None:
         """See `Writer.put`."""
@@ -81,20 +58,8 @@ class LiveWriter:
         with self._lock:
             self.write = None
 
-    def start_load(self, rate: float) -> None:
-        """See `Writer.start_load`."""
-        self._rate, self._problem = rate, ""
-        _begin(self._run_load)
-
-    def stop_load(self) -> None:
-        """See `Writer.stop_load`."""
-        load, self._load, self._rate = self._load, None, 0.0
-        if load is not None:
-            load.stop()
-
     def close(self) -> None:
-        """End the load, and give up the write."""
-        self.stop_load()
+        """Give up the write."""
         self.forget()
         if self._client is not None:
             self._client.close()
@@ -104,20 +69,6 @@ class LiveWriter:
             if self._client is None:
                 self._client = Client(cluster.endpoints(), TIMEOUT_S, _PATIENT)
             return self._client
-
-    def _run_load(self) -> None:
-        try:
-            with LocalCluster(self._run_dir) as cluster:
-                client = self._connected(cluster)
-            with self._lock:
-                if not self._rate or self._load is not None:
-                    return  # it was stopped meanwhile, or stopped and started again
-                keys = synthetic(1_000, 100).below(b"dash/")
-                plan = LoadPlan(keys, outstanding=1_024, timeout_s=TIMEOUT_S, rate=self._rate)
-                self._load = load = Load(client, plan)
-            load.run(lambda _: None if self._load is load else load.stop())
-        except (CommandError, ClientError) as error:
-            self._problem = str(error)
 
     def _put(self, write: Write, key: bytes, value: bytes) -> None:
         try:

@@ -20,7 +20,6 @@ class FakeWriter:
 
     def __init__(self):
         self.write = None
-        self.load = ""
         self.puts = []
 
     def put(self, key, value):
@@ -28,12 +27,6 @@ class FakeWriter:
 
     def forget(self):
         self.write = None
-
-    def start_load(self, rate):
-        self.load = f"load: {rate} writes/s"
-
-    def stop_load(self):
-        self.load = ""
 
 
 class FakeRunner:
@@ -63,6 +56,11 @@ class FakeRunner:
 
     def end_fault(self, number):
         return self._note("end", number)
+
+    def tune(self, changes):
+        self.did.append(("tune", changes))
+        self.held.append(Future())
+        return self.held[-1]
 
     def add_nodes(self, count):
         return self._note("add", count)

@@ -88,7 +88,7 @@ class DashboardBench(Bench):
             full = stage.drive(PacedPlan(self.full_s))
             rate, rows = full["acked"] / full["seconds"], []
             say(f"full load: {rate:,.0f} puts a second")
-            with _shown(stage, 1) as (screen,):
+            with shown(stage, 1) as (screen,):
                 for case, pace in (("half_load", HALF * rate), ("full_load", None)):
                     rows.append(_watch(stage, screen, self, case, pace))
                     say(_told(rows[-1]))
@@ -97,7 +97,8 @@ class DashboardBench(Bench):
 
 
 @contextlib.contextmanager
-def _shown(stage: Stage, count: int) -> Iterator[list[Screen]]:
+def shown(stage: Stage, count: int) -> Iterator[list[Screen]]:
+    """Open dashboards, and close them afterwards."""
     screens: list[Screen] = []
     try:
         for _ in range(count):
@@ -192,7 +193,7 @@ def _compare(stage: Stage, bench: DashboardBench, rate: float, say: Say) -> dict
     troubles: Counter[str] = Counter()
 
     def turn(count: int) -> PerOperation:
-        with _shown(stage, count) as screens:
+        with shown(stage, count) as screens:
             pids = [screen.pid for screen in screens]
             before = stage.reading(pids)
             stage.begin(PacedPlan(bench.round_s, rate=rate))

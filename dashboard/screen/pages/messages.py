@@ -28,11 +28,10 @@ from dashboard.screen.dialogs import Prompt
 from dashboard.screen.faults import Faults
 from dashboard.screen.keys import Key, PageSpec, move_node, paging, up_and_down
 from dashboard.screen.time_travel import TimeTravel
+from dashboard.screen.tuning import Tuning
 from dashboard.screen.undo import Runner
 from dashboard.sources.messages import newest
 
-RATE_MAX: Final = 5_000
-"""More writes per second would take the screen's CPU time."""
 RECORDS_LATE_MS: Final = 300
 """A record reaches the screen after one status of its node and one poll of the source."""
 
@@ -75,7 +74,7 @@ class Messages:
         earlier = self._deck.source.at(now_ms - RECORDS_LATE_MS) if is_behind else None
         if self._shown is None or self._shown[0] != (origin, write and now_ms):
             self._shown = (origin, write and now_ms), self._make_traffic()
-        return self._shown[1]._replace(frame=earlier, load=writer.load if writer else "")
+        return self._shown[1]._replace(frame=earlier)
 
     def _make_traffic(self) -> Traffic:
         records, view, frame = self._known, self._deck.view, self._deck.frame
@@ -243,26 +242,6 @@ class Messages:
         self._deck.part(TimeTravel).to_present()
         self._runner.writer.put(key.strip(), value.strip())
 
-    def toggle_load(self) -> None:
-        """Stop the load, or ask for the rate of a new one."""
-        assert self._runner is not None
-        if self._runner.writer.load:
-            self._runner.writer.stop_load()
-            self._deck.say("the load is stopped")
-        else:
-            self._deck.dialog = Prompt(
-                "Writes per second, to keys below dash/", "5", self._start_load
-            )
-
-    def _start_load(self, typed: str) -> None:
-        assert self._runner is not None
-        if not typed.isdecimal() or len(typed) > 9 or not 1 <= int(typed) <= RATE_MAX:
-            self._deck.say(f"no load: {typed!r} is not a whole number from 1 to {RATE_MAX}")
-            return
-        self._deck.part(TimeTravel).to_present()
-        self._runner.writer.start_load(int(typed))
-        self._deck.say("the load runs until you press W on the page Messages, or quit")
-
 
 def _move(deck: Deck, step: int) -> None:
     deck.part(Messages).move(step)
@@ -277,7 +256,7 @@ _KEYS: Final = (
     Key("w", "write", "write a key, and follow it to its commit", lambda deck: deck.part(Messages).ask_write(), "write", "act"),
     Key("slash", "only", "only these nodes and kinds: n1 vote -heartbeat", lambda deck: deck.part(Messages).ask_filter(), "filter"),
     Key("c", "duplicate", "duplicate the selected held message", lambda deck: deck.part(Messages).on_chosen("net-copy", "c"), "copy", "act"),
-    Key("W", "load", "start a load of writes, and stop it", lambda deck: deck.part(Messages).toggle_load(), "load", "act"),
+    Key("W", "load", "start the load at a rate that you type, and stop it", lambda deck: deck.part(Tuning).ask_for_load(), "load", "act"),
     Key("enter", "unfold", "each message of the selected line, and back", lambda deck: deck.part(Messages).unfold()),
     Key("left", "node left", "select the node to the left", partial(move_node, step=-1)),
     Key("right", "node right", "select the node to the right", partial(move_node, step=1)),

@@ -147,7 +147,7 @@ def test_an_idle_cluster_says_how_to_get_a_load_where_that_works():
     busy, zero = frames_of("healthy", 3, end_ms=2_000), NodeRates(0, None, 0, 0, 0, 0, 0)
     idle = [replace(f, nodes=tuple(replace(n, rates=zero) for n in f.nodes)) for f in busy]
     assert "n2: no fsync now" in screen_text(screen(idle))
-    assert "M, then W starts a load" in screen_text(screen(idle))
+    assert "W starts a load" in screen_text(screen(idle))
     assert "a load" not in screen_text(screen([*busy[:-1], idle[-1]]))
     for view in ({"readonly": True}, {"mode": "replay"}, {"demo": True}):
         assert "a load" not in screen_text(screen(idle, **view))

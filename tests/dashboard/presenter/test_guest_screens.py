@@ -133,7 +133,7 @@ def test_the_table_shows_the_status_and_the_work_of_the_service_wal(size, large)
     ["time out", "write", "load", "keys", "dlog", "sql", "groups", "previous group", "next group"],
 )
 def test_a_key_that_cannot_work_is_not_offered_and_says_why(guest_rig, command):
-    rig, key = guest_rig(), next(key for key in KEYS if key.command == command)
+    rig, key = guest_rig(), next(key for key in KEYS if key.command == command and key.keys)
     if key.when == "act":
         rig.press("M")
     controller, page = rig.controller, rig.controller.view.page

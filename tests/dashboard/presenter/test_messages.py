@@ -259,16 +259,12 @@ def test_the_keys_say_why_they_cannot_act(make_rig, kind, why):
         assert why in rig.controller.view.notice
 
 
-def test_a_write_and_a_load_are_typed_and_bad_input_is_refused(rig):
+def test_a_write_is_typed_and_bad_input_is_refused(rig):
     writer = rig.runner.writer
     rig.press("M", "w", *"colour", "enter")
     assert "is not KEY=VALUE" in rig.controller.view.notice
-    rig.press("w", *"colour=a=b", "enter", "W", "x", "enter")
-    assert (writer.puts, writer.load) == ([("colour", "a=b")], "")
-    rig.press("W", "0", "enter")
-    assert "load: 50 writes/s" in screen(rig)
-    rig.press("W")
-    assert writer.load == ""
+    rig.press("w", *"colour=a=b", "enter")
+    assert writer.puts == [("colour", "a=b")]
 
 
 def test_a_write_stands_out_from_a_run_of_appends_and_is_followed_to_its_answer(rig):

@@ -80,6 +80,8 @@ TITLES = {
     "dlog": "Distributed logs",
     "messages": "Messages",
     "sql": "SQL",
+    "lab": "Knobs",
+    "ring": "n1",
 }
 
 

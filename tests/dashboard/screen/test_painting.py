@@ -20,7 +20,9 @@ from tests.support.suites import EXTENDED
 
 STILL = Look(ticking=False)
 NAMES = list(
-    dict.fromkeys(key.names[0] for key in KEYS if key.command not in ("leave", "screenshot"))
+    dict.fromkeys(
+        key.names[0] for key in KEYS if key.keys and key.command not in ("leave", "screenshot")
+    )
 )
 
 

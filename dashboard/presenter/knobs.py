@@ -1,0 +1,93 @@
+"""The panel of knobs, made from `cluster.knobs.table`, and what a click on it means."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from cluster.knobs.table import KNOBS, Knob
+from cluster.view.frames import ClusterFrame
+from cluster.view.signs import UNKNOWN
+from dashboard.presenter.text import Row, Span, box, clip, fit, highlighted, rule
+from dashboard.presenter.view import Size, View
+
+POWER: Final = "power"
+"""The panel's one button, which cuts the power of all nodes."""
+_LIVE: Final = [knob for knob in KNOBS.values() if not knob.needs_restart]
+_SECTIONS: Final = {
+    "": [knob.name for knob in _LIVE if knob.part == "load"],
+    "log": [knob.name for knob in _LIVE if knob.part == "log"],
+    "cluster": [*(knob.name for knob in _LIVE if knob.part == "members"), POWER],
+    "with a restart": [knob.name for knob in KNOBS.values() if knob.needs_restart],
+}
+CONTROLS: Final = tuple(name for names in _SECTIONS.values() for name in names)
+"""What the cursor can select, from the top."""
+_LINES: Final = tuple(line for title, names in _SECTIONS.items() for line in (title, *names))[1:]
+HEIGHT: Final = len(_LINES) + 2
+"""A lower panel leaves out the titles of its sections, and then scrolls."""
+_LABEL_CELLS: Final = max(len(knob.label) for knob in KNOBS.values())
+_ARROW_CELLS: Final = 3
+_VALUE_X: Final = 2 + _LABEL_CELLS + _ARROW_CELLS
+WIDTH_MIN: Final = _VALUE_X + len("unlimited") + _ARROW_CELLS + 1
+
+
+def knob_rows(frame: ClusterFrame, view: View, size: Size) -> tuple[Row, ...]:
+    """Return the panel in a box of exactly `size`."""
+    lines, inner, rows = _visible(view, size), size.width - 2, list[Row]()
+    for name in lines:
+        if name not in CONTROLS:
+            rows.append(((" ", "text"), *rule([(name, "dim")], inner - 2)))
+            continue
+        is_chosen = name == view.lab.control
+        spans = _button(view) if name == POWER else _knob(KNOBS[name], frame, view, size.width)
+        row = fit([("▸" if is_chosen else " ", "cursor"), *spans], inner)
+        rows.append(highlighted(row, when=is_chosen))
+    hidden = len(CONTROLS) - len(lines)
+    return box([("Knobs", "title")], rows, *size, f"{hidden} more" if hidden > 0 else "↑↓ select")
+
+
+def control_at(view: View, size: Size, x: int, y: int) -> tuple[str, int | None] | None:
+    """Return the control in a cell, and its part: -1 or 1 for an arrow, 0 for the value, None for the label."""
+    lines = _visible(view, size)
+    if not (x < size.width and 1 <= y <= len(lines)) or (name := lines[y - 1]) not in CONTROLS:
+        return None
+    if name == POWER:
+        return name, 0
+    if x < _VALUE_X - _ARROW_CELLS:
+        return name, None
+    return name, -1 if x < _VALUE_X else int(x >= size.width - 1 - _ARROW_CELLS)
+
+
+def explanation(frame: ClusterFrame, name: str) -> Span:
+    """Say what a control does, or why it does not work with these nodes."""
+    if name == POWER:
+        return "Cut the power of all nodes, and count the acknowledged writes that are lost.", "dim"
+    knob = KNOBS[name]
+    why = knob.refusal(frame.kind)
+    return (f"{knob.label}: {why}", "warn") if why else (knob.help, "dim")
+
+
+def _visible(view: View, size: Size) -> tuple[str, ...]:
+    lines, room = _LINES if size.height >= HEIGHT else CONTROLS, max(0, size.height - 2)
+    first = max(0, lines.index(view.lab.control) + 1 - room)
+    return lines[first : first + room]
+
+
+def _button(view: View) -> list[Span]:
+    if view.readonly:
+        return [("cut the power", "dim")]
+    return [("cut the power".ljust(_LABEL_CELLS + 1), "text"), (" c ", "key")]
+
+
+def _knob(knob: Knob, frame: ClusterFrame, view: View, width: int) -> list[Span]:
+    label, room = knob.label.ljust(_LABEL_CELLS), width - _VALUE_X - _ARROW_CELLS - 1
+    if frame.knobs is None or knob.refusal(frame.kind):
+        words = "not available" if frame.knobs else UNKNOWN
+        return [(label + words.center(room + 2 * _ARROW_CELLS), "dim")]
+    wanted = dict(view.lab.wanted) if view.mode == "live" else {}
+    value = wanted.get(knob.name, knob.of(frame.knobs))
+    style = "stale" if knob.name in wanted else "bad" if knob.warning(value) else "strong"
+    less, more = (
+        ("   " if view.readonly else sign, "frame" if knob.turned(value, step) == value else "key2")
+        for sign, step in ((" ← ", -1), (" → ", 1))
+    )
+    return [(label, "text"), less, (clip(knob.show(value), room).center(room), style), more]

@@ -1,0 +1,196 @@
+"""Turns the knobs of a running cluster: prompts, confirmations, and the changes that are under way.
+
+A knob shows its new value at once. Each knob has at most one request at the supervisor, so fast key presses
+become few changes, and a slow change of members does not hold up the other knobs.
+"""
+
+from __future__ import annotations
+
+from concurrent.futures import Future
+from dataclasses import replace
+from functools import partial
+from typing import Final
+
+from cluster.faults.actions import ACTIONS
+from cluster.faults.guests import refusal
+from cluster.knobs.table import KNOBS, Changes, Knob, Value, read_changes
+from cluster.system.exits import UsageError
+from cluster.view.knobs import Knobs
+from dashboard.screen.deck import Deck
+from dashboard.screen.dialogs import Prompt, Question
+from dashboard.screen.faults import Faults
+from dashboard.screen.keys import Key
+from dashboard.screen.time_travel import TimeTravel
+from dashboard.screen.undo import Runner
+
+_POWER_CUT: Final = next(action for action in ACTIONS if action.name == "disk-powercut")
+_RESTART: Final = "A running log cannot change this. The nodes will restart, one at a time."
+
+
+class Tuning:
+    """The changes that one controller makes. Without a runner there are none."""
+
+    def __init__(self, deck: Deck, runner: Runner | None) -> None:
+        self._deck = deck
+        self._runner = runner
+        self._queued: dict[str, Value] = {}
+        self._sent: dict[Future[Knobs], Changes] = {}
+        self._applied: dict[str, tuple[Value, int]] = {}
+        """Values that no frame shows yet, each with the time of the supervisor's answer."""
+
+    def turn(self, knob: Knob, direction: int) -> None:
+        """Go to the next step of a knob."""
+        if (value := self._value(knob)) is not None and knob.turned(value, direction) != value:
+            self.change({knob.name: knob.turned(value, direction)})
+
+    def edit(self, knob: Knob) -> None:
+        """Flip a switch, or ask for the exact value of another knob."""
+        if (value := self._value(knob)) is None:
+            return
+        if knob.kind == "SWITCH":
+            self.change({knob.name: not value})
+        else:
+            title = f"{knob.label.capitalize()}: {knob.values}"
+            self._deck.dialog = Prompt(
+                title, knob.show(value), lambda typed: self.change({knob.name: typed})
+            )
+
+    def toggle_load(self) -> None:
+        """Start the load and open the laboratory, or stop the load."""
+        if (is_on := self._value(KNOBS["load"])) is None:
+            return
+        self.change({"load": not is_on})
+        if is_on:
+            self._deck.say("the load is stopped")
+        else:
+            self._deck.turn_to("lab")
+
+    def ask_for_load(self) -> None:
+        """Ask for the rate of a new load, or stop the load."""
+        if is_on := self._value(KNOBS["load"]):
+            self.toggle_load()
+        elif is_on is not None:
+            self._deck.dialog = Prompt("Writes per second, or unlimited", "5", self._start_at)
+
+    def _start_at(self, typed: str) -> None:
+        try:
+            rate = KNOBS["rate"].read(typed)
+        except UsageError as error:
+            self._deck.say(f"no load: {error}")
+            return
+        self.change({"load": True, "rate": rate})
+        pace = f"{rate:,.10g} writes/s" if rate else "full speed"
+        self._deck.say(f"the load runs at {pace} until you press W, or quit")
+
+    def cut_power(self) -> None:
+        """Cut the power of all nodes for a second, after a question."""
+        deck = self._deck
+        if why := refusal(_POWER_CUT, deck.kind):
+            deck.say(f"power cut: {why}")
+        elif (knobs := self._in_force()) is not None:
+            count = "The load then counts" if knobs.load else "Start a load first (W) to count"
+            deck.dialog = Question(
+                "cut the power of all nodes?",
+                f"They lose what they have not synced, and start again. {count} the lost writes.",
+                partial(deck.part(Faults).act, _POWER_CUT, "all --for 1s", "you (c)"),
+            )
+
+    def change(self, given: Changes) -> None:
+        """Check a change, and make it. Ask first if it gives up durability or restarts the nodes."""
+        if self._in_force() is None:
+            return
+        try:
+            changes = read_changes(given, self._deck.kind)
+        except UsageError as error:
+            self._deck.say(str(error))
+            return
+        new = [(KNOBS[name], x) for name, x in changes.items() if x != self._value(KNOBS[name])]
+        risks = [f"{why.capitalize()}." for knob, value in new if (why := knob.warning(value))]
+        risks += [_RESTART] * any(knob.needs_restart for knob, _ in new)
+        send = partial(self._send, {knob.name: value for knob, value in new})
+        if risks:
+            words = ", ".join(f"{knob.label} to {knob.show(value)}" for knob, value in new)
+            self._deck.dialog = Question(f"set {words}?", " ".join(risks), send)
+        else:
+            send()
+
+    def _send(self, changes: Changes) -> None:
+        if self._deck.tour is not None:
+            self._deck.tour.take_over()
+        self._deck.view = replace(self._deck.view, notice="")
+        self._queued |= changes
+        self.collect()
+
+    def collect(self) -> bool:
+        """Take the supervisor's answers, and send what has waited for them. Tell whether the panel changes."""
+        deck = self._deck
+        for future in [future for future in self._sent if future.done()]:
+            changes = self._sent.pop(future)
+            if (error := future.exception()) is not None:
+                deck.say(str(error))
+            else:
+                self._applied |= {name: (x, deck.clock_ms()) for name, x in changes.items()}
+        busy = {name for changes in self._sent.values() for name in changes}
+        if due := {name: self._queued.pop(name) for name in [*self._queued] if name not in busy}:
+            assert self._runner is not None
+            self._sent[self._runner.tune(due)] = due
+        shown_ms = deck.time.history.newest_ms or 0
+        self._applied = {name: x for name, x in self._applied.items() if x[1] >= shown_ms}
+        wanted = {name: value for name, (value, _) in self._applied.items()}
+        for changes in (*self._sent.values(), self._queued):
+            wanted |= changes
+        if wanted == dict(deck.view.lab.wanted):
+            return False
+        deck.view = replace(deck.view, lab=deck.view.lab._replace(wanted=tuple(wanted.items())))
+        return True
+
+    def _in_force(self) -> Knobs | None:
+        """Return to the present, and return its knobs. If none can be turned, say why."""
+        deck = self._deck
+        if deck.view.mode == "replay":
+            deck.say("in a recording nothing can be changed")
+        elif self._runner is None:
+            deck.say("this dashboard is read-only")
+        elif (frame := deck.source.latest()) is None:
+            deck.say("there is no frame yet")
+        elif frame.knobs is None:
+            deck.say("an older raftdeck started this cluster; for knobs, run down and up again")
+        else:
+            if deck.view.mode == "held":
+                deck.part(TimeTravel).to_present()
+            return frame.knobs
+        return None
+
+    def _value(self, knob: Knob) -> Value | None:
+        """Return the value that a knob has or will soon have. If it cannot be turned, say why."""
+        if why := knob.refusal(self._deck.kind):
+            self._deck.say(f"{knob.label}: {why}")
+        elif (knobs := self._in_force()) is not None:
+            return dict(self._deck.view.lab.wanted).get(knob.name, knob.of(knobs))
+        return None
+
+
+def spellings(knob: Knob) -> tuple[str, ...]:
+    """Return the words that name a knob in the palette."""
+    return knob.label, knob.flag.removeprefix("--"), knob.name
+
+
+def typed_changes(text: str) -> dict[str, str]:
+    """Read "value size 1 MiB" or "--sync naive --sync-ms 4". Empty unless each knob has a value."""
+    names = {words: knob.name for knob in KNOBS.values() for words in spellings(knob)}
+    changes = {}
+    for part in text.removeprefix("--").split(" --"):
+        if part in ("unsafe", "restart"):  # a question takes their place
+            continue
+        start = f"{part.lower().replace('=', ' ')} "
+        words = max((x for x in names if start.startswith(f"{x} ")), key=len, default="")
+        if not words or any(other.startswith(part.lower()) for other in names):
+            return {}
+        changes[names[words]] = part[len(words) + 1 :]
+    return changes
+
+
+KEYS: Final = (
+    Key("W", "toggle load", "start the load and open the laboratory; stop the load", lambda deck: deck.part(Tuning).toggle_load(), "load", "act"),
+    Key("", "load", "start the load at a rate that you type, and stop it", lambda deck: deck.part(Tuning).ask_for_load(), when="act"),
+)  # fmt: skip
