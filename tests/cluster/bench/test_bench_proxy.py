@@ -1,0 +1,17 @@
+"""`bench etcd --only proxy`, on a real etcd."""
+
+import pytest
+
+from cluster.bench.etcd.run import EtcdBench, sections
+from cluster.bench.harness import run_bench
+from cluster.bench.peers.etcd import find_etcd
+
+
+@pytest.mark.process
+@pytest.mark.long("server-scenarios")
+@pytest.mark.skipif(find_etcd() is None, reason="not installed: etcd")
+def test_the_bench_of_the_proxy_has_every_figure_and_leaves_no_file(tmp_path):
+    report = run_bench(EtcdBench(tmp_path, ["proxy"], rounds=1, seconds=1), print)
+    assert [row[0] for row in next(sections(report)).rows] == ["direct", "proxied"]
+    assert [ratio.value > 0 for ratio in report.ratios] == [True] * 3
+    assert not list(tmp_path.iterdir())
