@@ -15,7 +15,9 @@ from cluster.chaos.scenario import load, names
 from cluster.chaos.workloads import BUILT_IN_WORKLOADS, GUEST_WORKLOADS
 from cluster.faults.actions import ACTIONS, ACTIONS_BY_COMMAND, Action
 from cluster.faults.options import OPTIONS
+from cluster.knobs.table import KNOBS
 from cluster.system.exits import Exit
+from cluster.view.knobs import Knobs
 from cluster.view.selectors import SELECTORS
 from dashboard.cli.common.settings import SETTINGS
 from dashboard.cli.common.spellings import SYNONYMS
@@ -146,6 +148,22 @@ def _options(action: Action) -> str:
     )
 
 
+def knobs() -> Iterator[str]:
+    """Yield the paragraphs of knobs.md."""
+    yield "# Knobs"
+    yield (
+        "These are the options of `raftdeck tune`, also in a scenario's step. The keyword of `LocalCluster.tune` is the"
+        " option with underscores. Those of the log and the nodes begin with what `up` was given."
+        " [tune.md](../how-to/tune.md) explains how a change behaves. The last column says whether"
+        " `raftdeck test --simulated` can turn the knob."
+    )
+    rows = [
+        (f"`{x.flag}`", x.help, x.values, x.show(x.of(Knobs())), "rolling" * x.needs_restart, "yes" if x.is_simulated else "no")
+        for x in KNOBS.values()
+    ]  # fmt: skip
+    yield table(["option", "meaning", "values", "default", "restart", "simulated"], rows)
+
+
 def scenarios() -> Iterator[str]:
     """Yield the paragraphs of scenarios.md."""
     yield "# Scenarios"
@@ -225,7 +243,7 @@ def pages() -> dict[str, str]:
     """Return the text of each page, by the name of its file."""
     return {
         f"{page.__name__.replace('_', '-')}.md": "\n\n".join([NOTICE, *page()]) + "\n"
-        for page in (commands, faults, scenarios, workloads, settings, keys, exit_codes)
+        for page in (commands, faults, knobs, scenarios, workloads, settings, keys, exit_codes)
     }
 
 

@@ -70,6 +70,7 @@ if TYPE_CHECKING:
         WaitTimeoutError,
     )
     from cluster.view.frames import ClusterFrame
+    from cluster.view.knobs import Knobs, LoadFigures
     from node.dlog.quorums import Replication
     from node.dlog.records import Record
     from node.kv.model import Compare, Delete, Put, RefusedError, Select, Txn
@@ -129,6 +130,8 @@ __all__ = [
     "HistoryRecorder",
     "InconclusiveError",
     "IndefiniteError",
+    "Knobs",
+    "LoadFigures",
     "LocalCluster",
     "LockedError",
     "Log",
@@ -197,6 +200,7 @@ _NAMES_BY_MODULE: Final = {
     "cluster.dlog.percolator.client": "Percolator",
     "cluster.spec": "ClusterSpec",
     "cluster.view.frames": "ClusterFrame",
+    "cluster.view.knobs": "Knobs LoadFigures",
     "node.dlog.quorums": "Replication",
     "node.dlog.records": "Record",
     "node.kv.model": "Compare Delete Put RefusedError Select Txn",
