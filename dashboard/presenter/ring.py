@@ -284,7 +284,8 @@ def _legend_row(legend: _Legend, note: str, width: int) -> Row:
 
 def _news(picture: Picture, view: View, size: Size, traffic: Traffic) -> Sequence[Row]:
     """Return the followed write, the faults and the last events; with more room, also the last messages."""
-    faults = picture.frame.faults if picture.frame else ()
+    frame = picture.frame
+    faults = frame.faults if frame else ()
     write: list[Row] = [((f" {traffic.write}", "mark"),)] if traffic.write else []
     if size.height < PANE_ROWS:
         standing = [tuple(fault_spans(faults, size.width))] if faults else []
@@ -292,18 +293,15 @@ def _news(picture: Picture, view: View, size: Size, traffic: Traffic) -> Sequenc
     left, height = size.width * 11 // 20, size.height - len(write)
     events, _ = newest_event_rows(picture, view, Size(left - 2, height - 2))
     title = [("Events", "title"), *fault_spans(faults, left - 12)]
-    is_slow = picture.frame is not None and wants_traffic(picture.frame)
-    told = [
-        r
-        for r in traffic.records
-        if r.receiver and (not r.family or (is_slow and r.family != HEARTBEATS))
-    ]
+    has_all = frame is not None and (wants_traffic(frame) or frame.kind.names_messages)
+    sent = (r for r in traffic.records if r.receiver and r.family != HEARTBEATS)
+    told = [record for record in sent if has_all or not record.family]
     line = Size(size.width - left - 2, 1)
     words = [message_rows([record], line, with_senders=True)[0] for record in told[2 - height :]]
     panes = (
         box(title, events, left, height),
         box(
-            [("Last messages" if is_slow else "Last votes and rare messages", "title")],
+            [("Last messages" if has_all else "Last votes and rare messages", "title")],
             words,
             size.width - left,
             height,

@@ -6,6 +6,7 @@ pictures. There, each link shows its most important recent message, and requests
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
@@ -60,14 +61,11 @@ def in_real_time(records: Sequence[MessageRecord], now_us: int) -> list[Flight]:
 def sampled(records: Sequence[MessageRecord], now_us: int) -> list[Flight]:
     """Return at most one message of the last second for each link."""
     turn, into_us = divmod(now_us % RECENT_US, FLIGHT_US)
-    chosen: dict[tuple[str, str], MessageRecord] = {}
-    for record in reversed(records):
-        if record.at_us < now_us - RECENT_US:
-            break
-        link = record.sender, record.receiver
-        is_due = record.receiver and record.at_us <= now_us and _is_reply(record) == turn
-        if is_due and (link not in chosen or _rank(record) > _rank(chosen[link])):
-            chosen[link] = record
+    recent = [r for r in records if r.receiver and 0 <= now_us - r.at_us <= RECENT_US]
+    counts = Counter(record.kind for record in recent)  # of a program's own kinds, rare ones matter
+    due = [record for record in recent if _is_reply(record) == turn] or recent
+    due.sort(key=lambda record: (_rank(record), -counts[record.kind]))
+    chosen = {(record.sender, record.receiver): record for record in due}
     ranked = sorted(chosen.values(), key=_rank, reverse=True)
     return [_flight(record, into_us / FLIGHT_US) for record in ranked]
 
@@ -81,7 +79,7 @@ def _rank(record: MessageRecord) -> int:
 
 
 def _is_reply(record: MessageRecord) -> bool:
-    return record.kind.endswith(("Reply", "_ok", "_res")) or "in_reply_to" in record.fields
+    return record.kind.lower().endswith(("reply", "_ok", "_res", "resp", "response", "error"))
 
 
 def token(record: MessageRecord) -> tuple[Span, str]:
@@ -96,4 +94,4 @@ def token(record: MessageRecord) -> tuple[Span, str]:
         return ("yes", "crown") if record.accepted else ("no", "alarm"), ""
     if word := {"Vote": "vote?", "PreVote": "pre?"}.get(record.kind):
         return (word, "held"), ""
-    return (clip(record.kind, 12), "strong selected"), ""
+    return (clip(record.kind, 14), "strong selected"), ""

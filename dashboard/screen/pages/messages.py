@@ -21,6 +21,7 @@ from dashboard.presenter.messages import (
     names_in,
     place_of,
 )
+from dashboard.presenter.ring_flights import current
 from dashboard.presenter.sequence import Line, lines_of
 from dashboard.presenter.view import MessageView
 from dashboard.screen.deck import Deck
@@ -85,6 +86,8 @@ class Messages:
             records = self._with_carriers(records, write)
             words = progress(records, write, frame)
             records, marked = with_write(records, write, self._deck.time.now_ms)
+        if view.page == "ring":
+            records = current(records, self._deck.time.now_ms * 1_000)
         records = named(records, frame.names)
         names = names_in(records)
         known = [*names, *(self._deck.names(part.node) for part in frame.nodes)]

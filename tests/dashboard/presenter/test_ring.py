@@ -105,6 +105,13 @@ def test_a_sample_prefers_a_vote_to_heartbeats_and_forgets_it_after_a_second():
     assert kinds == [["Vote"], ["Heartbeat"], []]
 
 
+def test_a_sample_of_a_program_shows_its_rarest_request_and_then_a_reply():
+    names = "vote_request", "append_request", "append_request", "append_reply"
+    records = [message(900 + at, name, family=name) for at, name in enumerate(names)]
+    kinds = [[f.record.kind for f in sampled(records, ms * 1000)] for ms in (1100, 1600)]
+    assert kinds == [["vote_request"], ["append_reply"]]
+
+
 def test_only_recorded_messages_are_drawn_and_none_passes_a_cut():
     picture = scene()
     vote = [message(picture.now_ms - 10)]
