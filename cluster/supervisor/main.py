@@ -325,7 +325,8 @@ class Supervisor:
 
     def _reap(self, process: NodeProcess) -> None:
         if process.reap() is not None:
-            self._messages.ended(process, self._spec.names)
+            if not self._spec.server:
+                self._messages.ended(process, self._spec.names)
             self._operations.report_end(process)
 
     def _ask(self) -> None:

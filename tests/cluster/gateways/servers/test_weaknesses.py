@@ -32,7 +32,7 @@ def valkey(home):
 
 
 def run_example(block, deck):
-    exec(block.text, names := {})  # noqa: S102 - our own manual
+    exec(block.text, names := {})
     (test,) = [value for name, value in names.items() if name.startswith("test_")]
     test(deck)
     assert [result.verdict for result in deck.results] == ["pass"]
