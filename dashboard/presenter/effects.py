@@ -63,6 +63,8 @@ FIGURES: Final = (
 _OF_SYNCS: Final = (0, 1, 3)
 _OF_BYTES: Final = (0, 4, 5)
 _BYTE_KNOBS: Final = {KNOBS[name].label for name in ("value_bytes", "compression", "nodes")}
+_CHARTED: Final = {"wait_ms": 1, "value_bytes": 4, "nodes": 4, "compression": 5}
+"""The place in `FIGURES` that shows a knob's effect best, if it is not the first."""
 _SLOW_KNOBS: Final = {x.label for x in KNOBS.values() if x.needs_restart or x.part == "members"}
 _SLOW_STEPS: Final = frozenset({"stopped", "started", "voter", "removed"})
 """Kinds of events that are part of a rolling restart or of a change of members."""
@@ -125,6 +127,14 @@ def changes_of(events: Sequence[Event]) -> list[Change]:
 def _is_step_of(change: Change, event: Event) -> bool:
     is_near = event.kind in _SLOW_STEPS and event.unix_ms < change.last_ms + _STEP_GAP_MS
     return is_near and not _SLOW_KNOBS.isdisjoint(change.turns)
+
+
+def charted(chosen: int | None, changes: Sequence[Change]) -> int:
+    """Return the place in `FIGURES` that the user has chosen, or else the one that suits the last change."""
+    if chosen is not None:
+        return chosen
+    turned = [*changes[-1].turns] if changes else []
+    return next((at for name, at in _CHARTED.items() if turned == [KNOBS[name].label]), 0)
 
 
 def reading(history: History, unix_ms: int, start_ms: int = 0) -> Reading:

@@ -17,7 +17,15 @@ from cluster.view.frames import ClusterFrame
 from cluster.view.signs import FAULTS, event_sign
 from dashboard.presenter import cells, knobs
 from dashboard.presenter.bars import column, merged, nice_ceiling, side_by_side, sparkline
-from dashboard.presenter.effects import FIGURES, Change, changes_of, effect_spans, factor, reading
+from dashboard.presenter.effects import (
+    FIGURES,
+    Change,
+    changes_of,
+    charted,
+    effect_spans,
+    factor,
+    reading,
+)
 from dashboard.presenter.nodes import brief_rows, fault_spans
 from dashboard.presenter.text import Row, Span, box, clip, cut, fit, scaled, spread, width_of
 from dashboard.presenter.throughput import WINDOW_MS, time_axis
@@ -27,14 +35,16 @@ _FIGURES_WIDTH_MIN: Final = 47
 _LABEL_CELLS: Final = max(len(figure.label) for figure in FIGURES)
 _SCALE_CELLS: Final = 6
 _ROOMY: Final = 18
-"""From this height on, the page has a row of help, and the figures have column titles."""
+"""From this height on, the figures have column titles."""
+_HELP_FROM: Final = knobs.HEIGHT + 2
+"""The row of help gives way to a notice, so that no knob moves below the mouse."""
 _LOWER_ROWS: Final = range(5, 11)
 """Possible heights of the nodes and the changes."""
 
 
 def panel_size(size: Size) -> Size:
     """Return the size of the knobs, which are in the upper left corner of the page."""
-    height = size.height - 1 - (size.height >= _ROOMY)
+    height = size.height - 1 - (size.height >= _HELP_FROM)
     if size.width < knobs.WIDTH_MIN + _FIGURES_WIDTH_MIN:
         return Size(size.width, min(knobs.HEIGHT, max(3, height - len(FIGURES) - 3)))
     if (spare := height - knobs.HEIGHT) >= _LOWER_ROWS[0]:
@@ -55,7 +65,7 @@ def lab_page(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     panel, changes = panel_size(size), changes_of(picture.events)
     rows, width = knobs.knob_rows(frame, view, panel), size.width - panel.width
     bottom = [_state_row(frame, view, size.width)]
-    if size.height >= _ROOMY:
+    if size.height >= _HELP_FROM:
         bottom.append(((" ", "text"), knobs.explanation(frame, view.lab.control)))
     room = size.height - len(bottom)
     figures = _figure_rows(picture, view, changes, Size(width or size.width, size.height))
@@ -86,12 +96,13 @@ def _figure_rows(
     now = after or reading(history, now_ms, changes[-1].last_ms - 1 if changes else 0)
     seconds = min(60, room.width - _FIGURES_WIDTH_MIN - 4)
     past = history.series(now_ms, 1_000, seconds) if seconds >= 10 else []
-    titles = f"{'before' if change else '':>{_LABEL_CELLS + 9}}{'now':>10}{'':9}"
+    note = "measuring …" if change and not after else ""
+    titles = f" {note:<{_LABEL_CELLS}}{'before' if change else '':>8}{'now':>10}{'':9}"
     rows: list[Row] = []
     if room.height >= _ROOMY:
         rows.append(((titles + f"last {seconds} s" if past else titles.rstrip(), "dim"),))
     for at, figure in enumerate(FIGURES):
-        is_charted = at == view.lab.figure
+        is_charted = at == charted(view.lab.figure, changes)
         old = f"{figure.show(before[at]).removesuffix(figure.unit)} →" if before else ""
         times, style = factor(figure, before[at], after[at]) if before and after else ("", "dim")
         values = [figure.of(sample) for sample in past]
@@ -104,8 +115,7 @@ def _figure_rows(
             (f"  {line}" if past else "", "bar" if is_charted else "calm"),
         ))  # fmt: skip
     title = _titled(change, room.width - 5) if change else [("Figures", "title")]
-    note = "measuring …" if change and not after else ""
-    return box(title, rows, room.width, len(rows) + 2, note)
+    return box(title, rows, room.width, len(rows) + 2)
 
 
 def _titled(change: Change, width: int) -> list[Span]:
@@ -117,7 +127,8 @@ def _chart_rows(
     picture: Picture, view: View, changes: Sequence[Change], size: Size
 ) -> tuple[Row, ...]:
     """Return one figure over the last minute. The upper edge is also the lower edge of the figures."""
-    figure, steps, height = FIGURES[view.lab.figure], size.width - _SCALE_CELLS - 4, size.height - 3
+    figure = FIGURES[charted(view.lab.figure, changes)]
+    steps, height = size.width - _SCALE_CELLS - 4, size.height - 3
     step_ms = WINDOW_MS // steps
     values = [
         figure.of(sample) for sample in picture.history.series(picture.now_ms, step_ms, steps)
@@ -136,7 +147,10 @@ def _chart_rows(
         if cell >= 0:
             marks[cell : cell + len(f"◆{number}")] = [(sign, "mark") for sign in f"◆{number}"]
     rows: list[Row] = [((" " * (_SCALE_CELLS + 1), "text"), *merged(marks[: steps + 1]))]
-    scale = {1: "0", height: scaled(top, _SCALE_CELLS - 1) if top >= 1 else f"{top:g}"}
+    scale = {
+        1: "0",
+        height: scaled(top, _SCALE_CELLS - 1).replace(".0", "") if top >= 1 else f"{top:g}",
+    }
     newest = max(marked, default=-1)
     for line in range(height, 0, -1):
         signs = (column(value, top, height, line) for value in values)

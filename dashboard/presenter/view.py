@@ -107,7 +107,8 @@ class LabView(NamedTuple):
     """The user's choices in the laboratory: the selected knob or button, and the charted figure."""
 
     control: str = "load"
-    figure: int = 0
+    figure: int | None = None
+    """None: the one that the last change is about."""
     wanted: tuple[tuple[str, Value], ...] = ()
     """Values of knobs that are requested, but not yet in force."""
 

@@ -413,15 +413,20 @@ def wal_command(*, peers: bool, **options: Any) -> int:
 
 @_bench("dashboard", "Measure what the dashboard costs, and how fast it answers a key.", "--quick")
 @flag("--quick", "Shorter windows, 40 keys, 3 rounds: under 2 minutes.")
+@flag("--lab", "Instead, compare the load of the key W with `raftdeck load`, on three nodes.")
 @report_options
-def dashboard_command(**options: Any) -> int:
+def dashboard_command(*, lab: bool, **options: Any) -> int:
     """Measure the dashboard with eleven nodes: CPU time, output, and delay after a key.
 
     The cluster runs at half load and at full load. The terminal has 120 × 36 cells. A second part
     compares the work of the nodes with five open dashboards and with none.
     """
+    from cluster.bench.dashboard import lab as laboratory
     from cluster.bench.dashboard.run import DashboardBench, sections
 
+    if lab:
+        short = {"keys": 40, "rounds": 3, "round_s": 4.0}
+        return execute(laboratory.LabBench, laboratory.sections, options, quick=short)
     quick = {"full_s": 3.0, "window_s": 8.0, "keys": 40, "rounds": 3, "round_s": 4.0}
     return execute(DashboardBench, sections, options, quick=quick)
 

@@ -7,7 +7,7 @@ from functools import partial
 from typing import Final
 
 from cluster.knobs.table import KNOBS
-from dashboard.presenter.effects import FIGURES
+from dashboard.presenter.effects import FIGURES, changes_of, charted
 from dashboard.presenter.knobs import CONTROLS, POWER, control_at
 from dashboard.presenter.lab import figure_at, panel_size
 from dashboard.presenter.view import Size
@@ -40,6 +40,10 @@ def _chart(deck: Deck, figure: int) -> None:
     deck.view = replace(deck.view, lab=deck.view.lab._replace(figure=figure % len(FIGURES)))
 
 
+def _chart_next(deck: Deck) -> None:
+    _chart(deck, charted(deck.view.lab.figure, changes_of(deck.time.events_around[0])) + 1)
+
+
 def _click(deck: Deck, x: int, y: int, size: Size) -> None:
     if (found := control_at(deck.view, panel_size(size), x, y)) is not None:
         control, part = found
@@ -58,7 +62,7 @@ _KEYS: Final = (
     Key("right plus", "turn up", "the knob's next value", partial(_turn, direction=1), "more", "act"),
     Key("enter", "type value", "type an exact value", _edit, "type", "act"),
     Key("c", "cut power", "cut the power of all nodes, and count the lost writes", lambda deck: deck.part(Tuning).cut_power(), when="act"),
-    Key("tab", "chart", "chart the next figure", lambda deck: _chart(deck, deck.view.lab.figure + 1), "chart"),
+    Key("tab", "chart", "chart the next figure", _chart_next, "chart"),
 )  # fmt: skip
 _OPENER: Final = Key(
     "K", "lab", "the laboratory: knobs, and their effect", lambda deck: deck.toggle("lab"), "knobs"

@@ -1,0 +1,189 @@
+"""The laboratory on scripted frames: knobs, questions, and the figures before and after a change."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import replace
+
+import pytest
+
+from cluster.knobs.table import KNOBS
+from cluster.system.exits import UsageError
+from cluster.view.frames import Event
+from cluster.view.knobs import TUNED, Knobs, LoadFigures
+from dashboard.presenter.effects import changes_of
+from dashboard.presenter.knobs import CONTROLS
+from dashboard.presenter.lab import lab_page
+from dashboard.presenter.screen import compose, screen_text
+from dashboard.presenter.text import plain, width_of
+from dashboard.presenter.view import PAGES, Size
+from dashboard.screen.pages.lab import PAGE
+from tests.dashboard.rig import Rig
+
+
+def go_on(rig, seconds=1, *, event=None, writes=200, lost=0, guests=False, **knobs):
+    last = rig.source.latest()
+    events = last.events
+    if event:
+        events += (Event(100 + len(events), last.unix_ms + 1, "user", event[0], None, event[1]),)
+    nodes = tuple(
+        replace(part, rates=replace(part.rates, writes_per_s=writes * (part.node == 2)))
+        for part in last.nodes
+    )
+    load = LoadFigures(p50_ms=64_000 / writes, p99_ms=400, lost=lost)
+    new = replace(last, nodes=nodes, events=events, knobs=Knobs(**knobs), load=load, guests=guests)
+    steps = range(1, 2 * seconds + 1)
+    rig.source.extend(replace(new, unix_ms=last.unix_ms + 500 * step) for step in steps)
+    rig.run()
+
+
+def screen(rig, size=(80, 24)):
+    deck = rig.controller
+    return screen_text(compose(deck.picture, deck.view, Size(*size), deck.beside))
+
+
+def tuned(rig):
+    return [changes for verb, changes in rig.runner.did if verb == "tune"]
+
+
+def to(name):
+    return ["down"] * CONTROLS.index(name)
+
+
+@pytest.fixture
+def rig():
+    made = Rig(nodes=7)
+    go_on(made)
+    made.press("K")
+    return made
+
+
+def test_w_starts_the_load_opens_the_laboratory_and_stops_the_load(rig):
+    rig.press("C", "W")
+    assert rig.controller.view.page == "lab"
+    rig.runner.held[0].set_result(None)
+    go_on(rig, load=True)
+    rig.press("W")
+    assert tuned(rig) == [{"load": True}, {"load": False}]
+
+
+def test_w_asks_for_a_rate_on_the_page_of_messages(rig):
+    rig.press("M", "W", "x", "enter")
+    assert "no load: rate" in screen(rig)
+    rig.press("W", *"50", "enter")
+    assert tuned(rig) == [{"load": True, "rate": 50}]
+    go_on(rig, load=True, rate=50)
+    assert "load: 50 writes/s" in screen(rig)
+
+
+def test_fast_turns_show_at_once_and_a_refusal_restores_the_value(rig):
+    rig.press(*to("sync_ms"), "right", "right", "right")
+    assert re.search("sync time +← +4 ms", screen(rig))
+    rig.runner.held[0].set_result(None)
+    go_on(rig, sync_ms=1)
+    assert tuned(rig) == [{"sync_ms": 1}, {"sync_ms": 4}]
+    rig.runner.held[1].set_exception(UsageError("too slow"))
+    go_on(rig, sync_ms=1)
+    assert re.search(r"sync time +← +1 ms[\s\S]*too slow", screen(rig))
+
+
+def test_a_bad_value_names_the_valid_ones(rig):
+    rig.press(*to("writers"), "enter", "0", "enter")
+    assert "writers: '0' is not valid; choose from 1 to" in screen(rig)
+    assert tuned(rig) == []
+
+
+@pytest.mark.parametrize(
+    ("typed", "changes"),
+    [
+        ("sync naive", {"sync": "naive"}),
+        ("Sync time 4 ms", {"sync_ms": 4}),
+        ("value size 1MiB", {"value_bytes": 1 << 20}),
+        ("load on", {"load": True}),
+        ("tune --writers=1 --wait-ms 10", {"writers": 1, "wait_ms": 10}),
+    ],
+)
+def test_the_palette_turns_knobs_on_another_page(rig, typed, changes):
+    rig.press("O", ":", *typed, "enter")
+    assert tuned(rig) == [changes]
+
+
+@pytest.mark.parametrize(
+    ("typed", "risk"),
+    [("sync off", "loses"), ("tune --sync off --unsafe", "loses"), ("wal io=direct", "restart")],
+)
+def test_a_risky_change_needs_a_yes(rig, typed, risk):
+    for answer in "ny":
+        rig.press(":", *typed, "enter")
+        assert risk in rig.controller.dialog.detail
+        assert tuned(rig) == []
+        rig.press(answer)
+    assert len(tuned(rig)) == 1
+
+
+def test_every_page_marks_a_policy_without_durability(rig):
+    assert "NOT DURABLE" not in screen(rig)
+    go_on(rig, sync="off", lost=1_234)
+    for page in PAGES:
+        rig.controller.turn_to(page)
+        assert "NOT DURABLE" in screen(rig, (40, 8))
+        assert page not in ("main", "lab") or "1,234 acknowledged writes LOST" in screen(rig)
+
+
+def test_a_knob_that_the_nodes_lack_says_why(rig):
+    go_on(rig, guests=True)
+    rig.press(*to("nodes"), "right")
+    assert re.search(r"nodes +not available[\s\S]*learns its peers once", screen(rig))
+    assert tuned(rig) == []
+
+
+@pytest.mark.parametrize(
+    ("options", "why"),
+    [({"runner": False}, "read-only"), ({"kind": "replay"}, "recording"), ({}, "older raftdeck")],
+)
+def test_neither_palette_nor_mouse_turns_a_knob_where_keys_cannot(options, why):
+    rig = Rig(**options)
+    rig.press("K", ":", *"writers 1", "enter")
+    assert why in rig.controller.view.notice
+    rig.controller.say("")
+    PAGE.click(rig.controller, 30, 1, Size(80, 20))
+    assert why in rig.controller.view.notice
+
+
+@pytest.mark.parametrize("size", [Size(80, 20), Size(80, 14), Size(120, 32), Size(50, 20)])
+def test_a_click_hits_what_is_drawn(rig, size):
+    deck = rig.controller
+    for label, sign in (("writers", "←"), ("value size", "→"), ("rate", "unlimited")):
+        lines = enumerate(map(plain, lab_page(deck.picture, deck.view, size)))
+        y, line = next((y, line) for y, line in lines if line[2:].startswith(label))
+        PAGE.click(deck, line.index(sign), y, size)
+    assert tuned(rig) == [{"writers": 16}, {"value_bytes": 16 << 10}]
+    assert deck.dialog.title.startswith("Rate")
+
+
+def test_figures_are_compared_once_they_have_settled_and_until_a_fault(rig):
+    go_on(rig, 3, load=True)
+    go_on(rig, 2, load=True, writes=3_000, event=(TUNED, "sync policy: naive → group"))
+    assert "measuring" in screen(rig)
+    assert "×" not in screen(rig)
+    go_on(rig, 1, load=True, writes=8_000)
+    assert re.search(r"200 → +8,000 ↑ 40×.*\n.*320 → +8.0 ms ↓ 40×", screen(rig))
+    assert all(knob.label in screen(rig) for knob in KNOBS.values())
+    go_on(rig, 3, load=True, writes=10, event=("killed", "n1 killed"))
+    assert "×" not in screen(rig)
+    assert "writes/s 200 → 8,000  latency 320 → 8.0 ms" in screen(rig, (120, 36))
+    for size in (Size(w, h) for w in (20, 79, 80, 200) for h in (1, 4, 12, 19, 25, 60)):
+        rows = lab_page(rig.controller.picture, rig.controller.view, size)
+        assert [*map(width_of, rows)] == [size.width] * size.height
+
+
+def test_quick_changes_and_the_steps_of_a_restart_count_as_one():
+    told = [
+        (0, TUNED, "sync time: 0 ms → 1 ms"),
+        (1, TUNED, "sync time: 1 ms → 4 ms; writers: 64 → 1"),
+        (9, TUNED, "log options: natural → io=direct"),
+        (13, "stopped", "n1 stopped"),
+    ]
+    first, second = changes_of([Event(s, s * 1000, "user", k, None, text) for s, k, text in told])
+    assert str(first) == "sync time: 0 ms → 4 ms; writers: 64 → 1"
+    assert (first.end_ms, second.last_ms, second.end_ms) == (9_000, 13_000, None)
