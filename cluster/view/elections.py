@@ -6,7 +6,7 @@ events, the dashboard and `raftdeck leader why`.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -23,6 +23,7 @@ REASONS: Final[Mapping[str, str]] = {
     "connection": "the connection to {leader}'s process broke",
     "later_term": "{leader} no longer led: a node campaigned for a later term",
     "no_quorum": "{leader} stepped down: no quorum answered for {ms} ms",
+    "no_progress": "{leader} stepped down: no quorum confirmed its entries",
     "disk": "{leader} gave up its leadership: its disk had stalled",
     "disk_full": "{leader} handed over: its disk was full",
     "request": "{leader} handed over on request",
@@ -36,9 +37,25 @@ TRANSFERS: Final = frozenset({"disk", "disk_full", "request", "stop", "preferenc
 """With these reasons, the old leader chose the new one."""
 
 
-def why_elected(state: GroupSnapshot) -> str:
-    """Say why a leader was elected. Empty if its node does not report that."""
-    text = REASONS.get(state.lost_reason, "")
+def has_given_up(node: int, state: GroupSnapshot) -> bool:
+    """Tell whether a node has stepped down although a quorum heard it. The others notice only its silence."""
+    return (state.lost_reason, state.lost_leader) == (
+        "no_progress",
+        node,
+    ) and state.role != "leader"
+
+
+def _given_up(frame: ClusterFrame, group: int) -> set[int]:
+    return {x.node for x in frame.nodes if (own := x.group(group)) and has_given_up(x.node, own)}
+
+
+def why_elected(state: GroupSnapshot, *, given_up: Container[int] = ()) -> str:
+    """Say why a leader was elected. Empty if its node does not report that.
+
+    `given_up` has the nodes for which `has_given_up` holds.
+    """
+    has_cause = state.lost_reason == "silence" and state.lost_leader in given_up
+    text = REASONS.get("no_progress" if has_cause else state.lost_reason, "")
     return text.format(leader=f"n{state.lost_leader}", ms=f"{state.lost_after_ns / 1e6:.0f}")
 
 
@@ -84,7 +101,8 @@ def explain(
     if state is None:
         waiting = {part.node: _waits_for(frame, part, group) for part in frame.nodes}
         return Explanation(group, None, None, "", waiting, ballots=ballots(records, group, None))
-    why, told = why_elected(state), ballots(records, group, state.term)
+    why = why_elected(state, given_up=_given_up(frame, group))
+    told = ballots(records, group, state.term)
     return Explanation(group, leader, state.term, why, {}, votes=state.elected_by, ballots=told)
 
 
@@ -102,7 +120,7 @@ def _waits_for(frame: ClusterFrame, part: NodeFrame, group: int) -> str:
         return "waits for its disk: a vote must be durable"
     if state.voters and part.node not in (*state.voters, *state.outgoing):
         return "does not vote: it waits for a leader"
-    lost = why_elected(state)
+    lost = why_elected(state, given_up=_given_up(frame, group))
     since = f"; {lost}" if lost and state.leader == 0 else ""
     if state.role in ("candidate", "pre_candidate"):
         return _campaign(frame, state, group) + since

@@ -35,6 +35,8 @@ class Reason(IntEnum):
     """The leader handed over, because it was removed from the group."""
     DISK_FULL = 11
     """The leader handed over, because its disk was full and a quorum had space."""
+    NO_PROGRESS = 12
+    """The leader stepped down, because a quorum answered its heartbeats but confirmed no entries."""
 
 
 class Cause(msgspec.Struct, frozen=True):

@@ -448,7 +448,8 @@ class Core(Follower):
     def _tick_leader(self, leadership: Leadership, now: int) -> None:
         if now >= leadership.quorum_check.at:
             if not leadership.may_go_on():
-                self._step_down(Reason.NO_QUORUM, now, self.timeouts.high)
+                reason = Reason.NO_PROGRESS if leadership.hears_quorum else Reason.NO_QUORUM
+                self._step_down(reason, now, self.timeouts.high)
                 if leadership.hears_quorum:  # it would elect us again, so the others campaign first
                     self._reset_election_timer(now + self.timeouts.high)
                 return

@@ -17,11 +17,12 @@ unknown. Then there is no duration.
 
 from __future__ import annotations
 
+from collections import defaultdict
 from dataclasses import dataclass
 
 from cluster.system.names import NUMBERED, NodeNames
 from cluster.view.ballots import GROUPS_WATCHED
-from cluster.view.elections import TRANSFERS, who_elected, why_elected
+from cluster.view.elections import TRANSFERS, has_given_up, who_elected, why_elected
 from cluster.view.signs import in_term
 from node.status.metrics import GroupSnapshot, NodeSnapshot
 
@@ -55,6 +56,7 @@ class Vacancies:
     def __init__(self, names: NodeNames = NUMBERED) -> None:
         self._names = names
         self._leads: dict[int, _Lead] = {}
+        self._given_up: defaultdict[int, set[int]] = defaultdict(set)
 
     def lost(self, node: int, at_s: float) -> int:
         """Record that a node ended or froze. Return how many groups lost their leader by that."""
@@ -67,6 +69,11 @@ class Vacancies:
         """Read the status of a running node. Return the groups that have a new leader since."""
         found = []
         for group in snapshot.groups[:GROUPS_WATCHED]:
+            given_up = self._given_up[group.group]
+            if has_given_up(snapshot.node, group):
+                given_up.add(snapshot.node)
+            else:
+                given_up.discard(snapshot.node)
             if group.role != "leader":
                 continue
             known = self._leads.get(group.group)
@@ -81,7 +88,8 @@ class Vacancies:
             ):
                 self._leads[group.group] = _Lead(group.term, snapshot.node, since_ns=since_ns)
                 led_ns = snapshot.uptime_ns - group.led_at_ns if group.led_at_ns >= 0 else None
-                effect = _effect(known, group, at_s, led_ns, self._names)
+                reason = why_elected(group, given_up=given_up)
+                effect = _effect(known, group, at_s, led_ns, self._names, reason=reason)
                 took_s = at_s - (led_ns or 0) / 1e9
                 effect = " · ".join(filter(None, (effect, who_elected(group.elected_by))))
                 found.append(Takeover(group.group, group.term, snapshot.node, effect, took_s))
@@ -89,7 +97,13 @@ class Vacancies:
 
 
 def _effect(
-    before: _Lead | None, group: GroupSnapshot, at_s: float, led_ns: int | None, names: NodeNames
+    before: _Lead | None,
+    group: GroupSnapshot,
+    at_s: float,
+    led_ns: int | None,
+    names: NodeNames,
+    *,
+    reason: str,
 ) -> str:
     """Describe the time without a leader, and why there was none, for the event.
 
@@ -97,7 +111,6 @@ def _effect(
     """
     if before is None:
         return ""
-    reason = why_elected(group)
     if group.lost_reason in TRANSFERS and group.led_at_ns >= 0:
         # The old process may end long before or after this moment.
         return f"{reason}, in {(group.led_at_ns - group.lost_at_ns) / 1e6:.0f} ms"
