@@ -53,6 +53,8 @@ LED: Final = Family("raftdeck_group_has_leader", "gauge", "1 if a node that answ
 VOTERS: Final = Family("raftdeck_group_voters", "gauge", "Nodes that vote in the group.")
 NEEDED: Final = Family("raftdeck_group_quorum_voters", "gauge", "Voters that a decision needs.")
 ABLE: Final = Family("raftdeck_group_healthy_voters", "gauge", "Voters that are healthy.")
+OMITTED: Final = Family("raftdeck_omitted_groups", "gauge", f"Groups without metrics of their own, because at most {GROUPS_MAX} are exported.")
+LEADERLESS: Final = Family("raftdeck_leaderless_groups", "gauge", "Groups that no answering node leads, including the omitted ones.")
 FAULTS: Final = Family("raftdeck_faults", "gauge", "Faults that stand on purpose.")
 STOPPED: Final = Family("raftdeck_dlog_stopped_partitions", "gauge", "Partitions of distributed logs that take no records now.")
 SYNCS: Final = Family("raftdeck_wal_sync_duration_seconds", "histogram", "Time of a write to the log with its sync.")
@@ -76,6 +78,10 @@ def all_points(frame: ClusterFrame) -> Iterator[Point]:
 
 def own_points(frame: ClusterFrame) -> Iterator[Point]:
     """Yield the metrics under raftdeck's names."""
+    states = (x.snapshot.groups for x in frame.nodes if x.fresh and x.snapshot)
+    led = {state.group for state in chain.from_iterable(states) if state.role == "leader"}
+    yield Point(LEADERLESS, {}, frame.groups - len(led))
+    yield Point(OMITTED, {}, max(0, frame.groups - GROUPS_MAX))
     frame = frame.slimmed(GROUPS_MAX)
     yield Point(FAULTS, {}, len(frame.faults))
     if dlog.reports(frame):
