@@ -7,13 +7,16 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import groupby
+from statistics import fmean
 from typing import Final
 
 from cluster.chaos.judges import Result
 from cluster.chaos.last_reads import is_change
 from cluster.check.history import Status
 from cluster.faults.actions import ACTIONS_BY_NAME
+from cluster.view.figures import new_values
 from cluster.view.frames import FaultTruth, without_duration
+from cluster.view.knobs import TUNED
 from cluster.view.page import Element, element
 from wal.common.quantiles import quantile
 
@@ -48,6 +51,8 @@ class Charts:
         self._seconds = max(result.evidence.seconds, 0.1)
         self._buckets = max(1, min(BUCKETS_MAX, int(self._seconds / 0.2)))
         self._bucket_s = self._seconds / self._buckets
+        events = result.evidence.events
+        self._changes = [(self._evidence.at(x.unix_ms), x.text) for x in events if x.kind == TUNED]
 
     def timeline(self) -> Drawing:
         """Draw the faults, the terms, the state of each node, and when writes succeeded."""
@@ -61,6 +66,9 @@ class Charts:
             shapes.extend(self._caption(begin, end, lane, " ".join(text.split()[1:3])))
         top = max(lanes, default=0) + 1.4
         shapes.append(_label("faults", 0))
+        if self._changes:
+            shapes += [_label("settings", top), *self._settings(top)]
+            top += 1.4
         if terms := list(self._terms(top)):
             shapes += [_label("term", top), *terms]
             top += 1.4
@@ -88,12 +96,25 @@ class Charts:
         )
         median = [(at, quantile(all_, 0.5)) for at, all_ in found]
         slowest = [(at, max(all_, default=None)) for at, all_ in found]
+        return self._milliseconds({"second": slowest, "first": median})
+
+    def figures(self, names: Mapping[str, str], unit: str) -> Drawing:
+        """Draw some of `Sample.figures`, by CSS class. The units " ms" and " MB/s" have their own scales."""
+        lines, samples = {}, self._evidence.samples
+        divisor = 1e6 if unit == " MB/s" else 1
+        sampled = {at for at, all_ in self._bucketed((x.at_s, 1) for x in samples) if all_}
+        for style, name in reversed([*names.items()]):
+            found = self._bucketed(
+                (x.at_s, x.figures[name] / divisor) for x in samples if name in x.figures
+            )
+            lines[style] = [(at, fmean(x) if x else None) for at, x in found if at in sampled]
+        if unit == " ms":
+            return self._milliseconds(lines)
+        return self._linear(lines, "", 0.004) if divisor > 1 else self._linear(lines, unit, 4)
+
+    def _milliseconds(self, lines: Mapping[str, Points]) -> Drawing:
         ticks = {0.1: "0.1 ms", 1: "1 ms", 10: "10 ms", 100: "100 ms", 1_000: "1 s", 10_000: "10 s"}
-        return self._lines(
-            {"second": slowest, "first": median},
-            ticks,
-            lambda ms: (math.log10(max(ms, 0.1)) + 1) / 5,
-        )
+        return self._lines(lines, ticks, lambda ms: (math.log10(max(ms, 0.1)) + 1) / 5)
 
     def rate(self) -> Drawing:
         """Draw the operations per second, by how they ended."""
@@ -122,6 +143,13 @@ class Charts:
         return self._linear(lines, unit)
 
     # --- parts --------------------------------------------------------------------------
+
+    def _settings(self, lane: float) -> Iterator[Element]:
+        """Draw a bar from each change of settings to the next one."""
+        ends = [*(at_s for at_s, _ in self._changes[1:]), self._seconds]
+        for place, ((begin, text), end) in enumerate(zip(self._changes, ends, strict=True)):
+            yield self._bar(begin, end, lane, "odd" if place % 2 else "even", text)
+            yield from self._caption(begin, end, lane, new_values(text))
 
     def _terms(self, lane: float) -> Iterator[Element]:
         """Draw a bar for each leader's term in group 0, until a later term has a leader."""
@@ -162,10 +190,10 @@ class Charts:
             found[int(at / self._bucket_s)].append(value)
         return [((n + 0.5) * self._bucket_s, found[n]) for n in range(self._buckets)]
 
-    def _linear(self, lines: Mapping[str, Points], unit: str) -> Drawing:
-        highest = max([1, *(value or 0 for points in lines.values() for _, value in points)])
+    def _linear(self, lines: Mapping[str, Points], unit: str, top_min: float = 1) -> Drawing:
+        highest = max([top_min, *(value or 0 for points in lines.values() for _, value in points)])
         step = _round_step(highest / 4)
-        ticks = {n * step: f"{n * step:,g}{unit}" for n in range(int(highest / step) + 2)}
+        ticks = {n * step: f"{n * step:,.10g}{unit}" for n in range(int(highest / step) + 2)}
         return self._lines(lines, ticks, lambda value: value / max(ticks))
 
     def _lines(
@@ -183,6 +211,8 @@ class Charts:
             size = {"x": begin, "width": max(2, end - begin), "height": HEIGHT}
             text = without_duration(fault.text)
             shapes.append(element("rect", f"{_group(fault)} band", "", tooltip=text, **size))
+        for at_s, text in self._changes if len(self._changes) <= BANDS_MAX else ():
+            shapes.append(element("path", "change", tooltip=text, d=f"M{self._x(at_s)} 0V{HEIGHT}"))
         for value, text in ticks.items():
             shapes.append(element("path", "lane", d=f"M{LEFT} {y(value)}H{RIGHT}"))
             shapes.append(_label(text, (y(value) - 9) / LANE))

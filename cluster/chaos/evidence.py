@@ -26,10 +26,12 @@ from cluster.chaos.scenario import Scenario, as_toml
 from cluster.check.verdict import Finding
 from cluster.system.exits import UnfitEnvironmentError, UsageError
 from cluster.system.names import NodeNames
+from cluster.view.figures import figures_of
 from cluster.view.frames import ClusterFrame, Event, FaultTruth
 from cluster.view.guests import GuestReport
 from cluster.view.messages import GAP, MessageRecord, merged
 from cluster.view.signs import standings
+from wal.common.quantiles import quantile
 
 EVIDENCE: Final = "evidence.json"
 FAULTS: Final = "faults.json"
@@ -58,6 +60,25 @@ class Sample:
     descriptors: dict[str, int] = field(default_factory=dict)
     terms: dict[int, int] = field(default_factory=dict, kw_only=True)
     """By node, its term in group 0."""
+    figures: dict[str, float] = field(default_factory=dict, kw_only=True)
+    """What the report charts, as far as it is known (`_charted`)."""
+
+
+def _charted(frame: ClusterFrame) -> dict[str, float]:
+    leader = frame.leader()
+    commits = [x for part in frame.nodes if (x := part.figure("commit")) is not None]
+    batching = {
+        part.node: part.rates.entries_per_fsync
+        for part in frame.nodes
+        if part.fresh and part.rates and part.rates.entries_per_fsync is not None
+    }
+    values = figures_of(frame)._asdict() | {
+        "commit_max": max(commits, default=None),
+        "commit_min": min(commits, default=None),
+        "leader_per_fsync": batching.get(leader or 0),
+        "others_per_fsync": quantile((x for n, x in batching.items() if n != leader), 0.5),
+    }
+    return {name: round(float(value), 3) for name, value in values.items() if value is not None}
 
 
 @dataclass(slots=True)
@@ -124,7 +145,8 @@ class Evidence:
         groups = {part.node: state for part in frame.nodes if (state := part.group())}
         leaders = [(state.term, node) for node, state in groups.items() if state.role == "leader"]
         terms = {node: state.term for node, state in groups.items()}
-        self.samples.append(Sample(self.at(frame.unix_ms), states, leaders, terms=terms))
+        at_s = self.at(frame.unix_ms)
+        self.samples.append(Sample(at_s, states, leaders, terms=terms, figures=_charted(frame)))
         return self.samples[-1]
 
     def take(self, faults: Iterable[FaultTruth]) -> None:

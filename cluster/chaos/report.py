@@ -31,6 +31,14 @@ _LEGEND: Final = {
     "leader": "leads", "follower": "follows", "warn": "has no leader, or cannot store", "frozen": "frozen",
     "down": "down", "starting": "starts", "gap": "no write succeeds",
 }  # fmt: skip
+_FIGURES: Final = (
+    ("Commit index", "", {"commit_max": "the highest of all nodes", "commit_min": "the lowest"}),
+    ("Acknowledged writes", "/s", {"writes_per_s": "all clients"}),
+    ("Latency over two seconds", " ms", {"p50_ms": "median", "p99_ms": "p99"}),
+    ("Entries per fsync", "", {"leader_per_fsync": "leader", "others_per_fsync": "median of the other nodes"}),
+    ("MB/s written", " MB/s", {"user_bytes_per_s": "the user's", "wal_bytes_per_s": "all WALs", "all_bytes_per_s": "all files"}),
+)  # fmt: skip
+"""The charts of `Sample.figures`: title, unit, and the legend of each line."""
 
 
 def conclude(directory: Path) -> Result:
@@ -191,6 +199,13 @@ def _charts(result: Result) -> Iterator[tuple[str, Mapping[str, str], Drawing | 
         yield "Latency of writes", {"first": "median", "second": "slowest"}, charts.latency()
         outcomes = {"first": "ok", "second": "failed or in conflict", "third": "outcome unknown"}
         yield "Operations", outcomes, charts.rate()
+    known = {name for x in result.evidence.samples for name, value in x.figures.items() if value}
+    for title, unit, lines in _FIGURES:
+        styled = zip(("first", "second", "third"), lines, strict=False)
+        if names := {style: name for style, name in styled if name in known}:
+            legend = {style: lines[name] for style, name in names.items()}
+            where = ", at the load while it runs, else" * ("at_client" in known) + " at the leader"
+            yield title + where * (unit == " ms"), legend, charts.figures(names, unit)
     if any(sample.memory_mb for sample in result.evidence.samples):
         processes = {"first": "the highest of all nodes", "second": "supervisor"}
         yield "Memory", processes, charts.resource("memory_mb", " MB")

@@ -9,7 +9,7 @@ from __future__ import annotations
 import time
 from collections import defaultdict, deque
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
@@ -37,7 +37,7 @@ from cluster.view.rates import HISTORY_MAX, Seen, rates_of, remember
 from node.raft.messages import Message
 from node.raft.types import GroupId, NodeId, Role
 from node.status.metrics import NodeSnapshot
-from node.status.status import group_row, links, wal_snapshot
+from node.status.status import group_row, links, wal_snapshot, writes_snapshot
 from wal.common.quantities import MS
 
 RECORDING_BYTES: Final = 64 << 20
@@ -183,8 +183,11 @@ def frame_of_node(node: SimNode, life: Life, at_ns: int) -> NodeFrame:
     last_log = (node.out,) if node.out else ()
     truth = ProcessTruth(state, "system", life.since_ms, life.starts, last_log=last_log)
     if not node.up:
-        groups = life.history[-1].snapshot.groups if life.history else ()
-        return NodeFrame(node.node, truth, last_groups=groups)
+        if not life.history:
+            return NodeFrame(node.node, truth)
+        last = life.history[-1].snapshot
+        rest = replace(last, groups=(), links=())
+        return NodeFrame(node.node, truth, last_groups=last.groups, last_snapshot=rest)
     now = node.clock.now_ns()
     uptime_ns = (at_ns // MS - life.since_ms) * MS
     snapshot = NodeSnapshot(
@@ -197,6 +200,7 @@ def frame_of_node(node: SimNode, life: Life, at_ns: int) -> NodeFrame:
         ),
         wal=wal_snapshot(node.store),
         links=links(node.multi.pulse, now),
+        writes=writes_snapshot(node.multi.meter),
     )
     remember(life.history, Seen(at_ns / 1e9, snapshot))
     return NodeFrame(node.node, truth, snapshot, 0, rates_of(life.history))

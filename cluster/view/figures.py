@@ -5,11 +5,14 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
+from dataclasses import replace
 from typing import NamedTuple
 
 from cluster.view.frames import ClusterFrame
 from cluster.view.guests import lacks_wal
+from cluster.view.signs import UNKNOWN
 
 
 class Figures(NamedTuple):
@@ -76,6 +79,47 @@ def amplification(moments: Iterable[Figures]) -> float | None:
             user += figures.user_bytes_per_s
             written += figures.all_bytes_per_s
     return written / user if user else None
+
+
+def megabytes(bytes_per_s: float | None) -> str:
+    """Format a rate as MB/s, without the unit. Only nothing at all is 0."""
+    if bytes_per_s is None:
+        return UNKNOWN
+    value = bytes_per_s / 1e6
+    if value < 0.001:
+        return "<0.001" if value else "0"
+    return f"{value:,.{3 if value < 0.01 else 2 if value < 1 else 1 if value < 1000 else 0}f}"
+
+
+def short_number(value: float | None) -> str:
+    """Format a latency or a factor, with one decimal below 100."""
+    return UNKNOWN if value is None else f"{value:.1f}" if value < 99.95 else f"{value:.0f}"
+
+
+def new_values(change: str) -> str:
+    """Shorten the text of a change of settings for a chart: "writers: 64 → 1" becomes "writers 1"."""
+    return re.sub(r": [^;]* →", "", change)
+
+
+def figure_lines(frame: ClusterFrame, group: int) -> list[str]:
+    """Return the lines of `status` about current writes, and about the disks of dead nodes."""
+    lines, now = [], figures_of(replace(frame, load=None))  # the load has a line of its own
+    if now.writes_per_s:
+        lines.append(
+            f"all clients: {now.writes_per_s:,.0f} writes/s; at the leader,"
+            f" median {short_number(now.p50_ms)} ms, p99 {short_number(now.p99_ms)} ms"
+        )
+        lines.append(
+            f"MB/s: user {megabytes(now.user_bytes_per_s)}, WALs {megabytes(now.wal_bytes_per_s)},"
+            f" all files {megabytes(now.all_bytes_per_s)}"
+        )
+    for part in frame.nodes if frame.kind.reports_log else ():
+        if not part.process.state.alive and (state := part.last_group(group)):
+            lines.append(
+                f"{frame.names(part.node)} last reported on disk:"
+                f" term {state.term}, entries up to {state.durable:,}"
+            )
+    return lines
 
 
 def _sum(values: Iterable[float | None]) -> float | None:

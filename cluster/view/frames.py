@@ -119,6 +119,13 @@ class NodeFrame:
     """While there is no `snapshot`: the groups as an earlier process of the node last reported them."""
     last_known: tuple[str, ...] | None = field(default=None, kw_only=True)
     """With a real server: the `ServerSnapshot.known` of `last_groups`."""
+    last_snapshot: NodeSnapshot | None = field(default=None, kw_only=True)
+    """The rest of that report. It tells what a dead node has on its disk."""
+
+    @property
+    def reported(self) -> NodeSnapshot | None:
+        """The newest status, also if the node is dead or starting. For groups, use `last_group`."""
+        return self.snapshot or self.last_snapshot
 
     @property
     def fresh(self) -> bool:

@@ -12,6 +12,7 @@ from signal import Signals
 from typing import Final, NamedTuple
 
 from cluster.view.frames import ClusterFrame, NodeFrame, Obstacle, ProcessState, ProcessTruth
+from cluster.view.knobs import AUDITED, TUNED
 from node.status.metrics import GroupSnapshot
 
 UNKNOWN: Final = "–"
@@ -95,7 +96,7 @@ EVENTS: Final[Mapping[str, tuple[str, str]]] = {
     "frozen": ("‖", "frozen"), "thawed": ("▸", "text"), "forced": ("!", "bad"), "fault": ("!", "bad"),
     "fault bites": ("!", "bad"), "power cut": ("!", "bad"), "healed": ("✓", "text"), "hindered": ("!", "warn"),
     "removed": ("✖", "text"), "voter": ("•", "text"), "refused": ("•", "candidate"), "repaired": ("•", "warn"),
-    "bypass": ("!", "bad"), MARK: ("◆", "mark"),
+    "bypass": ("!", "bad"), MARK: ("◆", "mark"), TUNED: ("◆", "mark"), AUDITED: ("•", "warn"),
 }  # fmt: skip
 """Sign and colour by `Event.kind`. An event that changes a node's state has the sign of the new state."""
 OBSTACLES: Final[Mapping[Obstacle, Standing]] = {

@@ -43,6 +43,7 @@ from node.dlog.recovery import Recovery
 from node.dlog.refusals import Problem, RefusalError
 from node.dlog.retention import Retention
 from node.dlog.status import Phase
+from node.lanes.write_meter import WriteMeter, Writes
 from node.limits import MIB
 from node.raft.types import Buffer
 from wal.checksum import crc32c
@@ -70,14 +71,18 @@ class _Blocker(Enum):
 class _Flight(msgspec.Struct):
     head: Head
     answer: Later[Reply]
+    arrived_ns: int
     has_quorum: bool = False
 
 
 class Sequencer:
     """Create it when the node has applied all entries of earlier terms."""
 
-    def __init__(self, host: Host, known: Known, term: int) -> None:
+    def __init__(
+        self, host: Host, known: Known, term: int, *, meter: WriteMeter | None = None
+    ) -> None:
         self.term = term
+        self._meter = meter or WriteMeter()
         self.phase: Phase = "sealing"
         self.began_ns: dict[str, int] = {}
         self.released = self.next_offset = known.state.checkpoint.offset
@@ -345,7 +350,7 @@ class Sequencer:
             if request.is_next and error.problem is Problem.OUT_OF_ORDER:
                 await self.confirm_term()  # a successor may have the missing batch
             raise
-        flight = _Flight(self._number(request, times), Later())
+        flight = _Flight(self._number(request, times), Later(), self._meter.clock())
         self._accepted.add(flight.head)
         self._window.append(flight)
         self._window_bytes += flight.head.size
@@ -450,7 +455,9 @@ class Sequencer:
             assert flight.head.epoch == self.term
             self._window_bytes -= flight.head.size
             self._problem = ""
-            self._count(flight.head)
+            self._count(head := flight.head)
+            if not head.origin.marker:
+                self._meter.acknowledge(Writes(head.count, head.size, flight.arrived_ns))
             flight.answer.set(Done(flight.head.offset))
         assert bool(self._window) == (self._window_bytes > 0)
         self._known.changed.fire()

@@ -220,7 +220,9 @@ class Dlog:
             if partition in self.sequencers and self.sequencers[partition].term != term:
                 self._depose(partition)
             if term and partition not in self.sequencers:
-                self.sequencers[partition] = Sequencer(self, self.partitions[partition], term)
+                self.sequencers[partition] = Sequencer(
+                    self, self.partitions[partition], term, meter=self._raft.meter
+                )
         self._news.fire()
 
     def _take_state(self, known: Known, state: PartitionState) -> None:

@@ -12,6 +12,7 @@ from __future__ import annotations
 import time
 from collections import deque
 from collections.abc import Callable, Container, Mapping
+from dataclasses import replace
 from math import inf
 from typing import Any, Final
 
@@ -405,7 +406,10 @@ class Observer:
             if (last := self._last.get(node)) is None:
                 return NodeFrame(node, process.truth())
             known = last.server.known if last.server else None
-            return NodeFrame(node, process.truth(), last_groups=last.groups, last_known=known)
+            rest = replace(last, groups=(), links=())
+            return NodeFrame(
+                node, process.truth(), last_groups=last.groups, last_known=known, last_snapshot=rest
+            )
         seen = [each for each in history if each.at_s <= as_of_s] or history
         newest = seen[-1]
         age_ms = int((now - newest.at_s) * 1000)
