@@ -1,6 +1,6 @@
 """The ports of a cluster of real servers, stored as `ports.json` in its data directory.
 
-    {"1": {"client": [2379, 24017], "peer": [28840, 21533]}, "2": …}
+    {"1": {"client": [2379, 14017], "peer": [14018, 14019]}, "2": …}
 
 Servers store each other's addresses, so the numbers stay the same from one `up` to the next.
 """
@@ -9,7 +9,9 @@ from __future__ import annotations
 
 import contextlib
 import socket
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from functools import partial
+from itertools import chain
 from pathlib import Path
 from random import SystemRandom
 from typing import Annotated, Final, NamedTuple
@@ -25,7 +27,9 @@ from node.identity import write_atomically
 
 _NUMBERS: Final = range(10_000, 20_000)
 """Below the ports of outgoing connections, which could take the port of a dead node."""
-_ATTEMPTS: Final = 200
+_ATTEMPTS: Final = 1_000
+"""15 nodes with 8 ports need 240 numbers."""
+_ADVICE: Final = "the servers keep their ports, so end the program that uses this one"
 _Number = Annotated[int, msgspec.Meta(ge=1, le=65_535)]
 
 
@@ -66,39 +70,48 @@ def reserved_layout(spec: ClusterSpec, names: Sequence[str]) -> Iterator[Layout]
     """Choose and store the ports, and keep other clusters from choosing them. Raises `CommandError`."""
     stored = read_layout(spec.data_dir)
     layout: Layout = {node: {} for node in spec.node_ids}
+    # Neighbouring numbers rarely overlap those of a stopped cluster, as scattered ones would.
+    free = iter(_NUMBERS[SystemRandom().randrange(len(_NUMBERS) - _ATTEMPTS) :])
     with contextlib.ExitStack() as held:
         for node, ports in layout.items():
+            take = partial(_reserve, held, spec.names(node))
             for name in names:
-                outer, inner = stored.get(node, {}).get(name, (0, 0))
-                advice = "the servers have stored this number, so end the program that uses it"
-                outer_advice = advice
-                for api in spec.apis if name == names[0] else ():
-                    first = getattr(spec, f"{api}_port")
-                    outer = first + node - 1 if first else outer
-                    outer_advice = f"choose another --{api}-port" + ", or 0" * bool(first)
-                ports[name] = PortPair(
-                    _reserve(held, outer, spec.names(node), outer_advice),
-                    _reserve(held, inner, spec.names(node), advice),
-                )
+                old = stored.get(node, {}).get(name)
+                if name != names[0] or not spec.apis:
+                    outer = take([old.outer] if old else free)
+                elif first := getattr(spec, f"{spec.apis[0]}_port"):
+                    outer = take([first + node - 1], f"choose another --{spec.apis[0]}-port, or 0")
+                else:  # only clients know this number, so it may change
+                    outer = take(chain([old.outer] if old else [], free))
+                ports[name] = PortPair(outer, take([old.inner] if old else free))
         if (text := msgspec.json.encode(layout)) != msgspec.json.encode(stored):
             write_atomically(spec.data_dir / LAYOUT_FILE, text.decode() + "\n")
         yield layout
 
 
-def _reserve(held: contextlib.ExitStack, wanted: int, node: str, advice: str) -> int:
-    """Find a TCP port free (0: any), and hold the UDP port of the same number as its lock.
+def _reserve(
+    held: contextlib.ExitStack, node: str, numbers: Iterable[int], advice: str = _ADVICE
+) -> int:
+    """Return the first free TCP port, and hold the UDP port of the same number as its lock.
 
     Holding the TCP port itself would keep out a server that does not set SO_REUSEADDR.
     """
-    for number in [wanted] if wanted else SystemRandom().sample(_NUMBERS, _ATTEMPTS):
-        with contextlib.ExitStack() as undo, socket.socket() as trial:
-            trial.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, bool(wanted))
+    problem = f"no port is free for {node}"
+    for number in numbers:
+        with contextlib.ExitStack() as undo:
             try:
                 undo.enter_context(socket.socket(type=socket.SOCK_DGRAM)).bind((HOST, number))
-                trial.bind((HOST, number))
+                check_free(number)
             except OSError as error:
                 problem = f"port {number} for {node}: {error.strerror}"
                 continue
             held.push(undo.pop_all())
             return number
-    raise UnfitEnvironmentError(f"{problem}; {advice if wanted else 'no port is free'}")
+    raise UnfitEnvironmentError(f"{problem}; {advice}")
+
+
+def check_free(number: int) -> None:
+    """Raise OSError if a server could not listen on a port."""
+    with socket.socket() as trial:
+        trial.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        trial.bind((HOST, number))

@@ -118,7 +118,9 @@ class Recipe(msgspec.Struct, frozen=True):
 
 def words_of(command: Words) -> list[str]:
     """Split a command. This happens before placeholders are filled, so a value never becomes two words."""
-    return shlex.split(command.replace("\\\n", " ")) if isinstance(command, str) else list(command)
+    if not isinstance(command, str):
+        return list(command)
+    return shlex.split(command.replace("\\\n", " ").replace("\N{NO-BREAK SPACE}", " "))
 
 
 def names_in(template: str) -> list[str]:
@@ -159,6 +161,8 @@ def _check(recipe: Recipe) -> None:
         raise ValueError(f'ports: give 1 to {PORTS_MAX} different names, as in ["client", "peer"]')
     if recipe.api and (needed := _READ_PORTS[recipe.api]) not in ports:
         raise ValueError(f'ports: with api = "{recipe.api}", one must be named "{needed}"')
+    if not all(recipe.program):
+        raise ValueError("program: is empty")
     for nodes in ("first", "others"):
         if not any(step.on in ("all", nodes) for step in recipe.run):
             raise ValueError(f'run: no command has on = "{nodes}" or "all"')

@@ -38,7 +38,9 @@ def knob_rows(frame: ClusterFrame, view: View, size: Size) -> tuple[Row, ...]:
             rows.append(((" ", "text"), *rule([(name, "dim")], inner - 2)))
             continue
         is_chosen = name == view.lab.control
-        spans = _button(view) if name == POWER else _knob(KNOBS[name], frame, view, size.width)
+        spans = (
+            _button(frame, view) if name == POWER else _knob(KNOBS[name], frame, view, size.width)
+        )
         row = fit([("▸" if is_chosen else " ", "cursor"), *spans], inner)
         rows.append(highlighted(row, when=is_chosen))
     hidden = len(CONTROLS) - len(lines)
@@ -72,8 +74,8 @@ def _visible(view: View, size: Size) -> tuple[str, ...]:
     return lines[first : first + room]
 
 
-def _button(view: View) -> list[Span]:
-    if view.readonly:
+def _button(frame: ClusterFrame, view: View) -> list[Span]:
+    if view.readonly or frame.server:
         return [("cut the power", "dim")]
     return [("cut the power".ljust(_LABEL_CELLS + 1), "text"), (" c ", "key")]
 

@@ -29,7 +29,7 @@ import zmq
 from cluster.gateways.servers import probes
 from cluster.gateways.servers.programs import Programs, ServerError, describe_end
 from cluster.gateways.servers.proxy import Proxy
-from cluster.servers.layout import read_layout
+from cluster.servers.layout import check_free, read_layout
 from cluster.servers.placeholders import Filler, Server
 from cluster.servers.starting import STARTED
 from cluster.system.exits import CommandError
@@ -50,6 +50,7 @@ from wal.common.system.orphans import die_with_parent
 SET_UP_FILE: Final = "SET_UP"
 """In the node's directory, once every `[[setup]]` has succeeded."""
 LOOK_S: Final = 0.5
+PREDECESSOR_S: Final = 5.0
 STALE_NS: Final = 2 * SECOND
 """An older reading says nothing about the role. The host may have been frozen since."""
 LOOPBACK_CHECK_S_MAX: Final = 30.0
@@ -93,6 +94,7 @@ class Host:
         pid_file = config.run_dir / f"{NUMBERED(config.node)}.host.new"
         pid_file.write_text(f"{os.getpid()}\n")
         pid_file.replace(pid_file.with_suffix(""))
+        await self._await_predecessor()
         await self._proxy.open()
         self._open_admin()
         programs.write_files()
@@ -106,6 +108,20 @@ class Host:
         programs.terminate()
         while programs.look():  # the proxy goes on, because a leader hands over before it ends
             await self._await_news()
+
+    async def _await_predecessor(self) -> None:
+        """Wait for free ports: a large server that was killed keeps them, and its locks, longer than its host."""
+        deadline = time.monotonic() + PREDECESSOR_S
+        ports = [pair.inner for pair in self._filler.ports.values()]
+        while ports:
+            try:
+                check_free(ports[-1])
+                ports.pop()
+            except OSError as error:
+                if time.monotonic() > deadline:
+                    text = f"port {ports[-1]}: {error.strerror}; end the program that uses it"
+                    raise ServerError(text) from None
+                await asyncio.sleep(0.02)
 
     async def _set_up(self) -> bool:
         """Run the steps before the first start. Return False if a stop came first."""

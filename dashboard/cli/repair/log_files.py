@@ -14,6 +14,7 @@ import click
 from click.core import ParameterSource
 
 from cluster.system.exits import CommandError, Exit, is_of_output
+from cluster.system.paths import LAYOUT_FILE
 from dashboard.cli.common.clusters import only_cluster
 from dashboard.cli.common.options import setting_option
 from dashboard.cli.common.output import note, print_json
@@ -52,8 +53,6 @@ def _node_directory(cluster: str, node: str) -> str:
     data_dir = find_stored(cluster).data_dir
     directory = data_dir / node
     if node == "n0" and (spec := load_spec(data_dir)):  # no other name needs an intact spec
-        if spec.server:
-            spec.require_local("wal")
         directory = spec.node_dir(spec.names.number(node))
     if not directory.is_dir():
         there = ", ".join(sorted(path.name for path in data_dir.glob("n[0-9]*"))) or "none"
@@ -79,6 +78,10 @@ def log_directory(given: str) -> str:
         raise CommandError(Exit.USAGE, f"{directory}: {error.strerror}") from None
     marks = (LOCK_NAME, SEALED_NAME)
     if not any(segment_number(name) or spare_number(name) or name in marks for name in names):
+        if fs.exists(f"{given}/../{LAYOUT_FILE}"):
+            raise CommandError(
+                Exit.USAGE, f"{given}: raftdeck cannot read the log of a real server"
+            )
         raise CommandError(Exit.USAGE, f"{directory}: no log here; name a node's data directory")
     return directory
 

@@ -24,6 +24,7 @@ LAYOUT = {
         ('ports = ["client", "other"]', "", "missing key ports"),
         ('"other"', '"client"', "ports: give 1 to 8 different names"),
         ('"other"', "6379", "ports 2: Expected str"),
+        (sys.executable, "", "program: is empty"),
         ("[[run]]", "[run]", "[run] must be [[run]]"),
         ("[[run]]", '[[run]]\non = "first"', 'run: no command has on = "others"'),
         ('"others"', '"rest"', "file 2 on: there is no 'rest'"),
@@ -59,7 +60,7 @@ def test_placeholders_are_filled_once_and_never_split_a_word(tmp_path):
     data = tmp_path / "a b;'{node}"
     filler = Filler(server, ClusterSpec("a", data).node_config(2, tmp_path), LAYOUT)
     words = filler.words(
-        "{program} {dir} {lists.peers} {args} {first.client} {{node}} '{ a: {node}}'"
+        "{program}\xa0{dir} {lists.peers} {args} {first.client} {{node}} '{ a: {node}}'"
     )
     assert words == [sys.executable, f"{data}/n2/files", "n1:31 n3:33", "$(id)", "{node}", "11", "{node}", "{ a: 2}"]  # fmt: skip
     assert "{host}" not in filler.text(

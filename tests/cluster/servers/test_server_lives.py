@@ -120,7 +120,7 @@ def test_a_node_crashes_with_any_of_its_commands_and_a_failed_start_says_why(hom
         until(lambda: all(map(has_ended, both)))
         with (
             socket.create_server(("127.0.0.1", read_layout(home / "data")[1]["other"].inner)),
-            pytest.raises(OperationFailedError, match="Address already in use"),
+            pytest.raises(OperationFailedError, match=r"n1: port \d+: Address already in use"),
         ):
             cluster.node.start("n1")
 
