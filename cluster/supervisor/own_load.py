@@ -33,10 +33,10 @@ class OwnLoad:
 
     def __init__(self, operations: Operations, run_dir: Path, starter: Starter) -> None:
         self._operations = operations
-        self.companion = Companion(
+        self._companion = Companion(
             "the load", launch_of(MODULE, run_dir), operations.events, starter
         )
-        self.is_used = False
+        self._is_used = self._shall_run = False
         self.stop_reason = ""
         self.epoch = 0
         """Rises whenever acknowledged writes could have disappeared: a process or a term has changed."""
@@ -51,9 +51,27 @@ class OwnLoad:
         self._recent, self._reported_s = LoadFigures(), 0.0
         self._acked = self._lost = self._audits = 0
 
+    def start(self) -> None:
+        """Let the next `step` start the process, unless it runs."""
+        self._is_used = self._shall_run = True
+        self.stop_reason = self._companion.failure = ""
+
+    def step(self) -> str:
+        """Restart a process that was killed. Return the cause, once, if it has failed by itself."""
+        if not self._shall_run:
+            return ""
+        self._companion.step()
+        self._shall_run = not self._companion.failure
+        return self._companion.failure
+
+    def close(self) -> None:
+        """Kill the process."""
+        self._shall_run = False
+        self._companion.close()
+
     def figures(self, knobs: Knobs) -> LoadFigures | None:
         """Return the figures for a frame."""
-        if not self.is_used:
+        if not self._is_used:
             return None
         self._advance_epoch(knobs)
         recent = self._recent if time.monotonic() < self._reported_s + SILENT_S else LoadFigures()
@@ -106,7 +124,7 @@ class OwnLoad:
             events.add(AUDITED, text, cause="system")
         elif is_current and self._owes_verdict:
             text = f"no {'further ' * bool(self._lost)}acknowledged write of the load was lost"
-            events.add(AUDITED, text, cause="system", effect=f"{self._acked:,} checked")
+            events.add(AUDITED, text, cause="system", effect=f"{self._acked:,} in all")
         if lost or is_current:
             self._owes_verdict = False
         if is_current and all(process.alive for process in self._operations.processes.values()):

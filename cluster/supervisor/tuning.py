@@ -74,12 +74,8 @@ class Tuning:
 
     def step(self) -> None:
         """Keep the load's process running, and go on with the requests to nodes. Called once per turn."""
-        if self._knobs.load:
-            companion = self._load.companion
-            companion.step()
-            if failure := companion.failure:
-                companion.failure = ""
-                self._stop_load(failure)
+        if (failure := self._load.step()) and self._knobs.load:
+            self._stop_load(failure)
         for node, delivery in list(self._deliveries.items()):
             if next(delivery, True):
                 del self._deliveries[node]
@@ -87,7 +83,7 @@ class Tuning:
     def close(self) -> None:
         """End the load for good."""
         self._knobs = replace(self._knobs, load=False)
-        self._load.companion.close()
+        self._load.close()
 
     def serve_load(self, report: Mapping[str, Any]) -> dict[str, Any]:
         """Take a report of the load's process, and tell it what to do."""
@@ -154,7 +150,7 @@ class Tuning:
         for process in self._operations.processes.values():
             process.home.configure(self.settings)
         if after.load:
-            self._load.is_used, self._load.stop_reason = True, ""
+            self._load.start()
         if text := describe_change(before, after):
             effect = "" if after.is_durable else "NOT DURABLE"
             self._operations.events.add(TUNED, text, cause="user", effect=effect, step=by)
