@@ -487,8 +487,7 @@ class Supervisor:
         }
 
     def _encoded_frame(self) -> Operation:
-        frame = yield from self._operations.fresh_frame()
-        return frame.encode()
+        return (yield from self._operations.fresh_frame()).encode()
 
     def _begin(self, client: bytes, number: int, operation: Operation) -> None:
         if self._leaving is not None:

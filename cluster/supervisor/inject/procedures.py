@@ -232,9 +232,8 @@ def _disk_request(faults: Faults, fault: Running) -> dict[str, Any]:
     kind, spec = fault.verb.word, faults.operations.spec
     if kind in NEEDS_POWER_LOSS and not spec.power_loss:
         raise OperationFailedError(
-            f"disk {kind}: cluster {spec.name!r} is not in power-loss mode, so that"
-            " a killed node loses nothing; end it, then: raftdeck up --power-loss"
-            f" --data {spec.data_dir}",
+            f"disk {kind}: first run `raftdeck tune --power-loss on --restart`. Cluster {spec.name!r} is not in"
+            " power-loss mode (up --power-loss), so a killed node loses nothing",
         )
     known = {**fault.given, "seed": fault.seed % (1 << 63), "number": fault.number}
     return {"kind": kind} | {name: known[name] for name in FIELDS[kind] if name in known}
