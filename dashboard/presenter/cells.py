@@ -9,6 +9,7 @@ from __future__ import annotations
 import math
 from typing import Final, NamedTuple
 
+from cluster.view.figures import megabytes, short_number
 from cluster.view.frames import ClusterFrame, NodeFrame, NodeRates
 from cluster.view.signs import PROCESSES, UNKNOWN, Standing, ending, standings
 from dashboard.presenter.history import Lag
@@ -54,6 +55,11 @@ class Seen(NamedTuple):
         return self.part.figure(name, self.view.group)
 
     @property
+    def syncs(self) -> bool:
+        """Whether an fsync ended in the last second."""
+        return bool(self.rates and self.rates.fsyncs_per_s)
+
+    @property
     def lags(self) -> bool:
         """Whether the node has lacked committed entries for longer than replication takes."""
         if self.state is None or self.lag is None or self.state.last >= self.committed:
@@ -86,14 +92,6 @@ def is_slow(frame: ClusterFrame) -> bool:
         part.snapshot is not None and part.snapshot.election_timeout_ns >= SLOW_TIMEOUT_NS
         for part in frame.nodes
     )
-
-
-def megabytes(bytes_per_s: float) -> str:
-    """Format a rate as MB/s, without the unit. Only nothing at all is 0."""
-    value = bytes_per_s / 1e6
-    if value < 0.001:
-        return "<0.001" if value else "0"
-    return decimal(value, 3 if value < 0.01 else 2 if value < 1 else 1 if value < 1000 else 0)
 
 
 def _old(seen: Seen) -> str:
@@ -200,17 +198,14 @@ def per_fsync(seen: Seen) -> Span:
 
 
 def latencies(seen: Seen) -> Span:
-    """The median and the 99th percentile of an fsync, in ms."""
+    """The median and the 99th percentile of an fsync over two seconds, in ms; dim if those are past."""
     wal = seen.wal
     if wal is None or not wal.fsyncs or seen.part.server:
         return UNKNOWN, "dim"
     p99 = wal.fsync_p99_ns / 1e6
     style = "warn" if p99 > P99_WARN_MS else "text"
-    return f"{_ms(wal.fsync_p50_ns / 1e6)}/{_ms(p99)}", style
-
-
-def _ms(value: float) -> str:
-    return f"{value:.1f}" if value < 99.95 else f"{value:.0f}"
+    style = style if seen.syncs else "dim"
+    return f"{short_number(wal.fsync_p50_ns / 1e6)}/{short_number(p99)}", style
 
 
 def cpu(seen: Seen) -> Span:

@@ -1,23 +1,48 @@
 """Three charts: commits per second, entries per fsync, and the latency of fsyncs.
 
-The scales have fixed steps (1, 2, 5, …), so that they do not change all the time. The histograms are those
-that nodes count since their start, by powers of two.
+The scales have fixed steps (1, 2, 5, …), so that they do not change all the time. The histograms count by
+powers of two. They cover the last seconds, or the time since the start if no node has synced lately.
 """
 
 from __future__ import annotations
 
+from itertools import zip_longest
 from typing import Final
 
 from cluster.view.frames import ClusterFrame
 from cluster.view.signs import FAULTS, UNKNOWN, event_sign
 from dashboard.presenter.bars import BLOCKS, bar, column, nice_ceiling, side_by_side
+from dashboard.presenter.history import Syncs, syncs_of
 from dashboard.presenter.text import Row, Span, box, fit, scaled
 from dashboard.presenter.view import Picture, Size, View, nodes_shown
 
 AXIS_CELLS: Final = 6
 STEP_MS: Final = 1_000
+HISTOGRAM_MS: Final = 5_000
 LATENCY_TOPS_US: Final = (256, 512, 1024, 2048, 4096, 8192, 16384, 32768)
 LATENCY_TITLES: Final = ("≤.25", ".5", "1", "2", "4", "8", "16", "32", ">")
+
+
+def _recent_syncs(picture: Picture) -> tuple[dict[int, Syncs], str]:
+    """Return each node's histograms, and words for the time that they cover."""
+    totals = {one.node: one for one in syncs_of(picture.frame)} if picture.frame else {}
+    past = picture.history.between(picture.now_ms - HISTOGRAM_MS - STEP_MS // 2, picture.now_ms)
+    first = next((sample for sample in past if sample.syncs), None)
+    recent = dict(totals)
+    for old in first.syncs if first else ():
+        if (new := totals.get(old.node)) and new.starts == old.starts:
+            entries, latency_us = (
+                _grown(old.entries, new.entries),
+                _grown(old.latency_us, new.latency_us),
+            )
+            recent[old.node] = new._replace(entries=entries, latency_us=latency_us)
+    if first is None or not any(any(one.entries) for one in recent.values()):
+        return totals, "since start"
+    return recent, f"last {max(1, round((picture.now_ms - first.unix_ms) / 1000))} s"
+
+
+def _grown(old: tuple[int, ...], new: tuple[int, ...]) -> tuple[int, ...]:
+    return tuple(max(0, after - before) for before, after in zip_longest(old, new, fillvalue=0))
 
 
 def chart_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
@@ -82,8 +107,10 @@ def entries_chart(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
             words = f"{name} has sent no sync to wal"
         rows = [fit([(f" {UNKNOWN} {words}", "dim")], inner)]
         return box(title, rows, size.width, size.height)
-    title.append((f" of {name} since start", "dim"))
-    bands = _bands(snapshot.wal.sync_entries, height)
+    syncs, window = _recent_syncs(picture)
+    title.append((f" of {name} {window}", "dim"))
+    buckets = syncs[snapshot.node].entries
+    bands = _bands(buckets, height) if any(buckets) else []
     total = sum(number for _, number in bands)
     room = max(1, inner - 9 - 8)
     rows = []
@@ -135,7 +162,8 @@ def _short(value: int) -> str:
 def latency_chart(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     """Draw the duration of each node's writes and syncs: a row per node, a column per power of two."""
     frame, inner = picture.frame, size.width - 2
-    title: list[Span] = [("Fsync latency", "title"), (" ms, up to", "dim")]
+    syncs, window = _recent_syncs(picture)
+    title: list[Span] = [("Fsync latency", "title"), (f" ms, {window}", "dim")]
     if frame is None:
         return box(title, [], size.width, size.height)
     cell = max(3, min(6, (inner - 5) // len(LATENCY_TITLES)))
@@ -146,10 +174,10 @@ def latency_chart(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     if len(parts) < len(frame.nodes):
         title = [
             *title[:1],
-            (f" ms, {frame.names(parts[0].node)}-{frame.names(parts[-1].node)}", "dim"),
+            (f" ms, {window} {frame.names(parts[0].node)}-{frame.names(parts[-1].node)}", "dim"),
         ]
     for part in parts:
-        buckets = part.snapshot.wal.sync_latency_us if part.snapshot is not None else ()
+        buckets = syncs[part.node].latency_us if part.node in syncs else ()
         name: Span = (f" {frame.names(part.node)}".ljust(5), "text" if part.fresh else "dim")
         rows.append(fit([name, *_heat(buckets, cell)], inner))
     return box(title, rows, size.width, size.height)

@@ -3,7 +3,8 @@
 tiles           the four values for the whole cluster
 table           the same for each node
 faults          one row, so that nothing jumps when a fault begins
-chart           each node's MB/s over the last minute; without room, a column of the table
+writes          writes per second over the last minute, and their latency
+lanes           each node's MB/s in that minute; without room, a column of the table
 logs   events   the logs only if there is room
 """
 
@@ -12,6 +13,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
+from cluster.view.frames import ClusterFrame
 from cluster.view.signs import MEANINGS, has_roles
 from dashboard.presenter.bars import side_by_side
 from dashboard.presenter.cells import Seen, seen_by_node
@@ -21,10 +23,11 @@ from dashboard.presenter.lab import summary_spans
 from dashboard.presenter.logmap import log_rows
 from dashboard.presenter.nodes import brief_rows, fault_spans, is_tiny
 from dashboard.presenter.overview import overview_rows
-from dashboard.presenter.text import Row, spread, width_of
+from dashboard.presenter.text import Row, cut, fit, spread, width_of
 from dashboard.presenter.throughput import throughput_rows
 from dashboard.presenter.tiles import tile_rows
 from dashboard.presenter.view import Picture, Size, View, nodes_shown
+from dashboard.presenter.writes_chart import ROWS_MIN, counts_writes, writes_rows
 
 WIDE: Final = 110
 """From this width on, the logs fit beside the events."""
@@ -43,20 +46,29 @@ def cluster_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
         return overview_rows(picture, view, size)
     (width, height), nodes = size, len(frame.nodes)
     seen = seen_by_node(picture, frame, view)
-    spare = height - (nodes + 2) - EVENTS_MIN
+    notes = len(_fault_rows(picture, view, seen.values(), 0, width))
+    spare = height - (nodes + 1 + notes) - EVENTS_MIN
     tiles = 6 if spare >= 2 * nodes + 18 else 4 if spare >= 4 else 3
     events_min = max(EVENTS_MIN, height // 3) if view.chosen is not None else EVENTS_MIN
-    shown = nodes_shown(frame, view, height - tiles - 2 - events_min)
-    rest = height - tiles - 2 - len(shown)
+    shown = nodes_shown(frame, view, height - tiles - 1 - notes - events_min)
+    rest = height - tiles - 1 - notes - len(shown)
     has_logs = width >= WIDE and has_roles(frame) and rest >= nodes + 2
     bottom = max(EVENTS_BELOW_CHART, rest // 3, nodes + 2 if has_logs else 0)
-    lane = min(LANE_ROWS_MAX, (rest - bottom - 2) // nodes) if view.chosen is None else 0
+    bottom_min = nodes + 2 if has_logs else EVENTS_MIN
+    writes, lane = 0, 0
+    if view.chosen is None:
+        writes, lane = _chart_heights(frame, rest - bottom, rest - bottom_min)
 
     rows = tile_rows(picture, view, seen, Size(width, tiles))
     rows += table_rows([seen[part.node] for part in shown], width, with_past=lane <= 0)
-    rows += (_fault_row(picture, view, seen.values(), nodes - len(shown), width),)
+    rows += _fault_rows(picture, view, seen.values(), nodes - len(shown), width)[:notes]
+    if writes:
+        rows += writes_rows(picture, Size(width, writes))
     if lane > 0:
-        rows += throughput_rows(picture, view, Size(width, lane * nodes + 2))
+        edge, *lanes = throughput_rows(picture, view, Size(width, lane * nodes + 2))
+        if writes:  # both charts share an edge and the time axis
+            rows, edge = rows[:-1], (("├", "frame"), *cut(edge, 1, width - 1), ("┤", "frame"))
+        rows += (edge, *lanes)
     bottom = height - len(rows)
     if not has_logs:
         return rows + news_rows(picture, view, Size(width, bottom))
@@ -64,20 +76,38 @@ def cluster_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     return rows + side_by_side(logs, news_rows(picture, view, Size(width - width // 3, bottom)))
 
 
-def _fault_row(picture: Picture, view: View, nodes: Iterable[Seen], hidden: int, width: int) -> Row:
-    """Name the standing faults. The demo's count of writes and the meanings of roles take the room that is left."""
+def _chart_heights(frame: ClusterFrame, room: int, room_max: int) -> tuple[int, int]:
+    """Return the rows of the chart of writes, and of each node's lane. Only the former may exceed `room`."""
+    nodes = len(frame.nodes)
+    if not counts_writes(frame):
+        return 0, min(LANE_ROWS_MAX, (room - 2) // nodes)
+    lane = min(LANE_ROWS_MAX, (room - 1 - max(ROWS_MIN + 1, room // 3)) // nodes)
+    if lane > 0:
+        return room - 1 - lane * nodes, lane
+    return max(ROWS_MIN, room) if room_max >= ROWS_MIN else int(room_max > 0), 0
+
+
+def _fault_rows(
+    picture: Picture, view: View, nodes: Iterable[Seen], hidden: int, width: int
+) -> tuple[Row, ...]:
+    """Name the standing faults. Notes take the room that is left; the meanings of roles get a second row if needed."""
     assert picture.frame is not None
     left = [(f"  ↑↓ {hidden} more", "dim")] if hidden else []
     left += fault_spans(picture.frame.faults, width - width_of(left))
     notes = [(f" {picture.verdict.text} ", picture.verdict.style)] if picture.verdict else []
     words = dict.fromkeys(seen.standing.word for seen in nodes if seen.standing.style == "warn")
-    notes += [(f"  {word}: {MEANINGS[word]} ", "dim") for word in words if word in MEANINGS]
+    meanings = [(f"  {word}: {MEANINGS[word]} ", "dim") for word in words if word in MEANINGS]
+    below: list[Row] = []
+    if meanings and width_of([*left, *notes, *meanings]) > width:
+        below.append(fit(meanings, width))
+    else:
+        notes += meanings
     if _lacks_load(picture, view):
         notes.append(("  no writes: W starts a load ", "key2"))
     notes += summary_spans(picture)
     while notes and width_of([*left, *notes]) > width:
         notes.pop()
-    return spread(left, notes[::-1], width)
+    return (spread(left, notes[::-1], width), *below)
 
 
 def _lacks_load(picture: Picture, view: View) -> bool:

@@ -151,6 +151,11 @@ def _possible(placement: Placement, up: frozenset[int]) -> tuple[bool, bool, boo
 def _storage(frame: ClusterFrame, view: View, size: Size) -> tuple[Row, ...]:
     """Draw the nodes. The heat map shows how many records each pair of nodes has in common."""
     reports, copysets = dlog.reports(frame), dlog.copysets(frame)
+    last = {x.node: x.reported.dlog for x in frame.nodes if x.reported and x.reported.dlog}
+    for node in last.keys() - reports.keys():  # records of which only dead nodes have copies
+        for copyset, records in last[node].copysets:
+            if reports.keys().isdisjoint(copyset):
+                copysets[copyset] = max(copysets[copyset], records)
     shared: Counter[tuple[int, ...]] = Counter()
     for copyset, records in copysets.items():
         shared.update(dict.fromkeys(product(copyset, repeat=2), records))
@@ -159,7 +164,8 @@ def _storage(frame: ClusterFrame, view: View, size: Size) -> tuple[Row, ...]:
     rows: list[Row] = [((head, "dim"),)]
     shown = [part.node for part in nodes_shown(frame, view, size.height - 3)]
     for node in shown:
-        figures = f"{'no answer':>26}"
+        stored = byte_size(last[node].stored_bytes) if node in last else ""
+        figures = f"{stored:>7}{'no answer':>19}"
         if (own := reports.get(node)) is not None:
             figures = f"{byte_size(own.stored_bytes):>7} {scaled(own.repaired, 8):>8} {scaled(own.behind, 9):>9}"
         cells = (

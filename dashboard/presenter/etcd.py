@@ -49,7 +49,7 @@ def map_summary(frame: ClusterFrame) -> str:
     own = (leader and _map_of(frame.node(leader))) or maps[0]
     watchers = sum(one.watchers for one in maps)
     text = f"[d] keys {scaled(own.keys, 7)} · watchers {watchers:,} · leases {own.leases:,}"
-    return f"{text} · {own.engine} writes {_amplification(own)}" if own.user_bytes else text
+    return f"{text} · {own.engine} writes {_amplification(own)} so far" if own.user_bytes else text
 
 
 def map_page(
@@ -154,7 +154,7 @@ def _value(one: ListedKey) -> Span:
 def _copies(frame: ClusterFrame, view: View, size: Size) -> tuple[Row, ...]:
     """Draw the figures that the nodes report. Only an engine on disk has a write amplification."""
     parts, roles = nodes_shown(frame, view, size.height - 3), standings(frame, view.group)
-    engine = next((own.engine for part in frame.nodes if (own := _map_of(part))), UNKNOWN)
+    engine = next((own.engine for part in frame.nodes if (own := _reported_map(part))), UNKNOWN)
     titles = ["keys", "size", "revision", "watchers", "leases"]
     extras = ["write amplification", "revisions kept", "engine received", "engine wrote"]
     columns = [Column("node", "left"), *map(Column, titles)]
@@ -163,11 +163,18 @@ def _copies(frame: ClusterFrame, view: View, size: Size) -> tuple[Row, ...]:
     ]
     lines: list[list[Span | str]] = []
     for part in parts:
-        figures = _figures(own) if (own := _map_of(part)) else {}
+        texts = _figures(own) if (own := _reported_map(part)) else {}
+        figures = {
+            title: (text, "text" if part.fresh else "dim")
+            for title, text in texts.items()
+            if part.fresh or title != "watchers"
+        }
         name = f"{frame.names(part.node):<3} {roles[part.node].sign}", roles[part.node].style
         lines.append([name, *(figures.get(one.title, (UNKNOWN, "dim")) for one in columns[1:])])
     chosen = next((at for at, part in enumerate(parts) if part.node == view.selected), None)
     title: list[Span] = [("Copies", "title"), (f"  engine {engine}", "dim")]
+    if engine not in ("memory", UNKNOWN):
+        title.append((", its writes since start", "dim"))
     if frame.groups > 1:
         title.append((", revision of group 0", "dim"))
     note = f"{len(parts)} of {len(frame.nodes)} · " * (len(parts) < len(frame.nodes))
@@ -186,6 +193,10 @@ def _figures(own: MapSnapshot) -> dict[str, str]:
         "engine received": byte_size(own.user_bytes),
         "engine wrote": byte_size(own.written_bytes),
     }
+
+
+def _reported_map(part: NodeFrame) -> MapSnapshot | None:
+    return part.reported.map if part.reported and part.reported.map.engine else None
 
 
 def _map_of(part: NodeFrame) -> MapSnapshot | None:

@@ -19,7 +19,7 @@ from cluster.view.signs import highest
 
 WINDOW_MS: Final = 10 * 60_000
 SAMPLES_MAX: Final = 6_600
-"""Ten minutes at 10 Hz and a tenth more. At eleven nodes each takes about 1 kB, so all take 7 MB."""
+"""Ten minutes at 10 Hz and a tenth more. At eleven nodes each takes about 2 kB, so all take 13 MB."""
 GROUPS_KEPT_MAX: Final = 64
 """Groups with a history. For others, only the present values are shown."""
 RATE_WINDOW_MS: Final = 1_000
@@ -27,6 +27,23 @@ STALE_MS: Final = 1_500
 """Without an open dashboard, a supervisor makes one frame a second."""
 _IDLE: Final = -1.0
 """In place of entries per fsync: the node reports, but no fsync was seen."""
+
+
+class Syncs(NamedTuple):
+    """The histograms of a node's fsyncs (`WalSnapshot`). They begin anew with each of its `starts`."""
+
+    node: int
+    starts: int
+    entries: tuple[int, ...]
+    latency_us: tuple[int, ...]
+
+
+def syncs_of(frame: ClusterFrame) -> tuple[Syncs, ...]:
+    """Return the histograms of the nodes that have reported."""
+    logs = ((part, part.snapshot.wal) for part in frame.nodes if part.snapshot)
+    return tuple(
+        Syncs(x.node, x.process.starts, wal.sync_entries, wal.sync_latency_us) for x, wal in logs
+    )
 
 
 class Sample(NamedTuple):
@@ -53,6 +70,8 @@ class Sample(NamedTuple):
     figures: Figures = Figures()
     batching: float | None = None
     """Entries per fsync on the leader of the first group; None if it does not sync now."""
+    syncs: tuple[Syncs, ...] = ()
+    """They are large, so a history keeps them for one sample in each second."""
 
     @property
     def told_ms(self) -> int:
@@ -98,7 +117,8 @@ def sample_of(frame: ClusterFrame) -> Sample:
     applied = array("f", [nan if rate is None else rate.applied_per_s for rate in rates])
     ages = [part.snapshot_age_ms or 0 for part in frame.nodes if part.fresh]
     values = (nan if rate is None else rate.entries_per_fsync for rate in rates)
-    per_fsync = array("f", [_IDLE if value is None else value for value in values])
+    idle = nan if frame.knobs and not frame.knobs.is_durable else _IDLE  # no earlier value applies
+    per_fsync = array("f", [idle if value is None else value for value in values])
     leading = frame.node(groups[0][0]).rates if groups and groups[0][0] else None
     return Sample(
         frame.unix_ms,
@@ -111,6 +131,7 @@ def sample_of(frame: ClusterFrame) -> Sample:
         halted=tuple(p.node for p in frame.nodes if p.process.state is not ProcessState.RUNNING),
         figures=figures_of(frame),
         batching=leading.entries_per_fsync if leading else None,
+        syncs=syncs_of(frame),
     )
 
 
@@ -142,6 +163,8 @@ class History:
         samples = self._samples
         if samples and sample.unix_ms <= samples[-1].unix_ms:
             return
+        if samples and samples[-1].unix_ms // 1000 == sample.unix_ms // 1000:
+            sample = sample._replace(syncs=())
         before = samples[-1].high if samples else ()
         if samples and samples[-1].members == sample.members:
             sample = sample._replace(members=samples[-1].members)  # all samples share one tuple

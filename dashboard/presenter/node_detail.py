@@ -134,7 +134,7 @@ def _process(part: NodeFrame, frame: ClusterFrame) -> Values:
     ]
     if snapshot is not None and frame.kind.reports_latency:
         values += [
-            ("loop lag p99", f"{snapshot.loop_lag_p99_ns / 1e6:.1f} ms"),
+            ("loop lag p99", f"{snapshot.loop_lag_p99_ns / 1e6:.1f} ms, last 512 turns"),
             ("stalls", f"{snapshot.stalls:,}, longest {duration(snapshot.stall_longest_ns / 1e6)}"),
         ]
     return values
@@ -212,20 +212,27 @@ def _wal(seen: cells.Seen) -> Values:
         return [(label, cell(seen)) for label, cell in rates.items()]
     if lacks_wal(part, frame.kind):
         return [("wal", f"{UNKNOWN} the program has not used this service")]
-    if part.snapshot is None:
+    if part.reported is None:
         return [("state", "no report; w shows its files")]
-    wal = part.snapshot.wal
+    wal = part.reported.wal
+    stored = [
+        ("written to", position_text(wal.head_position).lstrip("0")),
+        ("durable to", position_text(wal.durable_position).lstrip("0")),
+        ("segments", f"{wal.segments} in use, {wal.spares} spare"),
+    ]
+    if part.snapshot is None:
+        last = [(label, (text, "stale")) for label, text in stored]
+        return [("state", ("as last reported", "warn")), *last, ("files", "w shows them")]
+    age = "text" if seen.syncs else "dim"
     return [
         *([("disk", ("FULL", "bad"))] if wal.disk_full else []),
         ("WAL MB/s", cells.wal_rate(seen)),
         ("entries/fsync", cells.per_fsync(seen)),
         ("fsyncs/s", cells.fsyncs(seen)),
-        ("fsync p50", f"{wal.fsync_p50_ns / 1e6:.2f} ms" if wal.fsync_p50_ns else UNKNOWN),
-        ("fsync p99", f"{wal.fsync_p99_ns / 1e6:.2f} ms" if wal.fsync_p99_ns else UNKNOWN),
+        ("fsync p50", (f"{wal.fsync_p50_ns / 1e6:.2f} ms", age) if wal.fsync_p50_ns else UNKNOWN),
+        ("fsync p99", (f"{wal.fsync_p99_ns / 1e6:.2f} ms", age) if wal.fsync_p99_ns else UNKNOWN),
         ("not durable", byte_size(wal.queued_bytes)),
-        ("written to", position_text(wal.head_position).lstrip("0")),
-        ("durable to", position_text(wal.durable_position).lstrip("0")),
-        ("segments", f"{wal.segments} in use, {wal.spares} spare"),
+        *stored,
         ("recycled", count(wal.recycled)),
         ("total written", byte_size(wal.bytes_written)),
         ("total entries", count(wal.entries)),

@@ -5,9 +5,10 @@ All lanes have one scale. A lane is bright while its node leads, and a dashed li
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import Final
 
+from cluster.view.frames import Event
 from cluster.view.guests import listed
 from cluster.view.signs import event_sign
 from dashboard.presenter.bars import column, median_ceiling, merged
@@ -26,6 +27,16 @@ _MARKS: Final = {
 """The word for each kind of event that is marked."""
 
 
+def recent_events(picture: Picture, cells: int, step_ms: int) -> Iterator[tuple[int, Event]]:
+    """Yield the events that a chart covers, each with its cell, the newest first."""
+    end = picture.now_ms - picture.now_ms % step_ms
+    for event in reversed(picture.events):
+        cell = cells - 1 - max(0, end - event.unix_ms) // step_ms
+        if cell < 0:
+            return
+        yield cell, event
+
+
 class Lanes:
     """The last `cells` steps of every node. `top` is the maximum of the scale, in bytes per second."""
 
@@ -34,16 +45,12 @@ class Lanes:
         self._leaders = [sample.leader(group) for sample in self._samples]
         self._marks: dict[int | None, dict[int, str]] = {}
         self.top = max(SCALE_MIN, median_ceiling(sample.written for sample in self._samples))
-        end = picture.now_ms - picture.now_ms % step_ms
-        for event in reversed(picture.events):
-            cell = cells - 1 - max(0, end - event.unix_ms) // step_ms
-            if cell < 0:
-                break
+        for cell, event in recent_events(picture, cells, step_ms):
             if event.kind in _MARKS and event.group in (None, group):
                 self._marks.setdefault(event.node, {}).setdefault(cell, event.kind)
 
     def rows(self, node: int, height: int) -> list[list[Span]]:
-        """Return a node's lane. With more than one row, the marks have words."""
+        """Return a node's lane. The marks are in its lowest row, which has the name; a high lane adds words."""
         top = self.top * (1 + 1 / (8 * height - 1))  # an eighth of a row separates the lanes
         values = [sample.wal_bytes_per_s(node) for sample in self._samples]
         values = [value and min(value, self.top) for value in values]
@@ -55,7 +62,7 @@ class Lanes:
         for cell, sample in enumerate(self._samples):
             if node in sample.halted:
                 lines[-1][cell] = ("╌", "down")
-        _mark(lines[0], self._marks.get(node, {}), _MARKS if height > 1 else {})
+        _mark(lines[-1], self._marks.get(node, {}), _MARKS if height > 1 else {})
         return [merged(line) for line in lines]
 
 
@@ -67,7 +74,7 @@ def _mark(line: list[Span], kinds: Mapping[int, str], words: Mapping[str, str]) 
         text = f" {words[kind]} " if kind in words else ""
         for start in (cell + 1, cell - len(text)):
             place = slice(start, start + len(text))
-            if start >= 0 and plain(tuple(line[place])) == " " * len(text):
+            if 0 <= start <= len(line) - len(text) and not plain(tuple(line[place])).strip(" ╌▁"):
                 line[place] = [(letter, line[cell][1]) for letter in text]
                 break
 

@@ -5,15 +5,19 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
+from cluster.view.figures import amplification, figures_of, megabytes, short_number
 from cluster.view.frames import ClusterFrame
 from cluster.view.guests import lacks_wal
+from cluster.view.knobs import TUNED
 from cluster.view.signs import ROLES, UNKNOWN, has_roles, why_no_roles
 from dashboard.presenter import cells
 from dashboard.presenter.bars import column, nice_ceiling, side_by_side
 from dashboard.presenter.cells import Seen
+from dashboard.presenter.effects import BURSTS_MS, SETTLE_MS
 from dashboard.presenter.header import leaderless
 from dashboard.presenter.history import Sample
-from dashboard.presenter.text import Row, Span, box, count, fit, scaled
+from dashboard.presenter.text import Row, Span, box, count, fit, scaled, short_byte_rate
+from dashboard.presenter.throughput import recent_events
 from dashboard.presenter.view import Picture, Size, View
 
 STEP_MS: Final = 1_000
@@ -37,21 +41,23 @@ def tile_rows(
     frame = picture.frame
     assert frame is not None
     leader = frame.leader(view.group)
+    quarter = size.width // 4
+    widths = [size.width - 3 * quarter, quarter, quarter, quarter]
+    if quarter in (20, 21):  # the longest texts fit only with these two cells
+        widths[1:3] = quarter - 2, quarter + 2
+        if frame.kind.serves_clients:
+            widths[0::3] = widths[0] - 2, quarter + 2
     tiles: tuple[_Tile, ...] = (
         _leader(picture, frame, view.group),
         _commit(picture, frame, view.group),
         _batching(seen.get(leader or view.selected) or next(iter(seen.values()))),
-        _written(frame),
+        _written(picture, frame, widths[-1] - 3),
     )
     if picture.problem:
         tiles = (
             _Tile(tiles[0].titles, ("CLUSTER DOWN", "alarm"), "last state below"),
             *(_Tile(tile.titles, (UNKNOWN, "dim"), "") for tile in tiles[1:]),
         )
-    quarter = size.width // 4
-    widths = [size.width - 3 * quarter, quarter, quarter, quarter]
-    if quarter in (20, 21):  # the longest title fits only with these two cells
-        widths[1:3] = quarter - 2, quarter + 2
     sizes = (Size(width, size.height) for width in widths)
     return side_by_side(*(_drawn(picture, *pair) for pair in zip(tiles, sizes, strict=True)))
 
@@ -87,7 +93,15 @@ def _leader(picture: Picture, frame: ClusterFrame, group: int) -> _Tile:
     text = f"{ROLES['leader'].sign} {frame.names(leader)}  term {state.term or UNKNOWN}"
     if not has_quorum or frame.is_leader_cut_off(group):
         return _Tile(titles, (text, "alarm"), "NO QUORUM")
-    return _Tile(titles, (text, "crown"), f"reaches {present} of {len(frame.deciding(group))}")
+    reached = sum(_gets_entries(frame, group, leader, node) for node in frame.present(group))
+    style = "crown" if reached >= frame.quorum(group) else "alarm"
+    return _Tile(titles, (text, style), f"reaches {reached} of {len(frame.deciding(group))}")
+
+
+def _gets_entries(frame: ClusterFrame, group: int, leader: int, node: int) -> bool:
+    """A follower that only answers heartbeats does not help the leader to commit."""
+    is_cut = any(fault.cuts_appends(leader, node) for fault in frame.faults)
+    return node == leader or not (is_cut or group in frame.node(node).stuck)
 
 
 def _commit(picture: Picture, frame: ClusterFrame, group: int) -> _Tile:
@@ -113,17 +127,38 @@ def _batching(seen: Seen) -> _Tile:
     )
 
 
-def _written(frame: ClusterFrame) -> _Tile:
-    titles = ("Written to disk", "Written")
+def _written(picture: Picture, frame: ClusterFrame, room: int) -> _Tile:
+    """Show all bytes and their ratio to the user's. Where only the logs' bytes are known, the title says so."""
+    titles, now = ("Written to disk", "Written"), figures_of(frame)
     reporting = [part for part in frame.nodes if part.snapshot]
     if reporting and all(lacks_wal(part, frame.kind) for part in reporting):
         return _Tile(titles, (UNKNOWN, "dim"), "no node uses wal")
-    rates = [part.rates.wal_bytes_per_s for part in frame.nodes if part.fresh and part.rates]
-    if not rates:
+    user, wal = now.user_bytes_per_s, now.wal_bytes_per_s
+    if wal is None:
         return _Tile(titles, (UNKNOWN, "dim"), "")
-    return _Tile(
-        titles,
-        (f"{cells.megabytes(sum(rates))} MB/s", "strong"),
-        f"sum of {len(rates)} WALs" if len(rates) > 1 else "one WAL",
-        lambda sample: sum(rate for rate in sample.written if rate > 0),
-    )
+    if now.all_bytes_per_s is None:
+        return _Tile(
+            ("Written to WALs", "WALs"),
+            (f"{megabytes(wal)} MB/s", "strong"),
+            f"user {megabytes(user)}  all {UNKNOWN}",
+            lambda sample: sample.figures.wal_bytes_per_s,
+        )
+    value = f"{megabytes(now.all_bytes_per_s)} MB/s"
+    if user and (times := _amplification(picture)):
+        both = f"{value} {short_number(times)}×"
+        value = _fitting(room, f"{both} the user's", f"{both} user", both, value)
+    parts = f"user {megabytes(user)} WALs {megabytes(wal)}"
+    short = f"user {short_byte_rate(user or 0)} WALs {short_byte_rate(wal)}"
+    detail = _fitting(room, f"{parts} MB/s", parts, short, f"user {megabytes(user)}")
+    return _Tile(titles, (value, "strong"), detail, lambda sample: sample.figures.all_bytes_per_s)
+
+
+def _amplification(picture: Picture) -> float | None:
+    """Cover the last ten seconds, but nothing from before a change of settings."""
+    changes = (e for _, e in recent_events(picture, 2, BURSTS_MS) if e.kind == TUNED)
+    start_ms = max([picture.now_ms - BURSTS_MS, *(e.unix_ms + SETTLE_MS for e in changes)])
+    return amplification(x.figures for x in picture.history.between(start_ms, picture.now_ms))
+
+
+def _fitting(room: int, *texts: str) -> str:
+    return next((text for text in texts if len(text) <= room), texts[-1])

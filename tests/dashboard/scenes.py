@@ -23,6 +23,7 @@ from node.status.metrics import (
     PeerSnapshot,
     TrafficSnapshot,
     WalSnapshot,
+    WritesSnapshot,
 )
 
 START_MS = 1_795_000_000_000
@@ -82,7 +83,7 @@ def snapshot_of(node: int, nodes: int, ms: int, *, role="follower", leader=1, **
     traffic = TrafficSnapshot(lanes, 0, 0, 0, 183_000, 182_904)
     return NodeSnapshot(
         node, 1, 4000 + node, (120_000 + ms) * 10**6, parts, wal, traffic, 3_000_000, 150_000_000, 2,
-        12_000_000, links,
+        12_000_000, links, writes=WritesSnapshot(182_904, 90 << 20, 3_100_000, 12_400_000, 150 << 20),
     )  # fmt: skip
 
 
@@ -97,7 +98,8 @@ def node_of(node: int, nodes: int, ms: int, state="running", **changes) -> NodeF
         words = ("n: segment 00000003.wal: bad CRC at byte 8192",)
         log = words if state is ProcessState.CRASHED else ()
         truth = ProcessTruth(state, cause, START_MS + 9_000, 1, last_log=log, **end)
-        return NodeFrame(node, truth, last_groups=snapshot_of(node, nodes, min(ms, 10_000)).groups)
+        last = snapshot_of(node, nodes, min(ms, 10_000))
+        return NodeFrame(node, truth, last_groups=last.groups, last_snapshot=last)
     truth = ProcessTruth(
         state,
         cause,
@@ -114,6 +116,10 @@ def node_of(node: int, nodes: int, ms: int, state="running", **changes) -> NodeF
     if state is ProcessState.RUNNING:
         sent = 19.2e6 if changes.get("role") == "leader" else 0.1e6
         rates = NodeRates(72.0, 85.0, 9.6e6, float(RATE), 6_000.0, 9.6e6, sent)
+        leads = float(changes.get("role") == "leader")
+        rates = replace(
+            rates, writes_per_s=RATE * leads, user_bytes_per_s=9e6 * leads, file_bytes_per_s=15e6
+        )
     return NodeFrame(node, truth, snapshot, age, rates)
 
 

@@ -43,11 +43,14 @@ def changed(frames, **fields):
 def test_it_shows_leader_commit_batching_throughput_and_the_last_event(nodes, size):
     frames = frames_of("healthy", nodes)
     first, second, *others = frames[-1].nodes
-    second = replace(second, rates=NodeRates(9, 156, 10.3e6, 1, 1, 77e6, 88e6))
+    second = replace(
+        second, rates=replace(second.rates, entries_per_fsync=156, wal_bytes_per_s=10.3e6)
+    )
     rows = screen(changed(frames, nodes=(first, second, *others)), size)
     text, total = screen_text(rows), 10.3 + 9.6 * (nodes - 1)
     assert re.search("Leader .* Commit index .* Entries per fsync.* Written to disk", text)
-    assert re.search(rf"│ 235,680 +││ 156 +││ {total:.1f} MB/s", text)
+    assert re.search(rf"│ 235,680 +││ 156 +││ {15 * nodes:.1f} MB/s", text)
+    assert f"user 9.0 WALs {total:.1f}" in text
     assert "▲ n2  term 7" in text
     assert re.search("commit  behind +entries/fsync +WAL MB/s", text)
     assert re.search(r"LEADER +235,680 +0 \D+156 \D+10.3", plain(row_of(rows, "n2")))
@@ -67,7 +70,7 @@ def test_a_dead_node_keeps_its_commit_index_and_both_pages_agree_on_its_lag():
     for rows in (first, dense):
         assert re.search("KILLED .* 211,158 +24,522 ", plain(row_of(rows, "n4")))
     assert "down for 5.0 s" in plain(row_of(first, "n4"))
-    assert "28.8 MB/s" in screen_text(first)
+    assert "WALs 28.8 MB/s" in screen_text(first)
 
 
 def test_a_node_that_is_far_behind_and_writes_is_catching_up():
@@ -133,7 +136,7 @@ def test_an_older_event_never_looks_younger_and_an_exit_is_told_once():
         Event(number, frames[-1].unix_ms - 1000 * age, "user", "stopped", 1, text, "exit 0")
         for number, age in enumerate((7_200, 7_199, 120, 119, 80), 1)
     )
-    shown = screen_text(screen(changed(frames, events=events)))
+    shown = screen_text(screen(changed(frames, events=events), Size(80, 40)))
     ages = re.findall(r"(\d+ \w+) ago ✖ n1 stopped by you +│", shown)
     assert ages == ["2 h", "119 min", "2 min", "119 s", "80 s"]
 
