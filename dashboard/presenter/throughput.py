@@ -99,7 +99,7 @@ def throughput_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]
 def time_axis(edge: Row, step_ms: int) -> Row:
     """Write the times into the lower edge of a chart."""
     signs = [(sign, style) for text, style in edge for sign in text]
-    for ago_ms in range(0, WINDOW_MS, TICK_MS):
+    for ago_ms in range(0, WINDOW_MS, TICK_MS * (1 if 8 * step_ms <= TICK_MS else 2)):
         label = f" -{ago_ms // 1000} s " if ago_ms else " now "
         end = len(signs) - 1 - ago_ms // step_ms + (2 if ago_ms else 0)
         signs[end - len(label) : end] = [(sign, "dim") for sign in label]

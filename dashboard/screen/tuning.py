@@ -6,6 +6,7 @@ become few changes, and a slow change of members does not hold up the other knob
 
 from __future__ import annotations
 
+import math
 from concurrent.futures import Future
 from dataclasses import replace
 from functools import partial
@@ -25,6 +26,9 @@ from dashboard.screen.undo import Runner
 
 _POWER_CUT: Final = next(action for action in ACTIONS if action.name == "disk-powercut")
 _RESTART: Final = "A running log cannot change this. The nodes will restart, one at a time."
+_PREPARATION: Final = "Before that, they restart one at a time, to enter power-loss mode."
+_REFILL_MS: Final = 2_000
+"""A restart syncs everything. The power cut waits this long for new writes."""
 
 
 class Tuning:
@@ -37,6 +41,8 @@ class Tuning:
         self._sent: dict[Future[Knobs], Changes] = {}
         self._applied: dict[str, tuple[Value, int]] = {}
         """Values that no frame shows yet, each with the time of the supervisor's answer."""
+        self._cut_at_ms: float | None = None
+        """When a confirmed power cut is due; infinity while the nodes still restart."""
 
     def turn(self, knob: Knob, direction: int) -> None:
         """Go to the next step of a knob."""
@@ -89,11 +95,22 @@ class Tuning:
             deck.say(f"power cut: {why}")
         elif (knobs := self._in_force()) is not None:
             count = "The load then counts" if knobs.load else "Start a load first (W) to count"
+            detail = (
+                f"They lose what they have not synced, and start again. {count} the lost writes."
+            )
             deck.dialog = Question(
                 "cut the power of all nodes?",
-                f"They lose what they have not synced, and start again. {count} the lost writes.",
-                partial(deck.part(Faults).act, _POWER_CUT, "all --for 1s", "you (c)"),
+                detail if knobs.power_loss else f"{detail} {_PREPARATION}",
+                self._cut if knobs.power_loss else self._prepare_cut,
             )
+
+    def _prepare_cut(self) -> None:
+        self._cut_at_ms = math.inf
+        self._send({"power_loss": True})
+
+    def _cut(self) -> None:
+        self._cut_at_ms = None
+        self._deck.part(Faults).act(_POWER_CUT, "all --for 1s", "you (c)")
 
     def change(self, given: Changes) -> None:
         """Check a change, and make it. Ask first if it gives up durability or restarts the nodes."""
@@ -130,6 +147,12 @@ class Tuning:
                 deck.say(str(error))
             else:
                 self._applied |= {name: (x, deck.clock_ms()) for name, x in changes.items()}
+            if self._cut_at_ms is not None and "power_loss" in changes:
+                self._cut_at_ms = None if error else deck.clock_ms() + _REFILL_MS
+        if self._cut_at_ms is not None:
+            deck.say("the nodes restart in power-loss mode; then the power fails …")
+            if deck.clock_ms() >= self._cut_at_ms:
+                self._cut()
         busy = {name for changes in self._sent.values() for name in changes}
         if due := {name: self._queued.pop(name) for name in [*self._queued] if name not in busy}:
             assert self._runner is not None

@@ -121,6 +121,17 @@ def test_a_risky_change_needs_a_yes(rig, typed, risk):
     assert len(tuned(rig)) == 1
 
 
+@pytest.mark.parametrize("restarts", [True, False])
+def test_a_power_cut_follows_only_a_successful_restart_into_power_loss_mode(rig, restarts):
+    rig.press("c", "y")
+    go_on(rig, 5)
+    assert rig.runner.did == [("tune", {"power_loss": True})]
+    (future,) = rig.runner.held
+    future.set_result(None) if restarts else future.set_exception(UsageError("n1 is down"))
+    go_on(rig, 5, power_loss=restarts)
+    assert rig.runner.did[1:] == [("disk-powercut", "all --for 1s")] * restarts
+
+
 def test_every_page_marks_a_policy_without_durability(rig):
     assert "NOT DURABLE" not in screen(rig)
     go_on(rig, sync="off", lost=1_234)
