@@ -106,6 +106,9 @@ class Conditions:
                 parts.append(f"{term.name} is {have}, wanted {term.relation}{wanted}")
         if any(term.name in _OF_HEALTH and not term.holds(frame) for term in self.terms):
             parts += obstacles(frame)
+        if any(term.name == "caughtup" for term in self.terms):
+            silent = (part.node for part in frame.nodes if not part.knows("commit"))
+            parts += [f"{frame.names(node)} reports no commit index" for node in silent]
         if logs := self._log_problems(frame):
             parts.append(logs[0] + (f" (and {len(logs) - 1} more)" if logs[1:] else ""))
         return "; ".join(parts)

@@ -433,6 +433,8 @@ class ClusterFrame:
 
     def healthy(self, group: int = 0) -> tuple[int, ...]:
         """Return the nodes that could save the quorum: they follow the leader (or lead), and can store entries."""
+        if any(part.server and not part.server.has_roles for part in self.nodes):
+            return tuple(x.node for x in self.nodes if x.fresh and x.server and x.server.ready)
         linked = self.connected(group)
         return tuple(
             n for n in self.following(group) if n in linked and not self.obstacle(n, group)
@@ -488,7 +490,9 @@ class ClusterFrame:
         return tuple(
             node
             for node in self.healthy(group)
-            if (state := self.node(node).group(group)) and state.applied >= leading.commit
+            if (state := self.node(node).group(group))
+            and state.applied >= leading.commit
+            and self.node(node).knows("commit")
         )
 
     def late_ms(self, part: NodeFrame) -> int:

@@ -51,6 +51,19 @@ def test_a_commit_index_is_shown_only_if_it_was_reported(show):
     assert "777" not in show(frame_with(777, ()))
 
 
+def test_a_server_has_caught_up_only_by_a_reported_index_and_is_healthy_without_roles_if_ready():
+    assert frame_with(7, ("commit",)).caught_up() == (1, 2)
+    frame = frame_with(0, ())
+    assert (frame.healthy(), frame.caught_up()) == ((1, 2), ())
+    bare = [
+        replace(
+            x, snapshot=replace(x.snapshot, groups=(), server=ServerSnapshot(ready=x.node == 2))
+        )
+        for x in frame.nodes[:2]
+    ]
+    assert replace(frame, nodes=tuple(bare)).healthy() == (2,)
+
+
 def test_rates_use_the_times_at_which_the_counters_were_read():
     def seen(at_s, counted_s, known=("wal",)):
         server = ServerSnapshot(known=known, counted_ns=int(counted_s * 1e9))
