@@ -15,7 +15,7 @@ group is always due. `flush` and `seal` end the waiting.
 A buffered log completes what is written and not synced. Then `head.durable` stays behind, and with
 it the `durable_pos` of the frames: recovery never takes for corruption what was never promised. It
 syncs where the chain of segments relies on it: before a segment begins, before one is given back, at
-a flush, at a clean stop.
+a flush, at a clean stop. It also syncs hard states, so that no node votes twice in a term.
 
 Who performs the operations is not this file's business: a thread in a process, the caller, or
 the event heap of the simulator, which may crash between any two of them (`wal.driver`).
@@ -60,6 +60,7 @@ from wal.frame import (
     padding_for,
     record_of,
 )
+from wal.gathering import first_group, is_full
 from wal.group_log import GroupLog
 from wal.job import AppendHandle, Head, Job
 from wal.operations import Create, Operation, Rename, Sync, SyncDir, Write
@@ -75,6 +76,7 @@ RECORD_BYTES_MAX = 1 << 30
 _BATCH: Final = int(Kind.BATCH)
 _TRUNCATE: Final = int(Kind.TRUNCATE)
 _RELEASE: Final = int(Kind.RELEASE)
+_HARD_STATE: Final = int(Kind.HARD_STATE)
 _SEAL: Final = int(Kind.SEAL)
 _OWN: Final = frozenset({int(Kind.SEAL), int(Kind.OPEN)})
 """Kinds of the log's own records, which belong to no group."""
@@ -111,12 +113,12 @@ class Committer:
         draw_uid: Callable[[], int],
     ) -> None:
         """Continue at `head`; `draw_uid` returns a fresh random u64 per segment use."""
-        self.policy = policy
-        self._records_max, self._bytes_max = policy.records_per_job, policy.bytes_per_job
         self.state = CommitterState.RUNNING
         self.head = head
         self.groups = groups
         self.pool = SparePool(policy)
+        self._was_buffered = False
+        self._adopt(policy)
         self._segment_end = policy.segment_bytes
         """The maximum for the current segment, as the last job used it."""
         self.queued_bytes = 0
@@ -141,12 +143,11 @@ class Committer:
         self._gathered: list[AppendHandle] = []
         """One per record of the job that is being built."""
         self._outstanding: deque[Job] = deque()
-        self._jobs_max = JOBS_MAX if policy.driver == "pipeline" else 1
         self._kept: Job | None = None
         self._unbuilt_bytes = 0
         """Bytes of frames in the queue, without the records that are in a job."""
-        self._sealed = False
-        """Whether a SEAL was framed. The job with it is the last, and makes everything durable."""
+        self._must_sync = False
+        """Whether the job that is being built has a SEAL or a hard state."""
         self._urgent = 0
         """Flushes and seals in the queue. With one of them, nothing waits for a larger group."""
         self._jobs = 0
@@ -155,6 +156,19 @@ class Committer:
         self._may_retire = True
         self._retired_last = False
         self._refusal: WalError | None = None
+
+    def _adopt(self, policy: SyncPolicy) -> None:
+        self.policy = self.pool.policy = policy
+        self._writes_max, self._bytes_max = policy.writes_per_sync, policy.bytes_per_job
+        self._jobs_max = JOBS_MAX if policy.driver == "pipeline" and self._writes_max != 1 else 1
+        self._was_buffered |= policy.commit == "buffered"
+
+    def change_policy(self, policy: SyncPolicy) -> AppendHandle:
+        """Build the next jobs with another policy, which differs only in `LIVE_FIELDS`. Return a `flush`."""
+        handle = self.flush()
+        self._adopt(policy)
+        self.wake_at_ns = None
+        return handle
 
     def submit(self, records: Sequence[Record], context: object = None) -> AppendHandle:
         """Queue records to be written in order. The handle completes when all are durable.
@@ -378,21 +392,14 @@ class Committer:
 
     def _is_due(self, now_ns: int | None) -> bool:
         """Tell whether to write the queue now. If not, set `wake_at_ns`."""
-        policy = self.policy
-        if now_ns is not None and not self._is_full():
+        policy, size = self.policy, self._unbuilt_bytes
+        if now_ns is not None and not (self._urgent or is_full(policy, self._queue, size)):
             if self.wake_at_ns is None:
                 self.wake_at_ns = now_ns + policy.gather_us * 1_000
             if now_ns < self.wake_at_ns:
                 return False
         self.wake_at_ns = None
         return True
-
-    def _is_full(self) -> bool:
-        """Tell whether the gathered group is large enough, or a caller asked for it now."""
-        records, size = self.policy.gather_records, self.policy.gather_bytes
-        return (
-            self._urgent > 0 or 0 < records <= len(self._queue) or 0 < size <= self._unbuilt_bytes
-        )
 
     def _rolls(self) -> bool:
         """Tell whether the next record begins a new segment."""
@@ -422,10 +429,10 @@ class Committer:
                 end = min(head.filled_to + self.pool.fill_step_bytes, self.pool.segment_bytes)
                 operations += prepare_ahead(policy, head, end, size)
             operations.append(Write(self._sync.name, start, tuple(buffers), size))
-        if policy.commit == "buffered" and not flushes and not self._sealed:
+        if policy.commit == "buffered" and not flushes and not self._must_sync:
             operations += write_behind(policy, head, size)
             return self._job(operations, durable, entries, size, syncs)
-        head.dirty = 0
+        head.dirty, self._must_sync = 0, False
         is_synced = policy.sync == "o_dsync" and size > 0
         if not is_synced:
             operations.append(self._sync)
@@ -438,7 +445,9 @@ class Committer:
         %.
         """
         head, handles, queue = self.head, self._gathered, self._queue
-        records_max, bytes_max = self._records_max, self._bytes_max
+        records_max, bytes_max = self.policy.job_records_max, self._bytes_max
+        if self._writes_max:
+            records_max, _ = first_group(queue, self._writes_max)
         uid, durable, base = head.uid, head.durable, head.number << 32
         sequence, offset = head.sequence, head.offset
         before, entries, segment_end = offset, 0, self._segment_end
@@ -458,7 +467,7 @@ class Committer:
             if fields[0] not in _OWN:
                 entries += self._follow(record, fields, handle, base + offset)
             elif fields[0] == _SEAL:
-                self._sealed = True
+                self._must_sync = True
                 self._urgent -= 1
             length = FRAME_BYTES_MIN + fields[5]
             buffers.append(frame_head(uid, sequence, durable, length, record.header))
@@ -500,6 +509,8 @@ class Committer:
             self._may_retire = True
         elif fields[0] in _FREEING:
             self._may_retire = True
+        elif fields[0] == _HARD_STATE:
+            self._must_sync = True
         return fresh
 
     def _job(
@@ -528,7 +539,7 @@ class Committer:
         previous, previous_end = head.number, head.position
         if previous:
             if head.durable != previous_end:
-                assert self.policy.commit == "buffered", "a segment ends durable"
+                assert self._was_buffered, "a segment ends durable"
                 operations.append(self._sync)
             operations += drop_rest(self.policy, head)
             self.segment_sizes[previous] = head.filled_to
@@ -554,21 +565,8 @@ class Committer:
         checkpoint = SegmentCheckpoint(
             self._identity, number, previous, previous_end, recycled, groups
         )
-        self._frame(checkpoint.record(), buffers)
+        head.add_frame(checkpoint.record(), buffers)
         return max(head.durable, previous_end)
-
-    def _frame(self, record: Record, buffers: list[Buffer]) -> None:
-        """Add one frame at the head."""
-        head, body = self.head, record.body
-        length = FRAME_BYTES_MIN + len(body)
-        buffers.append(frame_head(head.uid, head.sequence, head.durable, length, record.header))
-        if body:
-            buffers.append(body)
-        if padding := padding_for(length):
-            buffers.append(padding)
-            length += len(padding)
-        head.sequence += 1
-        head.offset += length
 
     # ---- releasing segments --------------------------------------------------------------
 
@@ -589,7 +587,7 @@ class Committer:
                 self._may_retire = False
                 return None
         if head.durable != head.position:
-            assert self.policy.commit == "buffered", "nothing is under way"
+            assert self._was_buffered, "nothing is under way"
             head.dirty = 0
             sync: list[Operation] = [self._sync]
             return self._job(sync, durable=head.position, syncs=1, alone=True)

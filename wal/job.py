@@ -8,7 +8,7 @@ from threading import Lock
 from typing import Final
 
 from wal.errors import WalError
-from wal.frame import Record, frame_size
+from wal.frame import FRAME_BYTES_MIN, Buffer, Record, frame_head, frame_size, padding_for
 from wal.operations import Operation
 
 OWN_RECORD: Final = object()
@@ -28,6 +28,7 @@ class AppendHandle:
         "again",
         "context",
         "error",
+        "is_atomic",
         "positions",
         "records",
         "remaining",
@@ -40,6 +41,8 @@ class AppendHandle:
         self.records = tuple(records)
         self.again = again
         """Whether the records are copies of batches that are already in the log."""
+        self.is_atomic = False
+        """Whether a policy counts all its records as one write."""
         self.size = 0
         for record in self.records:
             self.size += frame_size(len(record.body))
@@ -134,3 +137,11 @@ class Head:
         """Position behind the last frame."""
         # This is `position_at` without a call, because it is used per job.
         return self.number << 32 | self.offset
+
+    def add_frame(self, record: Record, buffers: list[Buffer]) -> None:
+        """Add the frame of a record to `buffers`, and move behind it."""
+        length = FRAME_BYTES_MIN + len(record.body)
+        start = frame_head(self.uid, self.sequence, self.durable, length, record.header)
+        buffers.extend(part for part in (start, record.body, padding_for(length)) if part)
+        self.sequence += 1
+        self.offset += frame_size(len(record.body))

@@ -48,7 +48,16 @@ from wal.frame import (
 from wal.group_log import BatchRef
 from wal.job import OWN_RECORD, AppendHandle, Head
 from wal.pipeline import PipelineDriver
-from wal.policy import Capability, DriverName, Missing, SyncPolicy, needs, with_fallbacks
+from wal.policy import (
+    CAPABILITIES,
+    Capability,
+    DriverName,
+    Missing,
+    SyncPolicy,
+    fixed_changes,
+    needs,
+    with_fallbacks,
+)
 from wal.pool import Spare
 from wal.recovery import Recovered, RecoveryMode, cut, recover, refuse_lost, refuse_torn
 from wal.sealed import forget_sealed, write_sealed
@@ -205,6 +214,36 @@ class Log:
         assert self._driver is not None
         return self._driver.submit(partial(self._committer.submit, records, context))
 
+    def append_as_one(self, records: Sequence[Record], context: object = None) -> AppendHandle:
+        """As `append`, but the policy counts the records as one write. A crash may still keep only the first."""
+        assert self._driver is not None
+
+        def submit() -> AppendHandle:
+            handle = self._committer.submit(records, context)
+            handle.is_atomic = True
+            return handle
+
+        return self._driver.submit(submit)
+
+    @property
+    def policy(self) -> SyncPolicy:
+        """The policy in force, with the replacements for what is `LogStats.missing`."""
+        return self._committer.policy
+
+    def change_policy(self, policy: SyncPolicy) -> AppendHandle:
+        """Use another policy, also for queued records. The handle says when all earlier appends are durable.
+
+        Raises ValueError for a change outside `wal.policy.LIVE_FIELDS`, and what `append` raises.
+        """
+        assert self._driver is not None
+        present = set(CAPABILITIES) - {each.capability for each in self._missing}
+        policy, _ = with_fallbacks(policy, present)
+        if fixed := fixed_changes(self.policy, policy):
+            raise ValueError(f"a running log cannot change {', '.join(fixed)}; open it again")
+        if policy.gather_us and self._runner.clock is _no_clock:
+            raise ValueError("a policy with gather_us needs OpenOptions.clock")
+        return self._driver.submit(partial(self._committer.change_policy, policy))
+
     def append_again(self, records: Sequence[Record], context: object = None) -> AppendHandle:
         """Queue exact copies of live batches. A durable copy replaces the original.
 
@@ -318,6 +357,11 @@ class Log:
     def durable(self) -> int:
         """Position up to which the log is durable; byte 0 of the first segment before that exists."""
         return self._committer.head.durable
+
+    @property
+    def bytes_written(self) -> int:
+        """Bytes of all completed writes. Unlike `durable`, it also grows in a buffered log."""
+        return self._runner.bytes_written
 
     @property
     def queued_bytes(self) -> int:

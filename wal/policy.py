@@ -32,7 +32,7 @@ group: everything that gathered (see `gather_us`; 0: while the disk was busy, na
 append is complete when it is durable. record: one record each, even if many wait (the naive log of the
 BookKeeper workshop). buffered: as group, but without the sync. An append is complete when the operating
 system has it, so it survives the end of the process but not a power cut. After a power cut a prefix
-remains, and at least everything up to the last full segment, the last `Log.flush` or the last clean
+remains, and at least everything up to the last full segment, the last `Log.flush`, hard state or clean
 stop, which do sync.
 """
 
@@ -95,7 +95,7 @@ class SyncPolicy:
     """Maximum time that a group gathers, counted from when the disk is free. 0: it does not wait. Then a
     group contains everything that arrived while the disk wrote the previous one."""
     gather_records: int = 0
-    """A group that gathers is written when it has this many records, its maximum. 0: no such limit."""
+    """The batch size: the most writes in a group (`wal.gathering`). A full group does not wait. 0: no limit."""
     gather_bytes: int = 0
     """A group that gathers is written when it has this many bytes. 0: no such limit."""
     sync: SyncCall = "fdatasync"
@@ -135,11 +135,8 @@ class SyncPolicy:
             raise ValueError("gather_records and gather_bytes must not be negative")
         if not 0 <= self.gather_us <= _GATHER_US_MAX:
             raise ValueError(f"gather_us must be between 0 and {_GATHER_US_MAX}")
-        if (self.gather_records or self.gather_bytes) and not self.gather_us:
-            raise ValueError(
-                "gather_records and gather_bytes need gather_us: a group that never fills must be"
-                " written too"
-            )
+        if self.gather_bytes and not self.gather_us:
+            raise ValueError("groups of gather_bytes need gather_us, because one may never fill")
         if self.gather_us and self.commit == "record":
             raise ValueError("commit 'record' gathers nothing: gather_us must be 0")
         if self.gather_us and self.driver == "inline":
@@ -154,11 +151,14 @@ class SyncPolicy:
         return min(self.reserve_bytes, self.segment_bytes // 4) & -_ALIGNMENT
 
     @property
+    def writes_per_sync(self) -> int:
+        """The most writes of the user that share a sync; 0: no limit."""
+        return 1 if self.commit == "record" else self.gather_records
+
+    @property
     def records_per_job(self) -> int:
         """Maximum number of records in one write."""
-        if self.commit == "record":
-            return 1
-        return self.gather_records or self.job_records_max
+        return self.writes_per_sync or self.job_records_max
 
     @property
     def bytes_per_job(self) -> int:
@@ -174,6 +174,19 @@ _CHOICES: Final[Mapping[str, tuple[str, ...]]] = {
     "driver": get_args(DriverName),
     "page_cache": get_args(PageCache),
 }
+
+LIVE_FIELDS: Final = (
+    "commit", "gather_us", "gather_records", "gather_bytes", "job_bytes_max", "job_records_max",
+    "queue_bytes_max", "fill_step_bytes",
+)  # fmt: skip
+"""What a running log can change. The other fields choose its files, threads and system calls when it opens."""
+
+
+def fixed_changes(old: SyncPolicy, new: SyncPolicy) -> list[str]:
+    """Name the fields that differ, and that a running log cannot change."""
+    fixed = (field.name for field in fields(old) if field.name not in LIVE_FIELDS)
+    return [name for name in fixed if getattr(old, name) != getattr(new, name)]
+
 
 # ---- named policies --------------------------------------------------------------------------
 
@@ -229,6 +242,12 @@ def policy_of_text(text: str, base: SyncPolicy | None = None) -> SyncPolicy:
                 f"no log policy {name!r}; named ones are {', '.join(PRESETS)}; or FIELD=VALUE"
             )
     return replace(base, **changes)  # type: ignore[arg-type]  # _value_of gives each field its type
+
+
+def text_of_policy(policy: SyncPolicy) -> str:
+    """Return the text for `policy_of_text`: the fields that differ from the default."""
+    values = ((field, getattr(policy, field.name)) for field in fields(policy))
+    return ",".join(f"{x.name}={value}" for x, value in values if value != x.default) or "natural"
 
 
 def _value_of(base: SyncPolicy, name: str, text: str) -> int | str:

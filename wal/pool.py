@@ -53,7 +53,7 @@ class SparePool:
         self.has_room = True
         self.bytes = 0
         """Size of all spares."""
-        self._policy = policy
+        self.policy = policy
         self._spares: deque[Spare] = deque()
         self._spares_max = self._spares_kept = policy.spare_segments_max if recycles else 0
 
@@ -67,7 +67,7 @@ class SparePool:
         Only whole segments can be released, so small ones return their space sooner. Without room, one
         spare is kept, as the reserve.
         """
-        policy = self._policy
+        policy = self.policy
         self.has_room = room > 0
         share = 1 << (room // SEGMENTS_IN_ROOM).bit_length() >> 1
         self.segment_bytes = min(policy.segment_bytes, max(SEGMENT_BYTES_MIN, share))

@@ -45,7 +45,7 @@ def test_later_words_win_over_earlier_ones() -> None:
         ("speed=9", "no field 'speed'; it has segment_bytes, "),
         ("gather_us=soon", "gather_us: 'soon' is no time"),
         ("io=mmap", r"io: 'mmap' is not one of \('cached', 'direct'\)"),
-        ("gather_records=10", "need gather_us"),
+        ("gather_bytes=10", "need gather_us"),
         ("naive,gather_us=5", "gathers nothing"),
         ("driver=inline,gather_us=5", "gather_us must be 0"),
         ("gather_us=99999999", "between 0 and"),

@@ -15,6 +15,7 @@ from __future__ import annotations
 import errno
 import os
 import threading
+import time
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -143,6 +144,8 @@ class FaultBoard:
         """When a fault last struck, on the clock; -1: never."""
         self.has_lied = False
         """Whether any sync was skipped since the start."""
+        self.sync_delay_us = 0
+        """What every sync takes in addition. It is a property of the disk, so no healing ends it."""
         self._clock = clock
         self._end = end
         self._tell = tell
@@ -161,6 +164,12 @@ class FaultBoard:
             until = self._clock() + fault.for_ms * MS
             self._standing.append(_Standing(fault, until, fault.quota))
             self.armed = True
+
+    def delay_syncs(self, delay_us: int) -> None:
+        """Set `sync_delay_us`. The delays of faults add to it."""
+        with self._changed:
+            self.sync_delay_us = delay_us
+            self.armed = bool(self._standing or delay_us)
 
     def heal(self, number: int = 0) -> list[FaultReport]:
         """End the fault with this number, or with 0 every fault; return the states of those that were active."""
@@ -192,6 +201,8 @@ class FaultBoard:
 
     def before(self, operation: DiskOperation, path: str) -> None:
         """Apply the faults before an operation: it may wait, raise OSError, or end the process."""
+        if operation == "sync" and self.sync_delay_us:
+            time.sleep(self.sync_delay_us / 1e6)
         self._at_point(operation, path, "before")
         for each in self._matching(operation):
             if not self._bite(each, operation, path):
@@ -310,7 +321,7 @@ class FaultBoard:
             each.over = each.over or now >= each.until_ns
         self._over.extend(each for each in self._standing if each.over)
         self._standing = [each for each in self._standing if not each.over]
-        self.armed = bool(self._standing)
+        self.armed = bool(self._standing or self.sync_delay_us)
 
     def _report(self, each: _Standing) -> FaultReport:
         now = self._clock()
