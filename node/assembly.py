@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
+from typing import Final
 
 import msgspec
 
 from node.compression import BatchCompression
-from node.config import APPEND_BATCHES_MAX, ELECTION_MS
+from node.config import APPEND_BATCHES_MAX, ELECTION_MS, NodeConfig
 from node.dlog.service import Dlog, DlogPorts
 from node.engines.directory import EngineDirectory
 from node.kv.commands import as_first_of_term, encode_noop
@@ -34,11 +35,20 @@ from node.raft.types import (
     Term,
 )
 from node.runtime import GroupRuntime
-from node.storage.compaction import CompactionPolicy, CompactionPorts, Compactor
+from node.storage.compaction import (
+    LOG_STATES,
+    LOG_STATES_SMALL,
+    CompactionPolicy,
+    CompactionPorts,
+    Compactor,
+)
 from node.storage.snapshots import SnapshotStore
 from node.storage.transfer import PIECE_BYTES, SnapshotTransfer
-from wal.common.quantities import MS
-from wal.compression import Codec
+from wal.common.quantities import MS, SECOND
+from wal.compression import CODECS, Codec
+
+SNAPSHOT_SEGMENTS: Final = 3
+"""Log segments between two snapshots, at least."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,6 +114,38 @@ class Member:
             timers_only=self.timers_only or (self.elects_as_etcd and group == 0),
             message_batches_max=self.append_batches,
         )
+
+
+def member_of(config: NodeConfig, life: int) -> Member:
+    """Return the member that a process with this configuration is."""
+    return Member(
+        node=NodeId(config.node),
+        voters=tuple(NodeId(voter) for voter in config.voters),
+        seed=config.seed,
+        groups=config.groups,
+        heartbeat_ms=config.timers.heartbeat_ms,
+        election_ms_min=config.timers.election_ms_min,
+        election_ms_max=config.timers.election_ms_max,
+        preferred_leader=NodeId(config.preferred_leader),
+        compaction=CompactionPolicy(
+            SNAPSHOT_SEGMENTS * config.wal.segment_bytes,
+            config.retain_bytes or config.wal.segment_bytes,
+            retain_ns=config.retain_s * SECOND,
+            log_states=LOG_STATES,
+            log_states_small=LOG_STATES_SMALL,
+        ),
+        compression=CODECS[config.compression],
+        noop=encode_noop(config.history_bytes_max, int(config.etcd)),
+        dlog_groups=config.dlog_groups,
+        life=life,
+        announces_commit=config.etcd,
+        pre_vote=config.pre_vote,
+        timers_only=config.slow,
+        append_batches=config.append_batches,
+        hurries=not (config.slow or config.hold),
+        realistic=config.realistic and (config.etcd or config.kafka),
+        elects_as_etcd=config.elects_as_etcd,
+    )
 
 
 class Ports(msgspec.Struct, frozen=True):

@@ -341,6 +341,8 @@ class NodeConfig(NodeSettings):
     data_dir: Path
     entry_options: Mapping[str, EntryOption] = field(default_factory=dict)
     """Options for a program that replaces `python -m node`. raftdeck itself uses none."""
+    sync_delay_us: int = field(default=0, kw_only=True)
+    """Added to every sync of the logs and snapshots, as on a slower disk."""
 
     def __post_init__(self) -> None:
         """Check every field. Raises `ConfigError` for the first wrong one."""
@@ -352,6 +354,7 @@ class NodeConfig(NodeSettings):
             )
         check_members(self.voters, self.nodes_max)
         _require_int("node", self.node, 1, NODE_NUMBER_MAX)
+        _require_int("sync_delay_us", self.sync_delay_us, 0, 1000 * TIMER_MS_MAX)
         self.check()
         for name, path in (("run_dir", self.run_dir), ("data_dir", self.data_dir)):
             if not path.is_absolute():
@@ -381,6 +384,8 @@ class NodeConfig(NodeSettings):
             "data_dir": str(self.data_dir),
             "entry_options": dict(self.entry_options),
         }
+        if not self.sync_delay_us:
+            del document["sync_delay_us"]  # earlier releases refuse unknown keys
         return json.dumps(document, indent=2, sort_keys=True) + "\n"
 
     @classmethod

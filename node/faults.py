@@ -128,6 +128,7 @@ class DiskState(msgspec.Struct, frozen=True):
     """When a fault last struck (monotonic); -1: never."""
     unsynced: int = 0
     """Bytes that a power cut would lose; 0 without power-loss mode."""
+    sync_delay_us: int = 0
 
 
 class DiskFaults:
@@ -139,6 +140,7 @@ class DiskFaults:
         self._disk = disk
         self._cache = WriteBackFilesystem(disk) if config.power_loss else None
         self._board = FaultBoard(time.monotonic_ns, _end, lambda text: say(f"disk fault: {text}"))
+        self._board.delay_syncs(config.sync_delay_us)
         self.filesystem = FaultFilesystem(self._cache or disk, self._board)
 
     def state(self) -> DiskState:
@@ -148,6 +150,7 @@ class DiskFaults:
             self._board.bites,
             self._board.bit_ns,
             0 if self._cache is None else self._cache.unsynced_bytes,
+            self._board.sync_delay_us,
         )
 
     def write_back(self) -> None:

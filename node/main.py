@@ -116,8 +116,8 @@ def run(config: NodeConfig, parsed: argparse.Namespace, disk: DiskFaults) -> int
                 raise StartError(NodeExit.CORRUPT_LOG, f"{error}; {guard.remedy}") from None
             if code is not None:
                 return code
-            say("the disk is full: restarting, to drop unacknowledged writes that do not fit")
-            signals.process = None
+            assert signals.process is not None
+            config, signals.process = signals.process.tuner.config, None
             gc.unfreeze()
             gc.collect()
     finally:
@@ -182,7 +182,7 @@ def _run_guarded(
             guard,
             recovery_ns=recovery_ns,
         )
-        _report_recovery(recovered)
+        _report_recovery(recovered, config)
         with _starting(config):
             process = NodeProcess(config, start, (log, recovered), wake)
         signals.pass_to(process)
@@ -312,12 +312,13 @@ def _count_start(path: Path, incarnation: int) -> None:
         sync(file.fileno())
 
 
-def _report_recovery(recovered: Recovered) -> None:
+def _report_recovery(recovered: Recovered, config: NodeConfig) -> None:
     if recovered.torn is not None:
         torn = recovered.torn
+        safe = "synced" if config.wal.commit == "buffered" else "acknowledged"
         say(
             f"torn tail: {torn.bytes} bytes cut at segment {torn.position >> 32:08d}, byte"
-            f" {torn.position & 0xFFFF_FFFF} ({torn.reason}); nothing acknowledged was in it"
+            f" {torn.position & 0xFFFF_FFFF} ({torn.reason}); nothing {safe} was in it"
         )
     if not recovered.number:
         say(f"first start: began a new, empty log; pid {os.getpid()}")

@@ -28,10 +28,11 @@ import msgspec
 from msgspec.structs import replace
 
 from node.compression import BatchCompression
+from node.lanes.backlog import SYNCS_AHEAD
 from node.lanes.client_wire import DlogRequest, Request, RequestError, WriteRequest
 from node.lanes.pacer import IsCrossing, never_crossing
 from node.lanes.ring import MessageRing
-from node.limits import LATE_MESSAGES_MAX, LATE_TURN_NS
+from node.limits import BATCH_ENTRIES_MAX, LATE_MESSAGES_MAX, LATE_TURN_NS
 from node.ports import Clock, GroupWrite, LogStore, Transport
 from node.pulse import Pulse, leads_quiescent
 from node.raft.core import Core
@@ -136,6 +137,7 @@ class MultiRaft:
         self._memberships: dict[GroupId, Membership] = {}
         """The membership of each group, as `pulse` knows it."""
         self._applied_last = GroupId(-1)
+        self._has_limited = False
         self._ring = MessageRing(clock.now_ns)
         """Nobody reads this one; see `note_in`."""
         self.dropped = 0
@@ -146,6 +148,14 @@ class MultiRaft:
         self._ring = ring
         for group in self.groups.values():
             group.core.remark_in(ring.remarks)
+
+    def limit_batches(self, writes_max: int) -> None:
+        """Put at most so many writes of clients into each new batch; 0: no limit."""
+        self._has_limited |= writes_max > 0
+        for number in range(self.key_groups):
+            group = self.groups[GroupId(number)]
+            group.writes_max = min(writes_max, BATCH_ENTRIES_MAX)
+            group.writes_ahead = writes_max * max(1, SYNCS_AHEAD // self.key_groups)
 
     def start_group(self, number: GroupId) -> GroupRuntime | None:
         """Return a group. If it is `unused`, it begins now."""
@@ -268,6 +278,8 @@ class MultiRaft:
             if core.quiescent and group.needs_core:
                 core.wake(now)
             group.propose_gathered(now)
+            if self._has_limited:
+                group.propose_backlog(now)
             group.fail_lost()
         if self.snapshot_transfer is not None and self.snapshot_transfer.fetch is not None:
             self._install_fetched(self.snapshot_transfer, now)

@@ -15,7 +15,8 @@ from typing import Any, Final
 import msgspec
 import zmq
 
-from node.assembly import Member, Ports, assemble
+from node.assembly import SNAPSHOT_SEGMENTS as SNAPSHOT_SEGMENTS  # noqa: PLC0414 - its earlier home
+from node.assembly import Ports, assemble, member_of
 from node.by_hand import HandControl
 from node.config import (
     DISK_ENGINES,
@@ -37,7 +38,6 @@ from node.engines.protocol import EngineError
 from node.exits import NodeExit, StartError
 from node.fault_rules import read_rules
 from node.faults import DiskFaults, FaultError
-from node.kv.commands import encode_noop
 from node.lanes.admin import AdminError, AdminLane
 from node.lanes.admission import CLIENTS_SHARE, PEERS_SHARE, Admission
 from node.lanes.codec import Sender
@@ -52,6 +52,7 @@ from node.limits import (
     PEER_FRAME_BYTES_MAX,
 )
 from node.raft.cause import Reason
+from node.raft.follower import LostCommitError
 from node.raft.messages import Message
 from node.raft.types import GroupId, NodeId, Role
 from node.relief import Relief
@@ -61,18 +62,15 @@ from node.status.entries import NewestEntries
 from node.status.metrics import GroupSnapshot
 from node.status.status import StatusSource, group_row, row_key, snapshot
 from node.status.wire import RowTable, encode_status
-from node.storage.compaction import LOG_STATES, LOG_STATES_SMALL, CompactionPolicy
 from node.storage.guard import LogGuard
 from node.storage.snapshots import SNAPSHOT_DIRECTORY, OperationThread, SnapshotStore
 from node.storage.store import WalStore, stored_groups
+from node.tuning import Tuner
 from node.waiter import Waiter
 from wal import Log, LogIdentity, Recovered, SegmentIO, checksum
-from wal.common.quantities import MS, SECOND
+from wal.common.quantities import MS
 from wal.common.system.waiting import Wake
-from wal.compression import CODECS
 
-SNAPSHOT_SEGMENTS: Final = 3
-"""Log segments between two snapshots, at least."""
 _WAIT_S_MAX: Final = 1.0
 _WRONG_CLOCK_S: Final = 0.005
 """A clock with a fault does not tell how long to wait, so the node looks at it this often."""
@@ -110,19 +108,15 @@ class NodeProcess:
         self._life = life_number(time.time_ns())
         me = Sender(config.cluster_id_bytes, NodeId(config.node), self._life)
         self._wake = wake
-        self._stopping = False
+        self._stopping = self._orphaned = self._has_diverged = False
         self._drain: Drain | None = None
-        self._orphaned = False
         log, recovered = opened
         self._recovered = recovered
         self._store = WalStore(log, recovered, wake, start.guard.reached)
         self._peers: tuple[NodeId, ...] = ()
         self._monitored = 0
         """How many monitors of connections the waiter knows."""
-        self._retry_at = 0
-        self._tell_at = 0
-        self._stalls_told = 0
-        self._failed_told = 0
+        self._retry_at = self._tell_at = self._stalls_told = self._failed_told = 0
         self._fetch_told = self._damage_told = ""
         self._entries = NewestEntries(self._store)
         self._status_rows = RowTable(row_key, self._group_row)
@@ -145,6 +139,7 @@ class NodeProcess:
                 "fault": self._fault,
                 "rules": self._rules,
                 "hand": lambda args, _: self._hand.serve(args),
+                "tune": lambda args, _: self.tuner.tune(args),
                 "members": self._members,
                 "transfer": self._transfer,
                 "stay": self._stay,
@@ -157,9 +152,11 @@ class NodeProcess:
             self._engines = [EngineDirectory(config, group, say) for group in on_disk]
             self._dlog = DlogDirectory(config, start.disk.filesystem, self._store, wake)
             opening.callback(self._dlog.abort)
-            member = _member(config, self._life)
+            member = member_of(config, self._life)
             self._node = assemble(member, stored_groups(recovered), self._ports())
             self._node.note_in(self._transport.ring)
+            self._node.limit_batches(config.wal.writes_per_sync)
+            self.tuner: Tuner = Tuner(config, self._node, log, self._dlog, start.disk)
             self._relief = self._make_relief()
             self._groups_in_turn = cycle(map(GroupId, range(config.groups + config.dlog_groups)))
             self._waiter = self._make_waiter()
@@ -202,8 +199,9 @@ class NodeProcess:
 
     @property
     def restarts(self) -> bool:
-        """Whether the node must start again after `run` (`node.relief`)."""
-        return self._relief.needs_restart and not (self._stopping or self._orphaned)
+        """Whether the node must start again after `run` (`node.relief`, `_forget_state`)."""
+        needs_restart = self._relief.needs_restart or self._has_diverged
+        return needs_restart and not (self._stopping or self._orphaned)
 
     def run(self) -> NodeExit:
         """Run turns until the node stops or `restarts`, or the log fails. Return the exit code."""
@@ -213,6 +211,8 @@ class NodeProcess:
             self._dlog.close()
             for engine in self._engines:
                 engine.close()
+        except LostCommitError as error:
+            self._forget_state(error)
         except EngineError as error:
             for engine in self._engines:
                 engine.fail()
@@ -220,6 +220,21 @@ class NodeProcess:
                 f"{error}; check the disk. The next start rebuilds the engine"
             ) from None
         return NodeExit.CLEAN
+
+    def _forget_state(self, error: LostCommitError) -> None:
+        """Prepare a restart from the snapshot, after which the leader can overwrite the lost entries."""
+        if error.is_in_snapshot:
+            raise StartError(
+                NodeExit.CORRUPT_LOG,
+                f"{error}; its snapshot has writes that the others had not synced, so replace it:"
+                f" raftdeck node replace n{self._config.node}",
+            )
+        say(f"{error}: restarting, to forget the writes that the others had not synced")
+        self._has_diverged = True
+        self._dlog.close()
+        for engine in self._engines:
+            engine.clear("it has writes that the cluster has lost")
+            engine.close()
 
     def _run_turns(self) -> None:
         node, clients, admin, transport = self._node, self._clients, self._admin, self._transport
@@ -242,6 +257,9 @@ class NodeProcess:
                 self._tell_failed_fetch()
                 self._relief.look(now)
                 if self.restarts:
+                    say(
+                        "the disk is full: restarting, to drop unacknowledged writes that do not fit"
+                    )
                     return
             if clock.now_ns() >= due:
                 ready |= _LANE_NAMES  # read all sockets before a timer counts as expired
@@ -568,34 +586,3 @@ class NodeProcess:
 
 def _monitor_name(peer: NodeId) -> str:
     return f"monitor {peer}"
-
-
-def _member(config: NodeConfig, life: int) -> Member:
-    return Member(
-        node=NodeId(config.node),
-        voters=tuple(NodeId(voter) for voter in config.voters),
-        seed=config.seed,
-        groups=config.groups,
-        heartbeat_ms=config.timers.heartbeat_ms,
-        election_ms_min=config.timers.election_ms_min,
-        election_ms_max=config.timers.election_ms_max,
-        preferred_leader=NodeId(config.preferred_leader),
-        compaction=CompactionPolicy(
-            SNAPSHOT_SEGMENTS * config.wal.segment_bytes,
-            config.retain_bytes or config.wal.segment_bytes,
-            retain_ns=config.retain_s * SECOND,
-            log_states=LOG_STATES,
-            log_states_small=LOG_STATES_SMALL,
-        ),
-        compression=CODECS[config.compression],
-        noop=encode_noop(config.history_bytes_max, int(config.etcd)),
-        dlog_groups=config.dlog_groups,
-        life=life,
-        announces_commit=config.etcd,
-        pre_vote=config.pre_vote,
-        timers_only=config.slow,
-        append_batches=config.append_batches,
-        hurries=not (config.slow or config.hold),
-        realistic=config.realistic and (config.etcd or config.kafka),
-        elects_as_etcd=config.elects_as_etcd,
-    )

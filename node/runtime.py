@@ -25,6 +25,7 @@ from node.kv.commands import (
     frees_space,
 )
 from node.kv.outcomes import Outcomes
+from node.lanes.backlog import Backlog, Piece, Queued, completed
 from node.lanes.client_wire import (
     Consistency,
     ReadRequest,
@@ -70,6 +71,8 @@ class _Waiting(msgspec.Struct, frozen=True):
     term: Term
     requests: tuple[tuple[bytes, int, int, WriteKey | None], ...]
     writes: Writes
+    pieces: Sequence[Piece] = ()
+    """In place of `requests`, for a batch from the backlog."""
 
 
 class GroupRuntime:
@@ -108,6 +111,9 @@ class GroupRuntime:
         """Only group 0 parks reads, because etcd's model needs a cluster with one group."""
         self.say: Callable[[str], None] = lambda _: None
         """Writes a line for people into the node's log file."""
+        self.writes_max = self.writes_ahead = 0
+        """The most writes in a batch, and in all that wait for disks (`node.lanes.backlog`); 0: no limit."""
+        self._backlog = Backlog()
         self._skipped = 0
         self._store = store
         self._replies = replies
@@ -222,6 +228,10 @@ class GroupRuntime:
             self._refuse(request.client, request.request_id, status, text)
             return
         self.attention[self._group] = self
+        if self.writes_max or self._backlog.clients:
+            key = self._retries.expect(request, bytes_min=0)
+            self._backlog.add(Queued(request, key, self.meter.clock()))
+            return
         if not self._gathered:
             self._gathered_ns = self.meter.clock()
         self._gathered.append(request)
@@ -298,6 +308,24 @@ class GroupRuntime:
         if part:
             self._propose(part, now)
 
+    def propose_backlog(self, now: int) -> None:
+        """Build batches of `writes_max` writes, as far as the disks have caught up."""
+        core, backlog = self.core, self._backlog
+        if core.leadership is None:
+            for queued in backlog.clear() if core.leader != NO_NODE else ():
+                self._refuse_queued(queued)
+            return
+        core.leadership.window_entries = 2 * self.writes_ahead
+        end = min(core.commit, core.durable_index) + self.writes_ahead
+        while backlog.clients and not core.hands_over:
+            if self.writes_max and core.log.last_index >= end:
+                return
+            self._note_leadership(now)
+            if pieces := backlog.take(self.writes_max or BATCH_ENTRIES_MAX):
+                base = self._append([(part.count, part.body) for _, part in pieces], now)
+                writes = writes_of([part for _, part in pieces], pieces[0].whole.arrived_ns)
+                self._waiting[base] = _Waiting(core.term, (), writes, pieces)
+
     def _propose(self, requests: Sequence[WriteRequest], now: int) -> None:
         base = self._append([(request.count, request.body) for request in requests], now)
         waiting = tuple(
@@ -323,8 +351,10 @@ class GroupRuntime:
             share = store.delete_bytes_max
             if length > share or not frees_space(request.body, request.count):
                 return Status.DISK_FULL
-        size = self._gathered_bytes + length
-        waiting = self._gathered_bytes + self.core.uncommitted_bytes
+        if self.writes_max and self._backlog.is_full(request.client, self.writes_max):
+            return Status.BUSY
+        held = self._gathered_bytes + self._backlog.bytes
+        size, waiting = held + length, held + self.core.uncommitted_bytes
         if waiting and waiting + length > share:
             return Status.BUSY  # all nodes may share the disk, and each writes the batch once
         if not self.core.accepts(size) or store.queued_bytes + size > QUEUED_BYTES_MAX:
@@ -421,7 +451,8 @@ class GroupRuntime:
     def needs_core(self) -> bool:
         """Whether there are client requests or leases that need a group that is not quiescent."""
         keeps_time = self._has_leases and self.core.role is Role.LEADER
-        return keeps_time or bool(self._gathered or self._reads or self._own_reads)
+        writes = self._gathered or self._backlog.clients
+        return keeps_time or bool(writes or self._reads or self._own_reads)
 
     @property
     def has_backlog(self) -> bool:
@@ -456,14 +487,25 @@ class GroupRuntime:
 
     def _answer_lost(self, waiting: _Waiting) -> None:
         for client, request_id, _, key in waiting.requests:
-            self._refuse(client, request_id, Status.LEAD_LOST)
-            for retry in self._retries.take(key) if key else ():
-                self._refuse(*retry, Status.LEAD_LOST)
+            self._refuse_write(client, request_id, key, Status.LEAD_LOST)
+        for piece in waiting.pieces:
+            self._refuse_queued(piece.whole)
+
+    def _refuse_queued(self, queued: Queued) -> None:
+        if not queued.is_refused:
+            queued.is_refused, request = True, queued.request
+            self._refuse_write(request.client, request.request_id, queued.key, queued.refusal)
+
+    def _refuse_write(self, client: bytes, number: int, key: WriteKey | None, why: Status) -> None:
+        for attempt in ((client, number), *(self._retries.take(key) if key else ())):
+            self._refuse(*attempt, why)
 
     def _answer_batch(self, waiting: _Waiting, outcomes: Outcomes) -> None:
         self.meter.acknowledge(waiting.writes)
         parts = outcomes.split([count for _, _, count, _ in waiting.requests])
-        for (client, request_id, count, key), part in zip(waiting.requests, parts, strict=True):
+        answers = zip(waiting.requests, parts, strict=True)
+        for asked, part in completed(waiting.pieces, outcomes) if waiting.pieces else answers:
+            client, request_id, count, key = asked
             self.entries_acked += count
             self._replies.reply(client, encode_write_reply(self._origin(request_id), part))
             for again, its_id in self._retries.take(key) if key else ():

@@ -34,6 +34,7 @@ from cluster.system.exits import (
 )
 from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.knobs import TUNED, Knobs
+from wal.policy import fixed_changes
 
 HEALTHY_TIMEOUT_S: Final = 30.0
 """How long a rolling restart waits until all nodes are healthy again."""
@@ -70,7 +71,8 @@ class Tuning:
     @property
     def settings(self) -> dict[str, Any]:
         """What a node's configuration must have, in place of what the cluster began with."""
-        return {name: getattr(self._operations.spec, name) for name in _SETTINGS}
+        shared = {name: getattr(self._operations.spec, name) for name in _SETTINGS}
+        return shared | {"sync_delay_us": round(self._knobs.sync_ms * 1000)}
 
     def step(self) -> None:
         """Keep the load's process running, and go on with the requests to nodes. Called once per turn."""
@@ -113,7 +115,7 @@ class Tuning:
             _check_restart(frame, fixed, args)
         if after.nodes != before.nodes:
             self._resize(frame, after.nodes)
-        is_new = spec != self._operations.spec
+        is_new = spec != self._operations.spec or after.sync_ms != before.sync_ms
         self._adopt(before, after, by)
         if fixed:
             yield from self._restart_or_undo(before, by)
@@ -135,8 +137,6 @@ class Tuning:
                 f"batch wait and sync time would delay each vote by {knobs.wait_ms + knobs.sync_ms:g} ms, so"
                 f" elections would fail; stay below the election timeout of {timeout_ms} ms (up --election-ms-min)"
             )
-        if knobs.sync_ms:
-            raise UsageError("sync time: the nodes cannot change it yet")
         if knobs.compression != "none":
             require_extra("compression", "lz4" if knobs.compression == "lz4" else "zstandard")
         return replace(
@@ -191,12 +191,13 @@ class Tuning:
         request = {
             "wal": asdict(spec.wal),
             "compression": spec.compression,
+            "sync_delay_us": self.settings["sync_delay_us"],
         }
         while process.lives(life):
             if process.state is not ProcessState.FROZEN:
                 with contextlib.suppress(CommandError):  # it still reads its log, or has just ended
-                    yield from self._operations.asked(node, "tune", request)
-                    return
+                    if (yield from self._operations.asked(node, "tune", request)):
+                        return
             yield from _pause()
 
     # --- rolling restart --------------------------------------------------------------
@@ -240,8 +241,7 @@ class Tuning:
 
 def _fixed_changes(old: ClusterSpec, new: ClusterSpec) -> list[str]:
     """Name the differences that a running node cannot take over."""
-    fields = [name for name, value in asdict(new.wal).items() if value != getattr(old.wal, name)]
-    fixed = fields + ["compression"] * (old.compression != new.compression)
+    fixed = fixed_changes(old.wal, new.wal)
     return fixed + [KNOBS["power_loss"].label] * (old.power_loss != new.power_loss)
 
 

@@ -30,6 +30,8 @@ class DlogDirectory:
     ) -> None:
         """Open the log if there was one. Raises StartError, and what `Log.open` raises."""
         self._config, self._filesystem, self._disk, self._wake = config, filesystem, disk, wake
+        self.policy = config.wal
+        """With which the log opens. That may be long after the start."""
         self._path = config.data_dir / DLOG_DIRECTORY
         self._guarded = config.data_dir.with_suffix(f".{DLOG_DIRECTORY}")
         self._guard: LogGuard | None = None
@@ -59,7 +61,10 @@ class DlogDirectory:
         require_known_format(self._path, FORMAT)
         guard = self._guard = self._guard or LogGuard(self._guarded)
         options = OpenOptions(
-            config.wal, clock=time.monotonic_ns, recovery=config.recovery, known_end=guard.known_end
+            self.policy,
+            clock=time.monotonic_ns,
+            recovery=config.recovery,
+            known_end=guard.known_end,
         )
         identity = LogIdentity(config.cluster_id_bytes, config.node)
         log, recovered = Log.open(self._filesystem, str(self._path), identity, options)

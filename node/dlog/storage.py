@@ -149,7 +149,7 @@ class Storage:
         header = RecordHeader(Kind.BATCH, _BATCHES, 1, head.epoch, index, 0, head.size, head.crc)
         last = record_of(RecordHeader(Kind.BATCH, _BATCHES, 1, 0, index + 1), pack(head))
         context = partial(self._written, head, index, durable)
-        self.log.append([Record(header.pack(), batch.payload), last], context)
+        self.log.append_as_one([Record(header.pack(), batch.payload), last], context)
         return durable
 
     def _written(self, head: Head, index: int, durable: Later[None], handle: AppendHandle) -> None:

@@ -1,7 +1,7 @@
 """Lets the retry of a large write wait for the batch that already has it. Pure.
 
 A client repeats a write after 250 ms. Its session makes a second entry harmless, but on a narrow link each copy
-would take as long as the first, and delay all later writes.
+would take as long as the first, and delay all later writes. The same holds for any write in a `Backlog`.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import deque
 from typing import Final
 
-from node.kv.commands import unpack_header
+from node.kv.commands import ENTRY_HEADER_BYTES, unpack_header
 from node.lanes.client_wire import WriteRequest
 from node.limits import KIB
 from node.raft.types import Buffer
@@ -23,9 +23,9 @@ WriteKey = tuple[int, int, int]
 """Session, first sequence number and count."""
 
 
-def _key_of(request: WriteRequest) -> WriteKey | None:
+def _key_of(request: WriteRequest, bytes_min: int = 0) -> WriteKey | None:
     start = 4 * request.count
-    if len(request.body) - start < LARGE_BYTES:
+    if len(request.body) - start < (bytes_min or ENTRY_HEADER_BYTES):
         return None
     _, _, _, _, session, seq, _ = unpack_header(request.body, start)
     return (session, seq, request.count) if session else None
@@ -37,9 +37,9 @@ class Retries:
     def __init__(self) -> None:
         self.pending: dict[WriteKey, tuple[Buffer, deque[tuple[bytes, int]]]] = {}
 
-    def expect(self, request: WriteRequest) -> WriteKey | None:
+    def expect(self, request: WriteRequest, *, bytes_min: int = LARGE_BYTES) -> WriteKey | None:
         """Note a proposed write. If this returns a key, the caller must `take` it with the answer."""
-        key = _key_of(request)
+        key = _key_of(request, bytes_min)
         if key is None or key in self.pending:
             return None
         self.pending[key] = request.body, deque(maxlen=_RETRIES_MAX)

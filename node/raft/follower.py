@@ -31,6 +31,16 @@ from node.raft.types import (
 from node.raft.voter import Voter
 
 
+class LostCommitError(AssertionError):
+    """The leader lacks an entry that is committed here. Only disks that lose acknowledged writes cause that."""
+
+    def __init__(self, group: int, index: int, *, is_in_snapshot: bool) -> None:
+        super().__init__(
+            f"group {group}: the cluster has lost entry {index}, which this node holds as committed"
+        )
+        self.is_in_snapshot = is_in_snapshot
+
+
 class Accepted(msgspec.Struct, frozen=True):
     """Our log matches the leader's at the previous entry.
 
@@ -214,8 +224,21 @@ class Follower(Voter):
         super()._enter_term(term, vote)
         self._verified = NO_INDEX
 
+    def _check_committed(self, first: int, last: int, term: Term) -> None:
+        """Raise if the leader's entries from `first` to `last`, of `term`, contradict committed ones."""
+        if not 0 < first <= self.commit:
+            return
+        own = self.log.term_at(Index(min(last, self.commit)))
+        if term > self.log.start.term if own is None else term != own:
+            is_in_snapshot = first <= self.log.snapshot.index
+            raise LostCommitError(self.config.group, first, is_in_snapshot=is_in_snapshot)
+
     def _on_append(self, message: Append, now: int) -> None:
         self._change_role(Event.LEADER_HEARD, now, message.sender)
+        if self._verified < self.commit:
+            self._check_committed(message.prev_index, message.prev_index, message.prev_term)
+            for meta in (x.meta for x in message.batches if isinstance(x, Batch)):
+                self._check_committed(meta.base_index, meta.last_index, meta.term)
         outcome = judge_append(self.log, self.commit, message)
         if outcome is None:
             return
@@ -241,6 +264,7 @@ class Follower(Voter):
         """Take a snapshot that the leader offers, unless we have all its entries already."""
         self._change_role(Event.LEADER_HEARD, now, message.sender)
         index = message.index
+        self._check_committed(index, index, message.last_term)
         if index > self.commit and not self.log.matches(index, message.last_term):
             self._outbox.offer = message
             return

@@ -83,6 +83,8 @@ class Leadership:
         self.reads = PendingReads(life=config.life)
         self.set_membership(membership, Index(log.last_index + 1))
         self.uncommitted_bytes = log.bytes_after(commit)
+        self.window_entries = 0
+        """The most entries in flight to a follower whose log syncs only a few at a time; 0: no limit."""
         self.offer = QuiescenceOffer()
         self.transfer: Transfer | None = None
         """The running transfer of this leadership to another node."""
@@ -347,6 +349,11 @@ class Leadership:
             batches = log.batches_from(
                 progress.next, config.message_bytes_max, config.message_batches_max
             )
+            if self.window_entries:
+                start = progress.match if progress.inflight else progress.next - 1
+                batches = tuple(x for x in batches if x.base_index <= start + self.window_entries)
+                if not batches:
+                    return
             self._send_append(peer, Index(progress.next - 1), batches, commit)
             progress.sent(batches[-1].last_index, sum(map(_size_of, batches)))
 

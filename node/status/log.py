@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Protocol
 
 from node.faults import DiskState
 from node.status.metrics import WalSnapshot
+from wal.policy import text_of_policy
 
 if TYPE_CHECKING:
     from wal import Log, Recovered
@@ -59,4 +60,6 @@ def log_snapshot(
         fault_bites=disk.bites,
         fault_bit_ns=-1 if disk.bit_ns < 0 else disk.bit_ns - started_ns,
         unsynced_bytes=disk.unsynced,
+        policy=text_of_policy(store.log.policy),
+        sync_delay_us=disk.sync_delay_us,
     )

@@ -279,6 +279,9 @@ class WalSnapshot:
     """How long entries have waited for the disk, without any progress."""
     fsync_ns: int = 0
     """The sum of all times in `sync_latency_us`."""
+    policy: str = ""
+    """The policy in force, as `up --wal` takes it."""
+    sync_delay_us: int = 0
 
     @property
     def entries_per_fsync(self) -> float | None:

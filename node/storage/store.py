@@ -211,7 +211,7 @@ class WalStore:
         self._space = Space(0, 0)
         self._room = 0
         self.working = WorkingSpace()
-        self._look_at = self._durable = self._moved_at = 0
+        self._look_at = self._written = self._moved_at = 0
         self.stalled_ns = 0
         """How long entries have waited for the disk, without any progress."""
         self.look_at_disk(0)
@@ -225,9 +225,9 @@ class WalStore:
 
     def look_at_disk(self, now: int) -> None:
         """See `LogStore.look_at_disk`."""
-        durable = self._log.durable
-        if durable != self._durable or not self._log.queued_bytes or not self._moved_at:
-            self._durable, self._moved_at = durable, now
+        written = self._log.bytes_written
+        if written != self._written or not self._log.queued_bytes or not self._moved_at:
+            self._written, self._moved_at = written, now
         self.stalled_ns = now - self._moved_at
         if now < self._look_at:
             return

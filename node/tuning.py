@@ -1,0 +1,50 @@
+"""The admin verb `tune`: changes the policy, the compression and the sync time of a running node."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+from node.config import ConfigError, NodeConfig, policy_from
+from node.dlog.directory import DlogDirectory
+from node.faults import DiskFaults
+from node.lanes.admin import AdminError
+from node.multiraft import MultiRaft
+from wal import AppendHandle, Log, WalError
+from wal.compression import CODECS, require
+
+_TYPES = {"wal": dict, "compression": str, "sync_delay_us": int}
+
+
+@dataclass(slots=True)
+class Tuner:
+    """Keeps the configuration in force. Main thread."""
+
+    config: NodeConfig
+    node: MultiRaft
+    log: Log
+    dlog: DlogDirectory
+    disk: DiskFaults
+    _flushes: list[AppendHandle] = field(default_factory=list)
+
+    def tune(self, args: Mapping[str, Any]) -> bool:
+        """Apply the settings. Return False, and expect the request again, while acknowledged writes are unsynced."""
+        for name, value in args.items():
+            if type(value) is not _TYPES.get(name):
+                raise AdminError(f"tune: {name!r:.40} is unknown, or its value has the wrong type")
+        try:
+            policy = policy_from(args["wal"]) if "wal" in args else self.config.wal
+            config = replace(self.config, **{**args, "wal": policy})
+            require(CODECS[config.compression])
+            if policy != self.config.wal:
+                flushes = [x.change_policy(policy) for x in (self.log, self.dlog.log) if x]
+                if self.config.wal.commit == "buffered":
+                    self._flushes = flushes
+        except (ConfigError, ValueError, WalError) as error:
+            raise AdminError(f"tune: {error}") from None
+        self.config, self.dlog.policy = config, policy
+        self.node.limit_batches(policy.writes_per_sync)
+        self.node.compression.codec = CODECS[config.compression]
+        self.disk.filesystem.board.delay_syncs(config.sync_delay_us)
+        return all(flush.durable for flush in self._flushes)
