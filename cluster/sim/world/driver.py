@@ -213,11 +213,13 @@ class HeapDriver:
             self._stalled = True
             return
         if self._job is None:
-            self._job = self._runner.committer.next_job()
+            self._job = self._runner.committer.next_job(self._heap.now)
             self._place = 0
             self._began = self._heap.now
             if self._job is None:
                 self._busy = False
+                if (wake_at_ns := self._runner.committer.wake_at_ns or 0) > self._heap.now:
+                    self._heap.after(wake_at_ns - self._heap.now, self._wake)
                 return
         operations = self._job.operations
         try:
@@ -247,7 +249,7 @@ class HeapDriver:
         runner = self._runner
         if failure is None:
             runner.count([job], job.syncs, self._heap.now - self._began)
-            self._observer.synced(len(job.handles))
+            self._observer.synced(job.frames)
         handles = runner.finish(job, failure)
         for handle in handles:
             handle.wake_waiter()

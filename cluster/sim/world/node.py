@@ -47,8 +47,10 @@ from wal import (
     Log,
     LogIdentity,
     OpenOptions,
+    PoisonedLogError,
     Recovered,
     SegmentIO,
+    SyncPolicy,
 )
 from wal.common.quantities import MS
 from wal.driver import OnComplete
@@ -177,6 +179,7 @@ class SimNode:
         self.retired = False
         """Whether the node was removed from the cluster and stopped for good."""
         self.times = replace(world.plan.disk)
+        self.policy = world.plan.policy
         self.up = False
         self.paused = False
         self.incarnation = 0
@@ -247,7 +250,6 @@ class SimNode:
         False if the disk failed, the power failed after `fuse` operations, or the node is `out`.
         """
         assert not self.up
-        plan = self._world.plan
         self.incarnation += 1
         started_at = self.clock.wall_ns() + self.incarnation * MS  # here a start takes no time
         self._sender = Sender(CLUSTER_ID, self.node, life_number(started_at))
@@ -256,9 +258,7 @@ class SimNode:
         kept = self.disk.kept
         # Any log is accepted: no fault puts back an older copy of a single node.
         known_end = int(_COUNTED in kept)
-        options = OpenOptions(
-            plan.policy, partial(self._make_driver, self), self._draw_uid, known_end=known_end
-        )
+        options = self._options(self, known_end)
         try:
             text = kept.get(IDENTITY_FILE)
             identity.recognise(
@@ -321,11 +321,27 @@ class SimNode:
         multi = self._build(member, stored_groups(found), ports)
         for number in list(multi.unused):  # the invariants watch all groups from their beginning
             multi.start_group(number)
+        multi.limit_batches(self.policy.writes_per_sync)
         return multi
 
+    def _options(self, observer: StorageObserver, known_end: int = 0) -> OpenOptions:
+        driver, heap = partial(self._make_driver, observer), self._heap
+        return OpenOptions(
+            self.policy, driver, self._draw_uid, clock=lambda: heap.now, known_end=known_end
+        )
+
+    def change_policy(self, policy: SyncPolicy) -> None:
+        """Use another policy, now and after a restart."""
+        self.policy = policy
+        if self.up:
+            for owner in filter(None, (self.store, self.records)):
+                with contextlib.suppress(PoisonedLogError):  # the node ends in its next turn
+                    owner.log.change_policy(policy)
+            self.multi.limit_batches(policy.writes_per_sync)
+            self._wake()
+
     def _open_records(self) -> DlogPorts:
-        make_driver = partial(self._make_driver, Unwatched(self.wrote))
-        options = OpenOptions(self._world.plan.policy, make_driver, self._draw_uid)
+        options = self._options(Unwatched(self.wrote))
         opened = Log.open(self.disk, DLOG_DIRECTORY, LogIdentity(CLUSTER_ID, self.node), options)
         self.records = Storage(opened, self.store, self._wake)
         return DlogPorts(lambda: self.records, lambda: self.clock.now_ns() // MS, self.life)

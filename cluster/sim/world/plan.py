@@ -8,6 +8,7 @@ from typing import Literal, get_args
 
 from cluster.sim.world.driver import DiskTimes
 from cluster.sim.world.network import LinkProfile
+from cluster.sim.world.policies import PolicyChange, draw_policy_changes
 from cluster.sim.world.schedule import (
     ALL_KINDS,
     CLOCKS,
@@ -28,14 +29,16 @@ from wal.compression import Codec
 from wal.faults.draws import Stream
 from wal.policy import Prepare
 
-Profile = Literal["lite", "swarm", "soak", "dlog", "transactions", "settings", "failover"]
+Profile = Literal[
+    "lite", "swarm", "soak", "dlog", "transactions", "settings", "failover", "policies"
+]
 DEFAULT_PROFILE: Profile = "lite"
 PROFILES: tuple[Profile, ...] = get_args(Profile)
 """lite: five nodes and eight virtual seconds, every kind of fault. swarm: sizes, latencies and the
 kinds of faults themselves are drawn. soak: a minute of many faults. dlog: producers and consumers of a
 distributed log, instead of clients of the map. transactions: the same in transactions, and Percolator.
 settings: a log whose settings and members change while group 0 lags. failover: three nodes that lose
-one leader after the other."""
+one leader after the other. policies: swarm or dlog, while the nodes change their sync policies."""
 
 
 _SEGMENT_BYTES = 64 << 10
@@ -114,6 +117,7 @@ class Plan:
     """Whether one more client holds leases of keys (`cluster.sim.world.holder`). It needs one group."""
     log_settings: bool = field(default=False, kw_only=True)
     """Whether the log's settings change while group 0 lags (`cluster.sim.world.log_settings`)."""
+    policy_changes: tuple[PolicyChange, ...] = field(default=(), kw_only=True)
 
     @property
     def keeps_time(self) -> bool:
@@ -351,11 +355,18 @@ def _draw_failover(seed: int) -> Plan:
     )
 
 
+def _draw_policies(seed: int) -> Plan:
+    plan = _draw_dlog(seed) if Stream(seed, "users").chance(200) else _draw_swarm(seed)
+    changes = draw_policy_changes(seed, plan.nodes, plan.safety_ns)
+    return replace(plan, policy_changes=changes, profile="policies")
+
+
 _DRAWN: dict[Profile, Callable[[int], Plan]] = {
     "lite": _draw_lite,
     "swarm": _draw_swarm,
     "soak": _draw_soak,
     "failover": _draw_failover,
+    "policies": _draw_policies,
     "dlog": _draw_dlog,
     "settings": _draw_settings,
     "transactions": lambda seed: replace(

@@ -20,6 +20,7 @@ from cluster.system.documents import prepared
 from cluster.system.text import TextError, parse_json
 from node.config import TIMER_MS_MAX
 from node.formats import NewerFormatError, check_format
+from wal.policy import fixed_changes, policy_of_text
 
 SCHEMA: Final = "raftdeck.schedule/1"
 GUEST_SCHEMA: Final = "raftdeck.guest-schedule/1"
@@ -61,6 +62,7 @@ def decode_as(kind: type[_Plan], text: str) -> _Plan:
         raise ScheduleError(str(error)) from None
     if isinstance(plan, Plan):
         _check_values(plan)
+        _check_policy_changes(plan)
     return plan
 
 
@@ -91,6 +93,19 @@ def _check_values(plan: Plan) -> None:
             f"plan: 0 < heartbeat_ms < election_ms_min <= election_ms_max <= {TIMER_MS_MAX} does not"
             f" hold for {plan.heartbeat_ms}, {plan.election_ms_min}, {plan.election_ms_max}"
         )
+
+
+def _check_policy_changes(plan: Plan) -> None:
+    for number, change in enumerate(plan.policy_changes, 1):
+        place = f"plan.policy_changes {number}"
+        try:
+            fixed = fixed_changes(plan.policy, policy_of_text(change.policy, plan.policy))
+        except ValueError as error:
+            raise ScheduleError(f"{place}: {error}") from None
+        if fixed:
+            raise ScheduleError(f"{place}: a running log cannot change {', '.join(fixed)}")
+        if change.at_ns < 0 or change.node < 1:
+            raise ScheduleError(f"{place}: give an at_ns from 0 and a node from 1")
 
 
 def _check_schema(schema: object, wanted: str) -> None:

@@ -28,6 +28,7 @@ from cluster.sim.world.members import Operator
 from cluster.sim.world.network import Network
 from cluster.sim.world.node import Assemble, SimNode
 from cluster.sim.world.plan import Plan
+from cluster.sim.world.policies import PolicyChange
 from cluster.sim.world.probe import Probe
 from cluster.sim.world.schedule import LIVES, ScheduledFault
 from cluster.sim.world.seals import SealWatch
@@ -52,6 +53,7 @@ from wal import AppendHandle, Kind, Record, RecordHeader
 from wal.common.quantities import MS
 from wal.faults.draws import Stream
 from wal.frame import body_of_hard_state
+from wal.policy import policy_of_text
 
 FIRST_GROUP = GroupId(0)
 """The group whose leader a fault strikes."""
@@ -156,8 +158,15 @@ class World:
     def _run_faults(self) -> None:
         """Run the safety phase."""
         self.play.schedule(self.plan.faults)
+        for change in self.plan.policy_changes:
+            self.heap.after(change.at_ns, self._change_policy, change)
         self._ask_for_transfer()
         self.heap.run_until(self.plan.safety_ns)
+
+    def _change_policy(self, change: PolicyChange) -> None:
+        if node := self.nodes.get(NodeId(change.node)):  # a shrunk plan has fewer nodes
+            self.note(f"node {node.node} gets the policy {change.policy}")
+            node.change_policy(policy_of_text(change.policy, self.plan.policy))
 
     def _ask_for_transfer(self) -> None:
         """From time to time, until the faults end, ask a leader to hand over to any node."""
