@@ -167,3 +167,18 @@ def test_a_node_whose_timer_is_held_announces_no_campaign():
         2: "still follows n4; its timer is held; campaigns after: raftdeck node timeout n2",
         3: "campaigns in 80 ms if no other node does",
     }
+
+
+def test_an_election_names_the_leader_that_stepped_down_and_not_its_heartbeats():
+    def status(node, role, term, **values):
+        group = GroupSnapshot(0, role, term, node, 0, 20, 20, 20, 20, 1, **values)
+        return NodeSnapshot(node, 1, 100 + node, 10**9, (group,))
+
+    leads, gave_up = Vacancies(), {"lost_reason": "no_progress", "lost_leader": 1}
+    leads.seen(status(1, "leader", 3), 10.0)
+    leads.seen(status(1, "follower", 3, **gave_up), 11.0)
+    [taken] = leads.seen(status(2, "leader", 4, **LOST), 11.2)
+    assert taken.effect == "n1 stepped down: no quorum confirmed its entries"
+    leads.seen(status(1, "leader", 5, **gave_up), 12.0)
+    [taken] = leads.seen(status(2, "leader", 6, **LOST), 13.0)
+    assert taken.effect == SILENCE

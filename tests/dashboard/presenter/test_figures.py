@@ -112,7 +112,7 @@ def test_a_leader_whose_appends_are_cut_reaches_only_itself_and_stuck_is_explain
     ("page", "pattern"),
     [
         ("node", r"durable to +3.wal:4,087,808"),
-        ("etcd", "n3 +✖ +4,711"),
+        ("keys", "n3 +✖ +4,711"),
         ("dlog", r"n3 +5.0 MB +no answer"),
     ],
 )

@@ -138,6 +138,7 @@ def test_a_leader_whose_appends_do_not_arrive_steps_down_though_heartbeats_are_a
         checks += 1
         assert checks < 5
     assert checks >= 2, "they had time"
+    assert lone.core.cause.reason.name == "NO_PROGRESS"
 
 
 def test_a_leader_whose_followers_have_slow_disks_leads_on():

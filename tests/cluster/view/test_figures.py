@@ -1,0 +1,48 @@
+"""The figures of real nodes, compared with what a client sent and what the kernel counted."""
+
+import sys
+
+import pytest
+
+from cluster.client.api import Client
+from cluster.local import LocalCluster
+from cluster.spec import ClusterSpec
+from cluster.view.figures import figure_lines
+from tests.support.commands import run_raftdeck
+from wal.common.system.counters import written_bytes
+
+pytestmark = [pytest.mark.process, pytest.mark.long("extended")]
+
+WAIT_S = 60
+
+
+@pytest.mark.parametrize("engine", ["memory", "lmdb", "rocksdb", "ledger"])
+def test_a_node_counts_the_writes_of_a_client_and_all_bytes(tmp_path, engine):
+    with LocalCluster.launch(
+        ClusterSpec("one", tmp_path / "data", nodes=1, engine=engine)
+    ) as cluster:
+        cluster.wait_ready(WAIT_S)
+        with Client(cluster.endpoints(), WAIT_S) as client:
+            client.put_many((b"%04d" % key, bytes(9_996)) for key in range(100))
+        own = cluster.frame().node(1).snapshot
+        assert (own.writes.acked, own.writes.user_bytes) == (100, 1_000_000)
+        assert 0 < own.writes.p50_ns <= own.writes.p99_ns < own.uptime_ns
+        if sys.platform == "linux":
+            parts = own.wal.bytes_written + own.map.written_bytes
+            assert 0.99 * parts <= own.writes.file_bytes <= written_bytes(own.pid)
+        cluster.act("kill", "n1")
+        dead = cluster.frame()
+        assert dead.node(1).reported.map.keys == 100
+        assert figure_lines(dead, 0)[0].startswith(
+            "n1 last reported on disk: term 1, entries up to 10"
+        )
+
+
+def test_the_records_of_a_distributed_log_count_as_writes(tmp_path):
+    with LocalCluster.launch(ClusterSpec("one", tmp_path / "data", nodes=1)) as cluster:
+        cluster.wait_ready(WAIT_S)
+        acked = []
+        for records in ("a", "bcdefgh"):  # the first call also creates the log
+            run_raftdeck("dlog", "produce", "orders", *records, "-c", "one")
+            acked.append(cluster.frame().node(1).snapshot.writes.acked)
+        assert acked[1] - acked[0] == 7
