@@ -25,8 +25,10 @@ from dashboard.presenter.ring_flights import (
     DROPPED_AT,
     LAST_KEPT,
     Flight,
+    are_fast,
     in_real_time,
     sampled,
+    thinned,
     token,
 )
 from dashboard.presenter.ring_seats import CLIENT, Seats, seats_for
@@ -60,10 +62,10 @@ def ring_page(picture: Picture, view: View, size: Size, traffic: Traffic) -> tup
     if frame.kind.exposes_timers:
         is_small = seats.areas[frame.nodes[0].node].height < 3
         legend["election timer"] = "▅" if is_small else "━━", "bar"
-    is_slow = wants_traffic(frame)
+    is_slow = bool(frame.held()) or (cells.is_slow(frame) and not are_fast(traffic.records))
     now_ms = traffic.frame.unix_ms if traffic.frame else picture.now_ms
     flights = (in_real_time if is_slow else sampled)(traffic.records, now_ms * 1_000)
-    _draw_flights(sketch, seats, frame, flights[:FLIGHTS_MAX])
+    _draw_flights(sketch, seats, frame, thinned(flights)[:FLIGHTS_MAX], is_sample=not is_slow)
     kinds = {record.kind: record for record in traffic.records[-LAST_KEPT:] if record.receiver}
     legend |= {
         meaning: span for span, meaning in (token(kinds[k]) for k in sorted(kinds)) if meaning
@@ -151,6 +153,8 @@ def _card(seen: cells.Seen, area: Area) -> list[Row]:
 def _timer(seen: cells.Seen, width: int, flat: Span) -> Row:
     """Draw the lower border: the time that is left, and its seconds or a candidate's votes."""
     share, (votes, style) = seen.part.timer_share(seen.view.group), cells.vote(seen)
+    if cells.timer(seen)[0] == "quiet":
+        return (flat,) * (width - 7) + ((" quiet ", "dim"),)
     if share is None or seen.state is None:
         return (flat,) * width
     seconds, is_slow = seen.state.timer_ns / 1e9, cells.is_slow(seen.frame)
@@ -220,13 +224,12 @@ def _cut_links(frame: ClusterFrame) -> set[tuple[int, int]]:
 
 
 def _draw_flights(
-    sketch: Sketch, seats: Seats, frame: ClusterFrame, flights: Iterable[Flight]
+    sketch: Sketch, seats: Seats, frame: ClusterFrame, flights: Iterable[Flight], *, is_sample: bool
 ) -> None:
     numbers = {frame.names(part.node): part.node for part in frame.nodes}
     # A sample can be older than a fault, and must not seem to pass it. Retries would hide its shape.
     dead = {part.node for part in frame.nodes if not part.fresh}
     closed = _cut_links(frame) | {link for link in seats.paths if dead.intersection(link)}
-    is_sample = not wants_traffic(frame)
 
     def seat(name: str) -> int:
         is_client = name == followed_write.CLIENT or re.fullmatch(r"c\d+", name)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
+from statistics import median
 from typing import Final, NamedTuple
 
 from cluster.view.messages import HEARTBEATS, MessageRecord
@@ -19,6 +20,7 @@ FLIGHT_US: Final = SLOW_LATENCY_MS * 1_000
 RECENT_US: Final = 2 * FLIGHT_US
 LAST_KEPT: Final = 200
 """The newest records give the legend and the speed of each link."""
+WORDS_MAX: Final = 12
 HELD_AT: Final = 0.25
 DROPPED_AT: Final = 0.5
 OVERDUE_AT: Final = 0.9
@@ -36,6 +38,20 @@ def current(records: Sequence[MessageRecord], now_us: int) -> list[MessageRecord
     since_us, older = now_us - RECENT_US, records[:-LAST_KEPT]
     kept = [r for r in older if r.receiver and (not r.family or (r.ended_us or now_us) > since_us)]
     return [*kept, *records[-LAST_KEPT:]]
+
+
+def are_fast(records: Sequence[MessageRecord]) -> bool:
+    """Tell whether most messages arrive at once. Long election timeouts alone do not make them slow."""
+    took = [r.received_us - r.at_us for r in records[-LAST_KEPT:] if r.received_us is not None]
+    return bool(took) and median(took) < FLIGHT_US / 2
+
+
+def thinned(flights: Sequence[Flight]) -> list[Flight]:
+    """If the messages would hide each other, keep the newest important one between each two nodes."""
+    if sum(not token(f.record)[1] and f.record.fate != "held" for f in flights) <= WORDS_MAX:
+        return list(flights)
+    ranked = sorted(flights, key=lambda flight: (_rank(flight.record), flight.record.at_us))
+    return list({frozenset((f.record.sender, f.record.receiver)): f for f in ranked}.values())
 
 
 def in_real_time(records: Sequence[MessageRecord], now_us: int) -> list[Flight]:

@@ -9,7 +9,7 @@ from cluster.faults.fault import ActiveFault
 from cluster.view.messages import HEARTBEATS, MessageRecord
 from dashboard.presenter.messages import Traffic
 from dashboard.presenter.ring import node_at, ring_page
-from dashboard.presenter.ring_flights import in_real_time, sampled
+from dashboard.presenter.ring_flights import are_fast, in_real_time, sampled, thinned
 from dashboard.presenter.screen import screen_text
 from dashboard.presenter.text import width_of
 from dashboard.presenter.view import Size, View
@@ -110,6 +110,14 @@ def test_a_sample_of_a_program_shows_its_rarest_request_and_then_a_reply():
     records = [message(900 + at, name, family=name) for at, name in enumerate(names)]
     kinds = [[f.record.kind for f in sampled(records, ms * 1000)] for ms in (1100, 1600)]
     assert kinds == [["vote_request"], ["append_reply"]]
+
+
+def test_of_a_crowd_of_votes_between_two_nodes_the_newest_stays():
+    records = [message(at, took_ms=500) for at in range(20)]
+    flights = in_real_time(records, 100_000)
+    assert [flight.record for flight in thinned(flights)] == records[-1:]
+    assert thinned(flights[:5]) == flights[:5]
+    assert (are_fast(records), are_fast([message(0, took_ms=10)])) == (False, True)
 
 
 def test_only_recorded_messages_are_drawn_and_none_passes_a_cut():
