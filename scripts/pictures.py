@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import sys
 import tempfile
 from pathlib import Path
@@ -24,9 +25,16 @@ class Shot(NamedTuple):
     settings: dict[str, Any]
     commands: tuple[tuple[str, float], ...]
     size: tuple[int, int] = (80, 24)
+    until: str = ""
+    """A pattern that the picture must match. It chooses a moment that no time can."""
 
 
 SHOTS: Final = {
+    "ring": Shot(
+        {"nodes": 5, "slow": True},
+        (("ring", 3), ("lead n1", 8), ("net partition n1,n2 --for 60s", 0)),
+        until=r"(?s)(?=.*CANDIDATE)(?=.*vote\?)",
+    ),
     "laboratory": Shot(
         {"nodes": 3},
         (
@@ -47,7 +55,10 @@ async def _picture(controller: Controller, shot: Shot) -> str:
         for command, seconds in shot.commands:
             palette.enter(controller, command)
             await asyncio.sleep(seconds)
-        return app.picture()
+        async with asyncio.timeout(60):
+            while not re.match(shot.until, svg := app.picture()):
+                await asyncio.sleep(0.05)
+        return svg
 
 
 def main(names: list[str]) -> None:
