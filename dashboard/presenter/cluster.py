@@ -13,12 +13,14 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
+from cluster.view import kafka
 from cluster.view.frames import ClusterFrame
 from cluster.view.signs import MEANINGS, has_roles
 from dashboard.presenter.bars import side_by_side
 from dashboard.presenter.cells import Seen, seen_by_node
 from dashboard.presenter.cluster_table import table_rows, width_min
 from dashboard.presenter.events import news_rows
+from dashboard.presenter.kafka import partitions_box
 from dashboard.presenter.lab import summary_spans
 from dashboard.presenter.logmap import log_rows
 from dashboard.presenter.nodes import brief_rows, fault_spans, is_tiny
@@ -62,6 +64,10 @@ def cluster_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     rows = tile_rows(picture, view, seen, Size(width, tiles))
     rows += table_rows([seen[part.node] for part in shown], width, with_past=lane <= 0)
     rows += _fault_rows(picture, view, seen.values(), nodes - len(shown), width)[:notes]
+    if kafka.is_real(frame):  # it reports no rates and no log, so its partitions take their place
+        if view.chosen is None and rest - bottom > 3:
+            rows += partitions_box(frame, Size(width, rest - bottom))
+        return rows + news_rows(picture, view, Size(width, height - len(rows)))
     if writes:
         rows += writes_rows(picture, Size(width, writes))
     if lane > 0:

@@ -9,10 +9,10 @@ from dashboard.presenter.text import Row, Span, box, clip
 from dashboard.presenter.view import Scrolled, Size
 
 
-def partitions_box(frame: ClusterFrame, size: Size, scroll: int = 0) -> tuple[Row, ...]:
-    """Return one box of exactly `size`."""
+def partitions_box(frame: ClusterFrame, size: Size, scroll: int | None = None) -> tuple[Row, ...]:
+    """Return one box of exactly `size`. Without `scroll`, it counts the partitions that do not fit."""
     found, room = kafka.partitions(frame), max(1, size.height - 3)
-    first = max(0, min(scroll, len(found) - room))
+    first = max(0, min(scroll or 0, len(found) - room))
     lines: list[list[Span | str]] = []
     for row in found[first : first + room]:
         _, state, *rest, in_sync = kafka.cells(frame, row)
@@ -22,7 +22,8 @@ def partitions_box(frame: ClusterFrame, size: Size, scroll: int = 0) -> tuple[Ro
         lines.append([(name, weight), (state, style), *rest, (in_sync, style)])
     columns = [Column(x, "left", optional=x in ("epoch", "replicas")) for x in kafka.COLUMNS]
     title: list[Span] = [("Kafka", "title"), (f"  {kafka.summary(frame)}", "dim")]
-    note = "pgup pgdn" if len(found) > room else ""
+    more = f"{len(found) - room} more" if scroll is None else "pgup pgdn"
+    note = more if len(found) > room else ""
     return Scrolled(
         box(title, table(columns, lines, size.width - 2), *size, note), len(found) - room
     )
