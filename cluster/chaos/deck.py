@@ -23,7 +23,7 @@ from cluster.chaos.pool import Borrowed, ClusterPool, can_share
 from cluster.chaos.report import conclude
 from cluster.chaos.run import Run, for_nodes, run_scenario, server_of, spec_of
 from cluster.chaos.scenario import Scenario, check, load
-from cluster.chaos.servers.fitting import adapted
+from cluster.chaos.servers.fitting import KAFKA_PACE, adapted
 from cluster.chaos.servers.settings import take_server
 from cluster.check.verdict import Finding, Verdict
 from cluster.local import LocalCluster
@@ -197,6 +197,7 @@ class Deck:
             traffic = {"kind": workload or "lin-kv", "concurrency": settings["nodes"]}
         if server := server_of(program):
             shape["server"] = server[0]
+            traffic |= KAFKA_PACE if server[1] == "kafka" else {}
         tables = {"cluster": shape, "workload": traffic}
         scenario = msgspec.convert({"title": _TITLE, "name": self.name, **tables}, Scenario)
         check(scenario)

@@ -91,6 +91,10 @@ class Player:
     def _timeout_s(self) -> float:
         return SERVER_TIMEOUT_S if self.evidence.scenario.kind.runs_server else STEP_TIMEOUT_S
 
+    def count_from_now(self) -> None:
+        """Let the times of the steps count from this moment, and not from the beginning of the run."""
+        self._delay = self.now()
+
     def play(self) -> Iterator[None]:
         """Play all steps, and wait for the end of the scenario. Stops at the first step that fails."""
         scenario = self.evidence.scenario

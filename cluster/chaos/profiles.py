@@ -77,7 +77,7 @@ _PROFILES: Final = {
     SERVER: Profile(
         inspector=servers.ServerInspector,
         judge_history=built_in.judge_history,
-        judge_nodes=servers.judge_nodes,
+        judge_nodes=lambda _evidence, _history, findings: findings,
         draw_elections=lambda *_: ([], 0),
         draw_failure=lambda *_: [],
         counts_requests=False,

@@ -100,7 +100,7 @@ class KafkaTransport(Transport):
         """Create the topic. The group has its name, and each transactional id adds a number to it."""
         self._topic, self._partitions = topic, partitions
         if self._admin is None:
-            create_topic(self._servers, topic, partitions)
+            _create_topic(self._servers, topic, partitions)
         else:
             self._admin.create(topic, partitions)
         self._member = KafkaConsumer(
@@ -200,11 +200,11 @@ class KafkaTransport(Transport):
             raise DefiniteError(f"a Kafka consumer did not get {len(unread):,} records of the log")
 
 
-def create_topic(servers: str, topic: str, partitions: int) -> None:
+def _create_topic(servers: str, topic: str, partitions: int) -> None:
     """Create a topic with the brokers' default number of replicas. Raises `IndefiniteError`."""
     try:
         with contextlib.closing(KafkaAdminClient(bootstrap_servers=servers)) as admin:
-            admin.create_topics({topic: {"num_partitions": partitions}}, wait_for_metadata=True)
+            admin.create_topics({topic: {"num_partitions": partitions}})
     except KafkaError as error:
         raise IndefiniteError(repr(error)) from None
 

@@ -29,7 +29,7 @@ from node.kinds import SERVER
 
 _STRETCH: Final = {"etcd": 2, "kafka": 5}
 """etcd elects a leader after 1 to 2 s, and Kafka fences a broker after 9 s."""
-_KAFKA_TRAFFIC: Final = {"kind": "log", "rate": 20, "concurrency": 4}
+KAFKA_PACE: Final = {"rate": 20, "concurrency": 4}
 """Each record has a transaction of its own."""
 _KEPT: Final = "nodes", "nodes_min", "realistic"
 
@@ -39,12 +39,12 @@ def adapted(scenario: Scenario, api: Api | None) -> Scenario:
     if api is None or scenario.name not in names() or scenario != load(scenario.name):
         return scenario
     changes = [f"left out: {x.do}" for x in scenario.step if x.do.startswith("clock ")]
-    scenario = replace(scenario, step=tuple(_without_clocks(scenario.step)))
+    scenario = replace(scenario, step=tuple(_without_frozen_proofs(_without_clocks(scenario.step))))
     if api == "kafka":
         if (kind := scenario.workload.kind) != "log":
             changes.append(f"the workload log replaces {kind}")
         shape = replace(scenario.cluster, nodes=max(3, scenario.cluster.nodes_min))
-        traffic = replace(scenario.workload, **_KAFKA_TRAFFIC)
+        traffic = replace(scenario.workload, kind="log", **KAFKA_PACE)
         scenario = replace(scenario, cluster=shape, workload=traffic)
     return _noting(scenario.lasting(_STRETCH[api] * scenario.seconds), changes)
 
@@ -109,6 +109,16 @@ def _refusal(line: str) -> str:
     except UsageError as error:
         return str(error)
     return ""
+
+
+def _without_frozen_proofs(steps: Iterator[Step]) -> Iterator[Step]:
+    """A proxy freezes with its node, so a cut of that node strikes only later. The verdict still needs the strike."""
+    frozen = set()
+    for step in steps:
+        if step.do.startswith("node pause "):
+            frozen.add(step.name)
+        waits = step.do and step.expect == "strike" and parse_command(step.do).selector in frozen
+        yield replace(step, expect="") if waits else step
 
 
 def _without_clocks(steps: tuple[Step, ...]) -> Iterator[Step]:

@@ -7,11 +7,9 @@ from dataclasses import replace
 from cluster.chaos.built_in.judges import one_leader
 from cluster.chaos.built_in.transport import GatewayTransport
 from cluster.chaos.clients import Transport
-from cluster.chaos.evidence import Evidence
 from cluster.chaos.inspector import RECOVERY_S, Inspector
-from cluster.chaos.player import heal_all
-from cluster.check.history import History
-from cluster.check.verdict import Finding, Verdict
+from cluster.chaos.player import Player, heal_all
+from cluster.check.verdict import Verdict
 from cluster.local import node_error
 from cluster.supervisor.control import MessageFeed
 from cluster.system.exits import CommandError
@@ -43,6 +41,14 @@ class ServerInspector(Inspector):
         addresses = self.cluster.server_endpoints().values()
         return GatewayTransport([int(x.rpartition(":")[2]) for x in addresses])
 
+    def player(self) -> Player:
+        """Wait for writes that a fault could lose. The first transactions of a new Kafka take seconds."""
+        player = super().player()
+        if self.clients is not None:
+            self.clients.await_writes()
+            player.count_from_now()
+        return player
+
     def listen(self, feed: MessageFeed) -> None:
         """Do nothing: the proxy does not know where a message ends."""
 
@@ -59,7 +65,15 @@ class ServerInspector(Inspector):
         return [problem] if (problem := self._problem(self.cluster.frame())) else []
 
     def check(self, recovery: Verdict) -> None:
-        """Do nothing: raftdeck cannot read the files of a server."""
+        """Compare the leaders of each term. A server that tells no term has 0, and may have two leaders."""
+        # etcd tells the term of its last applied entry, which a new leader at first shares with the old one.
+        if self.cluster.spec.etcd:
+            return
+        samples = [
+            replace(x, leaders=[one for one in x.leaders if one[0]]) for x in self.evidence.samples
+        ]
+        if (with_terms := replace(self.evidence, samples=samples)).leaders:
+            self.evidence.found.append(one_leader(with_terms))
 
     def _await_all(self) -> ClusterFrame:
         def is_whole(frame: ClusterFrame) -> bool:
@@ -75,10 +89,3 @@ class ServerInspector(Inspector):
             return waiting[1]
         is_behind = self.cluster.spec.kafka and not kafka.is_replicated(frame)
         return kafka.summary(frame) if is_behind else ""
-
-
-def judge_nodes(evidence: Evidence, _: History, findings: list[Finding]) -> list[Finding]:
-    """Return `findings` with that on the leaders. A server that tells no term has 0, and may have two leaders."""
-    samples = [replace(x, leaders=[one for one in x.leaders if one[0]]) for x in evidence.samples]
-    with_terms = replace(evidence, samples=samples)
-    return [*findings, one_leader(with_terms)] if with_terms.leaders else findings

@@ -36,6 +36,7 @@ def test_every_scenario_fits_or_is_refused_and_a_fitted_one_can_be_run_again(tmp
 def test_the_step_after_a_fault_of_clocks_selects_its_nodes():
     scenario = fit(load("pause-leader-read"), "kafka")
     assert (scenario.step[-1].do, scenario.seconds) == ("net isolate leader", 40)
+    assert (scenario.step[1].do, scenario.step[1].expect) == ("net isolate old", "")
     assert (
         scenario.changes
         == "left out: clock drift leader --speed 0; the workload log replaces register"
