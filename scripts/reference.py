@@ -155,7 +155,7 @@ def knobs() -> Iterator[str]:
         "These are the options of `raftdeck tune`, also in a scenario's step. The keyword of `LocalCluster.tune` is the"
         " option with underscores. Those of the log and the nodes begin with what `up` was given."
         " [tune.md](../how-to/tune.md) explains how a change behaves. The last column says whether"
-        " `raftdeck test --simulated` can turn the knob."
+        " `raftdeck test --simulated` can turn the knob. It refuses `--sync off`, and has `disk slow` for slow syncs."
     )
     rows = [
         (f"`{x.flag}`", x.help, x.values, x.show(x.of(Knobs())), "rolling" * x.needs_restart, "yes" if x.is_simulated else "no")

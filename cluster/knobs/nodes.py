@@ -51,6 +51,15 @@ def changed(knobs: Knobs, changes: Changes, first: SyncPolicy) -> Knobs:
     return replace(knobs, **values)
 
 
+def check_vote_delay(knobs: Knobs, timeout_ms: int) -> None:
+    """Raise `UsageError` unless a node can store its vote within an election timeout."""
+    if knobs.wait_ms + knobs.sync_ms >= timeout_ms:
+        raise UsageError(
+            f"batch wait and sync time would delay each vote by {knobs.wait_ms + knobs.sync_ms:g} ms, so"
+            f" elections would fail; stay below the election timeout of {timeout_ms} ms (up --election-ms-min)"
+        )
+
+
 def leavers(frame: ClusterFrame, members: Sequence[int], count: int) -> tuple[int, ...]:
     """Choose the nodes that leave so that `count` stay: unhealthy ones, then the newest, and leaders last."""
     leaders, healthy = {frame.leader(group) for group in range(frame.groups)}, frame.healthy()

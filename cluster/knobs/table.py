@@ -54,7 +54,7 @@ class Knob:
     @property
     def is_simulated(self) -> bool:
         """Whether `raftdeck test --simulated` can turn it. The simulator has clients and disks of its own."""
-        return self.part == "members"
+        return self.name in ("sync", "batch", "wait_ms", "nodes")
 
     @property
     def values(self) -> str:

@@ -26,8 +26,8 @@ from cluster.check.formats.exports import export_history
 from cluster.check.verdict import Finding, Verdict
 from cluster.faults.fault import ActiveFault
 from cluster.faults.rounds import churn, storm
-from cluster.knobs.nodes import leavers
-from cluster.knobs.table import KNOBS, Changes
+from cluster.knobs.nodes import changed, check_vote_delay, leavers, policy_of, with_policy
+from cluster.knobs.table import KNOBS, Changes, describe_change
 from cluster.sim.campaigns.campaign import SeedFailure, outcome_of
 from cluster.sim.campaigns.history import history_of
 from cluster.sim.checks.oracle import Op
@@ -41,6 +41,7 @@ from cluster.sim.world.world import World
 from cluster.system.exits import CommandError, OperationFailedError, UsageError
 from cluster.view.ballots import EventFilter
 from cluster.view.frames import ClusterFrame, Event
+from cluster.view.knobs import TUNED, Knobs
 from cluster.view.messages import MessageRecord
 from node.fault_rules import FaultRules
 from node.lanes.codec import decode_peer_frame
@@ -99,6 +100,8 @@ def differences(scenario: Scenario) -> list[str]:
 
 def _refusal(changes: Changes) -> str:
     flags = [KNOBS[name].flag for name in changes if not KNOBS[name].is_simulated]
+    if changes.get("sync") == "off":  # its invariants assume durable logs
+        flags.append("--sync off")
     return f"the simulator cannot play tune {', '.join(flags)}" if flags else ""
 
 
@@ -148,7 +151,7 @@ class _ScenarioWorld(NotingWorld):
     def __init__(self, plan: Plan, evidence: Evidence, tell: Callable[[str], None]) -> None:
         super().__init__(plan, watched=False)
         self.network = ruled = _RuledNetwork(self.heap, plan.seed, plan.links, self._deliver)
-        self.system = _SimulatedSystem(self)
+        self.system = _SimulatedSystem(self, evidence.events)
         ruled.rules = self.system.rules
         self._evidence = evidence
         self._tell = tell
@@ -209,11 +212,13 @@ class _ScenarioWorld(NotingWorld):
 class _SimulatedSystem(SteppedSystem):
     """The verbs of real clusters, on a world."""
 
-    def __init__(self, world: World) -> None:
+    def __init__(self, world: World, events: list[Event]) -> None:
         super().__init__()
+        self._events = events
         self.rules: dict[int, FaultRules] = {}
         self._world = world
         self._numbers = count()
+        self._knobs = with_policy(Knobs(), world.plan.policy)
 
     def now_ns(self) -> int:
         return self._world.heap.now
@@ -228,9 +233,24 @@ class _SimulatedSystem(SteppedSystem):
     def tune(self, *, unsafe: bool = False, restart: bool = False, **changes: Any) -> None:
         if why := _refusal(changes):
             raise UsageError(why)
-        wish = self._world.operator.wish
-        if (nodes := changes.get("nodes", len(wish))) != len(wish):
+        plan, wish = self._world.plan, self._world.operator.wish
+        before = replace(self._knobs, nodes=len(wish))
+        knobs = changed(before, changes, plan.policy)
+        check_vote_delay(knobs, plan.election_ms_min)
+        if (nodes := knobs.nodes) != len(wish):
             self._change(max(0, nodes - len(wish)), leavers(self.frame(), wish, nodes))
+        if text := describe_change(before, knobs):
+            self._events.append(
+                Event(len(self._events) + 1, self.now_ns() // MS, "user", TUNED, None, text)
+            )
+        self._knobs = knobs
+        self._share_policy()
+
+    def _share_policy(self) -> None:
+        policy = policy_of(self._knobs, self._world.plan.policy)
+        for node in self._world.present():
+            if node.policy != policy:
+                node.change_policy(policy)
 
     def _procedure(self, fault: ActiveFault) -> Iterator[None]:
         verb = fault.verb
@@ -355,6 +375,7 @@ class _SimulatedSystem(SteppedSystem):
             raise OperationFailedError(
                 "the change would leave too many nodes or too few good disks"
             )
+        self._share_policy()
         return [node for node in operator.wish if node not in before]
 
     def _until_settled(self, _: str = "") -> Iterator[None]:

@@ -17,7 +17,7 @@ from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.knobs.nodes import changed, leavers, policy_of, with_policy
+from cluster.knobs.nodes import changed, check_vote_delay, leavers, policy_of, with_policy
 from cluster.knobs.table import KNOBS, NOT_DURABLE, describe_change, read_changes
 from cluster.spec import ClusterSpec, require_extra
 from cluster.supervisor.arguments import options, step
@@ -61,6 +61,8 @@ class Tuning:
         self._load = OwnLoad(operations, run_dir, starter)
         self._deliveries: dict[int, Operation] = {}
         self._is_restarting = False
+        self._has_unsynced = not self._knobs.is_durable
+        """Whether a node may still run without syncs. Frames say so until the last one has the new policy."""
         operations.observer.with_knobs = self._with_knobs
 
     @property
@@ -81,6 +83,8 @@ class Tuning:
         for node, delivery in list(self._deliveries.items()):
             if next(delivery, True):
                 del self._deliveries[node]
+        if not self._deliveries and not self._is_restarting:
+            self._has_unsynced = not self._knobs.is_durable
 
     def close(self) -> None:
         """End the load for good."""
@@ -126,17 +130,13 @@ class Tuning:
         return asdict(self.knobs)
 
     def _with_knobs(self, frame: ClusterFrame) -> ClusterFrame:
-        return replace(frame, knobs=self.knobs, load=self._load.figures(self._knobs))
+        knobs = replace(self.knobs, sync="off") if self._has_unsynced else self.knobs
+        return replace(frame, knobs=knobs, load=self._load.figures(knobs))
 
     def _spec_of(self, knobs: Knobs) -> ClusterSpec:
         """Raises `CommandError` if nodes could not run with these knobs."""
         first = self._first
-        timeout_ms = min(first.election_ms_min, first.timers.election_ms_min)
-        if knobs.wait_ms + knobs.sync_ms >= timeout_ms:
-            raise UsageError(
-                f"batch wait and sync time would delay each vote by {knobs.wait_ms + knobs.sync_ms:g} ms, so"
-                f" elections would fail; stay below the election timeout of {timeout_ms} ms (up --election-ms-min)"
-            )
+        check_vote_delay(knobs, min(first.election_ms_min, first.timers.election_ms_min))
         if knobs.compression != "none":
             require_extra("compression", "lz4" if knobs.compression == "lz4" else "zstandard")
         return replace(
@@ -149,6 +149,7 @@ class Tuning:
         self._knobs, self._operations.spec = after, self._spec_of(after)
         for process in self._operations.processes.values():
             process.home.configure(self.settings)
+        self._has_unsynced |= not after.is_durable
         if after.load:
             self._load.start()
         if text := describe_change(before, after):

@@ -203,6 +203,7 @@ class RemoteHome:
         self._silent_s = 0.0
         self._numbers = count(1)
         self._hosts, self._config = hosts, config
+        self._settings: Mapping[str, Any] = {}
         self._config_path = config.run_dir / f"n{config.node}.json"
         self._changed = threading.Condition()
         self._orders: list[Order] = []
@@ -226,6 +227,7 @@ class RemoteHome:
     def configure(self, settings: Mapping[str, Any]) -> None:
         """See `Home`."""
         self._config = replace(self._config, **settings)
+        self._settings = settings
 
     def spawn(self) -> None:
         """See `Home`. If the host cannot start it, the process ends at once, with the reason."""
@@ -235,7 +237,7 @@ class RemoteHome:
         os.close(self.log.open())
         with self._changed:
             self.has_process, self._usage = True, Usage(False, None, None)
-            self._order("configure", self._config.shared_settings())
+            self._order("configure", self._settings)
             self._order("spawn")
 
     def signal(self, number: signal.Signals) -> None:

@@ -113,3 +113,19 @@ def test_the_simulator_adds_nodes_and_refuses_the_load_by_name(tmp_path):
         "step 2: `tune --load on` could not be done: the simulator cannot play tune --load"
         in str(result)
     )
+
+
+@pytest.mark.long("extended")
+def test_a_batch_wait_delays_simulated_writes(tmp_path):
+    gaps = []
+    for wait_ms in (1, 140):
+        (directory := tmp_path / str(wait_ms)).mkdir()
+        result = simulated(
+            directory, Step(do=f"tune --wait-ms {wait_ms}", expect="writes"), Step(say="done")
+        )
+        assert f"batch wait: 0 ms → {wait_ms} ms" in [
+            event.text for event in result.evidence.events
+        ]
+        (began, _), (ended, _) = result.evidence.story
+        gaps.append(ended - began)
+    assert gaps[0] < 0.14 <= gaps[1]
