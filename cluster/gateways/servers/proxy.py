@@ -47,7 +47,8 @@ from node.status.server import ServerSnapshot
 
 SURVEY_S: Final = 2.0
 SURVEY_S_UNDER_FAULT: Final = 0.25
-"""A survey takes a few ms of CPU time."""
+SURVEY_S_MAX: Final = 60.0
+"""A survey takes some ms of CPU time. Without faults the pauses double, because peers connect early."""
 STRANDED_MAX: Final = 64
 """Connections that began during a cut, or that their callers gave up during a cut or hang. Beyond this, the
 oldest are reset. With `QUEUED_BYTES_MAX` and one read each, retries take at most 80 MiB in a direction."""
@@ -197,15 +198,18 @@ class Proxy:
     # --- the surveys -------------------------------------------------------------------------
 
     async def _keep_surveying(self) -> None:
-        thorough_s = 0.0
+        began, thorough_s, routine_s = time.monotonic(), 0.0, 0.0
         while True:
             has_faults = self._links.brakes or self._faults.rules
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(SURVEY_S_UNDER_FAULT if has_faults else SURVEY_S):
                     await self._wants_survey.wait()
-            self._wants_survey.clear()
             self._drop_stranded()
             orders, now = self._orders, time.monotonic()
+            if not (has_faults or self._wants_survey.is_set() or now >= routine_s):
+                continue
+            self._wants_survey.clear()
+            routine_s = now + min(now - began, SURVEY_S_MAX)
             unknown = [one for one, call in self._calls.items() if call.caller in (None, _GONE)]
             if beyond_tcp := orders != self._orders_surveyed or now >= thorough_s:
                 thorough_s = now + SURVEY_S
@@ -214,6 +218,7 @@ class Proxy:
             except OSError as error:
                 say(f"raftdeck: the proxy cannot list sockets, and will try again: {error}")
                 await asyncio.sleep(SURVEY_S_UNDER_FAULT)
+                self._wants_survey.set()
                 continue
             self._take(survey, unknown)
             self._orders_surveyed = orders
