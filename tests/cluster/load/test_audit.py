@@ -2,13 +2,16 @@
 
 import random
 from collections import Counter
+from concurrent.futures import Future
+from types import SimpleNamespace
 
 import pytest
 
 from cluster.client.types import DefiniteError, IndefiniteError, KeyValue
-from cluster.load import guard
+from cluster.load import guard, run
 from cluster.load.audit import AuditedKeys, key_of
 from cluster.load.live import Shape
+from cluster.load.workload import synthetic
 from cluster.view.knobs import Knobs
 from node.kv.outcomes import Outcome
 
@@ -77,3 +80,17 @@ def test_the_load_does_not_start_on_a_nearly_full_disk(tmp_path, monkeypatch):
     usage = guard.shutil.disk_usage(tmp_path)._replace(total=1 << 40, free=1 << 30)
     monkeypatch.setattr(guard.shutil, "disk_usage", lambda _: usage)
     assert "only 1,024 MiB free" in guard.LoadGuard(tmp_path).reason_to_stop(Knobs(load=True), 0)
+
+
+def test_a_rate_that_is_a_ceiling_does_not_make_up_for_a_stall(monkeypatch):
+    sent = []
+    monkeypatch.setattr(run, "time", SimpleNamespace(monotonic_ns=lambda: 10**10 * bool(sent)))
+
+    def put_nowait(key, value, timeout):
+        sent.append(future := Future())
+        future.set_result(Outcome(0, len(sent)))
+        return future
+
+    plan = run.LoadPlan(synthetic(1, 8), rate=100, is_ceiling=True)
+    load = run.Load(SimpleNamespace(put_nowait=put_nowait), plan)
+    assert 1 < load.run(lambda _: load.stop()).acked < 10  # an open loop would send 1,001

@@ -81,3 +81,10 @@ def test_new_nodes_go_to_a_free_host_or_come_with_a_warning(cluster, mark, capsy
     assert not warnings("replace", "n4")
     assert {part.process.host for part in cluster.frame().nodes} == set(HOSTS)
     assert "2 of 4 voters" in warnings("add")
+
+
+def test_a_node_on_another_host_restarts_with_the_knobs_in_force(cluster):
+    cluster.tune(sync_ms=2, compression="lz4")
+    cluster.node.restart("n2")
+    snapshot = cluster.wait_ready(60).node(2).snapshot
+    assert (snapshot.wal.sync_delay_us, snapshot.compression.codec) == (2_000, "lz4")
