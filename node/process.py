@@ -75,6 +75,8 @@ _WAIT_S_MAX: Final = 1.0
 _WRONG_CLOCK_S: Final = 0.005
 """A clock with a fault does not tell how long to wait, so the node looks at it this often."""
 _TELL_NS: Final = 1_000_000_000
+_ASK_ALL_NS: Final = 5_000_000_000
+"""After a crash without syncs, elections wait so long for all nodes. Reading a log takes seconds."""
 _LANE_NAMES: Final = frozenset(LANES)
 _NOT_MONITORS: Final = _LANE_NAMES | {"wake"}
 _LAST_REPLIES_MS: Final = 100
@@ -205,6 +207,10 @@ class NodeProcess:
 
     def run(self) -> NodeExit:
         """Run turns until the node stops or `restarts`, or the log fails. Return the exit code."""
+        found = self._recovered
+        if self._config.wal.commit == "buffered" and found.number and not found.sealed:
+            for group in self._node.groups.values():
+                group.core.asks_all_until = self._clock.now_ns() + _ASK_ALL_NS * self._config.pace
         try:
             self._run_turns()
             self._admin.report_notes(last=True)

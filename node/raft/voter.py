@@ -80,6 +80,11 @@ class Voter(ABC):
         self.memberships = Memberships(Membership(config.voters), hard_state.changes, log)
         self._heard_at = NEVER
         """When `leader` was last heard. Not valid without a leader."""
+        self.asks_all_until = NEVER
+        """Until then we campaign only with the pre-votes of all voters, so that the longest log wins.
+
+        The caller sets it if we may have lost acknowledged entries, because then a majority proves nothing.
+        """
         self._promised_until = NEVER
         self._tally: Tally | None = None
         """The votes in our campaign; None without one."""
@@ -222,7 +227,8 @@ class Voter(ABC):
         if result is VoteResult.LOST:
             self._change_role(Event.CAMPAIGN_LOST, now)
         elif result is VoteResult.WON and self.role is Role.PRE_CANDIDATE:
-            self._become_candidate(Event.PRE_VOTE_WON, now)
+            if now >= self.asks_all_until or set(self.membership.voters) <= set(self.votes):
+                self._become_candidate(Event.PRE_VOTE_WON, now)
         elif result is VoteResult.WON and self._hard_state_is_durable():
             self._change_role(Event.VOTE_WON, now, self.config.node)
 
