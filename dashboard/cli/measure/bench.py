@@ -96,6 +96,21 @@ def replication_command(*, peers: bool, **options: Any) -> int:
     return execute(ReplicationBench, sections, options, quick=quick)
 
 
+@_bench("policies", "Compare one fsync per write with group commit on one cluster.", "--quick")
+@flag("--quick", "Two rounds: 20 seconds.")
+@rounds_option("5; --quick: 2")
+@seconds_option("3; --quick: 2")
+@report_options
+def policies_command(**options: Any) -> int:
+    """Switch one running cluster between naive syncs, batches of 10 and group commit.
+
+    It has 1,000 writers, and each sync takes 4 ms longer. Group commit should give 75 times the writes of naive.
+    """
+    from cluster.bench.policies import PolicyBench, sections
+
+    return execute(PolicyBench, sections, options, quick={"rounds": 2, "seconds": 2.0})
+
+
 @_bench("start", "Measure how long clusters, nodes and commands take to start.", "--quick")
 @flag("--quick", "Three rounds: half a minute.")
 @rounds_option("15; --quick: 3")

@@ -1,0 +1,31 @@
+"""Bugs that only a change of the sync policy, or a limit of the batches, reveals."""
+
+from dataclasses import replace
+from unittest.mock import patch
+
+from node.lanes.backlog import Queued
+from node.lanes.client_wire import Status
+from node.multiraft import MultiRaft
+from wal.committer import Committer
+
+
+def a_change_switches_syncs_off():
+    change = Committer.change_policy
+    return patch.object(
+        Committer, "change_policy", lambda self, new: change(self, replace(new, commit="buffered"))
+    )
+
+
+def a_change_completes_queued_records():
+    limit = MultiRaft.limit_batches
+
+    def limit_and_send(self, writes_max):
+        limit(self, writes_max)
+        for stored in self._in_flight:
+            self._transport.send(stored.messages)
+
+    return patch.object(MultiRaft, "limit_batches", limit_and_send)
+
+
+def a_begun_request_is_refused_as_definite():
+    return patch.object(Queued, "refusal", Status.NOT_LEADER)
