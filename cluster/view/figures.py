@@ -56,6 +56,10 @@ def figures_of(frame: ClusterFrame) -> Figures:
         wal_bytes_per_s=_sum(rate.wal_bytes_per_s + rate.dlog_bytes_per_s for rate in logs),
         all_bytes_per_s=_sum(rate.file_bytes_per_s for rate in rates),
     )
+    if figures.all_bytes_per_s is not None and (frame.knobs is None or frame.knobs.is_durable):
+        # A log counts a batch after its sync, and the kernel before it. The whole must not trail its part.
+        whole = max(figures.all_bytes_per_s, figures.wal_bytes_per_s or 0)
+        figures = figures._replace(all_bytes_per_s=whole)
     load = frame.load
     if load is None or frame.knobs is None or not frame.knobs.load:
         return figures

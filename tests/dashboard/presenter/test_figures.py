@@ -63,6 +63,10 @@ def test_the_amplification_leaves_out_the_time_before_a_change():
     assert "180.0 MB/s 20.0×" in shown([*film[:-1], replace(film[-1], events=(change,))])
 
 
+def test_all_bytes_are_at_least_those_of_the_logs():
+    assert "│ 28.8 MB/s" in shown([with_rates(frames()[-1], file_bytes_per_s=9.5e6)])
+
+
 def test_an_old_recording_claims_only_the_bytes_of_the_logs():
     document = frames()[-1].encode()
     for part in document["nodes"]:
