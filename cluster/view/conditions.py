@@ -28,6 +28,10 @@ def _leaders(frame: ClusterFrame) -> int:
 
 def _caught_up(frame: ClusterFrame) -> int:
     """Group 0 is compared exactly. In the others, no committed entry may still be crossing a narrow link."""
+    if kafka.is_real(frame):
+        rows = kafka.partitions(frame)
+        lagging = {node for row in rows for node in row.replicas if node not in row.in_sync}
+        return len(set(frame.healthy()) - lagging)
     behind = {
         receiver
         for sender, receiver, group in crossing_appends(frame)

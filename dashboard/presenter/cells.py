@@ -79,7 +79,8 @@ def seen_by_node(picture: Picture, frame: ClusterFrame, view: View) -> dict[int,
     found = {}
     for part in frame.nodes:
         state, late_ms = part.last_group(view.group), frame.late_ms(part)
-        lag = picture.history.lag(state.commit, view.group, picture.now_ms) if state else None
+        index = part.figure("commit", view.group)
+        lag = None if index is None else picture.history.lag(index, view.group, picture.now_ms)
         found[part.node] = Seen(
             picture, frame, view, part, standing[part.node], state, committed, late_ms, lag
         )

@@ -50,6 +50,7 @@ def test_the_old_metadata_of_an_isolated_broker_does_not_count(role):
 def test_all_are_healthy_only_with_all_replicas_in_sync(row):
     frame = brokers(broker(1, row), broker(2, row, role="leader"), broker(3, row))
     assert parse_conditions("healthy=all")(frame) == (row is OLD)
+    assert parse_conditions(f"caughtup={len(row.in_sync)}")(frame)
 
 
 def test_a_dead_broker_keeps_its_partition_until_kafka_moves_it():
