@@ -52,9 +52,9 @@ def _from_psutil(pids: Collection[int], transport: Transport) -> dict[OpenSocket
     for pid in pids if transport != "Unix" else ():
         with contextlib.suppress(psutil.Error):  # it has ended
             for one in psutil.Process(pid).net_connections("tcp" if transport == "TCP" else "udp"):
-                if one.laddr:
-                    remote = one.raddr.port if one.raddr else 0
-                    found[OpenSocket(transport, one.laddr.port, remote)] = pid
+                local, remote = (getattr(end, "port", 0) for end in (one.laddr, one.raddr))
+                if local:
+                    found[OpenSocket(transport, local, remote)] = pid
     return found
 
 

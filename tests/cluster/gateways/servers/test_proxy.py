@@ -19,6 +19,8 @@ from cluster.servers.layout import read_layout
 from cluster.spec import ClusterSpec
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.exits import UnsupportedFaultError
+from node.fault_rules import Rule, write_rules
+from node.raft.types import FOREVER
 from tests.support.commands import run_raftdeck
 from tests.support.waiting import until
 
@@ -173,6 +175,16 @@ def test_a_cut_that_began_while_a_node_was_frozen_or_dead_holds_afterwards(board
     board.peer(2, 1, "dead")
     board.await_strikes(2)
     assert board.got(1, "dead") is None
+
+
+def test_a_thawed_proxy_reads_the_rules_before_the_supervisors_message_arrives(board):
+    link = warm(board.peer(2, 1, "frozen"))
+    board.cluster.node.pause("n1")
+    write_rules(board.cluster.run_dir, [Rule(99, "cut", 0, FOREVER, ((2, 1),))])
+    link.sendall(b"?")
+    board.cluster.node.resume("n1")
+    until(lambda: board.cluster.frame().node(1).snapshot.strikes or not is_silent(link))
+    assert board.got(1, "frozen") == b"!"
 
 
 def test_streams_stay_whole_under_changing_faults_and_end_as_the_server_ends_them(board):
