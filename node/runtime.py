@@ -497,8 +497,8 @@ class GroupRuntime:
             self._refuse_write(request.client, request.request_id, queued.key, queued.refusal)
 
     def _refuse_write(self, client: bytes, number: int, key: WriteKey | None, why: Status) -> None:
-        for attempt in ((client, number), *(self._retries.take(key) if key else ())):
-            self._refuse(*attempt, why)
+        for asker, its_id in ((client, number), *(self._retries.take(key) if key else ())):
+            self._refuse(asker, its_id, why)
 
     def _answer_batch(self, waiting: _Waiting, outcomes: Outcomes) -> None:
         self.meter.acknowledge(waiting.writes)

@@ -117,6 +117,7 @@ class Committer:
         self.head = head
         self.groups = groups
         self.pool = SparePool(policy)
+        self.policy = policy
         self._was_buffered = False
         self._adopt(policy)
         self._segment_end = policy.segment_bytes
