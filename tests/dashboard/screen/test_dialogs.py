@@ -54,7 +54,7 @@ def test_enter_only_completes_a_fault_that_is_not_typed_in_full(rig):
 @pytest.mark.long("extended")
 def test_a_prompt_takes_wide_characters_markup_and_pasted_lines(rig):
     async def story(app, pilot):
-        await send(app, f"/\x1b[C日本{LEFT}[/]\r/" + pasted(" a\r\nb\n"))
+        await send(app, f"/日本{LEFT}[/]\r/\x1b[C" + pasted(" a\r\nb\n"))
         await until(app, "日[/]本 a b")
         await send(app, "\r:remove [/b]\r")
         await until(app, "remove [/b]?")
@@ -164,7 +164,7 @@ def test_the_footer_offers_no_step_after_the_tour(make_rig):
         assert "pause tour" in shown(app)
         tour.is_over = True
         app.paint()
-        assert "pause tour" not in await until(app, "L large")
+        assert "pause tour" not in await until(app, "K knobs")
 
     run(story, make_rig(tour=tour), size=(80, 24))
 
