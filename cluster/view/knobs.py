@@ -41,7 +41,7 @@ class Knobs:
     def policy(self) -> str:
         """The sync policy in words: "group commit, batch 10, wait 5 ms"."""
         if self.sync == "naive":
-            return "one fsync per write"
+            return "naive, one fsync per write"
         words = ["group commit" if self.is_durable else "no fsync"]
         words += [f"batch {self.batch:,}"] if self.batch else []
         words += [f"wait {self.wait_ms:g} ms"] if self.wait_ms else []

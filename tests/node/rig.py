@@ -12,7 +12,15 @@ from dataclasses import dataclass, field
 
 from node.assembly import Member, Ports, assemble
 from node.kv.commands import encode, encode_noop, encode_open_session, put
-from node.lanes.client_wire import Consistency, ReadRequest, Reply, WriteRequest, decode_reply
+from node.lanes.client_wire import (
+    Consistency,
+    ReadRequest,
+    Refusal,
+    Reply,
+    Status,
+    WriteRequest,
+    decode_reply,
+)
 from node.lanes.codec import Sender, build_batch, decode_peer_frame, encode_bulk, encode_control
 from node.raft.messages import Append, Message, SnapshotPart
 from node.raft.roles import Event
@@ -329,3 +337,23 @@ def batch_of(term: int, base: int, *entries: bytes, group: int = 0) -> Batch:
     """A batch as a leader builds it."""
     place = (GroupId(group), Term(term), Index(base))
     return build_batch(place, 0, [(len(entries), body_of(*entries))])
+
+
+def statuses(node: Node) -> list[tuple[int, Status]]:
+    """(request id, status) of every refusal, OK for replies; what was told is taken."""
+    told = []
+    for _, reply in node.replies.take():
+        status = reply.status if isinstance(reply, Refusal) else Status.OK
+        told.append((reply.origin.request_id, status))
+    return told
+
+
+def new_leader_append(
+    term: int, prev: tuple[int, int], *batches, commit: int = 0, sender: int = 2
+) -> Append:
+    """What a leader of a later term sends to node 1."""
+    prev_index, prev_term = prev
+    return Append(
+        GroupId(0), NodeId(sender), NodeId(1), Term(term), Index(prev_index), Term(prev_term),
+        Index(commit), batches,
+    )  # fmt: skip

@@ -8,8 +8,16 @@ from node.kv.commands import OutcomeCode, encode_membership
 from node.lanes.client_wire import Status
 from node.raft.follower import LostCommitError
 from node.raft.types import Membership, Role
-from tests.node.rig import MS, SESSION, Cluster, batch_of, put_entry, write_of
-from tests.node.test_runtime import new_leader_append, statuses
+from tests.node.rig import (
+    MS,
+    SESSION,
+    Cluster,
+    batch_of,
+    new_leader_append,
+    put_entry,
+    statuses,
+    write_of,
+)
 
 
 def tune(cluster, **fields):

@@ -13,8 +13,20 @@ from node.kv.outcomes import Outcome
 from node.lanes.client_wire import Consistency, ReadReply, Refusal, Status, WriteReply
 from node.limits import BATCH_BYTES_TARGET, BATCH_ENTRIES_MAX, JOIN_BYTES_MAX
 from node.raft.messages import Append, Heartbeat
-from node.raft.types import GroupId, Index, NodeId, Role, Term
-from tests.node.rig import GROUP, MS, SESSION, Cluster, Node, batch_of, put_entry, read_of, write_of
+from node.raft.types import Index, NodeId, Role, Term
+from tests.node.rig import (
+    GROUP,
+    MS,
+    SESSION,
+    Cluster,
+    Node,
+    batch_of,
+    new_leader_append,
+    put_entry,
+    read_of,
+    statuses,
+    write_of,
+)
 
 
 @pytest.fixture
@@ -33,15 +45,6 @@ def three() -> Cluster:
     return cluster
 
 
-def statuses(node: Node) -> list[tuple[int, Status]]:
-    """(request id, status) of every refusal, OK for replies; what was told is taken."""
-    told = []
-    for _, reply in node.replies.take():
-        status = reply.status if isinstance(reply, Refusal) else Status.OK
-        told.append((reply.origin.request_id, status))
-    return told
-
-
 def session_of(node: Node) -> int:
     """Open a session at a lone leader."""
     node.runtime.write(write_of(SESSION))
@@ -49,17 +52,6 @@ def session_of(node: Node) -> int:
     [(_, reply)] = node.replies.take()
     assert isinstance(reply, WriteReply)
     return int.from_bytes(reply.outcomes[0].detail, "little")
-
-
-def new_leader_append(
-    term: int, prev: tuple[int, int], *batches, commit: int = 0, sender: int = 2
-) -> Append:
-    """What a leader of a later term sends to node 1."""
-    prev_index, prev_term = prev
-    return Append(
-        GroupId(0), NodeId(sender), NodeId(1), Term(term), Index(prev_index), Term(prev_term),
-        Index(commit), batches,
-    )  # fmt: skip
 
 
 # --- writes ---------------------------------------------------------------------------

@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
+from tests.wal.rig import Rig, policy
 from tests.wal.support import batch
-from tests.wal.test_policies import Rig, policy
 from wal.faults.faults import DiskFault, FaultBoard
 from wal.frame import hard_state_record
 from wal.policy import PRESETS, policy_of_text, text_of_policy

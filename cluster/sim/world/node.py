@@ -334,9 +334,9 @@ class SimNode:
         """Use another policy, now and after a restart."""
         self.policy = policy
         if self.up:
-            for owner in filter(None, (self.store, self.records)):
+            for log in (self.store.log, *([self.records.log] if self.records else [])):
                 with contextlib.suppress(PoisonedLogError):  # the node ends in its next turn
-                    owner.log.change_policy(policy)
+                    log.change_policy(policy)
             self.multi.limit_batches(policy.writes_per_sync)
             self._wake()
 

@@ -41,7 +41,7 @@ NOT_METRICS = {
     ("node", "snapshot_problem"),
     ("node", "node"), ("node", "pid"), ("group", "group"), ("group", "role"), ("peer", "node"),
     ("group", "lost_reason"), ("peer", "state"), ("lane", "lane"), ("link", "node"),
-    ("compression", "codec"),
+    ("compression", "codec"), ("wal", "policy"), ("wal", "sync_delay_us"),
     ("map", "engine"), ("group", "contents"),
 }  # fmt: skip
 
