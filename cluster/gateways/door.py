@@ -12,8 +12,6 @@ The proxy of a real server (`cluster.gateways.servers.proxy`) uses the same door
 proxy chooses the `Brake` of each queue itself.
 """
 
-# ruff: noqa: D102 - a `Passage` has the methods of asyncio's protocols and transports
-
 from __future__ import annotations
 
 import asyncio
@@ -339,11 +337,13 @@ class Passage(Receiver, asyncio.Transport):
     # --- called by the socket's transport ---------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """See `asyncio.BufferedProtocol`."""
         self._socket = transport
         self._door.passages.add(self)
         self._door.steer(self)
 
     def buffer_updated(self, nbytes: int) -> None:
+        """See `asyncio.BufferedProtocol`."""
         piece = self.buffer[:nbytes].tobytes()
         if self.inbound.brake or self.inbound.size:
             self.inbound.put(piece)
@@ -351,21 +351,25 @@ class Passage(Receiver, asyncio.Transport):
             self._protocol.data_received(piece)
 
     def eof_received(self) -> bool:
+        """See `asyncio.BufferedProtocol`."""
         self._has_ended = True
         self.inbound.put(b"")
         return True
 
     def connection_lost(self, exc: Exception | None) -> None:
+        """See `asyncio.BufferedProtocol`."""
         self._door.passages.discard(self)
         self.inbound.clear()
         self.outbound.clear()
         self._protocol.connection_lost(exc)
 
     def pause_writing(self) -> None:
+        """See `asyncio.BufferedProtocol`."""
         self.outbound.is_stopped = True
         self._pace_protocol()
 
     def resume_writing(self) -> None:
+        """See `asyncio.BufferedProtocol`."""
         self.outbound.is_stopped = False
         # Not at once: the socket's transport is in the middle of a write, and must not be closed there.
         asyncio.get_running_loop().call_soon(self.outbound.deliver)
@@ -373,6 +377,7 @@ class Passage(Receiver, asyncio.Transport):
     # --- called by the API's protocol -------------------------------------------------------
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
+        """See `asyncio.Transport`."""
         if not data or self.is_closing():
             return
         if self.outbound.brake or self.outbound.size:
@@ -381,44 +386,57 @@ class Passage(Receiver, asyncio.Transport):
             self._socket.write(data)
 
     def can_write_eof(self) -> bool:
+        """See `asyncio.Transport`."""
         return True
 
     def write_eof(self) -> None:
+        """See `asyncio.Transport`."""
         self.outbound.put(b"")
 
     def close(self) -> None:
+        """See `asyncio.Transport`."""
         if not self.is_closing():
             self._is_closing = True
             self.outbound.put(b"")
 
     def abort(self) -> None:
+        """See `asyncio.Transport`."""
         self._socket.abort()
 
     def is_closing(self) -> bool:
+        """See `asyncio.Transport`."""
         return self._is_closing or bool(self._socket.is_closing())
 
     def pause_reading(self) -> None:
+        """See `asyncio.Transport`."""
         self.inbound.is_stopped = True
         self._pace_client()
 
     def resume_reading(self) -> None:
+        """See `asyncio.Transport`."""
         self.inbound.is_stopped = False
         asyncio.get_running_loop().call_soon(self.inbound.deliver)
 
     def is_reading(self) -> bool:
+        """See `asyncio.Transport`."""
         return not self.inbound.is_stopped and not self.is_closing()
 
     def get_write_buffer_size(self) -> int:
+        """See `asyncio.Transport`."""
         return self.outbound.size + int(self._socket.get_write_buffer_size())
 
     def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
+        """See `asyncio.Transport`."""
         self._socket.set_write_buffer_limits(high, low)
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
+        """See `asyncio.Transport`."""
         return self._socket.get_extra_info(name, default)
 
     def get_protocol(self) -> Any:
+        """See `asyncio.Transport`."""
         return self._protocol
 
     def set_protocol(self, protocol: asyncio.BaseProtocol) -> None:
+        """See `asyncio.Transport`."""
         self._protocol = protocol
