@@ -153,7 +153,7 @@ _ROWS: Final = (
     Knob("writers", "writers", "load", "N", "Concurrent writers. Each waits for its answer before it writes again.", (1, 4, 16, 64, 256, 1_000), (1, 10_000)),
     Knob("value_bytes", "value size", "load", "BYTES", "Size of each value of the load.", (16, 128, 1 << 10, 16 << 10, 128 << 10, MIB), (8, VALUE_BYTES_MAX)),
     Knob(
-        "sync", "sync policy", "log", "WORD", "naive: one fsync per write. group: one per batch. off: none, which is not durable.",
+        "sync", "sync policy", "log", "WORD", "naive: one fsync per write. group: one per batch. off: none (not durable).",
         ("naive", "group", "off"), synonyms={"record": "naive", "natural": "group", "buffered": "off"},
     ),
     Knob("batch", "batch size", "log", "N", "Most writes that share one fsync in a group commit.", (1, 10, 100, 1_000, 0), (1, 1_000_000), may_be_unlimited=True),

@@ -18,7 +18,7 @@ class KnobValues(TypedDict, total=False):
     value_bytes: int | str
     """Size of each value of the load."""
     sync: Literal["naive", "group", "off"]
-    """naive: one fsync per write. group: one per batch. off: none, which is not durable."""
+    """naive: one fsync per write. group: one per batch. off: none (not durable)."""
     batch: int | str
     """Most writes that share one fsync in a group commit."""
     wait_ms: float | str

@@ -139,11 +139,12 @@ def charted(chosen: int | None, changes: Sequence[Change]) -> int:
 
 def reading(history: History, unix_ms: int, start_ms: int = 0) -> Reading:
     """Return the figures at a moment, from frames after `start_ms`."""
-    samples = history.between(max(start_ms, unix_ms - SPAN_MS), unix_ms)
+    longer = history.between(max(start_ms, unix_ms - BURSTS_MS), unix_ms)
+    # A busy screen skips frames, so the span ends at the last one that it has.
+    samples = [one for one in longer if one.unix_ms > longer[-1].unix_ms - SPAN_MS]
     known = ([x for one in samples if (x := figure.of(one)) is not None] for figure in FIGURES[:-1])
     medians = [median_low(values) if values else None for values in known]
-    longer = history.between(max(start_ms, unix_ms - BURSTS_MS), unix_ms) if medians[0] else ()
-    return *medians, amplification(sample.figures for sample in longer)
+    return *medians, amplification(sample.figures for sample in longer) if medians[0] else None
 
 
 def number(value: float) -> str:
@@ -170,6 +171,8 @@ def effect_spans(change: Change, history: History, now_ms: int) -> list[Span]:
     before, after = change.before(history), change.after(history, now_ms)
     if after is None:
         return [("  not measured" if change.end_ms else "  measuring …", "dim")]
+    if not (before[0] or after[0]):
+        return [("  no writes measured", "dim")]
     spans: list[Span] = []
     for at in _OF_BYTES if _BYTE_KNOBS & {*change.turns} else _OF_SYNCS:
         figure = FIGURES[at]

@@ -97,7 +97,7 @@ def _figure_rows(
     seconds = min(60, room.width - _FIGURES_WIDTH_MIN - 4)
     past = history.series(now_ms, 1_000, seconds) if seconds >= 10 else []
     note = "measuring …" if change and not after else ""
-    titles = f" {note:<{_LABEL_CELLS}}{'before' if change else '':>8}{'now':>10}{'':9}"
+    titles = f" {note:<{_LABEL_CELLS}}{'before' if change else '':>7}{'now':>11}{'':9}"
     rows: list[Row] = []
     if room.height >= _ROOMY:
         rows.append(((titles + f"last {seconds} s" if past else titles.rstrip(), "dim"),))
@@ -109,8 +109,8 @@ def _figure_rows(
         line = sparkline(values, max(filter(None, values), default=0) * 8 / 7, len(past))
         rows.append((
             (f" {figure.label:<{_LABEL_CELLS}}", "title" if is_charted else "text"),
-            (f"{old:>10}", "text"),
-            (f"{figure.show(now[at]):>8}", "stale" if change and not after else "strong"),
+            (f"{old:>9}", "text"),
+            (f"{figure.show(now[at]):>9}", "stale" if change and not after else "strong"),
             (f" {times:<6}" if len(times) < 7 else f" {times.replace(' ', '')}", style),
             (f"  {line}" if past else "", "bar" if is_charted else "calm"),
         ))  # fmt: skip
@@ -119,8 +119,10 @@ def _figure_rows(
 
 
 def _titled(change: Change, width: int) -> list[Span]:
-    mark = f"◆{change.number} "
-    return [(mark, "mark"), (clip(str(change), width - len(mark)), "strong")]
+    mark, text = f"◆{change.number} ", str(change)
+    if len(mark + text) > width:
+        text = ", ".join(f"{label} {new}" for label, (_, new) in change.turns.items())
+    return [(mark, "mark"), (clip(text, width - len(mark)), "strong")]
 
 
 def _chart_rows(
@@ -133,11 +135,14 @@ def _chart_rows(
     values = [
         figure.of(sample) for sample in picture.history.series(picture.now_ms, step_ms, steps)
     ]
-    top = nice_ceiling(1_000 * max(filter(None, values), default=1)) / 1_000
 
     def cell_of(unix_ms: int) -> int:
         return steps - 1 - (picture.now_ms // step_ms - unix_ms // step_ms)
 
+    # The scale fits the last change. An older value, which may be 100 times as high, ends in an arrow.
+    compared = values[max(0, cell_of(changes[-1].steady_ms)) :] if changes else values
+    highest = max(filter(None, compared if any(compared) else values), default=1)
+    top = nice_ceiling(1_000 * highest) / 1_000
     marked = {cell_of(change.first_ms): change.number for change in changes}
     marks: list[Span] = [(" ", "text")] * (steps + 1)
     for event in picture.events:
@@ -153,7 +158,10 @@ def _chart_rows(
     }
     newest = max(marked, default=-1)
     for line in range(height, 0, -1):
-        signs = (column(value, top, height, line) for value in values)
+        signs = (
+            "↑" if line == height and (x or 0) > top else column(x, top, height, line)
+            for x in values
+        )
         spans = (
             ("┊", "dim") if sign == " " and x in marked else (sign, "bar" if x > newest else "calm")
             for x, sign in enumerate(signs)

@@ -188,6 +188,15 @@ def test_figures_are_compared_once_they_have_settled_and_until_a_fault(rig):
         assert [*map(width_of, rows)] == [size.width] * size.height
 
 
+def test_a_screen_that_skipped_frames_before_a_change_still_compares(rig):
+    go_on(rig, 3)
+    last = rig.source.latest()
+    rig.source.extend([replace(last, unix_ms=last.unix_ms + 3_000)])
+    rig.source.advance()
+    go_on(rig, 3, writes=400, event=(TUNED, "writers: 1 → 4"))
+    assert re.search("200 → +400", screen(rig))
+
+
 def test_quick_changes_and_the_steps_of_a_restart_count_as_one():
     told = [
         (0, TUNED, "sync time: 0 ms → 1 ms"),
