@@ -1,7 +1,8 @@
 """The experiments that a lesson can name in `show`, because no single command does them.
 
 An experiment gets the lab and the values of `using`, and yields the lines that the learner sees. Those about
-one log are in `log_experiments.py`, and those about messages in `raft_experiments.py`.
+one log are in `log_experiments.py`, those about messages in `raft_experiments.py`, and those about knobs in
+`knob_experiments.py`.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ from cluster.client.types import LEASE, LINEARIZABLE, ClientError
 from cluster.local import LocalCluster
 from cluster.system.exits import CommandError, Exit
 from cluster.view.frames import ClusterFrame
-from dashboard.course import log_experiments, own_raft, raft_experiments
+from dashboard.course import knob_experiments, log_experiments, own_raft, raft_experiments
 from dashboard.course.lab import PATIENCE_S, SOURCE, Lab
 from node.dlog.ids import Snowflake, SparseCounter, document_id
 from node.raft.types import NodeId
@@ -198,6 +199,7 @@ _WITH_CLUSTER: Final[tuple[Experiment, ...]] = (
     outage,
     stopped_clock,
     elections,
+    *knob_experiments.EXPERIMENTS,
     *raft_experiments.EXPERIMENTS,
 )
 _OTHERS: Final[tuple[Experiment, ...]] = (

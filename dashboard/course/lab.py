@@ -49,11 +49,13 @@ class LessonCluster(Struct, frozen=True, forbid_unknown_fields=True):
     hold: bool = False
     pre_vote: bool = True
     append_batches: Annotated[int, Meta(ge=1, le=APPEND_BATCHES_MAX)] = APPEND_BATCHES_MAX
+    writer: bool = True
+    """False for a lesson that measures its own load."""
 
     @property
     def has_writer(self) -> bool:
         """Whether a client writes all the time. Its entries would hide single messages."""
-        return not (self.slow or self.hold)
+        return self.writer and not (self.slow or self.hold)
 
 
 class Lab(Closing):
@@ -69,7 +71,8 @@ class Lab(Closing):
         with contextlib.ExitStack() as opening:
             opening.callback(self._end_clusters)
             if shape is not None:
-                spec = ClusterSpec(self.name, directory / CLUSTER, **asdict(shape))
+                settings = {key: value for key, value in asdict(shape).items() if key != "writer"}
+                spec = ClusterSpec(self.name, directory / CLUSTER, **settings)
                 self.cluster = opening.enter_context(LocalCluster.launch(spec))
                 self.cluster.wait_ready(PATIENCE_S)
                 self.client = opening.enter_context(self.cluster.client())

@@ -199,7 +199,9 @@ def _check_step(step: Step, lesson: Lesson) -> None:
     if step.proof and not (step.do or step.show or step.messages or step.logs):
         raise ValueError("`proof` needs `do` or `show`, whose output it searches")
     if step.show == "outage" and lesson.cluster and not lesson.cluster.has_writer:
-        raise ValueError("outage needs the client that writes; with `slow` or `hold` there is none")
+        raise ValueError(
+            "outage needs the client that writes; with `slow`, `hold` or `writer = false` there is none"
+        )
     if step.show or step.using:
         check_call(step.show, step.using, has_cluster=lesson.cluster is not None)
     if bool(step.ask) != bool(step.number) + bool(step.answers):

@@ -1,0 +1,66 @@
+"""Experiments with the knobs of a running cluster. They report what the dashboard's laboratory shows."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from cluster.system.exits import UsageError
+from cluster.view.frames import ClusterFrame
+from dashboard.course.lab import Lab
+from dashboard.presenter.effects import FIGURES, SETTLE_MS, SPAN_MS, Reading, reading
+from dashboard.presenter.history import History
+
+
+def tune(lab: Lab, knobs: str) -> Iterator[str]:
+    """Run `raftdeck tune` with these options, and show the figures before and after it."""
+    yield f"$ raftdeck tune {knobs}"
+    before = _measure(lab, 0) if _has_load(lab.cluster.frame()) else None
+    lab.must(f"tune {knobs}")
+    after = _measure(lab, SETTLE_MS)
+    words = [
+        f"{figure.short} {figure.show(before[at]) + ' → ' if before else ''}{figure.show(after[at])}"
+        for at, figure in enumerate(FIGURES)
+        if figure.short != "p99"
+    ]
+    yield from (" · ".join(words[:3]), " · ".join(words[3:]))
+
+
+def power_cut(lab: Lab) -> Iterator[str]:
+    """Cut the power of all nodes under load, and show how many acknowledged writes are lost."""
+    if not _has_load(lab.cluster.frame()):
+        raise UsageError("power_cut needs a load; begin with: tune --load on")
+    before = lab.wait_for(_is_steady).load
+    assert before is not None
+    line = "disk powercut all --for 1s"
+    yield f"$ raftdeck {line}"
+    lab.must(line)
+    lab.wait_for(lambda frame: frame.load is not None and frame.load.audits > before.audits)
+    after = lab.wait_for(_is_steady).load
+    assert after is not None
+    yield f"lost: {after.lost - before.lost:,} acknowledged writes"
+
+
+def _has_load(frame: ClusterFrame) -> bool:
+    return frame.knobs is not None and frame.knobs.load
+
+
+def _is_steady(frame: ClusterFrame) -> bool:
+    return frame.load is not None and frame.load.writes_per_s > 0 and not frame.load.is_auditing
+
+
+def _measure(lab: Lab, settle_ms: int) -> Reading:
+    """Watch the frames until the figures have settled. Under load, also wait until writes succeed."""
+    history = History()
+    start_ms = lab.wait_for(lambda frame: not _has_load(frame) or _is_steady(frame)).unix_ms
+
+    def is_measured(frame: ClusterFrame) -> bool:
+        history.add(frame)
+        if frame.unix_ms < start_ms + settle_ms + SPAN_MS:
+            return False
+        return not _has_load(frame) or bool(reading(history, frame.unix_ms)[0])
+
+    return reading(history, lab.wait_for(is_measured).unix_ms, start_ms + settle_ms)
+
+
+EXPERIMENTS: Final = (tune, power_cut)
