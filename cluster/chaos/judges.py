@@ -107,7 +107,7 @@ class Result:
     @property
     def notes(self) -> list[str]:
         """What the count of successful operations leaves out."""
-        evidence, rate, notes = self.evidence, self.evidence.scenario.workload.rate, []
+        evidence, rate, notes = self.evidence, self.evidence.scenario.workload.rate, list[str]()
         notes += filter(None, [evidence.scenario.changes])
         if self.profile.counts_requests and (others := other_outcomes(self.history)):
             is_free = evidence.scenario.invariants.availability_min is None and not self.problems
