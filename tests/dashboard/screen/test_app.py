@@ -48,7 +48,7 @@ def test_every_key_is_pressed_and_the_screen_follows(make_rig):
         "right_square_bracket", "left_curly_bracket", "right_curly_bracket", "minus", "equals_sign",
         "E", "e", "F", "f", "v", "k", "enter", "escape", "m", "apostrophe", "quotation_mark", "home",
             "G", "x", "down", "escape", "x", "p", "u", "T", "T", "ctrl+l", "ctrl+z", "L", "L",
-        "M", "up", "c", "W", "escape", "h", "M", "R", "K", "O", "N", "C",
+        "M", "up", "c", "h", "M", "W", "escape", "R", "K", "O", "N", "C",
     ]  # fmt: skip
 
     async def story(app, pilot):
