@@ -43,7 +43,7 @@ class OwnLoad:
         self._audited = 0
         self._terms: dict[int, int] = {}
         self._lives = (0, 0)
-        """How many processes of nodes have started, and how many have ended."""
+        """How many processes of nodes have restarted, and how many have ended. A new node loses nothing."""
         self._was_at_risk = False
         self._may_have_lost = False
         """Whether a node has ended with unsynced writes. Otherwise a key that vanished was deleted."""
@@ -102,7 +102,7 @@ class OwnLoad:
         if ended > self._lives[1] and self._acked:
             self._may_have_lost |= self._was_at_risk or not knobs.is_durable
             self._owes_verdict = True
-        self._lives = started, ended
+        self._lives = started - len(processes), ended
         for node in processes:
             for row in self._operations.observer.groups_of(node):
                 if row.role == "leader" and row.group < self._operations.spec.groups:
