@@ -140,6 +140,8 @@ def behind(seen: Seen) -> Span:
     """The group's commit index minus the node's. An older status proves only a long lag."""
     if seen.state is None or not seen.part.knows("commit") or (seen.late_ms and not seen.lags):
         return UNKNOWN, "dim"
+    if seen.part.server and seen.part.node == seen.frame.leader():
+        return "0", _old(seen)  # a follower may have been asked later
     return scaled(seen.committed - seen.state.commit, 7), "warn" if seen.lags else _old(seen)
 
 
