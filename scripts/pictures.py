@@ -30,6 +30,11 @@ class Shot(NamedTuple):
 
 
 SHOTS: Final = {
+    "dashboard": Shot(
+        {"nodes": 5},
+        (("lead n1", 1), ("tune --load on", 25), ("node kill n1", 10), ("node start n1", 12)),
+        size=(120, 36),
+    ),
     "ring": Shot(
         {"nodes": 5, "slow": True},
         (("ring", 3), ("lead n1", 8), ("net partition n1,n2 --for 60s", 0)),
