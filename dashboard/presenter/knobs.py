@@ -87,7 +87,7 @@ def _knob(knob: Knob, frame: ClusterFrame, view: View, width: int) -> list[Span]
         return [(label + words.center(room + 2 * _ARROW_CELLS), "dim")]
     wanted = dict(view.lab.wanted) if view.mode == "live" else {}
     value = wanted.get(knob.name, knob.of(frame.knobs))
-    style = "stale" if knob.name in wanted else "bad" if knob.warning(value) else "strong"
+    style = "stale" if knob.name in wanted else "cut" if knob.warning(value) else "strong"
     less, more = (
         ("   " if view.readonly else sign, "frame" if knob.turned(value, step) == value else "key2")
         for sign, step in ((" ← ", -1), (" → ", 1))

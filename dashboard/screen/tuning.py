@@ -73,12 +73,14 @@ class Tuning:
 
     def ask_for_load(self) -> None:
         """Ask for the rate of a new load, or stop the load."""
-        if is_on := self._value(KNOBS["load"]):
+        if self._value(KNOBS["load"]):
             self.toggle_load()
-        elif is_on is not None:
+        else:
             self._deck.dialog = Prompt("Writes per second, or unlimited", "5", self._start_at)
 
     def _start_at(self, typed: str) -> None:
+        if self._in_force() is None:
+            return
         try:
             rate = KNOBS["rate"].read(typed)
         except UsageError as error:

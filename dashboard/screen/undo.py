@@ -13,9 +13,11 @@ from cluster.system.exits import CommandError
 from cluster.system.names import NodeNames
 from cluster.view.frames import ClusterFrame, Event
 from cluster.view.knobs import Knobs
+from dashboard.presenter.text import clip
 from dashboard.presenter.view import UndoStep
 from dashboard.screen.writer import Writer
 
+NOTES_CELLS_MAX: Final = 80
 STEPS_MAX: Final = 200
 OPEN_END_MS: Final = 1 << 62
 
@@ -137,7 +139,10 @@ class UndoList:
             opposite = ACTIONS_BY_NAME[action.undone_by]
             self._done.append(Done(opposite, result.nodes, result.fault, now_ms))
             undo = f"   u: {'end it' if opposite.ends_faults else opposite.name}"
-        return f"{outcome(result, names)}{undo}   {' '.join(result.notes)}".rstrip()
+        notes = " ".join(result.notes)
+        if len(result.nodes) > 2:  # a note for each node would cover the page
+            notes = clip(notes, NOTES_CELLS_MAX)
+        return f"{outcome(result, names)}{undo}   {notes}".rstrip()
 
     def take_last(self, frame: ClusterFrame | None) -> Done | None:
         """Remove and return the last verb whose effect lasts."""
