@@ -98,7 +98,11 @@ def pytest_configure(config: pytest.Config) -> None:
     # Two cores under eleven nodes make any per-example deadline a coin toss; the blob repeats a failure.
     is_in_ci = wanted is None or resolve(wanted) <= GUARDS.keys()
     hypothesis.settings.register_profile(
-        "raftdeck", deadline=None, print_blob=True, derandomize=is_in_ci
+        "raftdeck",
+        deadline=None,
+        suppress_health_check=[hypothesis.HealthCheck.too_slow],
+        print_blob=True,
+        derandomize=is_in_ci,
     )
     hypothesis.settings.load_profile("raftdeck")
     os.environ.pop("PYTHONUNBUFFERED", None)
