@@ -1,7 +1,7 @@
 """A real etcd as the target of the cluster's own load (`cluster.load.live.Target`).
 
 It uses etcd's JSON gateway, which needs no extra. etcd keeps every revision until its quota of 2 GiB is full, so
-the target also compacts the history.
+the target compacts the history. That would also take the history of a user's keys, so beside those it stops instead.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any, Final
 
 from cluster.client.types import ClientError, DefiniteError, IndefiniteError, KeyValue
+from cluster.load.audit import PREFIX
 from node.kv.commands import OutcomeCode
 from node.kv.outcomes import Outcome
 
@@ -27,6 +28,10 @@ TIMEOUT_S: Final = 3.0
 STATUS_TIMEOUT_S: Final = 0.5
 HISTORY_BYTES: Final = 32 << 20
 """etcd keeps between one and two times this much of the load's history."""
+QUOTA_BYTES: Final = 2 << 30
+"""The default of etcd. Before version 3.6, it does not report its quota."""
+_OTHER_KEYS: Final = (b"\0", PREFIX), (PREFIX[:-1] + bytes([PREFIX[-1] + 1]), b"\0")
+_FULL: Final = "half of etcd's quota is in use, and it has keys of yours; run etcdctl compact"
 _REVISION_BYTES: Final = 256
 """About what etcd needs for a revision, besides its value."""
 
@@ -40,6 +45,7 @@ class EtcdTarget:
         self._threads = ThreadPoolExecutor(CONNECTIONS_MAX)
         self._lock = threading.Lock()
         self._written = self._marked_revision = 0
+        self._is_full = False
 
     def put_nowait(self, key: bytes, value: bytes, _timeout: float, /) -> Future[Outcome]:
         """See `Target`. Raises `ClientError` if there is no leader."""
@@ -48,6 +54,10 @@ class EtcdTarget:
     def read(self, keys: Sequence[bytes], /) -> list[KeyValue | None]:
         """See `Target`."""
         self._leader = ""  # a read follows every change in the cluster
+        if self._is_full:
+            self._make_room(self._find_leader(), self._marked_revision)
+        if self._is_full:
+            raise DefiniteError(_FULL)
         span = {"key": _text(min(keys)), "range_end": _text(max(keys) + b"\0")}
         items = self._call(self._find_leader(), "kv/range", span).get("kvs", ())
         found = {item.key: item for item in map(_item, items)}
@@ -59,6 +69,8 @@ class EtcdTarget:
         self._disconnect()
 
     def _put(self, address: str, key: bytes, value: bytes) -> Outcome:
+        if self._is_full:
+            raise IndefiniteError(_FULL)  # see `_call`
         answer = self._call(address, "kv/put", {"key": _text(key), "value": _text(value)})
         revision, old = int(answer["header"]["revision"]), 0
         with self._lock:
@@ -67,8 +79,21 @@ class EtcdTarget:
                 old, self._marked_revision, self._written = self._marked_revision, revision, 0
         if old:
             with contextlib.suppress(ClientError):  # the next compaction covers it
-                self._call(address, "kv/compaction", {"revision": old})
+                self._make_room(address, old)
         return Outcome(OutcomeCode.OK, revision)
+
+    def _make_room(self, address: str, revision: int) -> None:
+        """Compact up to a revision, or find out whether the load may go on without that."""
+        spans = (
+            {"key": _text(a), "range_end": _text(b), "count_only": True} for a, b in _OTHER_KEYS
+        )
+        if any(int(self._call(address, "kv/range", span).get("count", 0)) for span in spans):
+            status = self._call(address, "maintenance/status", {})
+            quota = max(0, int(status.get("dbSizeQuota", 0))) or QUOTA_BYTES
+            self._is_full = int(status.get("dbSizeInUse", 0)) > quota // 2
+        else:
+            self._is_full = False
+            self._call(address, "kv/compaction", {"revision": revision})
 
     def _find_leader(self) -> str:
         if not self._leader:

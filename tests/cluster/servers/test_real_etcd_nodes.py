@@ -6,6 +6,7 @@ import pytest
 
 from cluster.chaos.etcd_client import Gateway
 from cluster.client.types import ClientError
+from cluster.load.audit import key_of
 from cluster.load.etcd import EtcdTarget
 from tests.support.commands import call_raftdeck
 from tests.support.servers import servers
@@ -26,7 +27,7 @@ def test_frames_follow_etcd_through_load_failover_and_a_second_up(home, pinned_e
             lambda frame: all(
                 x.rates
                 and x.rates.entries_per_fsync
-                and x.figure("commit") > 100
+                and (x.figure("commit") or 0) > 100
                 and x.snapshot.wal.bytes_written > 100 * 1024
                 for x in frame.nodes
             ),
@@ -52,8 +53,8 @@ def test_the_load_compacts_the_history_and_keeps_the_versions(home, pinned_etcd,
         servers(home, "etcd", nodes=1) as cluster,
         contextlib.closing(EtcdTarget([cluster.etcd_endpoints()[1]])) as target,
     ):
-        first, *_ = [target.put_nowait(b"a", b"%d" % n, 30).result() for n in range(3)]
-        item, absent = target.read([b"a", b"b"])
+        first, *_ = [target.put_nowait(key_of(0), b"%d" % n, 30).result() for n in range(3)]
+        item, absent = target.read([key_of(0), key_of(1)])
         assert (item.value, item.version, item.create_revision, absent) == (
             b"2",
             3,
@@ -64,6 +65,22 @@ def test_the_load_compacts_the_history_and_keeps_the_versions(home, pinned_etcd,
             target._call(
                 cluster.etcd_endpoints()[1], "kv/range", {"key": "YQ==", "revision": first.revision}
             )
+
+
+def test_the_load_stops_rather_than_compact_the_history_of_a_user(home, pinned_etcd, monkeypatch):
+    monkeypatch.setattr("cluster.load.etcd.HISTORY_BYTES", 1)
+    with (
+        servers(home, "etcd", f"--quota-backend-bytes={32 << 20}", nodes=1) as cluster,
+        contextlib.closing(EtcdTarget([address := cluster.etcd_endpoints()[1]])) as target,
+    ):
+        first, _ = (gateway(cluster).put(b"a", value) for value in (b"old", b"new"))
+        puts = (target.put_nowait(key_of(0), bytes(1 << 18), 30) for _ in range(200))
+        assert any("half of etcd's quota" in str(put.exception()) for put in puts)
+        with pytest.raises(ClientError, match="half of etcd's quota"):
+            target.read([key_of(0)])
+        assert target._call(address, "kv/range", {"key": "YQ==", "revision": first.revision})["kvs"]
+        gateway(cluster).ask("kv/deleterange", key=b"a")
+        assert target.read([key_of(0)])[0].version > 1
 
 
 def test_a_wrong_flag_is_shown_above_etcds_usage_text(pinned_etcd):
