@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
-from cluster.compat import with_old_fields
 from cluster.view.frames import ClusterFrame, Event
+from cluster.view.servers import user_document
 from node.status.metrics import plain
 
 EXPORT_SCHEMA: Final = "raftdeck.export/1"
@@ -20,7 +20,7 @@ def documents(frames: Iterable[ClusterFrame], events: Iterable[Event]) -> Iterat
         while event is not None and event.unix_ms <= frame.unix_ms:
             yield {"schema": EXPORT_SCHEMA, "type": "event"} | plain(event)
             event = next(waiting, None)
-        bare = with_old_fields(frame.with_events(()).encode())
+        bare = user_document(frame.with_events(()))
         yield {"schema": EXPORT_SCHEMA, "type": "frame", "frame": bare}
     for late in [] if event is None else [event, *waiting]:
         yield {"schema": EXPORT_SCHEMA, "type": "event"} | plain(late)

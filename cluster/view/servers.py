@@ -2,7 +2,35 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
+from typing import Any, Final
+
+from cluster.compat import with_old_fields
 from cluster.view.frames import ClusterFrame, NodeFrame
+from node.status.server import WAL_FIELDS
+
+_OF_HOSTS: Final = "node", "incarnation", "pid", "uptime_ns", "groups", "wal", "strikes", "server"
+_RATES: Final = "fsyncs_per_s", "entries_per_fsync", "wal_bytes_per_s", "applied_per_s"
+
+
+def user_document(frame: ClusterFrame) -> dict[str, Any]:
+    """Encode a frame for a user's JSON. What a real server has not reported is null."""
+    document = with_old_fields(frame.encode())
+    for node in document["nodes"] if frame.server else ():
+        groups = [(group, node["last_known"] or ()) for group in node["last_groups"]]
+        for snapshot in filter(None, (node["snapshot"], node["last_snapshot"])):
+            known = snapshot["server"]["known"] if snapshot["server"] else ()
+            groups += [(group, known) for group in snapshot["groups"]]
+            _keep(snapshot["wal"], WAL_FIELDS if "wal" in known else ())
+            _keep(snapshot, _OF_HOSTS)
+        for group, known in groups:
+            _keep(group, ("group", "role", "voters", *known))
+        _keep(node["rates"] or {}, _RATES)
+    return document
+
+
+def _keep(table: dict[str, Any], names: Collection[str]) -> None:
+    table.update(dict.fromkeys(table.keys() - names))
 
 
 def title_of(frame: ClusterFrame) -> str:

@@ -7,6 +7,8 @@ from typing import Final
 
 GROUPS_TOPIC: Final = "__consumer_offsets"
 TRANSACTIONS_TOPIC: Final = "__transaction_state"
+WAL_FIELDS: Final = "fsyncs", "entries", "bytes_written", "fsync_ns"
+"""What "wal" in `ServerSnapshot.known` stands for."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,10 +66,5 @@ class ServerSnapshot:
     def reports(self, section: str, field: str) -> bool:
         """Tell whether a metric of `node.status.metrics.CATALOGUE` has a true value."""
         if section == "wal":
-            return "wal" in self.known and field in (
-                "fsyncs",
-                "entries",
-                "bytes_written",
-                "fsync_ns",
-            )
+            return "wal" in self.known and field in WAL_FIELDS
         return field == "uptime_ns" or (section == "group" and field in self.known)

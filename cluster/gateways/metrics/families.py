@@ -80,7 +80,8 @@ def own_points(frame: ClusterFrame) -> Iterator[Point]:
     """Yield the metrics under raftdeck's names."""
     states = (x.snapshot.groups for x in frame.nodes if x.fresh and x.snapshot)
     led = {state.group for state in chain.from_iterable(states) if state.role == "leader"}
-    yield Point(LEADERLESS, {}, frame.groups - len(led))
+    if has_roles(frame):
+        yield Point(LEADERLESS, {}, frame.groups - len(led))
     yield Point(OMITTED, {}, max(0, frame.groups - GROUPS_MAX))
     frame = frame.slimmed(GROUPS_MAX)
     yield Point(FAULTS, {}, len(frame.faults))

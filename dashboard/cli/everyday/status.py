@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from cluster import view
-from cluster.compat import with_old_fields
 from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.encoding import needs_ascii
@@ -87,8 +86,10 @@ def status(
     if not 0 <= group < frame.groups:
         raise CommandError(Exit.USAGE, f"no group {group}; there are 0 to {frame.groups - 1}")
     if options["as_json"]:
+        from cluster.view.servers import user_document
+
         mode = {"realistic": found.spec.realistic, "failover_ms": found.spec.failover_ms}
-        print_json(with_old_fields(frame.encode()) | _verdicts(frame, group) | mode)
+        print_json(user_document(frame) | _verdicts(frame, group) | mode)
     else:
         _print(frame, group, ascii_only=options["ascii_only"])
         if line := _realism(found.spec, frame):

@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from cluster.gateways.metrics.families import all_points
+from cluster.recording.export import documents
 from cluster.view.rates import Seen, rates_of
 from cluster.view.tables import leaders_table, status_table
 from dashboard.presenter.screen import Beside, compose, screen_text
@@ -44,7 +45,14 @@ def test_a_page_does_not_depend_on_unreported_figures(changes):
 
 
 @pytest.mark.parametrize(
-    "show", [screen, status_table, leaders_table, lambda x: str([*all_points(x)])]
+    "show",
+    [
+        screen,
+        status_table,
+        leaders_table,
+        lambda x: str([*all_points(x)]),
+        lambda x: str([*documents([x], [])]),
+    ],
 )
 def test_a_commit_index_is_shown_only_if_it_was_reported(show):
     assert "777" in show(frame_with(777, ("commit",)))
@@ -61,7 +69,9 @@ def test_a_server_has_caught_up_only_by_a_reported_index_and_is_healthy_without_
         )
         for x in frame.nodes[:2]
     ]
-    assert replace(frame, nodes=tuple(bare)).healthy() == (2,)
+    frame = replace(frame, nodes=tuple(bare))
+    assert frame.healthy() == (2,)
+    assert "leaderless" not in str([*all_points(frame)])
 
 
 def test_rates_use_the_times_at_which_the_counters_were_read():
