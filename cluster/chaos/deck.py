@@ -67,6 +67,7 @@ class Deck:
     """Whether a cluster with etcd's or Kafka's API is the real server, unless the test says `real=False`."""
     _open: dict[Path, Evidence] = field(default_factory=dict, init=False, repr=False)
     """The runs whose `with` block has not ended."""
+    _is_skipped: bool = field(default=False, init=False, repr=False)
 
     @contextlib.contextmanager
     def cluster(
@@ -174,6 +175,8 @@ class Deck:
         """Return the real server that a test gets, if any."""
         if server is not None and (bin is not None or real is False):
             raise UsageError("server names a real server, so leave out bin and real=False")
+        if real and bin is not None:
+            raise UsageError("real=True runs a real server, so leave out bin")
         if server is not None or not (self.real and apis if real is None else real):
             return server
         if len(apis) > 1:
@@ -211,7 +214,9 @@ class Deck:
         try:
             yield
         except VerdictError as error:
-            if error.result.directory != directory or not cluster_has_passed(error.result):
+            result = error.result
+            is_excused = self._is_skipped and result.verdict is Verdict.UNKNOWN
+            if result.directory != directory or not (is_excused or cluster_has_passed(result)):
                 raise
         finally:
             del self._open[directory]
@@ -228,6 +233,11 @@ def note_failure(deck: Deck, error: BaseException) -> None:
     """Fail the open runs. A `with` block in a pytest fixture does not see the error of the test."""
     for evidence in list(deck._open.values()):
         evidence.found.append(_failure(error))
+
+
+def note_skip(deck: Deck) -> None:
+    """Let the open runs end as `unknown`: the test was skipped before its faults could strike."""
+    deck._is_skipped = True
 
 
 def cluster_has_passed(result: Result) -> bool:

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final, Literal
 
-from cluster.system.exits import UsageError
+from cluster.system.exits import UnsupportedFaultError, UsageError
 from cluster.system.suggestions import choices
 from cluster.view.knobs import Knobs
 from node.config import NODES_MAX
@@ -176,7 +176,7 @@ def read_changes(given: Mapping[str, object], kind: NodeKind = BUILT_IN) -> dict
         if name not in KNOBS:
             raise UsageError(f"there is no knob {reprlib.repr(name)}{choices(name, KNOBS)}")
         if why := KNOBS[name].refusal(kind):
-            raise UsageError(f"{KNOBS[name].label}: {why}")
+            raise UnsupportedFaultError(f"{KNOBS[name].label}: {why}")
     return {name: KNOBS[name].read(value) for name, value in given.items()}
 
 

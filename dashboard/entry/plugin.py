@@ -48,6 +48,7 @@ def pytest_runtest_makereport(
     outcome = yield
     if call.excinfo is None or item not in _DECKS or not _DECKS[item].real:
         return
+    from cluster.chaos.deck import note_skip
     from cluster.system.exits import UnsupportedFaultError
 
     error = call.excinfo.value
@@ -59,6 +60,7 @@ def pytest_runtest_makereport(
             "skipped",
             (str(path), (line or 0) + 1, f"Skipped: {error}"),
         )
+        note_skip(_DECKS[item])
         call.excinfo = None  # so that it is noted as no failure, and --pdb does not stop
 
 

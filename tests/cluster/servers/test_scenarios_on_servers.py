@@ -64,6 +64,7 @@ def test_the_scenario_of_a_user_is_refused_rather_than_changed(scenario, reason)
     [
         ({"real": True, "server": None}, "needs an API"),
         ({"properties": {"a": 1}, "server": None}, "add real=True"),
+        ({"real": True, "server": None, "etcd": True, "bin": "true"}, "leave out bin"),
         ({"real": False}, "leave out"),
         ({"workload": "set"}, "no workload speaks the protocol of toy"),
         ({"engine": "lmdb"}, "the setting engine is only for"),
@@ -110,6 +111,15 @@ def test_imitation(raftdeck):
 def test_typo(raftdeck):
     with raftdeck.etcd(1) as cluster:
         cluster.node.kill("n7")
+
+@pytest.fixture
+def slow(raftdeck):
+    with raftdeck.etcd(1) as cluster:
+        cluster.client.delay("all", seconds=0.1)
+        yield cluster
+
+def test_a_knob_after_a_fault_that_has_not_struck(slow):
+    slow.tune(sync="naive")
 """
 
 
@@ -119,7 +129,7 @@ def test_the_option_for_a_suite_skips_only_impossible_faults(pinned_etcd, home):
     (home / "test_suite.py").write_text(SUITE)
     command = [sys.executable, "-m", "pytest", "-rsf", "--raftdeck-real", "--basetemp=temp"]
     said = subprocess.run(command, cwd=home, capture_output=True, text=True, check=False).stdout
-    assert "= 1 failed, 1 passed, 2 skipped in" in said, said
+    assert "= 1 failed, 1 passed, 3 skipped in" in said, said
     assert "FAILED test_suite.py::test_typo" in said
     assert "test_suite.py:10: disk full does not work with --server" in said
     assert "test_suite.py:12: client fail does not work with --server" in said
