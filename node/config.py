@@ -384,8 +384,9 @@ class NodeConfig(NodeSettings):
             "data_dir": str(self.data_dir),
             "entry_options": dict(self.entry_options),
         }
-        if not self.sync_delay_us:
-            del document["sync_delay_us"]  # earlier releases refuse unknown keys
+        for name in ("server", "sync_delay_us"):
+            if not document[name]:
+                del document[name]  # earlier releases refuse unknown keys
         return json.dumps(document, indent=2, sort_keys=True) + "\n"
 
     @classmethod

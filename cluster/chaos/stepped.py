@@ -1,4 +1,4 @@
-"""The faults of a system that has no supervisor: the simulator, or another product.
+"""The faults of a system that has no supervisor, such as the simulator.
 
 As in the supervisor, a fault has a procedure: a generator that strikes, yields until the fault is over, and
 repairs. The owner of the system calls `step` often.

@@ -82,7 +82,8 @@ class PeerSide(Resources):
         """Return the process of a member itself, not that of its host."""
         host = psutil.Process(self.cluster.frame().node(node).process.pid)
         port = str(self.ports[node - 1])
-        return next(one.pid for one in host.children() if port in " ".join(one.cmdline()))
+        (member,) = (one for one in host.children() if any(x.endswith(port) for x in one.cmdline()))
+        return member.pid
 
     def status(self, node: int) -> dict[str, Any]:
         """Return what a member says of itself; nothing if it does not answer at once."""

@@ -94,10 +94,10 @@ class _Gateway(BaseHTTPRequestHandler):
 
 def main() -> None:
     """Serve until the process is killed."""
-    directory, port, bind, own, others = sys.argv[1:]
+    directory, port, bind, own, *others = sys.argv[1:]
     Path(directory).mkdir(exist_ok=True)
     files = {"journalFile": f"{directory}/journal", "fullDumpFile": f"{directory}/dump"}
-    _Gateway.store = _Map(own, others.split(","), SyncObjConf(bindAddress=bind, **files))
+    _Gateway.store = _Map(own, ",".join(others).split(","), SyncObjConf(bindAddress=bind, **files))
     ThreadingHTTPServer.request_queue_size = 128
     ThreadingHTTPServer(("127.0.0.1", int(port)), _Gateway).serve_forever()
 
