@@ -58,6 +58,7 @@ if TYPE_CHECKING:
     from cluster.guest.client import GuestClient, NodeDownError
     from cluster.local import LocalCluster
     from cluster.spec import ClusterSpec
+    from cluster.supervisor.children.processes import NodeProgram
     from cluster.system.exits import (
         CommandError,
         InconclusiveError,
@@ -66,6 +67,7 @@ if TYPE_CHECKING:
         OperationFailedError,
         UnavailableError,
         UnfitEnvironmentError,
+        UnsupportedFaultError,
         UsageError,
         WaitTimeoutError,
     )
@@ -145,6 +147,7 @@ __all__ = [
     "NoQuorumError",
     "NoSuchLogError",
     "NodeDownError",
+    "NodeProgram",
     "OperationFailedError",
     "OsFilesystem",
     "Percolator",
@@ -167,6 +170,7 @@ __all__ = [
     "Txn",
     "UnavailableError",
     "UnfitEnvironmentError",
+    "UnsupportedFaultError",
     "UsageError",
     "Verdict",
     "VerdictError",
@@ -194,11 +198,12 @@ _NAMES_BY_MODULE: Final = {
     "cluster.dlog.producer": "Producer",
     "cluster.dlog.transactional": "TransactionalProducer",
     "cluster.client.store": "Store",
-    "cluster.system.exits": "CommandError InconclusiveError MissingExtraError NoClusterError OperationFailedError UnavailableError UnfitEnvironmentError UsageError WaitTimeoutError",
+    "cluster.system.exits": "CommandError InconclusiveError MissingExtraError NoClusterError OperationFailedError UnavailableError UnfitEnvironmentError UnsupportedFaultError UsageError WaitTimeoutError",
     "cluster.guest.client": "GuestClient NodeDownError",
     "cluster.local": "LocalCluster",
     "cluster.dlog.percolator.client": "Percolator",
     "cluster.spec": "ClusterSpec",
+    "cluster.supervisor.children.processes": "NodeProgram",
     "cluster.view.frames": "ClusterFrame",
     "cluster.view.knobs": "Knobs LoadFigures",
     "node.dlog.quorums": "Replication",
