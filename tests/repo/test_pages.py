@@ -24,6 +24,11 @@ from tests.support.suites import core_in_ci
 pytestmark = pytest.mark.process
 
 CORE = [ROOT / "docs" / x for x in ("tutorial.md", "how-to/checking.md", "how-to/wal-tools.md")]
+SERVERS = {
+    "real-servers.md": ["pinned_etcd"],
+    "server-weaknesses.md": ["pinned_etcd", "installed_valkey"],
+    "test-real-servers.md": ["pinned_etcd", "pinned_kafka"],
+}
 
 
 def has_work(page: Path) -> bool:
@@ -50,9 +55,8 @@ def test_the_example_that_launches_a_cluster_works_twice(person: Person) -> None
     "page", core_in_ci([page for page in PAGES[1:] if has_work(page)], CORE), ids=name_of
 )
 def test_every_command_does_what_the_page_says(page: Path, request: pytest.FixtureRequest) -> None:
-    if page.name == "test-real-servers.md":
-        request.getfixturevalue("pinned_etcd")
-        request.getfixturevalue("pinned_kafka")
+    for fixture in SERVERS.get(page.name, ()):
+        request.getfixturevalue(fixture)
     request.getfixturevalue("person").follows(page.read_text(encoding="utf-8"))
 
 

@@ -46,3 +46,9 @@ def pinned_etcd():
 def pinned_kafka():
     with kafka_home() as home:
         yield home
+
+
+@pytest.fixture
+def installed_valkey():
+    if not (shutil.which("valkey-server") or shutil.which("redis-server")):
+        pytest.skip("not installed: valkey-server or redis-server")

@@ -1,7 +1,5 @@
 """The examples of docs/how-to/server-weaknesses.md, and real servers whose recipes bypass the proxies."""
 
-import shutil
-
 import pytest
 
 from cluster.chaos.deck import Deck, VerdictError
@@ -24,9 +22,7 @@ def deck(home, monkeypatch):
 
 
 @pytest.fixture
-def valkey(home):
-    if not (shutil.which("valkey-server") or shutil.which("redis-server")):
-        pytest.skip("not installed: valkey-server or redis-server")
+def valkey(home, installed_valkey):
     (path := home / "valkey.toml").write_text(VALKEY.text)
     return path
 
