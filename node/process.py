@@ -228,12 +228,12 @@ class NodeProcess:
         return NodeExit.CLEAN
 
     def _forget_state(self, error: LostCommitError) -> None:
-        """Prepare a restart from the snapshot, after which the leader can overwrite the lost entries."""
-        if error.is_in_snapshot:
+        """Prepare a restart that drops the lost entries. With syncs on, stop: this may be their last copy."""
+        if self.tuner.config.wal.commit != "buffered" or error.is_in_snapshot:
             raise StartError(
                 NodeExit.CORRUPT_LOG,
-                f"{error}; its snapshot has writes that the others had not synced, so replace it:"
-                f" raftdeck node replace n{self._config.node}",
+                f"{error}; copy {self._config.data_dir} before any restart if you need the lost writes,"
+                f" then run: raftdeck node replace n{self._config.node}",
             )
         say(f"{error}: restarting, to forget the writes that the others had not synced")
         self._has_diverged = True

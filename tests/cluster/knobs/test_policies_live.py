@@ -103,6 +103,26 @@ def test_a_survivor_forgets_the_writes_that_the_majority_has_lost(tmp_path, engi
         assert logs(cluster.frame())[0].policy == "commit=buffered"
 
 
+def test_with_syncs_on_a_survivor_stops_and_keeps_the_writes_that_the_majority_has_lost(tmp_path):
+    timers = {"election_ms_min": 1000, "election_ms_max": 2000}
+    with launched(tmp_path / "c", power_loss=True, **timers) as cluster:
+        cluster.tune(sync="off", unsafe=True)
+        write(cluster, b"last copy", 1)
+        cluster.node.kill("n2,n3")
+        cluster.tune(sync="group")
+        cluster.net.isolate("n1", seconds=600)
+        cluster.node.start("n2,n3")
+        with Client(cluster.endpoints(), WAIT_S) as client:
+            client.put(b"new", b"v")
+        cluster.net.heal("all")
+        cluster.wait_for(lambda frame: not frame.node(1).process.state.alive, WAIT_S)
+        [crash] = [event for event in cluster.events() if event.kind == "crashed"]
+        assert "the cluster has lost entry" in crash.text
+        assert crash.effect.startswith("exit 65")
+        segments = (cluster.spec.data_dir / "n1" / "wal").glob("*.wal")
+        assert any(b"last copy" in path.read_bytes() for path in segments)
+
+
 def test_the_bench_measures_each_policy(tmp_path, capfd):
     main(
         ["bench", "policies", "--rounds", "1", "--seconds", "1", "--data", str(tmp_path), "--json"]
