@@ -51,5 +51,8 @@ def _judge_load(cluster: LocalCluster, before: LoadFigures) -> Finding:
         return Finding("own load", Verdict.UNKNOWN, str(error))
     assert load is not None
     lost, acked = load.lost - before.lost, load.acked - before.acked
+    if not lost and (unchecked := load.unchecked - before.unchecked):
+        reason = f"keys with {unchecked:,} acknowledged writes were removed or lost"
+        return Finding("own load", Verdict.UNKNOWN, reason)
     reason = f"{lost:,} of {acked:,} acknowledged writes were lost"
     return Finding("own load", Verdict.FAIL if lost else Verdict.PASS, reason)

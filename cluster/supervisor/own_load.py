@@ -49,7 +49,7 @@ class OwnLoad:
         """Whether a node has ended with unsynced writes. Otherwise a key that vanished was deleted."""
         self._owes_verdict = False
         self._recent, self._reported_s = LoadFigures(), 0.0
-        self._acked = self._lost = self._audits = 0
+        self._acked = self._lost = self._unchecked = self._audits = 0
 
     def start(self) -> None:
         """Let the next `step` start the process, unless it runs."""
@@ -76,7 +76,7 @@ class OwnLoad:
         self._advance_epoch(knobs)
         recent = self._recent if time.monotonic() < self._reported_s + SILENT_S else LoadFigures()
         return replace(
-            recent, acked=self._acked, lost=self._lost, audits=self._audits,
+            recent, acked=self._acked, lost=self._lost, unchecked=self._unchecked, audits=self._audits,
             is_auditing=self._acked > 0 and self._audited != self.epoch, problem=self.stop_reason or recent.problem,
         )  # fmt: skip
 
@@ -113,6 +113,7 @@ class OwnLoad:
         events, is_current = self._operations.events, audit.epoch == self.epoch
         lost = audit.lost + (audit.vanished if self._may_have_lost else 0)
         self._audited, self._audits, self._lost = audit.epoch, self._audits + 1, self._lost + lost
+        self._unchecked += audit.lost + audit.vanished - lost
         if lost:
             writes = (
                 "1 acknowledged write was" if lost == 1 else f"{lost:,} acknowledged writes were"
@@ -120,7 +121,7 @@ class OwnLoad:
             effect = f"{self._lost:,} of {self._acked:,} in all"
             events.add(AUDITED, f"{writes} LOST", cause="system", effect=effect)
         elif audit.vanished:
-            text = f"keys of the load were removed, so {audit.vanished:,} writes cannot be checked"
+            text = f"keys of the load were removed or lost, with {audit.vanished:,} writes"
             events.add(AUDITED, text, cause="system")
         elif is_current and self._owes_verdict:
             text = f"no {'further ' * bool(self._lost)}acknowledged write of the load was lost"

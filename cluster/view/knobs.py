@@ -69,6 +69,8 @@ class LoadFigures:
     """A node has ended or a leader has changed, and `lost` does not cover that yet."""
     problem: str = ""
     """Why the load has switched itself off, or why its writes fail."""
+    unchecked: int = 0
+    """Acknowledged writes to keys that vanished while syncs were on. A delete and a loss look the same."""
 
 
 @dataclass(frozen=True, slots=True)
