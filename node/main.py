@@ -182,7 +182,7 @@ def _run_guarded(
             guard,
             recovery_ns=recovery_ns,
         )
-        _report_recovery(recovered, config)
+        _report_recovery(recovered)
         with _starting(config):
             process = NodeProcess(config, start, (log, recovered), wake)
         signals.pass_to(process)
@@ -312,13 +312,12 @@ def _count_start(path: Path, incarnation: int) -> None:
         sync(file.fileno())
 
 
-def _report_recovery(recovered: Recovered, config: NodeConfig) -> None:
+def _report_recovery(recovered: Recovered) -> None:
     if recovered.torn is not None:
         torn = recovered.torn
-        safe = "synced" if config.wal.commit == "buffered" else "acknowledged"
         say(
             f"torn tail: {torn.bytes} bytes cut at segment {torn.position >> 32:08d}, byte"
-            f" {torn.position & 0xFFFF_FFFF} ({torn.reason}); nothing {safe} was in it"
+            f" {torn.position & 0xFFFF_FFFF} ({torn.reason}); nothing synced was in it"
         )
     if not recovered.number:
         say(f"first start: began a new, empty log; pid {os.getpid()}")

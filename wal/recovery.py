@@ -13,7 +13,7 @@ stands at a position x. It is **corruption** if something durable stood there, w
 * the `SEALED` file of a clean stop, whose end lies behind x; or, for the start of a segment, by
 * the absence of the segments before it: they are given back only once it is durable.
 
-Otherwise nothing from x on was ever acknowledged: the log ends there, and what follows is a torn
+Otherwise nothing from x on was ever synced: the log ends there, and what follows is a torn
 tail (one unsynced write holds many frames; a power cut may keep a later one and lose an earlier
 one). At most the newest segment is unstarted: created, and without a checkpoint of its own.
 
@@ -71,7 +71,7 @@ _CHECKPOINT_BYTES: Final = 64 << 10
 
 @was_dataclass
 class TornTail(msgspec.Struct, frozen=True):
-    """Data at the end that was written and never acknowledged.
+    """Data at the end that was written and never synced. Only a buffered log acknowledges such data.
 
     `position` is where the log ends. `bytes` is the size of what follows in its files, with zeros.
     """

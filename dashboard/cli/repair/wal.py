@@ -86,7 +86,7 @@ def wal() -> None:
 def verify(directory: str, *, reference: bool, as_json: bool) -> int:
     """Check every checksum, and that no durable data is missing.
 
-    A torn tail, which was never acknowledged, is reported and is no damage.
+    A torn tail, which was never synced, is reported and is no damage.
     """
     directory = log_directory(directory)
     with (
@@ -171,7 +171,7 @@ def _intact_lines(document: Document) -> Iterator[str]:
     if torn is not None:
         at = torn["at"]
         yield (
-            f"torn tail  {at['segment']}, byte {at['byte']}: never acknowledged"
+            f"torn tail  {at['segment']}, byte {at['byte']}: never synced"
             f" ({torn['reason']}); the next start cuts it"
         )
     yield f"checksum   CRC-32C by {document['checksum']}"
