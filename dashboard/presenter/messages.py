@@ -45,6 +45,8 @@ class Traffic(NamedTuple):
     marked: frozenset[int] = frozenset()
     """The records that carry the followed write."""
     write: str = ""
+    load: str = ""
+    """Shown if the cluster's own load is off."""
     unmatched: str = ""
     """What to say if words of the filter match nothing."""
     records: Sequence[MessageRecord] = ()
@@ -190,6 +192,8 @@ def _notes(picture: Picture, traffic: Traffic) -> list[Span]:
     if frame and frame.knobs and frame.knobs.load:
         rate = f"{frame.knobs.rate:,.10g} writes/s" if frame.knobs.rate else "full speed"
         notes.append((f"load: {rate}, {frame.load.acked if frame.load else 0:,} answered", "warn"))
+    elif traffic.load:
+        notes.append((traffic.load, "warn"))
     legend = ["─> arrived  ┄> under way  ‖ held  ╳ lost", "← role, term, and election timer", ""]
     if frame is not None and frame.kind.names_messages:
         legend[1:] = "← role and term" if has_roles(frame) else "", GUEST_FILTER

@@ -132,7 +132,7 @@ class Faults:
         self.collect()
 
     def _undo_last(self, undo_list: UndoList) -> None:
-        last = undo_list.take_last(self._deck.source.latest())
+        last = undo_list.take_standing(self._deck.source.latest())
         if last is None:
             self._deck.say("there is nothing to undo")
         elif last.opposite.ends_faults:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from concurrent.futures import Future
 from dataclasses import dataclass, replace
 from typing import Final, Protocol
@@ -144,7 +145,14 @@ class UndoList:
             notes = clip(notes, NOTES_CELLS_MAX)
         return f"{outcome(result, names)}{undo}   {notes}".rstrip()
 
-    def take_last(self, frame: ClusterFrame | None) -> Done | None:
+    def take_last(self, actions: Sequence[Action], names: NodeNames) -> tuple[Action, str] | None:
+        """The earlier form of `take_standing`: return the last opposite among `actions`, and its nodes."""
+        while done := self.take_standing(None):
+            if done.opposite in actions:
+                return done.opposite, names.join(done.nodes)
+        return None
+
+    def take_standing(self, frame: ClusterFrame | None) -> Done | None:
         """Remove and return the last verb whose effect lasts."""
         while self._done:
             if not (done := self._done.pop()).is_over(frame):

@@ -485,6 +485,7 @@ MOVED: Final[dict[str, str]] = {
     "dashboard.screen.keys:KEYS": "dashboard.screen.keymap",
     "dashboard.screen.live_tour:TourPlayer": "dashboard.screen.live_tour:LiveTour",
     "dashboard.screen.message_keys": "dashboard.screen.pages.messages",
+    "dashboard.screen.pages.messages:RATE_MAX": "dashboard.screen.compat",
     "dashboard.screen.prompt": "dashboard.screen.dialogs",
     "dashboard.screen.tour_player": "dashboard.screen.live_tour",
     "dashboard.themes": "dashboard.screen.themes",

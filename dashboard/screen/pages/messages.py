@@ -245,6 +245,10 @@ class Messages:
         self._deck.part(TimeTravel).to_present()
         self._runner.writer.put(key.strip(), value.strip())
 
+    def toggle_load(self) -> None:
+        """Stop the load, or ask for the rate of a new one."""
+        self._deck.part(Tuning).ask_for_load()
+
 
 def _move(deck: Deck, step: int) -> None:
     deck.part(Messages).move(step)
@@ -259,7 +263,7 @@ _KEYS: Final = (
     Key("w", "write", "write a key, and follow it to its commit", lambda deck: deck.part(Messages).ask_write(), "write", "act"),
     Key("slash", "only", "only these nodes and kinds: n1 vote -heartbeat", lambda deck: deck.part(Messages).ask_filter(), "filter"),
     Key("c", "duplicate", "duplicate the selected held message", lambda deck: deck.part(Messages).on_chosen("net-copy", "c"), "copy", "act"),
-    Key("W", "load", "start the load at a rate that you type, and stop it", lambda deck: deck.part(Tuning).ask_for_load(), "load", "act"),
+    Key("W", "load", "start the load at a rate that you type, and stop it", lambda deck: deck.part(Messages).toggle_load(), "load", "act"),
     Key("enter", "unfold", "each message of the selected line, and back", lambda deck: deck.part(Messages).unfold()),
     Key("left", "node left", "select the node to the left", partial(move_node, step=-1)),
     Key("right", "node right", "select the node to the right", partial(move_node, step=1)),

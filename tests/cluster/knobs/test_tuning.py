@@ -5,14 +5,17 @@ import json
 import psutil
 import pytest
 
+from cluster.chaos.evidence import Evidence
 from cluster.chaos.run import run_scenario
 from cluster.chaos.scenario import Scenario, ScenarioCluster, Step, Traffic
+from cluster.chaos.tuned import tuned
 from cluster.check.verdict import Verdict
 from cluster.client.types import Range
 from cluster.load.audit import key_of
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec, load_spec
 from cluster.system.exits import CommandError, UsageError
+from dashboard.screen.writer import LiveWriter
 from tests.support.commands import call_raftdeck
 from wal import SyncPolicy
 
@@ -71,10 +74,12 @@ def test_a_deleted_key_and_a_killed_load_process_are_no_lost_writes(cluster):
     supervisor = psutil.Process(cluster.supervisor_pid)
     others = set(supervisor.children())
     write(cluster)
-    with cluster.client() as client:
+    evidence = Evidence(Scenario("t", "t", step=(Step(do="tune --load on"),)), 1)
+    with tuned(cluster, evidence), cluster.client() as client:
         client.delete(key_of(0))
-    cluster.node.kill("leader")
-    write(cluster)
+        cluster.node.kill("leader")
+        write(cluster)
+    assert [(x.judge, x.verdict) for x in evidence.found] == [("own load", Verdict.UNKNOWN)]
     assert any("keys of the load were removed" in event.text for event in cluster.events())
 
     (process,) = set(supervisor.children()) - others
@@ -102,6 +107,14 @@ def test_running_frozen_restarted_and_added_nodes_all_get_the_settings(cluster):
     assert any("sync policy: off → naive" in event.text for event in cluster.events())
     assert cluster.tune(nodes=3).nodes == len(cluster.frame().nodes) == 3
     assert write(cluster, 10).lost == 0
+
+
+def test_the_released_verbs_of_the_screens_writer_steer_the_load(cluster):
+    writer = LiveWriter(cluster.run_dir)
+    writer.start_load(5)
+    assert (writer.load, cluster.tune().load, cluster.tune().rate) == ("load: 5 writes/s", True, 5)
+    writer.close()
+    assert (writer.load, cluster.tune().load) == ("", False)
 
 
 def test_a_refused_change_changes_nothing(cluster):

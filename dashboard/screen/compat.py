@@ -1,0 +1,37 @@
+"""What earlier releases of the screen offered, as thin aliases."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any, Final
+
+from cluster.local import LocalCluster
+from cluster.system.exits import CommandError
+
+RATE_MAX: Final = 5_000
+
+
+class OldLoadVerbs:
+    """A base of `LiveWriter`, which had a load of its own. These verbs now steer the cluster's."""
+
+    _run_dir: Path
+    load = ""
+    """The rate or the error of `start_load` in words; empty after `stop_load`."""
+
+    def start_load(self, rate: float) -> None:
+        """Begin to write `rate` keys per second."""
+        self.load = f"load: {self._tune(load=True, rate=rate) or f'{rate:,g} writes/s'}"
+
+    def stop_load(self) -> None:
+        """End the load that `start_load` has begun."""
+        if self.load:
+            self._tune(load=False)
+            self.load = ""
+
+    def _tune(self, **changes: Any) -> CommandError | None:
+        try:
+            with LocalCluster(self._run_dir) as cluster:
+                cluster.tune(**changes)
+        except CommandError as error:
+            return error
+        return None
