@@ -47,6 +47,8 @@ STALE_S: Final = 2.5
 UNANSWERED_S: Final = 1.0
 """If a request has no answer after this time, it is sent again, because the node may have been frozen."""
 REPEAT_S: Final = 0.025
+STATUSES_PER_TURN: Final = 3
+"""Of a node's backlog, only the newest statuses are decoded. None of them builds on another one."""
 
 
 class Observer:
@@ -228,6 +230,7 @@ class Observer:
 
     def receive(self, ready: Container[object] | None = None) -> None:
         """Receive a turn's answers on the ready sockets; without `ready`, all that have arrived."""
+        statuses: dict[int, list[Reply]] = {}
         for answer in self._pool.receive(ready):
             if answer.reply.number == REPORT_NUMBER:
                 self.on_report(answer.node, answer.reply.payload)
@@ -239,7 +242,10 @@ class Observer:
                 continue
             if self._outstanding.get(answer.node, (0, 0.0))[0] == answer.reply.number:
                 del self._outstanding[answer.node]
-            self._take(answer.node, answer.reply)
+            statuses.setdefault(answer.node, []).append(answer.reply)
+        for node, replies in statuses.items():
+            for reply in replies[-STATUSES_PER_TURN:]:
+                self._take(node, reply)
 
     def _take(self, node: int, reply: Reply) -> None:
         """Keep an answer if it is a snapshot of the present process."""
