@@ -43,7 +43,7 @@ EXITS = {
 NODE_EXITS = {
     NodeExit.CLEAN: "It was stopped.",
     NodeExit.USAGE: "Its configuration is wrong.",
-    NodeExit.CORRUPT_LOG: "Its log or its snapshot is damaged.",
+    NodeExit.CORRUPT_LOG: "Its log or its snapshot is damaged, or has committed entries that the leader lacks.",
     NodeExit.HOST_LOST: "With --on: its host does not answer. The supervisor reports this; no process returns it.",
     NodeExit.GUEST_FAILED: "With --bin: the program has ended, or cannot go on. An event says why.",
     NodeExit.DATA_DIR_UNUSABLE: "It cannot use its data directory.",
