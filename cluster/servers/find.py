@@ -33,6 +33,8 @@ def find_server(
 ) -> Server:
     """Find "etcd", "kafka", the path of either, or a recipe. Raises `CommandError`."""
     path, place = _recipe_and_place(os.fspath(which))
+    if properties and path == RECIPES / "etcd.toml":
+        raise UsageError("etcd takes no --property; give flags after --")
     recipe = read_recipe(path)
     directory = path.absolute().parent
     values = {"recipe_dir": str(directory)} | _installation(recipe, place)
@@ -83,8 +85,10 @@ def _recipe_and_place(which: str) -> tuple[Path, Path | None]:
     if which and os.path.isdir(path):
         return RECIPES / "kafka.toml", path.absolute()
     problem = "is not named like etcd" if os.path.exists(which) else "there is no such file"
+    is_recipe = os.path.isfile(f"{path}.toml")
+    hint = f" (did you mean '{which}.toml'?)" if is_recipe else did_you_mean(which, APIS)
     raise UsageError(
-        f"--server {which}: {problem}{did_you_mean(which, APIS)}; give etcd, kafka, the path of"
+        f"--server {which}: {problem}{hint}; give etcd, kafka, the path of"
         " either, or a recipe FILE.toml (docs/reference/recipes.md)"
     )
 
@@ -121,6 +125,11 @@ def _check_placeholders(recipe: Recipe, given: list[str]) -> dict[str, str]:
                 variables[name] = value
             elif name == "args":
                 raise ValueError(f"{key}: {ARGS} must be a whole word of a command")
+            elif name not in valid and f"${{{name}}}" in template:
+                raise ValueError(
+                    f"{key}: write {{env.{name}}} for a variable of the environment,"
+                    f" or ${{{{{name}}}}} for the text ${{{name}}}"
+                )
             elif name not in valid:
                 raise ValueError(f"{key}: there is no placeholder {{{name}}}{choices(name, valid)}")
     return variables

@@ -18,6 +18,7 @@ from cluster.view.signs import (
     in_term,
     why_no_roles,
 )
+from node.console import shortened
 from node.kinds import BUILT_IN, NodeKind
 from node.status.metrics import GroupSnapshot
 
@@ -273,7 +274,7 @@ def _process(part: NodeFrame) -> str:
         return str(STARTING)
     if part.fresh and part.server and (part.server.problem or not part.server.ready):
         state = "running" if part.server.ready else STARTING
-        return f"{state}, {part.server.problem:.80}".removesuffix(", ")
+        return f"{state}, {shortened(part.server.problem, 120)}".removesuffix(", ")
     return (
         "running"
         if part.fresh

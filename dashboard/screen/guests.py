@@ -57,7 +57,9 @@ def keys_for(kind: NodeKind, keys: Iterable[Key]) -> tuple[Key, ...]:
 
 def verbs_for(kind: NodeKind, actions: Iterable[Action]) -> tuple[Action, ...]:
     """Return the verbs that work on these nodes."""
-    usable = tuple(action for action in actions if not refusal(action, kind))
+    usable = tuple(
+        one for one in actions if not (refusal(one, kind) or one.group in kind.refused_verbs)
+    )  # `heal` is never refused, but in a refused group there is nothing to heal
     if kind.exposes_timers:
         return usable
     words = "its messages wait, but its timers keep running"

@@ -33,6 +33,7 @@ LAYOUT = {
         ('path = "role"', 'path = "{dir}/role"', "file 1 path: '{dir}/role'"),
         ("{listen.client}", "{listen.clint}", "run 1 command: there is no placeholder {listen.clint} (did"),
         ("{args}", "x={args}", "run 1 command: {args} must be a whole word"),
+        ("{args}", "${FLAGS}", "run 1 command: write {env.FLAGS} for a variable"),
         ("{args}", "> log", "run 1 command: no shell runs a command"),
         ("{args}", "'open", "run 1 command: no closing quotation"),
         ("{program}", "{dir}/start", "run 1 command: {dir} cannot name the program"),
@@ -86,6 +87,8 @@ def test_a_path_names_etcd_and_a_relative_program_is_beside_its_recipe(tmp_path)
     ("words", "said"),
     [
         ("--server ectd", "did you mean 'etcd'"),
+        ("--server toy", "did you mean 'toy.toml'"),
+        ("--server etcd --property a=b", "Error: etcd takes no --property"),
         ("--server none.toml", "none.toml: No such file"),
         ("--property a=b", "--property is for a real server"),
         ("--server toy.toml --property a", "write NAME=VALUE"),

@@ -4,13 +4,14 @@ from dataclasses import replace
 
 import pytest
 
+from cluster.faults.actions import ACTIONS_BY_NAME
 from cluster.gateways.metrics.families import all_points
 from cluster.recording.export import documents
 from cluster.view.rates import Seen, rates_of
 from cluster.view.tables import leaders_table, status_table
 from dashboard.presenter.screen import Beside, compose, screen_text
 from dashboard.presenter.view import PAGES, Size
-from dashboard.screen.guests import key_refusal
+from dashboard.screen.guests import key_refusal, verbs_for
 from node.kinds import SERVER
 from node.status.metrics import NodeSnapshot, WalSnapshot
 from node.status.server import ServerSnapshot
@@ -83,3 +84,19 @@ def test_rates_use_the_times_at_which_the_counters_were_read():
     rates = rates_of([seen(5, 4.5), seen(6, 6)])
     assert (rates.fsyncs_per_s, rates.entries_per_fsync, rates.wal_bytes_per_s) == (10, 4, 1000)
     assert rates_of([seen(5, 4.5), seen(6, 6, ())]) is None
+
+
+def test_the_dashboard_offers_to_heal_only_what_it_can_break():
+    verbs = verbs_for(SERVER, ACTIONS_BY_NAME.values())
+    assert {verb.group for verb in verbs if verb.word == "heal"} == {"node", "net", "client"}
+
+
+def test_the_ring_says_why_it_shows_no_messages():
+    assert "a real server's messages are not shown" in screen(frame_with(0, ()), page="ring")
+
+
+def test_a_long_problem_is_visibly_cut_after_a_word():
+    frame = frame_with(0, ())
+    part, server = frame.node(1), ServerSnapshot(ready=True, problem="absent " * 30)
+    part = replace(part, snapshot=replace(part.snapshot, server=server))
+    assert "absent …" in status_table(replace(frame, nodes=(part,)))
