@@ -16,7 +16,9 @@ from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 from cluster.client.types import ClientError, KeyValue
 from cluster.load.audit import AuditedKeys, key_of
 from cluster.load.run import LatencyHistogram, Load, LoadPlan, Writable
+from cluster.load.window import SendWindow
 from cluster.view.knobs import Audit, Knobs, LoadFigures
+from node.lanes.backlog import SYNCS_AHEAD
 
 if TYPE_CHECKING:
     from cluster.client.api import Client
@@ -60,13 +62,17 @@ class Shape(NamedTuple):
     keys: int = 0
     value_bytes: int = 0
     rate: float = 0
+    window: int = 0
+    """The least size of the `SendWindow`; 0: the policy lets no long queue form."""
 
     @classmethod
     def of(cls, knobs: Knobs) -> Shape:
         """Apply the limits."""
         keys = min(max(KEYS, knobs.writers), BYTES_MAX // knobs.value_bytes)
         writers = min(knobs.writers, keys)
-        return cls(writers, keys, knobs.value_bytes, knobs.rate) if knobs.load else cls()
+        window = 2 * SYNCS_AHEAD * (1 if knobs.sync == "naive" else knobs.batch)
+        window *= window < writers
+        return cls(writers, keys, knobs.value_bytes, knobs.rate, window) if knobs.load else cls()
 
 
 class _Slice(NamedTuple):
@@ -85,6 +91,7 @@ class LiveLoad:
         """Guards the fields below."""
         self._shape, self._epoch = Shape(), 0
         self._running: tuple[Load, Shape] | None = None
+        self._sender: SendWindow | None = None
         self._window: deque[_Slice] = deque()
         self._sliced_s = time.monotonic()
         self._acked = 0
@@ -101,6 +108,8 @@ class LiveLoad:
                 self._changed.notify()
                 if self._running is not None:
                     self._running[0].stop()
+                if self._sender is not None:
+                    self._sender.withdraw("the load has changed")
 
     def take(self) -> tuple[LoadFigures, list[Audit]]:
         """Return the figures and the audits. `acked` and the audits are those since the last call."""
@@ -167,11 +176,12 @@ class LiveLoad:
             self._keys.workload(shape.keys, shape.value_bytes), shape.writers,
             timeout_s=PUT_TIMEOUT_S, rate=shape.rate or None, is_ceiling=bool(shape.rate),
         )  # fmt: skip
-        load = Load(self._target, plan, self._keys)
+        sender = SendWindow(self._target, shape.window) if shape.window else None
+        load = Load(sender or self._target, plan, self._keys)
         with self._changed:
             if (shape, epoch) != (self._shape, self._epoch):
                 return
-            self._running = load, shape
+            self._running, self._sender = (load, shape), sender
         try:
             load.run()
         finally:
