@@ -234,7 +234,8 @@ class Load:
 
     def stop(self) -> None:
         """Submit nothing more. `run` returns when everything is answered. Any thread may call this."""
-        self._stopped = True
+        with self._lock:
+            self._stopped = True
 
     def take_latencies(self) -> LatencyHistogram:
         """Return the latencies since the last call. The report leaves them out. Any thread may call this."""

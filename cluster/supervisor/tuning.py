@@ -40,6 +40,8 @@ HEALTHY_TIMEOUT_S: Final = 30.0
 """How long a rolling restart waits until all nodes are healthy again."""
 DELIVERY_TIMEOUT_S: Final = 10.0
 LOOK_S: Final = 0.05
+LOAD_NOTICE_S: Final = 0.2
+"""The load hears of a slower policy this long before the nodes, so it leaves no long queue at the leader."""
 SLOW_RATE: Final = 0.5
 """The first rate of the load in a cluster whose messages people follow."""
 _SETTINGS: Final = ("wal", "compression", "power_loss")
@@ -124,7 +126,8 @@ class Tuning:
         if fixed:
             yield from self._restart_or_undo(before, by)
         elif is_new:
-            yield from self._tell_nodes()
+            is_limited = before.load and spec.wal.writes_per_sync > 0
+            yield from self._tell_nodes(LOAD_NOTICE_S * is_limited)
         if "nodes" in changes:
             yield from self._members.until_settled(f"the cluster changes to {after.nodes} nodes")
         return asdict(self.knobs)
@@ -170,10 +173,10 @@ class Tuning:
 
     # --- running nodes ----------------------------------------------------------------
 
-    def _tell_nodes(self) -> Operation:
+    def _tell_nodes(self, after_s: float) -> Operation:
         """Send the settings to all processes, and wait for those that are not frozen."""
         processes, deadline = self._operations.processes, time.monotonic() + DELIVERY_TIMEOUT_S
-        self._deliveries = {node: self._deliver(node) for node in processes}
+        self._deliveries = {node: self._deliver(node, after_s) for node in processes}
         while late := [
             node for node, process in processes.items()
             if node in self._deliveries and process.state is not ProcessState.FROZEN
@@ -185,7 +188,8 @@ class Tuning:
                 )
             yield
 
-    def _deliver(self, node: int) -> Operation:
+    def _deliver(self, node: int, after_s: float) -> Operation:
+        yield from _pause(after_s)
         if (process := self._operations.processes.get(node)) is None:
             return
         life, spec = process.starts, self._operations.spec
@@ -263,7 +267,7 @@ def _unhealthy(frame: ClusterFrame) -> str:
     return frame.names.join([x.node for x in frame.nodes if x.node not in healthy], ", ")
 
 
-def _pause() -> Operation:
-    until = time.monotonic() + LOOK_S
+def _pause(seconds: float = LOOK_S) -> Operation:
+    until = time.monotonic() + seconds
     while time.monotonic() < until:
         yield

@@ -57,7 +57,12 @@ def tune(
             unsafe = click.confirm(f"{warning.capitalize()}. Go on?", err=True)
             if not unsafe:
                 raise OperationFailedError("nothing was changed")
-    knobs = found.tune(unsafe=unsafe, restart=restart, **changes)
+    try:
+        knobs = found.tune(unsafe=unsafe, restart=restart, **changes)
+    except KeyboardInterrupt:
+        if changes:
+            note("an interrupt does not cancel the change; follow it with: raftdeck status")
+        raise
     frame = found.last_frame()
     if as_json:
         load = None if frame.load is None else asdict(frame.load)

@@ -170,3 +170,13 @@ def test_a_scenario_judges_the_load_and_turns_the_knobs_back(cluster, tmp_path):
     assert result.verdict is Verdict.PASS, str(result)
     assert "own load" in [finding.judge for finding in result.evidence.found]
     assert cluster.tune() == before
+
+
+def test_an_interrupted_command_says_that_the_change_goes_on(cluster, monkeypatch):
+    def interrupt(*_, **__):
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(LocalCluster, "tune", interrupt)
+    result = call_raftdeck("tune", "--nodes", "5")
+    assert result.returncode == 130
+    assert "does not cancel" in result.stderr

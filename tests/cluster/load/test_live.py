@@ -34,7 +34,6 @@ def test_a_change_of_the_load_does_not_wait_for_a_thousand_naive_writes(monkeypa
     load = LiveLoad(store := Store())
     load.steer(Knobs(load=True, sync="naive", writers=1_000, value_bytes=16), 0)
     store.answer()
-    load.take()  # waits until all writers have submitted
     load.steer(Knobs(load=True, sync="naive", writers=1, value_bytes=32), 0)
     sizes = [len(store.answer()) for _ in range(20)]
     load.steer(Knobs(), 0)
