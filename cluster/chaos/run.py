@@ -135,6 +135,8 @@ def _play(run: Run, inspector: Inspector) -> None:
     with cluster.as_step(scenario.name[:60]):
         for _ in inspector.player().play():
             time.sleep(TICK_S)
+        if scenario.tunes and cluster.tune().load:
+            cluster.tune(load=False)  # followers with slow syncs could never catch up with it
     ending = "All faults end" if evidence.faults else "The time is over"
     inspector.say(f"{ending}. The last requests and the checks follow.")
     if clients is None:

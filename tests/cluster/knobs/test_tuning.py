@@ -168,6 +168,9 @@ def test_a_scenario_judges_the_load_and_turns_the_knobs_back(cluster, tmp_path):
     result = run_scenario(scenario, 1, tmp_path / "run", cluster=cluster)
 
     assert result.verdict is Verdict.PASS, str(result)
+    stopped, restored = [x.text for x in cluster.events() if x.kind == "tuned"][-2:]
+    assert stopped == "load: on → off", "the load ends before the final checks"
+    assert "batch size" in restored
     assert "own load" in [finding.judge for finding in result.evidence.found]
     assert cluster.tune() == before
 
