@@ -1,6 +1,7 @@
 """A fault that cannot end is named. A silent `heal` would look like an overloaded supervisor."""
 
 import itertools
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
@@ -15,6 +16,7 @@ def test_heal_names_a_fault_that_does_not_end_before_its_caller_gives_up(monkeyp
     monkeypatch.setattr(faults, "time", SimpleNamespace(monotonic=itertools.count().__next__))
     churn = SimpleNamespace(verb=ACTIONS_BY_NAME["churn"], nodes=(1,), ended_unix_ms=None)
     owner = SimpleNamespace(operations=SimpleNamespace(processes=[1]), _running={1: (churn, None)})
+    owner._end = partial(faults.Faults._end, owner)
     healing = faults.Faults._heal(owner, ACTIONS_BY_NAME["heal"], (1,))
     with pytest.raises(OperationFailedError, match="node churn has not ended"):
         list(itertools.islice(healing, int(ACT_TIMEOUT_S) - 1))
