@@ -118,6 +118,10 @@ def load(
             Exit.USAGE, f"--bulk {bulk} is more than --outstanding {outstanding}; raise the latter"
         )
     found = attach(cluster)
+    if found.spec.server and found.spec.etcd:
+        raise CommandError(
+            Exit.USAGE, "load does not run on a real server; for etcd, use: raftdeck tune --load on"
+        )
     workload = _workload(source, keys, value_bytes)
     with _recorded(history) as record, found.client() as client:
         plan = LoadPlan(

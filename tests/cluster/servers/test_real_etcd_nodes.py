@@ -21,6 +21,7 @@ def gateway(cluster):
 def test_frames_follow_etcd_through_load_failover_and_a_second_up(home, pinned_etcd):
     with servers(home, "etcd") as cluster:
         gateway(cluster).put(b"colour", b"blue")
+        assert "tune --load on" in call_raftdeck("load", "--cluster", cluster.spec.name).stderr
         cluster.tune(load=True, rate=100)
         cluster.wait_for(lambda frame: frame.load and frame.load.acked > 100, 60)
         frame = cluster.wait_for(
