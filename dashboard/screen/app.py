@@ -120,7 +120,7 @@ class DeckApp(StyledApp[int]):
         self.paint()
 
     async def on_event(self, event: events.Event) -> None:
-        """Give keys and pasted text to an open dialog, strictly in their order."""
+        """Give keys and pasted text to an open dialog, and clicks to a page, strictly in their order."""
         if isinstance(event, events.AppBlur):
             return  # Textual draws no footer without the focus, and a browser tab begins without it
         if self.return_code is not None and isinstance(event, events.InputEvent):
@@ -128,6 +128,11 @@ class DeckApp(StyledApp[int]):
         is_new_key = isinstance(event, events.Key) and not event.is_forwarded
         if isinstance(event, events.Paste):
             modals.paste(self.screen, event.text)
+        elif isinstance(event, events.MouseDown | events.MouseUp) and not event.is_forwarded:
+            await super().on_event(event)
+            if isinstance(self.screen, DeckScreen):
+                self.screen.take_button(event)
+                await self.action_follow()
         elif not (is_new_key and isinstance(self.screen, modals.Modal)):
             await super().on_event(event)
         elif isinstance(event, events.Key):

@@ -22,7 +22,6 @@ from dashboard.screen.canvas import Canvas
 from dashboard.screen.controller import Controller
 from dashboard.screen.keymap import KEYS, PAGES
 from dashboard.screen.keys import Key
-from dashboard.screen.modals import clicked
 
 TAB_GAPS_FROM: Final = sum(len(page.title) + 2 for page in PAGES.values())
 """Below this width, only one cell separates the tabs."""
@@ -60,6 +59,7 @@ class DeckScreen(Screen[None], inherit_bindings=False):
     def __init__(self, deck: Controller) -> None:
         super().__init__()
         self._deck = deck
+        self._pressed_row: int | None = None
         self.page = Canvas(
             lambda size: page_rows(deck.picture, deck.view, size, deck.beside), "page"
         )
@@ -171,6 +171,16 @@ class DeckScreen(Screen[None], inherit_bindings=False):
             deck.view = replace(deck.view, scroll=round(y))
             self.page.paint()
 
+    def take_button(self, event: events.MouseDown | events.MouseUp) -> None:
+        """Give a click to a page with controls. The app calls this, so that later keys cannot overtake it."""
+        deck, area = self._deck, self.page.region
+        row = event.screen_y - area.y if event.screen_offset in area else None
+        pressed, self._pressed_row = self._pressed_row, None
+        if isinstance(event, events.MouseDown):
+            self._pressed_row = row
+        elif row is not None and row == pressed and (click := PAGES[deck.view.page].click):
+            click(deck, event.screen_x, row, Size(*self.page.size))
+
     def on_click(self, event: events.Click) -> None:
         """Go to a moment of the timeline, or select the node whose name begins the clicked row."""
         deck, y = self._deck, event.screen_y - self.page.region.y
@@ -178,8 +188,8 @@ class DeckScreen(Screen[None], inherit_bindings=False):
             deck.travel.pause_at(
                 moment_at(deck.picture, deck.view, self.size.width, event.screen_x)
             )
-        elif event.widget is self.page and (click := PAGES[deck.view.page].click):
-            clicked(self, lambda: click(deck, event.screen_x, y, Size(*self.page.size)))
+        elif PAGES[deck.view.page].click:
+            return  # see `take_button`
         elif event.widget is self.page and deck.frame and 0 <= y < len(self.page.rows):
             first = re.findall(r"\w+", plain(self.page.rows[y]))[:1]
             for part in deck.frame.nodes:

@@ -126,10 +126,18 @@ class PromptScreen(ModalScreen[None], inherit_bindings=False):
             self._input.scroll_to, self._input.content_width, animate=False, force=True
         )
 
+    def on_click(self, event: events.Click) -> None:
+        """Cancel after a click beside the prompt. The first half of a double click may have opened it."""
+        if event.widget is self and event.chain == 1:
+            clicked(self, self._cancel)
+
+    def _cancel(self) -> None:
+        self._deck.dialog = None
+
     async def take(self, event: events.Key) -> None:
         """Handle a key."""
         if event.key in _CANCEL:
-            self._deck.dialog = None
+            self._cancel()
         elif event.key == "enter":
             self._deck.answer(self._input.value)
         else:

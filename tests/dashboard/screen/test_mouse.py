@@ -1,8 +1,11 @@
 """Clicks and the wheel, as a terminal reports them."""
 
+from dataclasses import replace
+
 import pytest
 from textual import events
 
+from cluster.view.knobs import Knobs
 from dashboard.screen.keymap import PAGES
 from tests.dashboard.pilot import run, send, shown, until
 
@@ -137,5 +140,23 @@ def test_a_click_in_the_fault_menu_runs_that_verb(rig):
             await click(app, words)
             await until(app, lambda: rig.runner.did and "Fault on" not in shown(app))
             assert [name for name, _ in rig.runner.did] == [verb]
+
+    run(story, rig, size=(80, 24))
+
+
+@pytest.mark.long("extended")
+def test_keys_wait_for_a_click_on_a_knob_and_a_click_beside_a_prompt_cancels(rig):
+    last = rig.source.latest()
+    rig.source.extend([replace(last, unix_ms=last.unix_ms + 100, knobs=Knobs())])
+    rig.run()
+
+    async def story(app, pilot):
+        await send(app, "K")
+        await send(app, await click_on(app, "1 KiB", "value size") + "16\r")
+        await until(app, lambda: rig.runner.did == [("tune", {"value_bytes": 16})])
+        await click(app, "64", "writers")
+        await until(app, "enter accepts")
+        await click(app, "sync policy")
+        await until(app, lambda: rig.controller.dialog is None)
 
     run(story, rig, size=(80, 24))
