@@ -91,7 +91,7 @@ class Knob:
         if self.may_be_unlimited and not value:
             return "unlimited"
         if self.kind == "BYTES":
-            for unit, size in (("MiB", MIB), ("KiB", 1024)):
+            for unit, size in (("MiB", MIB), ("MB", 10**6), ("KiB", 1024), ("kB", 1000)):
                 if value and not value % size:
                     return f"{value // size} {unit}"
         return f"{value:.10g}" + {"BYTES": " B", "MS": " ms", "RATE": "/s"}.get(self.kind, "")

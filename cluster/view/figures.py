@@ -76,13 +76,15 @@ def amplification(moments: Iterable[Figures]) -> float | None:
     """Return the bytes that all nodes wrote for each byte of the user; None without writes.
 
     Pass several seconds, because snapshots, compactions and preallocation come in bursts.
+    The logs count even if the kernel has not seen them, as in power-loss mode without syncs.
     """
-    user = written = 0.0
+    user = written = logged = 0.0
     for figures in moments:
         if figures.user_bytes_per_s is not None and figures.all_bytes_per_s is not None:
             user += figures.user_bytes_per_s
             written += figures.all_bytes_per_s
-    return written / user if user else None
+            logged += figures.wal_bytes_per_s or 0
+    return max(written, logged) / user if user else None
 
 
 def megabytes(bytes_per_s: float | None) -> str:

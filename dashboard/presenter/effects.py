@@ -90,6 +90,10 @@ class Change(NamedTuple):
         ]
         return "; ".join(turns) or f"{', '.join(self.turns)}: turned back"
 
+    def explains(self, figure: Figure) -> bool:
+        """Tell whether a difference is this change's effect. Amplification also jumps with preallocation."""
+        return figure is not FIGURES[-1] or not _BYTE_KNOBS.isdisjoint(self.turns)
+
     def before(self, history: History) -> Reading:
         """Return the last figures without the change."""
         return reading(

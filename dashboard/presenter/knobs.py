@@ -9,6 +9,7 @@ from cluster.view.frames import ClusterFrame
 from cluster.view.signs import UNKNOWN
 from dashboard.presenter.text import Row, Span, box, clip, fit, highlighted, rule
 from dashboard.presenter.view import Size, View
+from node.kinds import NodeKind
 
 POWER: Final = "power"
 """The panel's one button, which cuts the power of all nodes."""
@@ -39,7 +40,9 @@ def knob_rows(frame: ClusterFrame, view: View, size: Size) -> tuple[Row, ...]:
             continue
         is_chosen = name == view.lab.control
         spans = (
-            _button(frame, view) if name == POWER else _knob(KNOBS[name], frame, view, size.width)
+            _button(frame, view, size.width)
+            if name == POWER
+            else _knob(KNOBS[name], frame, view, size.width)
         )
         row = fit([("▸" if is_chosen else " ", "cursor"), *spans], inner)
         rows.append(highlighted(row, when=is_chosen))
@@ -59,9 +62,16 @@ def control_at(view: View, size: Size, x: int, y: int) -> tuple[str, int | None]
     return name, -1 if x < _VALUE_X else int(x >= size.width - 1 - _ARROW_CELLS)
 
 
+def power_refusal(kind: NodeKind) -> str:
+    """Say why the button does not work with this kind of node; empty if it does."""
+    return KNOBS["power_loss"].refusal(kind)
+
+
 def explanation(frame: ClusterFrame, name: str) -> Span:
     """Say what a control does, or why it does not work with these nodes."""
     if name == POWER:
+        if why := power_refusal(frame.kind):
+            return f"power cut: {why}", "warn"
         return "Cut the power of all nodes, and count the acknowledged writes that are lost.", "dim"
     knob = KNOBS[name]
     why = knob.refusal(frame.kind)
@@ -74,8 +84,11 @@ def _visible(view: View, size: Size) -> tuple[str, ...]:
     return lines[first : first + room]
 
 
-def _button(frame: ClusterFrame, view: View) -> list[Span]:
-    if view.readonly or frame.server:
+def _button(frame: ClusterFrame, view: View, width: int) -> list[Span]:
+    if power_refusal(frame.kind):
+        words = "not available".center(width - _VALUE_X + _ARROW_CELLS - 1)
+        return [("cut the power".ljust(_LABEL_CELLS) + words, "dim")]
+    if view.readonly:
         return [("cut the power", "dim")]
     return [("cut the power".ljust(_LABEL_CELLS + 1), "text"), (" c ", "key")]
 

@@ -104,7 +104,9 @@ def _figure_rows(
     for at, figure in enumerate(FIGURES):
         is_charted = at == charted(view.lab.figure, changes)
         old = f"{figure.show(before[at]).removesuffix(figure.unit)} →" if before else ""
-        times, style = factor(figure, before[at], after[at]) if before and after else ("", "dim")
+        times, style = "", "dim"
+        if change and before and after and change.explains(figure):
+            times, style = factor(figure, before[at], after[at])
         values = [figure.of(sample) for sample in past]
         line = sparkline(values, max(filter(None, values), default=0) * 8 / 7, len(past))
         rows.append((
@@ -199,6 +201,8 @@ def _state_row(frame: ClusterFrame, view: View, width: int) -> Row:
         left = [(" this cluster reports no knobs", "dim")]
     elif not KNOBS["sync"].refusal(frame.kind):
         left = [(" in force: ", "dim"), (frame.knobs.policy, "strong")]
+    if frame.knobs and frame.load and 0 < frame.load.writers < frame.knobs.writers:
+        left.append((f"  {frame.load.writers:,} of {frame.knobs.writers:,} writers", "warn"))
     left += fault_spans(frame.faults, width - width_of([*left, *right]))
     return spread(left, right, width)
 

@@ -13,10 +13,10 @@ from functools import partial
 from typing import Final
 
 from cluster.faults.actions import ACTIONS
-from cluster.faults.guests import refusal
 from cluster.knobs.table import KNOBS, Changes, Knob, Value, read_changes
 from cluster.system.exits import UsageError
 from cluster.view.knobs import Knobs
+from dashboard.presenter.knobs import power_refusal
 from dashboard.screen.deck import Deck
 from dashboard.screen.dialogs import Prompt, Question
 from dashboard.screen.faults import Faults
@@ -26,9 +26,11 @@ from dashboard.screen.undo import Runner
 
 _POWER_CUT: Final = next(action for action in ACTIONS if action.name == "disk-powercut")
 _RESTART: Final = "A running log cannot change this. The nodes will restart, one at a time."
-_PREPARATION: Final = "Before that, they restart one at a time, to enter power-loss mode."
+_PREPARATION: Final = "First they restart, one at a time, to enter power-loss mode."
 _REFILL_MS: Final = 2_000
 """A restart syncs everything. The power cut waits this long for new writes."""
+_STALL_MS: Final = 20_000
+"""It waits at most this much longer for a load that has not written since the restart."""
 
 
 class Tuning:
@@ -43,6 +45,7 @@ class Tuning:
         """Values that no frame shows yet, each with the time of the supervisor's answer."""
         self._cut_at_ms: float | None = None
         """When a confirmed power cut is due; infinity while the nodes still restart."""
+        self._acked_at_restart: int | None = None
 
     def turn(self, knob: Knob, direction: int) -> None:
         """Go to the next step of a knob."""
@@ -93,16 +96,14 @@ class Tuning:
     def cut_power(self) -> None:
         """Cut the power of all nodes for a second, after a question."""
         deck = self._deck
-        if why := refusal(_POWER_CUT, deck.kind):
+        if why := power_refusal(deck.kind):
             deck.say(f"power cut: {why}")
         elif (knobs := self._in_force()) is not None:
             count = "The load then counts" if knobs.load else "Start a load first (W) to count"
-            detail = (
-                f"They lose what they have not synced, and start again. {count} the lost writes."
-            )
+            detail = f"The cut loses what they have not synced. {count} the lost writes."
             deck.dialog = Question(
                 "cut the power of all nodes?",
-                detail if knobs.power_loss else f"{detail} {_PREPARATION}",
+                detail if knobs.power_loss else f"{_PREPARATION} {detail}",
                 self._cut if knobs.power_loss else self._prepare_cut,
             )
 
@@ -151,9 +152,11 @@ class Tuning:
                 self._applied |= {name: (x, deck.clock_ms()) for name, x in changes.items()}
             if self._cut_at_ms is not None and "power_loss" in changes:
                 self._cut_at_ms = None if error else deck.clock_ms() + _REFILL_MS
+                self._acked_at_restart = self._acked()
         if self._cut_at_ms is not None:
             deck.say("the nodes restart in power-loss mode; then the power fails …")
-            if deck.clock_ms() >= self._cut_at_ms:
+            is_stalled = (acked := self._acked()) is not None and acked == self._acked_at_restart
+            if deck.clock_ms() >= self._cut_at_ms + _STALL_MS * is_stalled:
                 self._cut()
         busy = {name for changes in self._sent.values() for name in changes}
         if due := {name: self._queued.pop(name) for name in [*self._queued] if name not in busy}:
@@ -168,6 +171,13 @@ class Tuning:
             return False
         deck.view = replace(deck.view, lab=deck.view.lab._replace(wanted=tuple(wanted.items())))
         return True
+
+    def _acked(self) -> int | None:
+        """Return the load's count of acknowledged writes; None while it is off."""
+        frame = self._deck.source.latest()
+        if frame and frame.load and frame.knobs and frame.knobs.load:
+            return frame.load.acked
+        return None
 
     def _in_force(self) -> Knobs | None:
         """Return to the present, and return its knobs. If none can be turned, say why."""

@@ -140,6 +140,8 @@ class UndoList:
             opposite = ACTIONS_BY_NAME[action.undone_by]
             self._done.append(Done(opposite, result.nodes, result.fault, now_ms))
             undo = f"   u: {'end it' if opposite.ends_faults else opposite.name}"
+        if action.name == "disk-powercut" and len(nodes) > 2:  # the fault's event has the details
+            return f"{action.name}: {len(nodes)} nodes lost power{undo}"
         notes = " ".join(result.notes)
         if len(result.nodes) > 2:  # a note for each node would cover the page
             notes = clip(notes, NOTES_CELLS_MAX)

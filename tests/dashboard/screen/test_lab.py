@@ -7,8 +7,10 @@ from dataclasses import replace
 
 import pytest
 
+from cluster.faults.actions import ActionResult
 from cluster.knobs.table import KNOBS
 from cluster.system.exits import UsageError
+from cluster.view.figures import Figures, amplification
 from cluster.view.frames import Event
 from cluster.view.knobs import TUNED, Knobs, LoadFigures
 from dashboard.presenter.effects import changes_of
@@ -21,7 +23,9 @@ from dashboard.screen.pages.lab import PAGE
 from tests.dashboard.rig import Rig
 
 
-def go_on(rig, seconds=1, *, event=None, writes=200, lost=0, guests=False, **knobs):
+def go_on(
+    rig, seconds=1, *, event=None, writes=200, lost=0, writing=0, acked=0, guests=False, **knobs
+):
     last = rig.source.latest()
     events = last.events
     if event:
@@ -30,7 +34,7 @@ def go_on(rig, seconds=1, *, event=None, writes=200, lost=0, guests=False, **kno
         replace(part, rates=replace(part.rates, writes_per_s=writes * (part.node == 2)))
         for part in last.nodes
     )
-    load = LoadFigures(p50_ms=64_000 / writes, p99_ms=400, lost=lost)
+    load = LoadFigures(p50_ms=64_000 / writes, p99_ms=400, lost=lost, writers=writing, acked=acked)
     new = replace(last, nodes=nodes, events=events, knobs=Knobs(**knobs), load=load, guests=guests)
     steps = range(1, 2 * seconds + 1)
     rig.source.extend(replace(new, unix_ms=last.unix_ms + 500 * step) for step in steps)
@@ -207,3 +211,61 @@ def test_quick_changes_and_the_steps_of_a_restart_count_as_one():
     first, second = changes_of([Event(s, s * 1000, "user", k, None, text) for s, k, text in told])
     assert str(first) == "sync time: 0 ms → 4 ms; writers: 64 → 1"
     assert (first.end_ms, second.last_ms, second.end_ms) == (9_000, 13_000, None)
+
+
+def test_a_size_in_decimal_units_is_shown_as_it_was_typed(rig):
+    rig.press(*to("value_bytes"), "enter", *"1 MB", "enter")
+    assert re.search("value size +← +1 MB", screen(rig))
+    knob = KNOBS["value_bytes"]
+    assert knob.read(knob.show(4_000)) == 4_000
+
+
+def test_the_page_says_when_large_values_limit_the_writers(rig):
+    go_on(rig, load=True, writing=64)
+    assert "of 64 writers" not in screen(rig)
+    go_on(rig, load=True, writing=16, value_bytes=1 << 20)
+    assert "16 of 64 writers" in screen(rig)
+
+
+@pytest.mark.parametrize(
+    ("change", "is_judged"), [("writers: 1 → 4", False), ("nodes: 3 → 7", True)]
+)
+def test_amplification_is_judged_only_after_a_change_of_the_bytes(rig, change, is_judged):
+    go_on(rig, 3)
+    go_on(rig, 3, event=(TUNED, change))
+    assert bool(re.search("write amplification.*same", screen(rig))) == is_judged
+
+
+def test_amplification_counts_a_log_that_is_still_in_memory_once():
+    held = Figures(user_bytes_per_s=1, wal_bytes_per_s=3, all_bytes_per_s=0)
+    assert amplification([held]) == amplification([held, held._replace(all_bytes_per_s=6)]) == 3
+
+
+@pytest.mark.parametrize(("seconds", "acked"), [(4, 1), (30, 0)])
+def test_a_prepared_power_cut_waits_a_while_for_a_write_to_lose(rig, seconds, acked):
+    rig.press("c", "y")
+    rig.runner.held[0].set_result(None)
+    go_on(rig, 5, load=True, power_loss=True)
+    assert len(rig.runner.did) == 1
+    go_on(rig, seconds, load=True, power_loss=True, acked=acked)
+    assert rig.runner.did[1:] == [("disk-powercut", "all --for 1s")]
+
+
+def test_no_power_cut_is_offered_for_a_program(rig):
+    go_on(rig, guests=True)
+    rig.press("c")
+    assert rig.controller.dialog is None
+    assert re.search(r"cut the power +not available[\s\S]*needs raftdeck's own", screen(rig))
+
+
+def test_the_notice_of_a_power_cut_takes_one_row(rig):
+    go_on(rig, power_loss=True)
+    rig.runner.hold = True
+    rig.press("c", "y")
+    states = {f"n{node}": "killed" for node in range(1, 8)}
+    notes = tuple(f"{name}: in mid-write" for name in states)
+    rig.runner.held[0].set_result(
+        ActionResult("disk-powercut", "all", (*range(1, 8),), states, notes)
+    )
+    go_on(rig)
+    assert rig.controller.view.notice == "disk-powercut: 7 nodes lost power   u: start"
