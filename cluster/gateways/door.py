@@ -250,17 +250,19 @@ class Passage(Receiver, asyncio.Transport):
         """The faults that have counted this connection."""
         self._is_closing = self._protocol_waits = self._has_ended = False
 
-    def treat_as_client(self) -> None:
-        """Apply the faults of the group `client`."""
+    def treat_as_client(self, *, is_proof: bool = True) -> None:
+        """Apply the faults of the group `client`. A caller that may be no client is no proof of them."""
         faults, brake = self._door.faults, None
-        if cuts := faults.standing("cut"):
+        if (cuts := faults.standing("cut")) and not is_proof:
+            reset(self)
+        elif cuts:
             (self.interrupt if self.is_admitted else self.reset_by)(cuts)
         if rules := [rule for rule in faults.rules if rule.effect in _SLOWING]:
             brake = Brake(
                 is_closed=any(rule.effect == "hang" for rule in rules),
                 delay_s=sum(rule.delay_ms for rule in rules) / 1_000,
                 rate=min((rule.rate for rule in rules if rule.rate), default=0),
-                count=lambda: self._count(rules),
+                count=lambda: self._count(rules if is_proof else []),
             )
         self.admit()
         self.set_brakes(brake, brake)

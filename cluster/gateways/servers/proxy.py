@@ -180,7 +180,7 @@ class Proxy:
         elif call.caller is None or call.caller in (CLIENT, _GONE):
             while call.caller == CLIENT and call.resets:
                 passage.interrupt([call.resets.pop()])
-            passage.treat_as_client()
+            passage.treat_as_client(is_proof=call.caller != _GONE)
         else:
             self._treat_as_node(passage, call.caller)
 

@@ -301,3 +301,13 @@ def test_what_cannot_work_from_outside_is_refused_by_name(board):
     for action, options in refused.items():
         with pytest.raises(UnsupportedFaultError, match=action.replace("-", " ", 1)):
             board.cluster.act(action, "n1", **options)
+
+
+def test_a_caller_that_may_have_been_a_peer_proves_no_fault_of_clients(board):
+    board.begin("client-delay", "n2")
+    read(board.dial(board.inner(1), f"drop {board.door(2)} 20"))
+    until(lambda: board.got(2, "dropped") == b"." * 20)
+    warm(board.client(2))
+    board.heal()
+    board.await_strikes(1)
+    assert board.fault().strikes == 1
