@@ -57,7 +57,10 @@ def why_not_ready(frame: ClusterFrame) -> tuple[int, str] | None:
             return part.node, f"{frame.names(part.node)} is not ready: {problem}".removesuffix(": ")
     for part in alive:
         if part.server and part.server.has_roles and part.node not in frame.following():
-            if frame.leader() is None:
+            if (leader := frame.leader()) is None:
                 return part.node, "no node reports that it leads"
+            if part.node != leader and (own := part.group()) and own.role == "leader":
+                rivals = f"{frame.names(part.node)} and {frame.names(leader)}"
+                return part.node, f"{rivals} both claim to lead; check the recipe's list of peers"
             return part.node, f"{frame.names(part.node)} does not follow the leader"
     return None

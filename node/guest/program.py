@@ -84,6 +84,7 @@ class Program:
         self._process.returncode = code
         for _ in range(_LAST_READS):
             self.stdout.read()
+        self._family.kill()
         raise ended(code)
 
     def missing_init(self) -> MistakeError:
@@ -98,10 +99,11 @@ class Program:
         return why_silent(self.stdout.reader if self.stdout.is_open else None, reply)
 
     def stop(self) -> None:
-        """Ask all processes of the guest to end. The end of the host kills those that do not."""
+        """Ask all processes of the guest to end, and kill those that do not."""
         self._family.signal(signal.SIGTERM)
         with contextlib.suppress(subprocess.TimeoutExpired):
             self._process.wait(STOP_S)
+        self._family.kill()
         self.drain_stderr()
 
 

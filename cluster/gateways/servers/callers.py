@@ -93,6 +93,8 @@ class Callers:
         for node, path in self._pid_files.items():
             with contextlib.suppress(FileNotFoundError, ValueError):  # it has not started yet
                 hosts[int(path.read_text("ascii"))] = node
+        if hosts != self._hosts:  # a new server may have got the pid of a client that has ended
+            self._nodes = {pid: node for pid, node in self._nodes.items() if node != CLIENT}
         known = {pid: self._nodes[pid] for pid in pids if pid in self._nodes}
         self._hosts, self._nodes = hosts, known | hosts
         return {pid: node for pid in pids if (node := self._node_of(pid))}

@@ -88,6 +88,13 @@ class Host:
 
     async def run(self) -> None:
         """Run the server until a stop is requested. Raises `ServerError` or OSError."""
+        try:
+            await self._run()
+        finally:
+            self._is_stopping = True
+            self._programs.kill()
+
+    async def _run(self) -> None:
         config, programs, loop = self._config, self._programs, asyncio.get_running_loop()
         for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGCHLD):
             loop.add_signal_handler(number, self._signalled, number)
@@ -112,7 +119,7 @@ class Host:
     async def _await_predecessor(self) -> None:
         """Wait for free ports: a large server that was killed keeps them, and its locks, longer than its host."""
         deadline = time.monotonic() + PREDECESSOR_S
-        ports = [pair.inner for pair in self._filler.ports.values()]
+        ports = [port for pair in self._filler.ports.values() for port in pair]
         while ports:
             try:
                 check_free(ports[-1])
@@ -168,6 +175,8 @@ class Host:
                 reading = self._read(reader)
                 assert reading.server is not None
                 uptime_s = reading.uptime_ns / SECOND
+                if reading.server.ready != was_ready:
+                    self._programs.check_owners()
                 if reading.server.ready != was_ready or uptime_s >= check_s:
                     self._programs.check_loopback()
                     check_s = uptime_s + min(uptime_s, LOOPBACK_CHECK_S_MAX)

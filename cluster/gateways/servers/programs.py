@@ -16,11 +16,14 @@ import psutil
 from cluster.servers.placeholders import Filler
 from cluster.servers.recipe import Command, Words
 from node.identity import write_atomically
+from wal.common.system.connections import OpenSocket, socket_owners
 from wal.common.system.family import Family
 from wal.common.system.orphans import GroupGuard, adopt_orphans, new_group, reap_children
 
 PROBE_TIMEOUT_S: Final = 10.0
 """Enough for a tool that starts a JVM."""
+_OWNER_LOOKS: Final = 3
+"""A socket that is opened during a look seems to have no owner."""
 
 
 class ServerError(Exception):
@@ -28,7 +31,7 @@ class ServerError(Exception):
 
 
 class Programs:
-    """Starts, guards and reaps the commands of a recipe. `output` and `check_loopback` are for the reader's thread."""
+    """Starts, guards and reaps the commands of a recipe. `output` and the checks are for the reader's thread."""
 
     def __init__(self, filler: Filler) -> None:
         assert os.getsid(0) == os.getpid()
@@ -111,6 +114,25 @@ class Programs:
         """Ask every process to end."""
         with self._lock:
             self._family.signal(signal.SIGTERM)
+
+    def kill(self) -> None:
+        """End every process now."""
+        with self._lock:
+            self._family.kill()
+
+    def check_owners(self) -> None:
+        """Raise `ServerError` if the process behind a port is not ours, or hides its sockets. Only Linux tells."""
+        ports = {pair.inner for pair in self._filler.ports.values()}
+        for _ in range(_OWNER_LOOKS):
+            with self._lock:
+                members = self._family.attached()
+            owners = socket_owners(members, "TCP").pids
+            if not (ports := {x for x in ports if owners.get(OpenSocket("TCP", x, 0)) == 0}):
+                return
+        raise ServerError(
+            f"the process that listens on port {min(ports)} is hidden or no part of this node, so"
+            " faults would miss it; run the server directly, without a container, sudo or setcap"
+        )
 
     def check_loopback(self) -> None:
         """Raise `ServerError` if other machines can connect to a process. This can take 50 ms."""

@@ -1,6 +1,7 @@
 """A server from a recipe is started, broken and ended like any node."""
 
 import contextlib
+import fcntl
 import json
 import os
 import signal
@@ -15,6 +16,7 @@ from cluster.servers.layout import read_layout
 from cluster.spec import ClusterSpec
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.exits import OperationFailedError, WaitTimeoutError
+from cluster.view.servers import why_not_ready
 from tests.support.commands import call_raftdeck
 from tests.support.servers import TOY, ask, servers, toy_recipe
 from tests.support.waiting import has_ended, until
@@ -154,3 +156,63 @@ def test_a_server_that_never_becomes_ready_times_out_with_its_answer(home):
 def test_only_addresses_of_this_machine_count_as_loopback():
     assert all(map(is_loopback, ["127.0.0.1", "::1", "::ffff:127.0.0.1"]))
     assert not any(map(is_loopback, ["0.0.0.0", "::", "192.0.2.1"]))
+
+
+DAEMONS = """
+import fcntl, os, time
+fcntl.flock(lock := open("lock", "w"), fcntl.LOCK_EX)
+host = os.getppid()
+os.fork() and os._exit(0)
+deadline = time.monotonic() + 100
+while time.monotonic() < deadline and os.path.exists(f"/proc/{host}"):
+    os.setsid()
+    time.sleep(0.002)
+    os.fork() and os._exit(0)
+while time.monotonic() < deadline and os.path.exists("lock"):
+    time.sleep(0.1)
+"""
+
+
+@extended
+@pytest.mark.linux
+def test_a_server_that_goes_into_the_background_ends_with_its_failed_start(home):
+    def is_free(lock):
+        with contextlib.suppress(BlockingIOError):
+            return fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB) is None
+
+    (home / "daemons.py").write_text(DAEMONS)
+    recipe = toy_recipe(home, str(TOY), "{recipe_dir}/daemons.py")
+    with pytest.raises(OperationFailedError, match="foreground"), servers(home, recipe, nodes=1):
+        pass
+    with (home / "data" / "n1" / "files" / "lock").open() as lock:
+        until(lambda: is_free(lock))
+
+
+@extended
+@pytest.mark.linux
+def test_a_server_that_is_no_process_of_its_node_is_refused(home):
+    (recipe := home / "far.toml").write_text(
+        """ports = ["client"]\n[[run]]\ncommand = "sh -c 'touch began; exec sleep 600'" """
+    )
+    spec = ClusterSpec("far", home / "data", 1)
+    with LocalCluster.launch(spec, NodeProgram.of_server(recipe)) as cluster:
+        until((spec.node_dir(1) / "files" / "began").exists)
+        with (
+            socket.create_server(("127.0.0.1", read_layout(spec.data_dir)[1]["client"].inner)),
+            pytest.raises(OperationFailedError, match="faults would miss it"),
+        ):
+            cluster.wait_ready(90)
+
+
+@extended
+def test_a_start_names_rival_leaders_and_an_advertised_port_that_is_taken(home):
+    spec, recipe = ClusterSpec("two", home / "data", 2), toy_recipe(home, "worker", "boss")
+    with LocalCluster.launch(spec, NodeProgram.of_server(recipe)) as cluster:
+        cluster.wait_for(lambda frame: "both claim to lead" in why_not_ready(frame)[1], 60)
+        cluster.node.kill("n1")
+        port = read_layout(spec.data_dir)[1]["client"].outer
+        with (
+            socket.create_server(("127.0.0.1", port)),
+            pytest.raises(OperationFailedError, match=f"n1: port {port}: Address already in use"),
+        ):
+            cluster.node.start("n1")

@@ -62,6 +62,18 @@ class Family:
             with contextlib.suppress(ProcessLookupError, PermissionError):
                 os.killpg(group, number)
 
+    def kill(self) -> None:
+        """Kill the descendants, also those that they start meanwhile. For the root, before it ends.
+
+        Afterwards nobody could find a daemon that has just left the session.
+        """
+        killed = set[int]()
+        while fresh := (self.attached() | self.members()) - killed:
+            killed |= fresh
+            for pid in fresh:
+                with contextlib.suppress(ProcessLookupError, PermissionError):
+                    os.kill(pid, signal.SIGKILL)
+
 
 def _groups(pids: Iterable[int]) -> set[int]:
     groups = set()
