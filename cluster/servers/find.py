@@ -42,6 +42,7 @@ def find_server(
     words = tuple(map(str, words_of(args) if isinstance(args, str) else args))
     try:
         values |= _check_placeholders(recipe, [*values, *["program"] * bool(recipe.program)])
+        _check_listeners(recipe)
         _check_additions(recipe, words, texts)
         if recipe.program and "program" not in values:
             values["program"] = _program(recipe.program, directory, recipe)
@@ -133,6 +134,17 @@ def _check_placeholders(recipe: Recipe, given: list[str]) -> dict[str, str]:
             elif name not in valid:
                 raise ValueError(f"{key}: there is no placeholder {{{name}}}{choices(name, valid)}")
     return variables
+
+
+def _check_listeners(recipe: Recipe) -> None:
+    """Raise ValueError if a server is told its advertised port, but not where to listen."""
+    uses = [(key, name) for key, text in recipe.templates() for name in names_in(text)]
+    used = {name for _, name in uses}
+    for key, name in uses:
+        side, _, port = name.partition(".")
+        if side == "port" and not key.startswith("lists.") and f"listen.{port}" not in used:
+            advice = f"make the server listen on {{listen.{port}}}"
+            raise ValueError(f"{key}: {{{name}}} belongs to the proxy; {advice}")
 
 
 def _check_additions(recipe: Recipe, args: Sequence[str], properties: Mapping[str, str]) -> None:

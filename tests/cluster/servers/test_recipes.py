@@ -34,6 +34,7 @@ LAYOUT = {
         ("{listen.client}", "{listen.clint}", "run 1 command: there is no placeholder {listen.clint} (did"),
         ("{args}", "x={args}", "run 1 command: {args} must be a whole word"),
         ("{args}", "${FLAGS}", "run 1 command: write {env.FLAGS} for a variable"),
+        ("{listen.client}", "{port.client}", "run 1 command: {port.client} belongs to the proxy"),
         ("{args}", "> log", "run 1 command: no shell runs a command"),
         ("{args}", "'open", "run 1 command: no closing quotation"),
         ("{program}", "{dir}/start", "run 1 command: {dir} cannot name the program"),
