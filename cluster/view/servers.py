@@ -16,7 +16,10 @@ _RATES: Final = "fsyncs_per_s", "entries_per_fsync", "wal_bytes_per_s", "applied
 def user_document(frame: ClusterFrame) -> dict[str, Any]:
     """Encode a frame for a user's JSON. What a real server has not reported is null."""
     document = with_old_fields(frame.encode())
-    for node in document["nodes"] if frame.server else ():
+    if not frame.server:
+        return document
+    _keep(document["knobs"] or {}, ("load", "rate", "writers", "value_bytes", "nodes"))
+    for node in document["nodes"]:
         groups = [(group, node["last_known"] or ()) for group in node["last_groups"]]
         for snapshot in filter(None, (node["snapshot"], node["last_snapshot"])):
             known = snapshot["server"]["known"] if snapshot["server"] else ()
