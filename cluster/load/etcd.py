@@ -31,7 +31,7 @@ HISTORY_BYTES: Final = 32 << 20
 QUOTA_BYTES: Final = 2 << 30
 """The default of etcd. Before version 3.6, it does not report its quota."""
 _OTHER_KEYS: Final = (b"\0", PREFIX), (PREFIX[:-1] + bytes([PREFIX[-1] + 1]), b"\0")
-_FULL: Final = "half of etcd's quota is in use, and it has keys of yours; run etcdctl compact"
+_FULL: Final = "half of etcd's quota is in use, and it has keys of yours; compact and defragment it"
 _REVISION_BYTES: Final = 256
 """About what etcd needs for a revision, besides its value."""
 

@@ -80,8 +80,11 @@ def test_the_load_stops_rather_than_compact_the_history_of_a_user(home, pinned_e
         with pytest.raises(ClientError, match="half of etcd's quota"):
             target.read([key_of(0)])
         assert target._call(address, "kv/range", {"key": "YQ==", "revision": first.revision})["kvs"]
-        gateway(cluster).ask("kv/deleterange", key=b"a")
+        newest = gateway(cluster).put(b"a", b"").revision
+        target._call(address, "kv/compaction", {"revision": newest, "physical": True}, 60)
+        target._call(address, "maintenance/defragment", {}, 60)
         assert target.read([key_of(0)])[0].version > 1
+        assert target.put_nowait(key_of(0), b"", 30).result().revision > newest
 
 
 def test_a_wrong_flag_is_shown_above_etcds_usage_text(pinned_etcd):
