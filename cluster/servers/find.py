@@ -60,6 +60,11 @@ def spec_for(server: Server, spec: ClusterSpec) -> ClusterSpec:
     """Return the spec of a cluster of this server. Raises `UsageError`."""
     api = server.recipe.api
     if other := next((one for one in spec.apis if one != api), None):
+        if spec.server not in ("", server.name):
+            ran = f"its nodes ran {spec.server}, not {server.name}"
+            raise UsageError(
+                f"data directory {spec.data_dir}: {ran}; choose another --name or --data"
+            )
         raise UsageError(f"--{other}: the server {server.name} does not have that API")
     return replace(
         spec,

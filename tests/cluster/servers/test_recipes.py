@@ -4,10 +4,11 @@ import sys
 
 import pytest
 
-from cluster.servers.find import MissingServerError, find_server
+from cluster.servers.find import MissingServerError, find_server, spec_for
 from cluster.servers.layout import PortPair, reserved_layout
 from cluster.servers.placeholders import Filler, node_placeholders
 from cluster.spec import ClusterSpec
+from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.exits import UnfitEnvironmentError, UsageError
 from tests.support.commands import call_raftdeck
 from tests.support.servers import toy_recipe
@@ -115,3 +116,9 @@ def test_ports_stay_the_same_and_belong_to_one_cluster_at_a_time(tmp_path):
             pass
     with reserved_layout(spec, ["a", "b"]) as second:
         assert second == first
+
+
+def test_another_server_on_the_data_of_an_etcd_is_refused_by_both_names(tmp_path):
+    spec = ClusterSpec("old", tmp_path, 3, server="etcd", etcd=True)
+    with pytest.raises(UsageError, match="its nodes ran etcd, not toy"):
+        spec_for(NodeProgram.of_server(toy_recipe(tmp_path)).server, spec)
