@@ -149,8 +149,8 @@ class Host:
         """Return the first of these that ends; None if a stop comes first."""
         while not self._is_stopping:
             self._programs.look()
-            if self._failure is not None:
-                raise self._failure
+            if failure := self._failure or self._proxy.failure:
+                raise failure
             for child in children:
                 if child.returncode is not None:
                     return child

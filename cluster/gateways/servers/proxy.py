@@ -77,6 +77,8 @@ class Proxy:
     def __init__(self, config: NodeConfig, layout: Layout, api: str) -> None:
         """`api` is what the server speaks; empty if raftdeck does not know it."""
         self.verbs: dict[str, Verb] = {"rules": self._on_rules, "settled": self._on_settled}
+        self.failure: OSError | None = None
+        """Another program has taken a port before its door opened. The node must end."""
         self._node, self._run_dir = node, run_dir = int(config.node), config.run_dir
         self._ports = layout[node]
         inner = {pair.inner: name for name, pair in self._ports.items()}
@@ -115,6 +117,8 @@ class Proxy:
             if task.done():
                 task.result()  # the loop would hide a crash
         server = replace(snapshot.server or ServerSnapshot(), bypasses=tuple(self._bypasses))
+        if self.failure is not None:
+            server = replace(server, ready=False, problem=str(self.failure))
         return replace(snapshot, strikes=tuple(self._links.strikes.items()), server=server)
 
     async def _await_server(self) -> None:
@@ -126,7 +130,13 @@ class Proxy:
     def _open_doors(self) -> None:
         for port in [port for port in self._closed if _is_listening(port)]:
             listener = self._closed.pop(port)
-            listener.listen(BACKLOG)
+            try:
+                listener.listen(BACKLOG)
+            except OSError as error:  # on Linux, binding alone keeps nobody out
+                problem = f"port {listener.getsockname()[1]}: {error.strerror}"
+                self.failure = OSError(f"{problem}; end the program that uses it")
+                listener.close()
+                continue
             self._tasks.append(self._loop.create_task(self._doors[port].serve(listener)))
 
     # --- the rules ---------------------------------------------------------------------------

@@ -216,3 +216,13 @@ def test_a_start_names_rival_leaders_and_an_advertised_port_that_is_taken(home):
             pytest.raises(OperationFailedError, match=f"n1: port {port}: Address already in use"),
         ):
             cluster.node.start("n1")
+
+
+@extended
+@pytest.mark.skipif(not psutil.LINUX, reason="elsewhere a bound port cannot be taken")
+def test_a_node_ends_if_its_advertised_port_is_taken_before_the_server_listens(home):
+    with servers(home, toy_recipe(home), nodes=1) as cluster:
+        outer, inner = read_layout(home / "data")[1]["other"]
+        with socket.create_server(("127.0.0.1", outer)), socket.create_server(("127.0.0.1", inner)):
+            said = cluster.wait_for("down=1", 30).node(1).process.last_log[-1]
+        assert f"port {outer}: Address already in use; end the program" in said
