@@ -162,6 +162,13 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
         _require_linux()
 
 
+def pytest_runtest_logreport(report: pytest.TestReport) -> None:
+    """Name a worker's failure at once, because the summary may be half an hour away."""
+    if report.failed and hasattr(report, "node"):
+        errors = [line for line in report.longreprtext.splitlines() if line.startswith("E ")]
+        sys.stderr.write("\n".join(["", f"failed: {report.nodeid}", *errors[-12:], ""]))
+
+
 def _require_linux() -> None:
     if sys.platform != "linux":
         pytest.skip("needs Linux")
