@@ -21,6 +21,7 @@ from dashboard.presenter.cells import Seen, seen_by_node
 from dashboard.presenter.cluster_table import table_rows, width_min
 from dashboard.presenter.events import news_rows
 from dashboard.presenter.kafka import partitions_box
+from dashboard.presenter.knobs import takes_load
 from dashboard.presenter.lab import summary_spans
 from dashboard.presenter.logmap import log_rows
 from dashboard.presenter.nodes import brief_rows, fault_spans, is_tiny
@@ -121,7 +122,7 @@ def _lacks_load(picture: Picture, view: View) -> bool:
     frame = picture.frame
     if view.mode != "live" or view.readonly or view.demo or view.slide or picture.problem:
         return False
-    if frame is None or frame.kind.runs_program or frame.faults or frame.leader(view.group) is None:
+    if frame is None or not takes_load(frame) or frame.faults or frame.leader(view.group) is None:
         return False
     if frame.knobs and frame.knobs.load:
         return False

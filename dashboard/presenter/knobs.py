@@ -62,6 +62,11 @@ def control_at(view: View, size: Size, x: int, y: int) -> tuple[str, int | None]
     return name, -1 if x < _VALUE_X else int(x >= size.width - 1 - _ARROW_CELLS)
 
 
+def takes_load(frame: ClusterFrame) -> bool:
+    """Tell whether the screen may suggest a load. Of real servers, it is known to fit only etcd."""
+    return not KNOBS["load"].refusal(frame.kind) and frame.server in ("", "etcd")
+
+
 def power_refusal(kind: NodeKind) -> str:
     """Say why the button does not work with this kind of node; empty if it does."""
     return KNOBS["power_loss"].refusal(kind)

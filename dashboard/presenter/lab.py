@@ -231,5 +231,5 @@ def _load_spans(frame: ClusterFrame, view: View) -> list[Span]:
         return [*lost, (f" load: {load.problem} ", "warn")]
     if load and (lost or is_on):
         return lost or [(f" {load.acked:,} acknowledged{', 0 lost' * bool(load.audits)} ", "dim")]
-    can_start = frame.knobs and not (is_on or view.readonly or KNOBS["load"].refusal(frame.kind))
+    can_start = frame.knobs and knobs.takes_load(frame) and not (is_on or view.readonly)
     return [(" W ", "key"), (" starts a load ", "strong")] if can_start else []
