@@ -87,7 +87,7 @@ class EventFilter:
 
     def _repair(self, record: MessageRecord) -> Notice | None:
         if (record.group or 0) < GROUPS_WATCHED:
-            where = f" in group {record.group}" if self._groups > 1 else ""
+            where = f" in group {record.group}" if self._groups > 1 or record.group else ""
             effect = f"its log differs from the leader's at index {record.fields['first']:,}"
             return _notice("repaired", record, _repair_text(record) + where, effect)
         before_us = self._unlisted_us.get(record.sender)

@@ -140,3 +140,7 @@ def test_without_a_leader_the_ballots_are_those_of_the_latest_campaigns():
 def test_a_slow_election_is_told_from_its_beginning():
     slow = [refusal(7), record(8, "timeout", "n2"), record(10, "elected", "n2", term=4)]
     assert ballots(slow, 0, 4) == [f"n3 refuses n1 a pre-vote: {OLD_LOG}"]
+
+
+def test_a_repair_in_a_group_of_partitions_names_it_although_the_keys_have_one_group():
+    assert told([discard(1, group=5)])[0].startswith("n1 discards 3 entries of term 3 in group 5")
