@@ -174,7 +174,7 @@ class DeckScreen(Screen[None], inherit_bindings=False):
     def take_button(self, event: events.MouseDown | events.MouseUp) -> None:
         """Give a click to a page with controls. The app calls this, so that later keys cannot overtake it."""
         deck, area = self._deck, self.page.region
-        row = event.screen_y - area.y if event.screen_offset in area else None
+        row = event.screen_y - area.y if area.contains_point(event.screen_offset) else None
         pressed, self._pressed_row = self._pressed_row, None
         if isinstance(event, events.MouseDown):
             self._pressed_row = row
