@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 
-from cluster.system.paths import DEFAULT_NAME, LAYOUT_FILE, SPEC_FILE, default_data_dir, list_runs
+from cluster.system.paths import DEFAULT_NAME, SPEC_FILE, default_data_dir, list_runs
 
 
 def known_clusters() -> list[tuple[str, Path]]:
@@ -24,15 +25,19 @@ def known_clusters() -> list[tuple[str, Path]]:
 def how_to_begin() -> str:
     """Return the command that starts a cluster: a stopped one with a name, or else a new one."""
     # The old data that `raftdeck recover` keeps has a point in its name, and cannot be started by it.
-    stopped = [
-        name
-        for name, path in known_clusters()
-        if (path / SPEC_FILE).is_file()
-        and not path.suffix
-        and not (path / LAYOUT_FILE).exists()  # only the user knows its --server
-    ]
+    stopped = [name for name, path in known_clusters() if not path.suffix and _starts_by_name(path)]
     if not stopped:
         return "begin: raftdeck up -n 3"
     if DEFAULT_NAME in stopped:
         return f"start {DEFAULT_NAME} again: raftdeck up"
     return f"start {stopped[-1]} again: raftdeck up --name {stopped[-1]}"
+
+
+def _starts_by_name(data_dir: Path) -> bool:
+    """Only the user knows the --server or --bin of a cluster."""
+    path = data_dir / SPEC_FILE
+    try:
+        stored = json.loads(path.read_bytes()) if path.is_file() else None
+    except (OSError, ValueError, RecursionError):
+        return False
+    return isinstance(stored, dict) and not (stored.get("server") or stored.get("guests"))

@@ -10,6 +10,8 @@ from cluster.servers.placeholders import Filler, node_placeholders
 from cluster.spec import ClusterSpec
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.exits import UnfitEnvironmentError, UsageError
+from cluster.system.known import how_to_begin
+from cluster.system.paths import SPEC_FILE, default_data_dir
 from tests.support.commands import call_raftdeck
 from tests.support.servers import toy_recipe
 
@@ -122,3 +124,10 @@ def test_another_server_on_the_data_of_an_etcd_is_refused_by_both_names(tmp_path
     spec = ClusterSpec("old", tmp_path, 3, server="etcd", etcd=True)
     with pytest.raises(UsageError, match="its nodes ran etcd, not toy"):
         spec_for(NodeProgram.of_server(toy_recipe(tmp_path)).server, spec)
+
+
+@pytest.mark.parametrize("kind", [{"server": "toy"}, {"guests": True}], ids=["server", "bin"])
+def test_no_hint_starts_a_stopped_cluster_without_its_program(home, kind):
+    (place := default_data_dir("mine")).mkdir(parents=True)
+    (place / SPEC_FILE).write_text(ClusterSpec("mine", place, **kind).to_json())
+    assert how_to_begin() == "begin: raftdeck up -n 3"
