@@ -62,6 +62,8 @@ class Tuning:
         self._knobs = with_policy(first, spec.wal)
         self._load = OwnLoad(operations, run_dir, starter)
         self._deliveries: dict[int, Operation] = {}
+        self._refusals: dict[int, str] = {}
+        """Why a node has refused the last request of its delivery."""
         self._is_restarting = False
         self._has_unsynced = not self._knobs.is_durable
         """Whether a node may still run without syncs. Frames say so until the last one has the new policy."""
@@ -177,11 +179,15 @@ class Tuning:
         """Send the settings to all processes, and wait for those that are not frozen."""
         processes, deadline = self._operations.processes, time.monotonic() + DELIVERY_TIMEOUT_S
         self._deliveries = {node: self._deliver(node, after_s) for node in processes}
+        self._refusals.clear()
         while late := [
             node for node, process in processes.items()
             if node in self._deliveries and process.state is not ProcessState.FROZEN
         ]:  # fmt: skip
             if time.monotonic() > deadline:
+                if refusals := [self._refusals[node] for node in late if node in self._refusals]:
+                    advice = "turn the knob back, or restart that node"
+                    raise OperationFailedError(f"{refusals[0]}; {advice}")
                 names = self._first.names.join(late, ", ")
                 raise UnavailableError(
                     f"no answer from {names}; the change takes effect there later"
@@ -200,9 +206,14 @@ class Tuning:
         }
         while process.lives(life):
             if process.state is not ProcessState.FROZEN:
-                with contextlib.suppress(CommandError):  # it still reads its log, or has just ended
+                try:
                     if (yield from self._operations.asked(node, "tune", request)):
                         return
+                    self._refusals.pop(node, None)
+                except OperationFailedError as error:
+                    self._refusals[node] = str(error)
+                except CommandError:  # it still reads its log
+                    self._refusals.pop(node, None)
             yield from _pause()
 
     # --- rolling restart --------------------------------------------------------------
