@@ -100,7 +100,7 @@ class Program:
 
     def stop(self) -> None:
         """Ask all processes of the guest to end, and kill those that do not."""
-        self._family.signal(signal.SIGTERM)
+        self._family.terminate()
         with contextlib.suppress(subprocess.TimeoutExpired):
             self._process.wait(STOP_S)
         self._family.kill()

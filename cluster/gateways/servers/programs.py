@@ -113,7 +113,7 @@ class Programs:
     def terminate(self) -> None:
         """Ask every process to end."""
         with self._lock:
-            self._family.signal(signal.SIGTERM)
+            self._family.terminate()
 
     def kill(self) -> None:
         """End every process now."""

@@ -48,7 +48,11 @@ class Family:
         """
         if self._has_watchdog or not (found := _descendants(self._root)):
             return self.members()
-        found.update(filter(psutil.pid_exists, self._members - found - {self._root}))
+        known = self._members | found
+        for pid in filter(psutil.pid_exists, known - found - {self._root}):
+            # While the root was frozen, a stranger may have got the pid of a member that had ended.
+            if not (origin := _parent_and_session(pid) - {pid}) or origin & known:
+                found.add(pid)
         self._members = found | {self._root}
         return found
 
@@ -61,6 +65,11 @@ class Family:
         for group in _groups(self.members()):
             with contextlib.suppress(ProcessLookupError, PermissionError):
                 os.killpg(group, number)
+
+    def terminate(self) -> None:
+        """Ask the descendants to end. For the root, which may have been frozen since its last look."""
+        self.attached()
+        self.signal(signal.SIGTERM)
 
     def kill(self) -> None:
         """Kill the descendants, also those that they start meanwhile. For the root, before it ends.
