@@ -131,7 +131,8 @@ class Programs:
                 return
         raise ServerError(
             f"the process that listens on port {min(ports)} is hidden or no part of this node, so"
-            " faults would miss it; run the server directly, without a container, sudo or setcap"
+            " faults would miss it; run the server directly, without a container, sudo or setcap,"
+            " and do not let it switch to another user"
         )
 
     def check_loopback(self) -> None:

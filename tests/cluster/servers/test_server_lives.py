@@ -199,7 +199,7 @@ def test_a_server_that_is_no_process_of_its_node_is_refused(home):
         until((spec.node_dir(1) / "files" / "began").exists)
         with (
             socket.create_server(("127.0.0.1", read_layout(spec.data_dir)[1]["client"].inner)),
-            pytest.raises(OperationFailedError, match="faults would miss it"),
+            pytest.raises(OperationFailedError, match=r"faults would miss it.*another user"),
         ):
             cluster.wait_ready(90)
 
