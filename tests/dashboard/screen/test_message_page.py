@@ -69,7 +69,8 @@ def test_a_node_is_elected_by_hand_and_a_write_is_followed_to_its_commit(tmp_pat
             with cluster.client() as client:
                 assert client.get(b"colour").item.value == b"blue"
             press(controller, "W", "enter")
-            wait_for(cluster, controller, "commits to index 5")
+            assert "load: 5 writes/s" in wait_for(cluster, controller, " commit in ")
+            cluster.wait_for(lambda frame: frame.load.acked >= 5, PATIENCE_S)
         finally:
             source.close()
             runner.close()
