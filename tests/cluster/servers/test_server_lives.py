@@ -219,7 +219,7 @@ def test_a_start_names_rival_leaders_and_an_advertised_port_that_is_taken(home):
 
 
 @extended
-@pytest.mark.skipif(not psutil.LINUX, reason="elsewhere a bound port cannot be taken")
+@pytest.mark.linux  # elsewhere a bound port cannot be taken
 def test_a_node_ends_if_its_advertised_port_is_taken_before_the_server_listens(home):
     with servers(home, toy_recipe(home), nodes=1) as cluster:
         outer, inner = read_layout(home / "data")[1]["other"]
