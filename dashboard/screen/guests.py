@@ -57,9 +57,9 @@ def keys_for(kind: NodeKind, keys: Iterable[Key]) -> tuple[Key, ...]:
 
 def verbs_for(kind: NodeKind, actions: Iterable[Action]) -> tuple[Action, ...]:
     """Return the verbs that work on these nodes."""
-    usable = tuple(
-        one for one in actions if not (refusal(one, kind) or one.group in kind.refused_verbs)
-    )  # `heal` is never refused, but in a refused group there is nothing to heal
+    usable = tuple(action for action in actions if not refusal(action, kind))
+    if not kind.runs_program:  # a program's palette has every `heal`, as in earlier releases
+        usable = tuple(one for one in usable if one.group not in kind.refused_verbs)
     if kind.exposes_timers:
         return usable
     words = "its messages wait, but its timers keep running"
