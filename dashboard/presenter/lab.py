@@ -122,8 +122,10 @@ def _figure_rows(
 
 def _titled(change: Change, width: int) -> list[Span]:
     mark, text = f"◆{change.number} ", str(change)
-    if len(mark + text) > width:
-        text = ", ".join(f"{label} {new}" for label, (_, new) in change.turns.items())
+    turns = [f"{label} {new}" for label, (_, new) in change.turns.items()]
+    for omitted in range(len(turns)):  # the oldest turns give way
+        if len(mark + text) > width:
+            text = ", ".join(["…"] * bool(omitted) + turns[omitted:])
     return [(mark, "mark"), (clip(text, width - len(mark)), "strong")]
 
 

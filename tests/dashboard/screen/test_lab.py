@@ -269,3 +269,9 @@ def test_the_notice_of_a_power_cut_takes_one_row(rig):
     )
     go_on(rig)
     assert rig.controller.view.notice == "disk-powercut: 7 nodes lost power   u: start"
+
+
+def test_a_title_that_is_too_long_keeps_the_newest_change(rig):
+    for text in ("nodes: 3 → 7", "value size: 1 MiB → 1 KiB", "sync policy: group → off"):
+        go_on(rig, event=(TUNED, text))
+    assert "◆1 …, value size 1 KiB, sync policy off" in screen(rig).splitlines()[2]
