@@ -178,6 +178,7 @@ class Tuning:
     def _tell_nodes(self, after_s: float) -> Operation:
         """Send the settings to all processes, and wait for those that are not frozen."""
         processes, deadline = self._operations.processes, time.monotonic() + DELIVERY_TIMEOUT_S
+        self._operations.observer.look()  # a node may have thawed since the last look
         self._deliveries = {node: self._deliver(node, after_s) for node in processes}
         self._refusals.clear()
         while late := [

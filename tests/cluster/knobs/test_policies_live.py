@@ -1,6 +1,7 @@
 """Sync policies on real processes: what the kernel sees, and what a power cut leaves."""
 
 import json
+import os
 import re
 import shutil
 import signal
@@ -131,3 +132,13 @@ def test_the_bench_measures_each_policy(tmp_path, capfd):
     assert [row["case"] for row in document["rows"]] == ["naive", "batch 10", "group"]
     assert document["rows"][0]["entries_per_fsync"] < document["rows"][2]["entries_per_fsync"]
     assert document["ratios"][0]["goal"] == 75
+
+
+def test_a_change_waits_for_a_node_that_was_just_thawed_from_outside(tmp_path):
+    with launched(tmp_path / "c") as cluster:
+        pid = settled(cluster).node(1).snapshot.pid
+        cluster.node.pause("n1")
+        os.kill(pid, signal.SIGCONT)
+        cluster.tune(batch=10)
+        assert "thawed" in [event.kind for event in cluster.events()]
+        cluster.wait_for(lambda x: {log.policy for log in logs(x)} == {"gather_records=10"}, WAIT_S)
