@@ -36,7 +36,9 @@ def test_frames_follow_etcd_through_load_failover_and_a_second_up(home, pinned_e
         )
         (old,) = cluster.node.kill("leader").nodes
         after = cluster.wait_for("leader=1,healthy=2", 60)
-        assert after.node(after.leader()).figure("term") > frame.node(old).figure("term")
+        new, term = after.leader(), frame.node(old).figure("term")
+        # etcd reports the new term only when it has applied an entry of that term.
+        cluster.wait_for(lambda frame: (frame.node(new).figure("term") or 0) > term, 60)
         load = cluster.wait_for(lambda frame: frame.load.acked > after.load.acked + 100, 60).load
         assert load.lost == 0
         cluster.tune(load=False)
