@@ -147,6 +147,7 @@ def test_a_reader_that_leaves_early_does_not_end_a_detached_cluster(call, home, 
 def test_an_interrupted_up_ends_the_cluster_and_says_where_the_data_is(home, tmp_path, number):
     with start_cli("up", "-n", "3", "--data", tmp_path / "data") as up:
         assert up.stdout.readline().startswith("cluster deck: 3 nodes up")
+        assert up.stderr.readline() == "to watch it: raftdeck dash deck\n"
         assert up.stderr.readline() == "Ctrl-C ends the cluster; its data stays.\n"
         assert up.stderr.readline().startswith("n1 started (pid ")
         up.send_signal(number)
