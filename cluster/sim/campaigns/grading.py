@@ -12,6 +12,7 @@ from cluster.sim.campaigns.campaign import Campaign
 from cluster.sim.campaigns.parallel import Task, run_task
 from cluster.sim.campaigns.programs import GuestProfile, checked
 from cluster.sim.campaigns.progress import Progress
+from cluster.sim.guests.choice import adapted
 from cluster.sim.guests.processes import command_for
 
 
@@ -46,14 +47,14 @@ def grade(
 ) -> Finding:
     """Run consecutive seeds of lin-kv until one fails, and keep its story in `out`.
 
-    Raises `UsageError` if the program does not opt in, and OSError.
+    Raises `UsageError` if the program cannot run on virtual time, and OSError.
     """
     began_s, progress = monotonic(), Progress(len(seeds), say, has_coverage=False)
 
     def run(task: Task) -> Campaign:
         return run_task(task, jobs, lambda so_far, _: progress.tell(so_far), fail_fast=True)
 
-    profile = GuestProfile(command_for(command), tuple(command))
+    profile = GuestProfile(adapted(command_for(command), say), tuple(command))
     total, _, story = examine(profile, seeds, run, out, say)
     reason, lines = f"seeds {seeds.start} to {seeds[-1]} hold", total.warnings
     if total.verdict is Verdict.UNKNOWN:

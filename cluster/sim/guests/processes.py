@@ -11,6 +11,7 @@ that never ends. A start costs as much as hundreds of steps, so a process that o
 from __future__ import annotations
 
 import contextlib
+import math
 import os
 import shlex
 import shutil
@@ -23,8 +24,10 @@ from typing import Annotated, Final, Self
 
 import msgspec
 
+from cluster.sim.guests.adapters.runtimes import REFUSAL, AdaptedCommand
 from cluster.supervisor.children.processes import INIT_TIMEOUT_S, NodeProgram
 from cluster.system.exits import UsageError
+from cluster.system.text import printable
 from node.guest.flood import SENT_MAX
 from node.guest.program import Command, ended, environment_of, overrun, spawn, why_silent
 from node.guest.wire import RAFTDECK, Envelope, Head, LineReader, MistakeError, decode_line, quoted
@@ -32,6 +35,10 @@ from wal.common.system.orphans import GroupGuard
 from wal.common.system.waiting import READABLE, WRITABLE, poller
 
 HOW_TO_OPT_IN: Final = """\
+raftdeck has adapters for Python, Node.js and WASI, but not for a native binary or a wrapper script.
+Give --bin the script or its interpreter, or compile to WASI. For Go:
+  GOOS=wasip1 GOARCH=wasm go build -o node.wasm .
+Any other program can opt in by itself.
 In the simulator, every message has the field "now" beside "body": the time in ms. If it is there:
   1. Take all time from "now", and all randomness from the "seed" in init. Use no timer or thread.
   2. After each message, also init, write this line and flush stdout:
@@ -43,10 +50,18 @@ _STDERR_BYTES: Final = 16 << 10
 _OUTPUT_BYTES_MAX: Final = 256 << 20
 """Of one step: the longest line to each of 25 nodes."""
 _LOOK_MS: Final = 50
+_ADAPTED_HANG: Final = (
+    "look for an endless loop, a busy loop or a blocking call into native code;"
+    " virtual time passes only while the program sleeps or waits for stdin"
+)
 
 
 class NotOptedInError(UsageError):
     """A program speaks the protocol, but not its extension for the simulator."""
+
+
+class RefusedError(NotOptedInError):
+    """A program does something that its adapter cannot put on virtual time."""
 
 
 class Done(msgspec.Struct, forbid_unknown_fields=True):
@@ -72,8 +87,9 @@ def command_for(
 class Process:
     """One process of the program."""
 
-    def __init__(self, command: Command, files: Path) -> None:
-        """Start it. Raises `MistakeError`."""
+    def __init__(self, command: Command, files: Path, opt_in_s: float = math.inf) -> None:
+        """Start it. Its first `done` must follow its first message within `opt_in_s`. Raises `MistakeError`."""
+        self._opt_in_s, self._silent_s = opt_in_s, 0.0
         self.can_reset = self.is_busy = self.has_stepped = False
         self.output = bytearray()
         """What it wrote to stdout in the last step."""
@@ -93,6 +109,8 @@ class Process:
             started.callback(os.close, stdin)
             started.callback(os.close, stdout)
             ending.callback(self._guard.close)
+            if isinstance(command, AdaptedCommand):
+                command = command.wrapped()
             self._child = spawn(command, environment, (stdin, stdout, stderr), self._guard)
             self._ending = ending.pop_all()
         os.set_blocking(self._stdin, False)
@@ -168,19 +186,35 @@ class Process:
         self.can_reset |= done.reset
         return done
 
+    def _refusal(self) -> RefusedError | None:
+        _, is_refused, why = self.stderr.partition(REFUSAL)
+        if not is_refused:
+            return None
+        text = "\n".join(map(printable, why.decode(errors="replace").splitlines()))
+        return RefusedError(
+            f"{shlex.join(self._command.arguments)} does not run on virtual time: {text}\n"
+            "`raftdeck test` runs it on real time."
+        )
+
     def _check(self, messages: int) -> None:
         """Raise if the step cannot end. Time in which the simulator itself stood still does not count."""
         if self._reader.is_overrun:
             raise overrun(self._reader)
         if (code := self._child.poll()) is not None:
             self._read()
-            raise ended(code)
+            raise self._refusal() or ended(code)
         before, self._looked_s = self._looked_s, time.monotonic()
         self._waited_s += min(self._looked_s - before, 2 * _LOOK_MS / 1000)
         is_endless = messages > SENT_MAX or len(self.output) > _OUTPUT_BYTES_MAX
-        if self._waited_s < self._command.init_timeout_s and not is_endless:
-            return
         is_cut_off = self._reader.rest or not self._is_open
+        if not messages:
+            self._silent_s = self._waited_s
+        limit_s = min(self._command.init_timeout_s, self._silent_s + self._opt_in_s)
+        if self._waited_s < limit_s and not is_endless:
+            return
+        if isinstance(self._command, AdaptedCommand) and not (is_endless or is_cut_off):
+            text = f"was busy with one step for {limit_s:g} s of real time; {_ADAPTED_HANG}"
+            raise MistakeError("silent", text)
         if messages and not self.has_stepped and not is_cut_off:
             raise NotOptedInError(
                 f"{shlex.join(self._command.arguments)} does not run on virtual time: it sent no done"

@@ -97,11 +97,12 @@ def profile_of(options: Mapping[str, Any]) -> GuestProfile | None:
     if options["program"] is None:
         return None
     from cluster.sim.campaigns.programs import GuestProfile
+    from cluster.sim.guests.choice import adapted
     from cluster.sim.guests.processes import command_for
 
     words = (options["program"], *context.meta.get(NODE_ARGUMENTS, ()))
     nemesis = options["nemesis"]
-    return GuestProfile(
+    profile = GuestProfile(
         command_for(words),
         words,
         options["workload"] or "lin-kv",
@@ -110,6 +111,7 @@ def profile_of(options: Mapping[str, Any]) -> GuestProfile | None:
         None if nemesis is None else _nemesis(nemesis),
         tuple(flags),
     )
+    return replace(profile, command=adapted(profile.command, note))
 
 
 def _words(text: str) -> tuple[str, ...]:

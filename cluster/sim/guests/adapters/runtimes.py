@@ -1,0 +1,68 @@
+"""The table of adapters: how each recognises a command for its runtime, and starts it.
+
+An adapter that meets something it cannot simulate writes a line to stderr, and exits. That line begins with
+`REFUSAL`, and says what the program does and what to do instead.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from node.guest.program import Command
+
+REFUSAL: Final = b"raftdeck cannot simulate this: "
+_HERE: Final = Path(__file__).parent
+_SHEBANG_BYTES: Final = 512
+
+Words = tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Adapter:
+    """The adapter of one runtime."""
+
+    wrap: Callable[[Words], Words | None]
+    """Return the command line with the adapter in it, or None if it is for another runtime."""
+    is_optional: bool = True
+    """Whether such a program can also start without the adapter, and so may opt in by itself."""
+
+
+class AdaptedCommand(Command, frozen=True):
+    """A command that runs under an adapter. It keeps the user's arguments, because raftdeck's path differs by host."""
+
+    adapter: str
+
+    def wrapped(self) -> Command:
+        """Return what to start on this host."""
+        arguments = ADAPTERS[self.adapter].wrap(self.arguments) or self.arguments
+        return Command(arguments, self.directory, self.python_path, self.init_timeout_s)
+
+
+def _split_at_interpreter(arguments: Words, name: str) -> tuple[Words, Words] | None:
+    """Split a command line after an interpreter whose file name matches. It may be in the #! line, or follow env."""
+    for words in (arguments, (*_shebang(arguments[0]), *arguments)):
+        at = 0
+        if os.path.basename(words[0]) == "env":
+            at = next((n for n, x in enumerate(words) if n and not re.match(r"-|\w+=", x)), 0)
+        if re.fullmatch(name, os.path.basename(words[at])):
+            return words[: at + 1], words[at + 1 :]
+    return None
+
+
+def _shebang(path: str) -> list[str]:
+    try:
+        with open(path, "rb") as file:
+            line = file.readline(_SHEBANG_BYTES)
+    except OSError:
+        return []
+    # A Windows line ending stays, so that the script fails as it does on real time.
+    return re.findall(r"[^ \t\n]+", os.fsdecode(line[2:])) if line.startswith(b"#!") else []
+
+
+ADAPTERS: Final[dict[str, Adapter]] = {}
+"""By the name of the runtime."""
