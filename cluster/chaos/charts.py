@@ -10,6 +10,7 @@ from itertools import groupby
 from statistics import fmean
 from typing import Final
 
+from cluster.chaos.evidence import CommandRecord
 from cluster.chaos.judges import Result
 from cluster.chaos.last_reads import is_change
 from cluster.check.history import Status
@@ -28,6 +29,7 @@ LANE: Final = 20
 BUCKETS_MAX: Final = 300
 BANDS_MAX: Final = 100
 """With more faults, bands would cover the whole chart. Then only the timeline has the faults."""
+_TOOLTIP_LINES: Final = 10
 _LETTER: Final = 7.3
 
 Points = Sequence[tuple[float, float | None]]
@@ -66,6 +68,9 @@ class Charts:
             shapes.extend(self._caption(begin, end, lane, " ".join(text.split()[1:3])))
         top = max(lanes, default=0) + 1.4
         shapes.append(_label("faults", 0))
+        if self._evidence.client:
+            shapes += self._command(self._evidence.client, top)
+            top += 2.4
         if self._changes:
             shapes += [_label("settings", top), *self._settings(top)]
             top += 1.4
@@ -143,6 +148,21 @@ class Charts:
         return self._linear(lines, unit)
 
     # --- parts --------------------------------------------------------------------------
+
+    def _command(self, client: CommandRecord, lane: float) -> Iterator[Element]:
+        """Draw the life of a user's command, and below it a mark wherever it printed."""
+        connected_s = client.ended_s if client.connected_s is None else client.connected_s
+        yield from (_label("command", lane), _label("output", lane + 1))
+        for begin, end, style, text in (
+            (0, connected_s, "even", "unconnected"),
+            (connected_s, client.ended_s, "odd", "connected"),
+        ):
+            yield self._bar(begin, end, lane, style, text)
+            yield from self._caption(begin, end, lane, text)
+        step_s = self._seconds / BUCKETS_MAX
+        for place, lines in groupby(client.output, key=lambda line: int(line[0] / step_s)):
+            text = "\n".join([line for _, line in lines][:_TOOLTIP_LINES])
+            yield self._bar(place * step_s, (place + 1) * step_s, lane + 1, "first", text)
 
     def _settings(self, lane: float) -> Iterator[Element]:
         """Draw a bar from each change of settings to the next one."""

@@ -4,6 +4,7 @@ history.jsonl    every request and answer (`raftdeck.history/1`); times are ns s
 faults.json      every fault with its proof
 evidence.json    the scenario, the states of the nodes over time, events, messages, and what was found on the way
 scenario.toml    the scenario as it ran; repro.sh runs it again
+output.log       what the command of `raftdeck run` printed
 logs/            the output of the nodes
 data/            the cluster's data and recording; only if the run did not pass
 results.json     the verdicts (`raftdeck.test/1`); report.html draws them
@@ -82,6 +83,18 @@ def _charted(frame: ClusterFrame) -> dict[str, float]:
 
 
 @dataclass(slots=True)
+class CommandRecord:
+    """What the command of `raftdeck run` did. Times are seconds since the run began."""
+
+    words: list[str]
+    connected_s: float | None = None
+    ended_s: float = 0.0
+    exit_code: int | None = None
+    """Below zero: the signal that ended it."""
+    output: list[tuple[float, str]] = field(default_factory=list)
+
+
+@dataclass(slots=True)
 class Evidence:
     """Everything that the judges and the report need, apart from the history."""
 
@@ -118,6 +131,9 @@ class Evidence:
     """Beginning and end of each time in which raftdeck could not keep up with a user's nodes."""
     sent: int | None = field(default=None, kw_only=True)
     """Operations of an open loop that began."""
+    client: CommandRecord | None = field(default=None, kw_only=True)
+    notes: list[str] = field(default_factory=list, kw_only=True)
+    """They are shown with the verdict."""
 
     @property
     def names(self) -> NodeNames:

@@ -108,7 +108,7 @@ class Result:
     def notes(self) -> list[str]:
         """What the count of successful operations leaves out."""
         evidence, rate, notes = self.evidence, self.evidence.scenario.workload.rate, list[str]()
-        notes += filter(None, [evidence.scenario.changes])
+        notes += filter(None, [evidence.scenario.changes, *evidence.notes])
         if self.profile.counts_requests and (others := other_outcomes(self.history)):
             is_free = evidence.scenario.invariants.availability_min is None and not self.problems
             notes.append(
@@ -135,7 +135,7 @@ class Result:
         struck = sum(bool(fault.strikes) for fault in evidence.faults.values())
         line = f"{self.verdict:<7} {evidence.scenario.name}, seed {evidence.seed}:"
         line += f" {evidence.system}," * evidence.scenario.kind.runs_server
-        has_faults = evidence.faults or not self.profile.counts_requests
+        has_faults = evidence.faults or not (self.profile.counts_requests or evidence.client)
         line += f" {struck} of {len(evidence.faults)} faults struck" if has_faults else " no faults"
         if self.profile.counts_requests and self.history.operations:
             line += f", {self.history.count(Status.OK):,} of {len(self.history.operations):,} operations ok"
@@ -159,7 +159,7 @@ class Result:
 
     def document(self) -> dict[str, Any]:
         """Return the content of results.json."""
-        evidence, count = self.evidence, self.history.count
+        evidence, count, client = self.evidence, self.history.count, self.evidence.client
         return {
             "schema": TEST_SCHEMA,
             "kind": "scenario",  # the demo's document has the same schema, and other fields
@@ -183,6 +183,8 @@ class Result:
             "checks": [finding.document() for finding in self.judgement.findings],
             "report": str(self.directory / REPORT),
             **self.measures,
+            **({"notes": evidence.notes} if evidence.notes else {}),
+            **({"command": client.words, "exit_code": client.exit_code} if client else {}),
         }
 
 

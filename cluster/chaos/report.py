@@ -12,6 +12,7 @@ from typing import Any, Final, get_args
 from xml.etree import ElementTree
 
 from cluster.chaos.charts import Charts, Drawing
+from cluster.chaos.command.judges import COMMAND
 from cluster.chaos.episodes import (
     Episode,
 )
@@ -23,7 +24,8 @@ from cluster.check.history import Status
 from cluster.check.linearizable.methods import Counterexample
 from cluster.check.linearizable.picture import Window, window
 from cluster.check.verdict import Verdict
-from cluster.faults.actions import Group
+from cluster.faults.actions import ACTIONS_BY_NAME, Group
+from cluster.system.text import printable
 from cluster.view.frames import without_duration
 from cluster.view.page import render
 
@@ -57,6 +59,7 @@ def page(result: Result) -> str:
     evidence, scenario = result.evidence, result.evidence.scenario
     system, nodes = shlex.join(evidence.command) or evidence.system, scenario.cluster.nodes
     facts = [system, f"{nodes} nodes", f"seed {evidence.seed}"]
+    facts += [printable(shlex.join(evidence.client.words))] if evidence.client else []
     facts += [f"workload {scenario.workload.kind}"] if evidence.model else []
     facts += ["all times are simulated"] if evidence.system == SIMULATED else []
     facts += [f"based on {scenario.source}"] if scenario.source else []
@@ -78,6 +81,7 @@ def page(result: Result) -> str:
         elections=elections,
         left_out=list(_left_out(result, len(elections), count)),
         charts=_charts(result),
+        transcript=_transcript(result),
         tables=_tables(result),
     )
 
@@ -139,6 +143,7 @@ def _figures(result: Result) -> dict[str, str]:
 
 def _checks(result: Result) -> Iterator[dict[str, str]]:
     passed = [one for one in result.judgement.findings if one.verdict is Verdict.PASS]
+    passed.sort(key=lambda one: one.judge != COMMAND)
     for one in (*result.problems, *passed):
         lines = culprits_of(one) or [line for line in one.lines if line not in one.reason][-4:]
         text = "\n".join([one.reason, *lines])
@@ -166,7 +171,7 @@ def _window(result: Result) -> Window | None:
 def _failure(result: Result, failing: Window | None) -> tuple[float | None, list[Episode]]:
     """Return the time of the first failure that has one, and the messages around it."""
     failed = [one for one in result.problems if one.verdict is Verdict.FAIL]
-    if not failed:
+    if all(one.judge == COMMAND for one in failed):  # Raft's messages would not explain it
         return None, []
     times = [(one.facts["at_s"], one.reason) for one in failed if "at_s" in one.facts]
     if failing is not None and failing.at_s is not None:
@@ -210,6 +215,25 @@ def _charts(result: Result) -> Iterator[tuple[str, Mapping[str, str], Drawing | 
         processes = {"first": "the highest of all nodes", "second": "supervisor"}
         yield "Memory", processes, charts.resource("memory_mb", " MB")
         yield "File descriptors", processes, charts.resource("descriptors", "")
+
+
+def _transcript(result: Result) -> list[tuple[float, str, str]]:
+    """Return the time, CSS class and text of a command's lines, with the faults and new leaders between them."""
+    evidence, at = result.evidence, result.evidence.at
+    if (client := evidence.client) is None:
+        return []
+    rows = [(min(at_s, client.ended_s), "", text) for at_s, text in client.output]
+    for fault in evidence.faults.values():
+        group, text = ACTIONS_BY_NAME[fault.action].group, without_duration(fault.text)
+        rows.append((at(fault.began_unix_ms), group, text + " (no effect)" * (not fault.strikes)))
+        if fault.ended_unix_ms is not None and fault.ended_unix_ms > fault.began_unix_ms:
+            rows.append((at(fault.ended_unix_ms), group, f"end of {text}"))
+    first_s = {one: sample.at_s for sample in evidence.samples[::-1] for one in sample.leaders}
+    rows += [(at_s, "follower", f"{evidence.names(n)} leads") for (_, n), at_s in first_s.items()]
+    if client.connected_s is not None:
+        rows.append((client.connected_s, "odd", "the command has connected"))
+    rows.append((client.ended_s, "odd", "the command has ended"))
+    return sorted((row for row in rows if row[0] <= client.ended_s), key=lambda row: row[0])
 
 
 def _tables(result: Result) -> dict[str, Sequence[Sequence[str]]]:

@@ -47,6 +47,9 @@ from wal.common.system.features import lacking, refusal
 
 STRIKE_S: Final = 3.0
 """How long the end waits for a fault that has not struck yet."""
+_ONLY_OWN_CLIENTS: Final = (
+    "only raftdeck's own clients were judged; for a verdict on your program, use: raftdeck run"
+)
 
 
 def run_scenario(
@@ -73,6 +76,8 @@ def run_scenario(
     scenario = for_nodes(scenario, program, cluster)
     check_features(scenario)
     evidence = Evidence(scenario, seed, command=command_of(bin))
+    if cluster is not None and cluster.spec.apis:
+        evidence.notes.append(_ONLY_OWN_CLIENTS)
     evidence.save_recipe(directory, ending=options_for(server) if server else ())
     run: Run | None = None
     try:

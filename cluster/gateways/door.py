@@ -253,6 +253,8 @@ class Passage(Receiver, asyncio.Transport):
     def treat_as_client(self, *, is_proof: bool = True) -> None:
         """Apply the faults of the group `client`. A caller that may be no client is no proof of them."""
         faults, brake = self._door.faults, None
+        if is_proof and not self.is_admitted:
+            faults.first_client.announce()
         if (cuts := faults.standing("cut")) and not is_proof:
             reset(self)
         elif cuts:

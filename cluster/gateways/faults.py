@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 
 from cluster.faults.client_rules import ClientRule, Tally
+from cluster.system.endpoints import FirstClient
 from wal.faults.draws import Stream
 
 
@@ -23,6 +24,7 @@ class PortFaults:
         """Called when the rules have changed."""
         self.verbs: dict[str, Callable[[ClientRule], None]] = {}
         """By effect: called once for a new or changed rule. Each calls `strike` for whatever it hits."""
+        self.first_client = FirstClient(run_dir)
         self._run_dir, self._node, self._api = run_dir, node, api
         self._draws: dict[int, Stream] = {}
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import re
 from pathlib import Path
 from typing import Final, Literal, get_args
@@ -36,3 +37,23 @@ class Published(msgspec.Struct):
         new = run_dir / f"{api}.json.new"
         new.write_bytes(msgspec.json.encode(self))
         new.replace(run_dir / f"{api}.json")
+
+
+class FirstClient:
+    """Tells `raftdeck run` of the first connection: it creates a file, and the port that gets a client removes it."""
+
+    def __init__(self, run_dir: Path) -> None:
+        self._path = run_dir / "awaits-client"
+
+    def expect(self) -> None:
+        """Begin to wait. Earlier connections do not count."""
+        self._path.touch()
+
+    def has_come(self) -> bool:
+        """Tell whether nobody waits for a client any more."""
+        return not self._path.exists()
+
+    def announce(self) -> None:
+        """Report a client's connection."""
+        with contextlib.suppress(OSError):  # usually nobody waits
+            self._path.unlink()

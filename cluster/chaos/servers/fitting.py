@@ -15,6 +15,7 @@ from cluster.chaos.scenario import (
     Scenario,
     ScenarioCluster,
     Step,
+    Traffic,
     check,
     load,
     names,
@@ -27,33 +28,34 @@ from cluster.system.endpoints import Api
 from cluster.system.exits import UnsupportedFaultError, UsageError
 from node.kinds import SERVER
 
-_STRETCH: Final = {"etcd": 2, "kafka": 5}
+STRETCH: Final = {"etcd": 2, "kafka": 5}
 """etcd elects a leader after 1 to 2 s, and Kafka fences a broker after 9 s."""
 KAFKA_PACE: Final = {"rate": 20, "concurrency": 4}
 """Each record has a transaction of its own."""
 _KEPT: Final = "nodes", "nodes_min", "realistic"
 
 
-def adapted(scenario: Scenario, api: Api | None) -> Scenario:
-    """Adapt a scenario that comes with raftdeck. Any other stays as it is."""
+def adapted(scenario: Scenario, api: Api | None, *, traffic: Traffic | None = None) -> Scenario:
+    """Adapt a scenario that comes with raftdeck, perhaps for another workload. Any other stays as it is."""
     if api is None or scenario.name not in names() or scenario != load(scenario.name):
         return scenario
     changes = [f"left out: {x.do}" for x in scenario.step if x.do.startswith("clock ")]
     scenario = replace(scenario, step=tuple(_without_frozen_proofs(_without_clocks(scenario.step))))
+    scenario = replace(scenario, workload=traffic or scenario.workload)
     if api == "kafka":
         if (kind := scenario.workload.kind) != "log":
             changes.append(f"the workload log replaces {kind}")
         shape = replace(scenario.cluster, nodes=max(3, scenario.cluster.nodes_min))
         traffic = replace(scenario.workload, kind="log", **KAFKA_PACE)
         scenario = replace(scenario, cluster=shape, workload=traffic)
-    return _noting(scenario.lasting(_STRETCH[api] * scenario.seconds), changes)
+    return _noting(scenario.lasting(STRETCH[api] * scenario.seconds), changes)
 
 
 def fitted(scenario: Scenario, server: str, api: Api | None) -> Scenario:
     """Return the scenario for a server. Raises `UnsupportedFaultError` or `UsageError`."""
     if api is None:
         raise UsageError(
-            f"no workload speaks the protocol of {server}; test it with your own client, in"
+            f"no workload speaks the protocol of {server}; test it with your own client, in `raftdeck run` or"
             " `with raftdeck.cluster(3, server=RECIPE)` (docs/how-to/test-real-servers.md)"
         )
     if problem := next(_obstacles(scenario, api), ""):

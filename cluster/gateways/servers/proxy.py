@@ -3,7 +3,8 @@
 Theory of operation. A door applies the faults of both directions to the connections that it has accepted. Which
 faults apply depends on the caller: another node, this node, or a client. A *survey* in a thread finds the callers
 of all connections at once, and also the connections that bypass the doors. Without a fault, bytes never wait for
-it. Under a fault, a connection waits until its caller is known, so nothing slips through.
+it. Under a fault, a connection waits until its caller is known, so nothing slips through. It also waits while
+`raftdeck run` expects its first client, which must not be mistaken for a node.
 
 A stream cannot lose bytes. So a cut holds them back and delivers them when it heals, as TCP's retransmission
 would. A connection that begins during a cut reaches the server only afterwards, if its caller still waits.
@@ -180,7 +181,8 @@ class Proxy:
             caller, door = map(passage.get_extra_info, ("peername", "sockname"))
             call = self._calls[passage] = _Call((caller[1] if caller else 0, door[1]))
         brakes = self._links.brakes
-        if call.caller is None and (brakes or self._faults.rules):
+        needs_caller = brakes or self._faults.rules or not self._faults.first_client.has_come()
+        if call.caller is None and needs_caller:
             self._wants_survey.set()
             passage.set_brakes(_WAIT, _WAIT)
         elif call.caller == _GONE and any(
@@ -190,7 +192,7 @@ class Proxy:
         elif call.caller is None or call.caller in (CLIENT, _GONE):
             while call.caller == CLIENT and call.resets:
                 passage.interrupt([call.resets.pop()])
-            passage.treat_as_client(is_proof=call.caller != _GONE)
+            passage.treat_as_client(is_proof=call.caller == CLIENT)
         else:
             self._treat_as_node(passage, call.caller)
 

@@ -98,8 +98,9 @@ workload_option: Final = all_of(
     click.option("--workload", "-w", type=click.Choice(get_args(GuestKind)), help="With --bin: send these requests, which are not judged. [none]"),
     click.option("--rate", "workload_rate", type=click.IntRange(1, 1_000_000), metavar="N", help="With --workload: operations per second. [10]"),
 )  # fmt: skip
+nemesis_option: Final = click.option("--nemesis", "faults", callback=_nemeses, metavar="LIST", help=f"Faults that begin and end at random, mostly at the leader, by commas: {', '.join(get_args(NemesisKind))}. [none]")  # fmt: skip
 test_options: Final = all_of(
-    click.option("--nemesis", "faults", callback=_nemeses, metavar="LIST", help=f"Faults that begin and end at random, mostly at the leader, by commas: {', '.join(get_args(NemesisKind))}. [none]"),
+    nemesis_option,
     click.option("--nemesis-interval", "interval_s", type=click.FloatRange(0.1, SECONDS_MAX), metavar="S", help="Mean time until such a fault begins or ends. [10]"),
     click.option("--topology", metavar="SHAPE", help="With broadcast: grid, line, total, tree, tree2, tree3 or tree4. [grid]"),
     click.option("--availability", "availability_min", callback=_share, metavar="total|SHARE", help="With --bin: the share of the operations that must be served. [not checked]"),

@@ -13,24 +13,31 @@ from dashboard.cli.common.spellings import NODE_ARGUMENTS
 if TYPE_CHECKING:
     from cluster.supervisor.children.processes import NodeProgram
 
+property_option: Final = click.option("--property", "properties", multiple=True, metavar="NAME=VALUE", help="With --server: add a line to its properties. Repeat it for several.")  # fmt: skip
 server_options: Final = all_of(
     click.option("--server", type=click.Path(), metavar="etcd|kafka|PATH|RECIPE", help="Run a real server as each node (docs/how-to/real-servers.md). Arguments after -- go to it."),
-    click.option("--property", "properties", multiple=True, metavar="NAME=VALUE", help="With --server: add a line to its properties. Repeat it for several."),
+    property_option,
 )  # fmt: skip
 
 
 def take_server(given: dict[str, Any]) -> NodeProgram | None:
     """Remove `server_options` from a verb's options, and return their server. Raises `CommandError`."""
-    server, lines = given.pop("server"), given.pop("properties")
+    server = given.pop("server")
+    properties = properties_of(server, given.pop("properties"))
     if server is None:
-        if lines:
-            raise UsageError("--property is for a real server; name it with --server")
         return None
     if given.get("program") is not None:
         raise UsageError("a cluster runs either --bin or --server")
-    if wrong := [line for line in lines if "=" not in line]:
-        raise UsageError(f"--property {wrong[0]}: write NAME=VALUE")
     from cluster.supervisor.children.processes import NodeProgram
 
     args = click.get_current_context().meta.get(NODE_ARGUMENTS, ())
-    return NodeProgram.of_server(server, args, properties=dict(x.split("=", 1) for x in lines))
+    return NodeProgram.of_server(server, args, properties=properties)
+
+
+def properties_of(server: str | None, lines: tuple[str, ...]) -> dict[str, str]:
+    """Read the values of `--property`. Raises `UsageError`."""
+    if lines and server is None:
+        raise UsageError("--property is for a real server; name it with --server")
+    if wrong := [line for line in lines if "=" not in line]:
+        raise UsageError(f"--property {wrong[0]}: write NAME=VALUE")
+    return dict(line.split("=", 1) for line in lines)

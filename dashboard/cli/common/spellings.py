@@ -98,6 +98,8 @@ def _aliases(arities: Mapping[str, int]) -> dict[str, str]:
 def respelled(path: str, ctx: click.Context, words: list[str]) -> list[str]:
     """Return the words after a verb in a spelling that click knows."""
     command = ctx.command
+    if not command.allow_interspersed_args:  # its arguments are another program's command line
+        return words
     arities = _arities(command)
     arities |= dict.fromkeys(_aliases(arities), 1)
     end = words.index("--") if "--" in words else 0

@@ -126,7 +126,7 @@ if TYPE_CHECKING:
     "running",
     metavar="NAME|DIR",
     shell_complete=completers.clusters,
-    help="Break this running cluster, and write test keys to it. [a new one]",
+    help="Break this running cluster, and write test keys to it. Its other clients are not judged: see `raftdeck run`. [a new one]",
 )
 @click.option(
     "--out",

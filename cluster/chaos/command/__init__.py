@@ -1,0 +1,1 @@
+"""`raftdeck run`: a `Run` whose clients are a user's command."""

@@ -1,0 +1,166 @@
+"""The `Run` of the pytest fixture, with a user's command in place of the `with` block."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import sysconfig
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Final
+
+from cluster.chaos.command import judges
+from cluster.chaos.command.plan import Plan
+from cluster.chaos.command.player import CommandPlayer
+from cluster.chaos.command.process import CommandProcess
+from cluster.chaos.command.streams import STDOUT, Streams
+from cluster.chaos.command.transcript import OUTPUT, Transcript
+from cluster.chaos.evidence import EVIDENCE, REPORT, CommandRecord, Evidence
+from cluster.chaos.inspector import TICK_S
+from cluster.chaos.judges import Result
+from cluster.chaos.player import heal_all
+from cluster.chaos.report import conclude
+from cluster.chaos.run import Run
+from cluster.check.verdict import Finding, Verdict
+from cluster.local import LocalCluster
+from cluster.system.endpoints import FirstClient
+from cluster.system.exits import CommandError
+from cluster.system.paths import run_dir_of
+
+_VARIABLES: Final = {"etcd": "ETCD_ENDPOINTS", "kafka": "KAFKA_BOOTSTRAP_SERVERS"}
+
+
+def run_command(
+    plan: Plan, seed: int, directory: Path, tell: Callable[[str], None], *, stdout: int = STDOUT
+) -> Result:
+    """Run the command beside a new cluster, and write the report into `directory`. For the main thread.
+
+    Raises `CommandError` if the cluster does not start, and KeyboardInterrupt after a signal.
+    """
+    spec = plan.spec(seed, directory)
+    evidence = Evidence(plan.scenario, seed)
+    with (
+        (directory / OUTPUT).open("wb", 0) as file,
+        Streams(Transcript(file), stdout) as streams,
+        CommandProcess(directory, run_dir_of(spec.name), streams) as process,
+    ):
+        try:
+            with (
+                LocalCluster.launch(spec, plan.server) as cluster,
+                Run(cluster, evidence, directory) as run,
+            ):
+                tell(f"seed {seed}; to watch the cluster: raftdeck dash {spec.name}")
+                player = CommandPlayer(
+                    cluster, evidence, run.now, tell=tell, failover_s=plan.failover_s
+                )
+                try:
+                    _Execution(plan, cluster, player).run(process, streams)
+                    run.finish()
+                except CommandError as error:
+                    evidence.found.append(Finding("the cluster", Verdict.UNKNOWN, str(error)))
+        except KeyboardInterrupt:
+            _leave_only_the_report(directory, tell)
+            raise
+        return conclude(directory)
+
+
+def _leave_only_the_report(directory: Path, tell: Callable[[str], None]) -> None:
+    if has_begun := (directory / EVIDENCE).exists():
+        conclude(directory)
+        tell(f"interrupted; report: {directory / REPORT}")
+    shutil.rmtree(directory / "data" if has_begun else directory, ignore_errors=True)
+
+
+class _Execution:
+    """The time from the start of the command to its end."""
+
+    def __init__(self, plan: Plan, cluster: LocalCluster, player: CommandPlayer) -> None:
+        self._plan, self._cluster, self._player = plan, cluster, player
+        self._evidence = player.evidence
+        self._record = self._evidence.client = CommandRecord(list(plan.command))
+        self._first_client = FirstClient(cluster.run_dir)
+        found = {_VARIABLES[api]: cluster.api_endpoints(api) for api in cluster.spec.apis}
+        found = found or {"RAFTDECK_ENDPOINTS": cluster.server_endpoints()}
+        self._addresses = {name: ",".join(nodes.values()) for name, nodes in found.items()}
+
+    def run(self, process: CommandProcess, streams: Streams) -> None:
+        """Run the command, and add the findings on it. Raises `CommandError` or KeyboardInterrupt."""
+        self._first_client.expect()
+        steps, is_over = self._play(), False
+        try:
+            with process.running(self._plan.command, self._environment(), self._plan.limit_s):
+                while (ending := process.wait(TICK_S)) is None:
+                    if not process.is_interrupted:
+                        next(steps, None)
+                is_over = not process.is_interrupted
+                self._record.ended_s = self._at(ending.unix_s)
+                if is_over:
+                    self._judge_contact()
+        finally:
+            streams.close()
+            self._keep(process, streams.transcript)
+            if is_over and process.ending:
+                self._evidence.found.insert(0, judges.judge_ending(process.ending, self._record))
+        if process.is_interrupted:
+            raise KeyboardInterrupt
+        self._say(f"The command {judges.describe(ending)}.")
+        if self._plan.scenario.tunes and self._cluster.tune().load:
+            self._cluster.tune(load=False)  # the replicas cannot be compared while it writes
+
+    def _environment(self) -> dict[str, str]:
+        own = {
+            "RAFTDECK_CLUSTER": self._cluster.spec.name,
+            "RAFTDECK_SEED": str(self._evidence.seed),
+        }
+        if self._cluster.spec.etcd:
+            own["ETCDCTL_ENDPOINTS"] = self._addresses[_VARIABLES["etcd"]]
+        if not shutil.which("raftdeck"):  # it was started by its path
+            own["PATH"] = os.pathsep.join([*os.get_exec_path(), sysconfig.get_path("scripts")])
+        return {**os.environ, **self._addresses, **own}
+
+    def _play(self) -> Iterator[None]:
+        while not self._first_client.has_come():
+            yield
+        self._record.connected_s = round(self._player.now(), 3)
+        self._player.count_from_now()
+        self._say("The command has connected.")
+        with self._cluster.as_step(self._plan.scenario.name[:60]):
+            yield from self._player.play()
+            heal_all(self._cluster)
+        self._say("The scenario is over, and all faults have ended.")
+
+    def _judge_contact(self) -> None:
+        """Look at once, because a later connection or strike says nothing about the command."""
+        evidence, record = self._evidence, self._record
+        has_come = self._first_client.has_come()
+        self._cluster.frame()  # the nodes report their strikes
+        faults = evidence.faults | {fault.number: fault for fault in self._cluster.faults()}
+        if has_come:
+            if record.connected_s is None:
+                self._player.count_from_now()
+            record.connected_s = min(record.connected_s or record.ended_s, record.ended_s)
+        evidence.found.append(judges.judge_connection(record, list(self._addresses)))
+        # After a failed step, the command is not to blame for the steps that were left.
+        has_played = any(one.judge == "steps" for one in evidence.found)
+        if has_come:
+            missed = [] if has_played else self._player.missed()
+            finding = judges.judge_faults(evidence, list(faults.values()), missed)
+            evidence.found.append(finding)
+            evidence.notes += [finding.reason] * (finding.verdict is Verdict.PASS)
+
+    def _keep(self, process: CommandProcess, transcript: Transcript) -> None:
+        record, notes = self._record, self._evidence.notes
+        record.output = [(self._at(unix_s), text) for unix_s, text in transcript.lines()]
+        if process.ending:
+            record.ended_s, record.exit_code = self._at(process.ending.unix_s), process.ending.code
+        notes += filter(None, [transcript.problem])
+        if process.killed:
+            names = ", ".join(dict.fromkeys(process.killed))
+            notes.append(f"raftdeck killed what the command left running: {names}")
+
+    def _at(self, unix_s: float) -> float:
+        return self._evidence.at(round(1000 * unix_s))
+
+    def _say(self, text: str) -> None:
+        self._player.tell(f"{self._player.now():6.1f} s  {text}")
+        self._cluster.mark(text)

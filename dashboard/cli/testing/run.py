@@ -1,0 +1,153 @@
+"""`raftdeck run`: test any program against a cluster under faults."""
+
+from __future__ import annotations
+
+import random
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+
+from cluster.chaos.kinds import SECONDS_MAX
+from cluster.check.verdict import Verdict
+from cluster.system.exits import UsageError
+from dashboard.cli.common import completers, guests, servers
+from dashboard.cli.common.commands import verb
+from dashboard.cli.common.options import all_of, json_option, setting_option
+from dashboard.cli.common.output import file_errors, note, print_json
+from node.config import NODES_MAX
+
+if TYPE_CHECKING:
+    from cluster.chaos.command.plan import Plan
+
+_SETTINGS: Final = (
+    "realistic", "failover_ms", "strict", "engine", "kafka_partitions", "kafka_dead_brokers",
+)  # fmt: skip
+_cluster_options: Final = all_of(
+    click.option("--etcd", is_flag=True, help="Serve etcd's API, at $ETCD_ENDPOINTS."),
+    click.option("--kafka", is_flag=True, help="Serve Kafka's API, at $KAFKA_BOOTSTRAP_SERVERS."),
+    click.option("--server", type=click.Path(), metavar="etcd|kafka|PATH|RECIPE", help="Run a real server as each node (docs/how-to/real-servers.md)."),
+    click.option("--server-arg", "arguments", multiple=True, metavar="WORD", help="With --server: pass this argument to it. Repeat it for several."),
+    servers.property_option,
+    click.option("--nodes", "--node-count", "-n", "size", type=click.IntRange(1, NODES_MAX), metavar="N", help="Number of nodes. [3, or the scenario's]"),
+    *map(setting_option, _SETTINGS),
+)  # fmt: skip
+_fault_options: Final = all_of(
+    guests.nemesis_option,
+    click.option("--nemesis-interval", "interval_s", type=click.FloatRange(0.1, SECONDS_MAX), metavar="S", help="Mean time until such a fault begins or ends. [5, or the scenario's]"),
+    click.option("--scenario", metavar="NAME|FILE", shell_complete=completers.scenarios, help="Play the steps of this scenario once (see: raftdeck test --list)."),
+    click.option("--seconds", "length", type=click.FloatRange(1, SECONDS_MAX), metavar="S", help="Stretch the scenario to this length."),
+)  # fmt: skip
+_run_options: Final = all_of(
+    click.option("--time-limit", "--timeout", "limit_s", type=click.FloatRange(0.1, SECONDS_MAX), default=600, metavar="S", help="End the command and fail after this time, counted from its start. [600]"),
+    click.option("--seed", "first", type=click.IntRange(0, 1 << 62), metavar="N", help="Seed for every random choice. [random]"),
+    click.option("--repeat", type=click.IntRange(1), default=1, metavar="N", help="Run with N seeds in a row, each on a new cluster. [1]"),
+    click.option("--out", type=click.Path(path_type=Path), default="raftdeck-runs", metavar="DIR", help="Where each run gets its directory. [raftdeck-runs]"),
+    click.option("--junit", type=click.Path(path_type=Path, dir_okay=False), metavar="FILE", help="Also write the verdicts as JUnit XML."),
+)  # fmt: skip
+
+
+@verb(
+    "run",
+    example="raftdeck run --kafka --realistic --nemesis kill,partition -- mvn test\n"
+    "raftdeck run --server etcd --scenario one-way-leader -- go test ./...\n"
+    "raftdeck run --etcd -- npm test   # the tests inject their own faults",
+)
+@click.argument("command", nargs=-1, type=click.Path(readable=False), metavar="-- COMMAND ...")
+@_cluster_options
+@_fault_options
+@_run_options
+@json_option
+def run(command: tuple[str, ...], *, as_json: bool, **given: Any) -> int:
+    """Run a command against a new cluster under faults, and give one verdict for both.
+
+    The command finds the addresses in its environment, and the faults begin when it first connects. It can
+    also cause faults itself, as with `raftdeck node kill leader`. See docs/how-to/run.md.
+
+    raftdeck prints its own lines on stderr. With --json, the command's output goes there too.
+
+    Exit codes: 0 pass, 1 fail (the command failed or took too long), 2 a wrong option, 3 unknown (it never
+    connected, or the faults did not strike while it ran).
+    """
+    from cluster.chaos.command.streams import STDERR, STDOUT
+
+    runs = _run_all(_plan(command, given), given, STDERR if as_json else STDOUT)
+    verdicts = [one["verdict"] for one in runs]
+    verdict = next(one for one in (Verdict.FAIL, Verdict.UNKNOWN, Verdict.PASS) if one in verdicts)
+    if len(runs) > 1:
+        counts = ", ".join(f"{verdicts.count(one)} {one}" for one in Verdict)
+        note(f"{counts}; reports: {given['out']}")
+    elif verdict is Verdict.PASS:
+        note(f"        report: {runs[0]['report']}")
+    if as_json:
+        print_json({"schema": runs[0]["schema"], "verdict": verdict.value, "runs": runs})
+    return int(verdict.exit_code)
+
+
+run.allow_interspersed_args = False  # the options after the command's name are its own
+
+
+def _plan(command: tuple[str, ...], given: dict[str, Any]) -> Plan:
+    """Check the options, and warn of those without an effect. Raises `CommandError`."""
+    from cluster.chaos.command.plan import Plan, check_command, completed, scenario_for
+    from cluster.chaos.run import check_features
+    from cluster.chaos.servers.settings import take_server
+
+    check_command(command)
+    settings = {name: given[name] for name in _SETTINGS if given[name] is not None}
+    settings |= {api: True for api in ("etcd", "kafka") if given[api]}
+    properties, server = servers.properties_of(given["server"], given["properties"]), None
+    if given["server"] is not None:
+        server = take_server([given["server"], *given["arguments"]], properties, settings)
+    elif given["arguments"]:
+        raise UsageError("--server-arg is for a real server; name it with --server")
+    scenario = scenario_for(command, given["scenario"])
+    plan = Plan(
+        command=command, limit_s=given["limit_s"], scenario=scenario, settings=settings, server=server
+    )  # fmt: skip
+    nemesis = {key: given[key] for key in ("faults", "interval_s") if given[key] is not None}
+    plan = completed(plan, given["size"], nemesis)
+    if given["interval_s"] and not plan.scenario.nemesis.faults:
+        raise UsageError("--nemesis-interval needs kinds of faults; name them with --nemesis")
+    if given["length"]:
+        if given["scenario"] is None:
+            raise UsageError("--seconds stretches a --scenario; for the command, use --time-limit")
+        plan = replace(plan, scenario=plan.scenario.lasting(given["length"]))
+    spec = plan.spec(0, given["out"])
+    for text in () if server else spec.idle_settings():
+        note(f"warning: {text}")
+    for text in check_features(plan.scenario):
+        note(f"left out: {text}")
+    return plan
+
+
+def _run_all(plan: Plan, given: dict[str, Any], stdout: int) -> list[dict[str, Any]]:
+    """Run the command with every seed, and return the documents of the runs. Raises `CommandError`."""
+    from cluster.chaos.command.run import run_command
+    from cluster.chaos.evidence import new_directory
+    from cluster.chaos.report import junit
+
+    runs: list[dict[str, Any]] = []
+
+    def write_junit() -> None:
+        """The file is never green before all runs have ended. `mvn clean` may remove its directory."""
+        if path := given["junit"]:
+            with file_errors(path):
+                path.parent.mkdir(parents=True, exist_ok=True)
+                path.write_bytes(junit(runs, missing=given["repeat"] - len(runs)))
+
+    write_junit()
+    first = random.SystemRandom().randrange(1_000_000) if given["first"] is None else given["first"]
+    for seed in range(first, first + given["repeat"]):
+        directory = new_directory(given["out"], plan.scenario.name, seed)
+        with file_errors(directory):
+            result = run_command(plan, seed, directory, _tell, stdout=stdout)
+        note(str(result))
+        runs.append(result.document())
+        write_junit()
+    return runs
+
+
+def _tell(text: str) -> None:
+    note(f"raftdeck: {text}")
