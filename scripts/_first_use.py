@@ -30,6 +30,7 @@ EXTRA_OF_MODULE = {
     "sqlglot": "analytics",
     "tantivy": "analytics",
     "textual_serve": "web",
+    "wasmtime": "wasi",
 }
 
 

@@ -33,6 +33,8 @@ def adapted(command: Command, say: Callable[[str], object]) -> Command:
             if adapter.is_optional and not _needs_adapter(command, wrapped):
                 break
             say(f"the program runs on virtual time through the adapter for {name}")
+            for warning in adapter.warnings(command.arguments):
+                say(f"warning: {warning}")
             return wrapped
     return command
 

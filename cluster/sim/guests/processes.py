@@ -25,7 +25,7 @@ from typing import Annotated, Final, Self
 import msgspec
 
 from cluster.sim.guests.adapters.runtimes import REFUSAL, AdaptedCommand
-from cluster.supervisor.children.processes import INIT_TIMEOUT_S, NodeProgram
+from cluster.supervisor.children.processes import INIT_TIMEOUT_S, guest_command
 from cluster.system.exits import UsageError
 from cluster.system.text import printable
 from node.guest.flood import SENT_MAX
@@ -80,8 +80,7 @@ def command_for(
     words: Sequence[str | os.PathLike[str]], timeout_s: float = INIT_TIMEOUT_S
 ) -> Command:
     """Return the command of a program whose steps may take `timeout_s` each. Raises `UsageError`."""
-    program = NodeProgram.of_guest(words, init_timeout_s=timeout_s)
-    return msgspec.json.decode(str(program.options["command"]), type=Command)
+    return guest_command(words, timeout_s)
 
 
 class Process:

@@ -29,6 +29,7 @@ from cluster.supervisor.children.environment import module_environment as module
 from cluster.supervisor.children.guest_home import GuestHome
 from cluster.supervisor.children.home import Home, LocalHome
 from cluster.supervisor.children.starter import Starter
+from cluster.supervisor.children.wasm import is_wasm, wasm_command
 from cluster.system.exits import UsageError
 from cluster.view.frames import Cause, ProcessState, ProcessTruth
 from node.config import EntryOption, NodeConfig
@@ -49,6 +50,25 @@ _SHARED_MODULES: Final = {
 }
 
 Intent = Literal["none", "kill", "stop"]
+
+
+def guest_command(command: Sequence[str | os.PathLike[str]], init_timeout_s: float) -> Command:
+    """Find a user's program, to run in the current directory. Raises `UsageError`."""
+    words = [command] if isinstance(command, str | os.PathLike) else command
+    name, *arguments = [os.fspath(word) for word in words] or [""]
+    is_here = os.path.lexists(name) and not os.path.isdir(name)
+    path = name if is_here else shutil.which(name) or name
+    if not os.path.isfile(path):
+        problem = "is a directory" if os.path.isdir(path) else "there is no such file"
+        remedy = "give the path of your node's program"
+        first, _, rest = name.partition(" ")
+        if rest and shutil.which(first):
+            remedy = f"give the arguments separately: --bin {first} -- {rest}"
+        raise UsageError(f"--bin {name}: {problem}; {remedy}")
+    if not (os.access(path, os.X_OK) or is_wasm(path)):
+        raise UsageError(f"--bin {name}: is not executable; run: chmod +x {shlex.quote(name)}")
+    whole = (str(Path(path).absolute()), *arguments)
+    return Command(whole, os.getcwd(), os.environ.get("PYTHONPATH"), init_timeout_s)
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,21 +111,9 @@ class NodeProgram:
         cls, command: Sequence[str | os.PathLike[str]], *, init_timeout_s: float = INIT_TIMEOUT_S
     ) -> NodeProgram:
         """Return a user's program with its arguments, to run in the current directory. Raises `UsageError`."""
-        words = [command] if isinstance(command, str | os.PathLike) else command
-        name, *arguments = [os.fspath(word) for word in words] or [""]
-        is_here = os.path.lexists(name) and not os.path.isdir(name)
-        path = name if is_here else shutil.which(name) or name
-        if not os.path.isfile(path):
-            problem = "is a directory" if os.path.isdir(path) else "there is no such file"
-            remedy = "give the path of your node's program"
-            first, _, rest = name.partition(" ")
-            if rest and shutil.which(first):
-                remedy = f"give the arguments separately: --bin {first} -- {rest}"
-            raise UsageError(f"--bin {name}: {problem}; {remedy}")
-        if not os.access(path, os.X_OK):
-            raise UsageError(f"--bin {name}: is not executable; run: chmod +x {shlex.quote(name)}")
-        whole = (str(Path(path).absolute()), *arguments)
-        guest = Command(whole, os.getcwd(), os.environ.get("PYTHONPATH"), init_timeout_s)
+        guest = guest_command(command, init_timeout_s)
+        if arguments := wasm_command(guest.arguments):
+            guest = msgspec.structs.replace(guest, arguments=arguments)
         return cls(_HOST_MODULE, options={"command": json.dumps(msgspec.to_builtins(guest))})
 
     @classmethod

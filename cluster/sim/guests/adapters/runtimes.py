@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from cluster.supervisor.children.wasm import wasm_command, wasm_warnings
 from node.guest.program import Command
 
 REFUSAL: Final = b"raftdeck cannot simulate this: "
@@ -30,6 +31,7 @@ class Adapter:
     """Return the command line with the adapter in it, or None if it is for another runtime."""
     is_optional: bool = True
     """Whether such a program can also start without the adapter, and so may opt in by itself."""
+    warnings: Callable[[Words], Iterable[str]] = lambda _: ()
 
 
 class AdaptedCommand(Command, frozen=True):
@@ -64,5 +66,7 @@ def _shebang(path: str) -> list[str]:
     return re.findall(r"[^ \t\n]+", os.fsdecode(line[2:])) if line.startswith(b"#!") else []
 
 
-ADAPTERS: Final[dict[str, Adapter]] = {}
+ADAPTERS: Final[dict[str, Adapter]] = {
+    "WASI": Adapter(wasm_command, is_optional=False, warnings=wasm_warnings),
+}
 """By the name of the runtime."""

@@ -1,0 +1,375 @@
+"""Runs a WebAssembly program (WASI preview 1) as a node: `wasi.py run|compile FILE [ARGUMENT...]`.
+
+Such a program has one thread, and reaches the world only through the functions that it imports. This adapter
+replaces those for the clock, randomness, stdin and waiting, and leaves files to wasmtime. Go schedules its
+goroutines inside the module and calls `poll_oneoff` when all are blocked. That call ends a step.
+
+If the first message has no `now`, the program runs on real time. This file imports nothing of raftdeck,
+because a replay starts it again for each life of a node.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import random
+import select
+import struct
+import sys
+import threading
+import time
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any, Final, NoReturn
+
+import msgspec
+import wasmtime
+
+BUSY_S: Final = 3
+"""CPU time that a program may use without waiting. A stop in a debugger uses none."""
+_YIELDS_MAX: Final = 10_000
+_WASI: Final = "wasi_snapshot_preview1"
+_NODE_DIR: Final = "/raftdeck-node"
+_MS: Final = 1_000_000
+_EPOCH_NS: Final = 1_700_000_000_000 * _MS
+_OK, _EAGAIN = 0, 6
+_CLOCK, _FD_READ = 0, 1
+_ABSOLUTE, _NONBLOCK, _RIGHT_TO_READ = 1, 4, 2
+_U32: Final = struct.Struct("<I")
+_IOVEC: Final = struct.Struct("<II")
+_FDSTAT: Final = struct.Struct("<2xH4xQ8x")  # flags, rights
+_SUBSCRIPTION: Final = struct.Struct("<QB7xI4xQ8xH6x")  # tag, kind, clock or fd, timeout, flags
+_EVENT: Final = struct.Struct("<Q2xB5xQ8x")  # tag, kind, readable bytes
+_FIELDS: Final = msgspec.json.Decoder(dict[str, msgspec.Raw])
+_HOW_TO_BUILD: Final = "for Go, build it with: GOOS=wasip1 GOARCH=wasm go build -o node.wasm ."
+
+# Go reads the clock many times in each step, and a call into Python is slow. So the clock is WebAssembly too.
+# It writes to the program's memory, which exists only after linking; the table closes that cycle.
+_BEFORE: Final = """(module
+  (table (export "table") 1 funcref)
+  (func (export "clock_time_get") (param i32 i64 i32) (result i32)
+    (call_indirect (param i32 i32) (local.get 0) (local.get 2) (i32.const 0))
+    (i32.const 0)))"""
+# The wall clock (0) gains 1 µs with each reading, because programs make identifiers from it.
+# The other exports reach wasmtime's own functions, which need a caller that exports the memory.
+_AFTER: Final = f"""(module
+  (import "{_WASI}" "fd_read" (func $read (param i32 i32 i32 i32) (result i32)))
+  (import "{_WASI}" "fd_fdstat_get" (func $get (param i32 i32) (result i32)))
+  (import "{_WASI}" "fd_fdstat_set_flags" (func $set (param i32 i32) (result i32)))
+  (import "program" "memory" (memory 0))
+  (import "program" "table" (table 1 funcref))
+  (export "memory" (memory 0))
+  (global $now (export "now") (mut i64) (i64.const 0))
+  (global $wall (mut i64) (i64.const 0))
+  (elem (i32.const 0) $clock)
+  (func $clock (param $id i32) (param $result i32)
+    (if (local.get $id) (then (i64.store (local.get $result) (global.get $now)) (return)))
+    (global.set $wall (i64.add (global.get $wall) (i64.const 1000)))
+    (if (i64.lt_u (global.get $wall) (global.get $now)) (then (global.set $wall (global.get $now))))
+    (i64.store (local.get $result) (global.get $wall)))
+  (func (export "fd_read") (param i32 i32 i32 i32) (result i32)
+    (call $read (local.get 0) (local.get 1) (local.get 2) (local.get 3)))
+  (func (export "fd_fdstat_get") (param i32 i32) (result i32)
+    (call $get (local.get 0) (local.get 1)))
+  (func (export "fd_fdstat_set_flags") (param i32 i32) (result i32)
+    (call $set (local.get 0) (local.get 1))))"""
+
+
+class _NewLife(Exception):
+    """Another `init` has arrived."""
+
+
+class _RealTime:
+    """The input, output and time of a node in `raftdeck test`."""
+
+    def __init__(self, first: bytes) -> None:
+        self.inbox, self.random = bytearray(first), random.Random()
+        self._start_ns = time.time_ns() - time.monotonic_ns()
+
+    @property
+    def now_ns(self) -> int:
+        return self._start_ns + time.monotonic_ns()
+
+    def write(self, output: bytes) -> None:
+        sys.stdout.buffer.write(output)
+        sys.stdout.buffer.flush()
+
+    def wait(self, until_ns: int | None) -> None:
+        timeout_s = None if until_ns is None else max(0, until_ns - self.now_ns) / 1e9
+        if select.select([0], [], [], timeout_s)[0]:
+            self.inbox += _read()
+
+
+class _VirtualTime:
+    """The same in the simulator, where each wait ends a step."""
+
+    def __init__(self, first: bytes) -> None:
+        with contextlib.suppress(_NewLife):
+            self._take(first)
+
+    def write(self, output: bytes) -> None:
+        self._output += output
+
+    def wait(self, until_ns: int | None) -> None:
+        wake = b"null" if until_ns is None else b"%d" % -((self._start_ns - until_ns) // _MS)
+        lines, newline, self._output = self._output.rpartition(b"\n")
+        done = b'%b%b{"src":%b,"dest":"raftdeck","body":{"type":"done","wake":%b,"reset":true}}\n'
+        sys.stdout.buffer.write(done % (lines, newline, self._name, wake))
+        sys.stdout.buffer.flush()
+        self._take(_read())
+
+    def _take(self, line: bytes) -> None:
+        """Pass on a message without `now` and `seed`. Other bodies stay as they are, byte for byte."""
+        message: dict[str, Any] = _FIELDS.decode(line)
+        body = json.loads(line)["body"] if b'"seed"' in line else {}
+        src = bytes(message["src"])
+        is_init = body.get("type") == "init" and src.startswith(b'"c')
+        if is_init:
+            self.random = random.Random(body.pop("seed"))
+            self.inbox, self._output = bytearray(), bytearray()
+            self._name, message["body"] = bytes(message["dest"]), body
+            # Nodes that start together must differ, because programs seed their timeouts with the time.
+            self._start_ns: int = _EPOCH_NS + self.random.randrange(_MS)
+        self.now_ns = self._start_ns + int(bytes(message.pop("now"))) * _MS
+        if src != b'"raftdeck"':
+            self.inbox += msgspec.json.encode(message) + b"\n"
+        if is_init:
+            raise _NewLife
+
+
+class _Watchdog:
+    """Interrupts a program that never waits. WebAssembly cannot preempt a goroutine."""
+
+    def __init__(self, engine: wasmtime.Engine) -> None:
+        self.waits = 0
+        threading.Thread(target=self._watch, args=(engine,), daemon=True).start()
+
+    def _watch(self, engine: wasmtime.Engine) -> None:
+        waits, busy_s, seen_s = 0, 0.0, 0.0
+        while busy_s < BUSY_S:
+            time.sleep(0.25)
+            before_s, seen_s = seen_s, time.process_time() - time.thread_time()
+            busy_s = busy_s + seen_s - before_s if before_s and waits == self.waits else 0
+            waits = self.waits
+        engine.increment_epoch()
+
+
+class _Life:
+    """One instance of the program, and the functions of WASI that it gets from this adapter."""
+
+    def __init__(
+        self, store: wasmtime.Store, world: _RealTime | _VirtualTime, watchdog: _Watchdog
+    ) -> None:
+        self._store, self._world, self._watchdog = store, world, watchdog
+        self._stdin_flags = self._yields = self._now_ns = 0
+        self._view = memoryview(b"")
+
+    def run(
+        self, program: wasmtime.Module, before: wasmtime.Module, after: wasmtime.Module
+    ) -> None:
+        """Link the three modules, and run the program until it ends."""
+        store, linker = self._store, _linker(self._store.engine)
+        clock = wasmtime.Instance(store, before, []).exports(store)
+        linker.define(store, _WASI, "clock_time_get", clock["clock_time_get"])
+        for each in program.imports:
+            name, signature = each.name or "", each.type
+            if (function := self._replacement(name)) and isinstance(signature, wasmtime.FuncType):
+                linker.define(store, _WASI, name, wasmtime.Func(store, signature, function))
+        exports: Any = linker.instantiate(store, program).exports(store)
+        self._memory: wasmtime.Memory = exports["memory"]
+        linker = _linker(store.engine)
+        linker.define(store, "program", "memory", self._memory)
+        linker.define(store, "program", "table", clock["table"])
+        self._after: Any = linker.instantiate(store, after).exports(store)
+        self._set_clock()
+        exports["_start"](store)
+
+    def _replacement(self, name: str) -> Callable[..., int] | None:
+        of_stdin: dict[str, Callable[..., int]] = {
+            "fd_read": self._read,
+            "fd_fdstat_get": self._get_flags,
+            "fd_fdstat_set_flags": self._set_flags,
+        }
+        others: dict[str, Callable[..., int]] = {
+            "poll_oneoff": self._poll,
+            "random_get": self._random,
+            "sched_yield": self._yield,
+        }
+        if name.startswith("sock_"):
+            return lambda *_: _refuse("it uses a socket; send all messages through stdout")
+        return partial(self._by_fd, name, of_stdin[name]) if name in of_stdin else others.get(name)
+
+    def _by_fd(self, name: str, of_stdin: Callable[..., int], fd: int, *rest: int) -> int:
+        return int(self._after[name](self._store, fd, *rest)) if fd else of_stdin(*rest)
+
+    def _bytes(self) -> memoryview:
+        if len(self._view) != self._memory.data_len(self._store):
+            self._view = memoryview(self._memory.get_buffer_ptr(self._store)).cast("B")
+        return self._view
+
+    def _wait(self, until_ns: int | None) -> None:
+        self._watchdog.waits += 1
+        self._yields = 0
+        self._world.wait(until_ns)
+        self._set_clock()
+
+    def _set_clock(self) -> None:
+        if (now_ns := self._world.now_ns) != self._now_ns:
+            self._now_ns = now_ns
+            self._after["now"].set_value(self._store, now_ns)
+
+    def _get_flags(self, result: int) -> int:
+        _FDSTAT.pack_into(self._bytes(), result, self._stdin_flags, _RIGHT_TO_READ)
+        return _OK
+
+    def _set_flags(self, flags: int) -> int:
+        self._stdin_flags = flags
+        return _OK
+
+    def _read(self, vectors: int, count: int, result: int) -> int:
+        while not (inbox := self._world.inbox):
+            if self._stdin_flags & _NONBLOCK:
+                return _EAGAIN
+            self._wait(None)
+        memory, size = self._bytes(), len(inbox)
+        for at, room in _IOVEC.iter_unpack(memory[vectors : vectors + count * _IOVEC.size]):
+            memory[at : at + min(room, len(inbox))] = inbox[:room]
+            del inbox[:room]
+        _U32.pack_into(memory, result, size - len(inbox))
+        return _OK
+
+    def _poll(self, first: int, events: int, count: int, result: int) -> int:
+        """Wait for the first of some deadlines, or for stdin. Other files are always ready."""
+        memory, world = self._bytes(), self._world
+        subscriptions = _SUBSCRIPTION.iter_unpack(
+            memory[first : first + count * _SUBSCRIPTION.size]
+        )
+        awaited: list[tuple[int, int, int | None]] = []
+        for tag, kind, fd, timeout_ns, flags in subscriptions:
+            if kind == _CLOCK:
+                awaited.append((tag, kind, timeout_ns + (0 if flags & _ABSOLUTE else self._now_ns)))
+            else:
+                awaited.append((tag, kind, None if (kind, fd) == (_FD_READ, 0) else 0))
+        while True:
+            ready = [
+                _EVENT.pack(tag, kind, len(world.inbox))
+                for tag, kind, due_ns in awaited
+                if (world.inbox if due_ns is None else due_ns <= self._now_ns)
+            ]
+            if ready:
+                break
+            self._wait(min((due_ns for *_, due_ns in awaited if due_ns), default=None))
+        memory[events : events + len(ready) * _EVENT.size] = b"".join(ready)
+        _U32.pack_into(memory, result, len(ready))
+        return _OK
+
+    def _random(self, at: int, size: int) -> int:
+        self._bytes()[at : at + size] = self._world.random.randbytes(size)
+        return _OK
+
+    def _yield(self) -> int:
+        self._yields += 1
+        if self._yields > _YIELDS_MAX:
+            _refuse(
+                "it yields in a busy loop, as Go's signal.Notify does under WASI;"
+                ' skip that call if runtime.GOOS is "wasip1"'
+            )
+        return _OK
+
+
+def _read() -> bytes:
+    """Return whole lines of stdin, and exit at its end."""
+    chunks = [b""]
+    while not chunks[-1].endswith(b"\n"):
+        chunks.append(os.read(0, 64 << 10) or _exit(0))
+    return b"".join(chunks)
+
+
+def _exit(code: int, text: str = "") -> NoReturn:
+    """Exit at once, also from within a call of the program."""
+    print(text, end="\n" * bool(text), file=sys.stderr, flush=True)
+    os._exit(code)
+
+
+def _refuse(why: str) -> NoReturn:
+    _exit(1, f"raftdeck cannot simulate this: {why}.\nOr build a native binary.")
+
+
+def _linker(engine: wasmtime.Engine) -> wasmtime.Linker:
+    linker = wasmtime.Linker(engine)
+    linker.define_wasi()
+    linker.allow_shadowing = True
+    return linker
+
+
+def _new_store(
+    engine: wasmtime.Engine, arguments: Sequence[str], write: Callable[[bytes], None]
+) -> wasmtime.Store:
+    """The name and environment are fixed: their size would move Go's garbage collections, and so change a run."""
+    config, store = wasmtime.WasiConfig(), wasmtime.Store(engine)
+    config.argv = ["node", *arguments]
+    config.env = [("PWD", "/"), ("RAFTDECK_NODE_DIR", _NODE_DIR)]
+    config.preopen_dir(".", "/")
+    config.preopen_dir(os.environ["RAFTDECK_NODE_DIR"], _NODE_DIR)
+    config.stdout_custom = write
+    config.inherit_stderr()
+    store.set_wasi(config)
+    store.set_epoch_deadline(1)
+    return store
+
+
+def _load(path: str) -> tuple[wasmtime.Engine, wasmtime.Module]:
+    """Compile the program, or take it from wasmtime's cache."""
+    config = wasmtime.Config()
+    config.epoch_interruption = True
+    remedy = "set XDG_CACHE_HOME to a writable directory"
+    try:
+        config.cache = True
+        remedy = f"it must be a module for WASI preview 1; {_HOW_TO_BUILD}"
+        engine = wasmtime.Engine(config)
+        program = wasmtime.Module.from_file(engine, path)
+        _linker(engine).instantiate_pre(program)
+    except wasmtime.WasmtimeError as error:
+        _exit(1, f"{' '.join(str(error).split()):.200}; {remedy}")
+    if not {"_start", "memory"} <= {each.name for each in program.exports}:
+        _exit(1, f"is a library, and not a program that exports _start and memory; {_HOW_TO_BUILD}")
+    return engine, program
+
+
+def _report(trap: wasmtime.Trap) -> NoReturn:
+    if trap.trap_code is not wasmtime.TrapCode.INTERRUPT:
+        _exit(1, str(trap))
+    names = (frame.func_name or "" for frame in trap.frames)
+    where = next((f" in {name}" for name in names if name.startswith("main.")), "")
+    _refuse(
+        f"it computed for {BUSY_S} s{where} without waiting, so its time stood still;"
+        " look for an endless loop, and make a busy loop sleep or block on a channel"
+    )
+
+
+def main() -> None:
+    """Run one life after another."""
+    verb, path, *arguments = sys.argv[1:]
+    engine, program = _load(path)
+    modules = program, wasmtime.Module(engine, _BEFORE), wasmtime.Module(engine, _AFTER)
+    if verb == "compile":
+        return
+    first, watchdog = _read(), _Watchdog(engine)
+    is_virtual = "now" in _FIELDS.decode(first.partition(b"\n")[0])
+    world = _VirtualTime(first) if is_virtual else _RealTime(first)
+    while True:
+        with _new_store(engine, arguments, world.write) as store, contextlib.suppress(_NewLife):
+            try:
+                _Life(store, world, watchdog).run(*modules)
+            except wasmtime.ExitTrap as ended:
+                _exit(ended.code)
+            except wasmtime.Trap as trap:
+                _report(trap)
+            except wasmtime.WasmtimeError as error:
+                _exit(1, str(error))
+            _exit(0)
+
+
+if __name__ == "__main__":
+    main()
