@@ -1,6 +1,7 @@
 """The service `wal`: a list of JSON entries, numbered from 1, in the `wal.Log` of a guest's host.
 
     append {entries} → {last}      sync → {last}      read {from} → {entries, last}      truncate {from} → {last}
+    drop {before} → {last}         Entries keep their numbers. Once some were dropped, every reply also has `first`.
 
 The log is buffered, like a file: only `sync` makes earlier requests durable. So a power cut catches a guest that
 answers too early. One fsync runs at a time, and serves all `sync` requests that had arrived when it was queued.
@@ -28,7 +29,7 @@ from node.identity import Identity, claim_directory, recognise_directory
 from node.limits import DISK_FULL_RETRY_NS
 from node.storage.guard import LogGuard
 from wal import DiskFullError, Log, LogIdentity, LostLogError, OpenOptions
-from wal.frame import Record, batch_record, split_batch_body, truncate_record
+from wal.frame import Record, batch_record, release_record, split_batch_body, truncate_record
 from wal.job import AppendHandle
 from wal.recovery import Recovered
 
@@ -38,12 +39,15 @@ READ_BYTES_MAX: Final = 4 << 20
 WAITING_MAX: Final = 100_000
 """Replies that wait for the disk. Their bytes are limited to what the guest's stdin can queue."""
 _ENTRY_BYTES: Final = 200
+_NUMBER_MAX: Final = 1 << 53
+"""JavaScript cannot count further."""
 _GROUP: Final = 0
 
 
 class _Request(msgspec.Struct):
     entries: list[msgspec.Raw] | None = None
     first: int | None = msgspec.field(default=None, name="from")
+    before: int | None = None
 
 
 _REQUESTS: Final = msgspec.json.Decoder(_Request)
@@ -77,10 +81,18 @@ def recovered_entries(log: Log, recovered: Recovered) -> list[bytes]:
     return [bytes(split_batch_body(1, log.read(_GROUP, ref).body)[0]) for ref in refs]
 
 
+def recovered_first(recovered: Recovered) -> int:
+    """Return the number of the first of `recovered_entries`."""
+    found = recovered.groups.get(_GROUP)
+    return found.released_index + 1 if found else 1
+
+
 class WalList:
     """The entries and the waiting replies, over an open log. Its owner decides when a sync begins."""
 
-    def __init__(self, log: Appender, entries: list[bytes]) -> None:
+    def __init__(self, log: Appender, entries: list[bytes], first: int = 1) -> None:
+        self.first = first
+        """The number of the first entry that was not dropped."""
         self._log, self._entries = log, entries
         self._bytes = _size(self._entries)
         self._waiting: deque[tuple[_Progress, Envelope]] = deque()
@@ -93,8 +105,8 @@ class WalList:
 
     @property
     def last(self) -> int:
-        """The number of entries."""
-        return len(self._entries)
+        """The number of the last entry, even if it was dropped."""
+        return self.first - 1 + len(self._entries)
 
     @property
     def is_waiting(self) -> bool:
@@ -125,38 +137,66 @@ class WalList:
         return True
 
     def _run(self, kind: Any, request: _Request) -> Body:
-        first, fields = request.first, {}
+        fields: Body = {}
         if kind == "append":
-            if request.entries is None:
-                raise ValueError("the list `entries` is needed")
-            entries = [bytes(entry) for entry in request.entries]
-            if self._bytes + _size(entries) > STORED_BYTES_MAX:
-                text = f"the log is full: it holds at most {STORED_BYTES_MAX >> 20} MiB"
-                return error_body(ErrorCode.TEMPORARILY_UNAVAILABLE, text)
-            # Each entry has a record of its own, because a log cannot be cut inside a record.
-            numbered = enumerate(entries, self.last + 1)
-            self._write([batch_record(_GROUP, 1, index, [entry]) for index, entry in numbered])
-            self._entries += entries
-            self._unsynced_entries += len(entries)
-            self._bytes += _size(entries)
+            self._append(request.entries)
         elif kind == "truncate":
-            if first is None or first < 1:
-                raise ValueError(
-                    "`from` is needed: the number of the first entry to remove, from 1"
-                )
-            self._write([truncate_record(_GROUP, first)] if first <= self.last else [])
-            self._bytes -= _size(self._entries[first - 1 :])
-            del self._entries[first - 1 :]
+            self._truncate(request.first)
+        elif kind == "drop":
+            self._drop(request.before)
         elif kind == "read":
-            if first is not None and first < 1:
-                raise ValueError("entries are numbered from 1")
-            fields = {"entries": self._page(first or 1)}
+            fields["entries"] = self._page(self.first if request.first is None else request.first)
         elif kind == "sync":
             self._wanted = self._changes
         else:
-            text = f"wal has no request {kind!r:.80}; it knows append, sync, read, truncate"
+            text = f"wal has no request {kind!r:.80}; it knows append, sync, read, truncate, drop"
             return error_body(ErrorCode.NOT_SUPPORTED, text)
+        if self.first > 1:  # not always, because stored simulations have a digest of all replies
+            fields["first"] = self.first
         return {"type": f"{kind}_ok", "last": self.last, **fields}
+
+    def _append(self, given: list[msgspec.Raw] | None) -> None:
+        if given is None:
+            raise ValueError("the list `entries` is needed")
+        entries = [bytes(entry) for entry in given]
+        if self._bytes + _size(entries) > STORED_BYTES_MAX:
+            raise DiskFullError(f"the log is full: it holds at most {STORED_BYTES_MAX >> 20} MiB")
+        # Each entry has a record of its own, because a log cannot be cut inside a record.
+        numbered = enumerate(entries, self.last + 1)
+        self._write([batch_record(_GROUP, 1, index, [entry]) for index, entry in numbered])
+        self._entries += entries
+        self._unsynced_entries += len(entries)
+        self._bytes += _size(entries)
+
+    def _truncate(self, first: int | None) -> None:
+        if first is None or first < 1:
+            raise ValueError("`from` is needed: the number of the first entry to remove, from 1")
+        place = self._place(first)
+        self._write([truncate_record(_GROUP, first)] if first <= self.last else [])
+        self._bytes -= _size(self._entries[place:])
+        del self._entries[place:]
+
+    def _drop(self, before: int | None) -> None:
+        if before is None or not 1 <= before <= _NUMBER_MAX:
+            raise ValueError("`before` is needed: the number of the first entry to keep, 1 to 2^53")
+        if before <= self.first:
+            return
+        # On a full disk, a lone release overtakes waiting appends, and one of them may be the snapshot that
+        # replaces these entries. Behind a truncation, here of nothing, it keeps its place.
+        self._write([truncate_record(_GROUP, self.last + 1), release_record(_GROUP, before - 1, 1)])
+        place, self.first = self._place(before), before
+        self._bytes -= _size(self._entries[:place])
+        del self._entries[:place]
+
+    def _place(self, number: int) -> int:
+        """Return the position of an entry in the list, or the end of the list."""
+        if number < 1:
+            raise ValueError("entries are numbered from 1")
+        if number < self.first:
+            raise ValueError(
+                f"entry {number} was dropped; the log begins at {self.first}, as does a read without `from`"
+            )
+        return min(number - self.first, len(self._entries))
 
     def _write(self, records: Sequence[Record]) -> None:
         if records:
@@ -166,7 +206,7 @@ class WalList:
     def _page(self, first: int) -> list[msgspec.Raw]:
         page: list[msgspec.Raw] = []
         size = 0
-        for entry in islice(self._entries, min(first - 1, self.last), None):
+        for entry in islice(self._entries, self._place(first), None):
             size += len(entry) + 1
             if page and size > READ_BYTES_MAX:
                 break
@@ -208,7 +248,8 @@ class WalService:
         self._disk, self._wake = disk, wake
         self._guard = guard = LogGuard(config.data_dir)
         began_ns = time.monotonic_ns()
-        policy = replace(config.wal, commit="buffered", sync="fdatasync")
+        spares = min(1, config.wal.spare_segments_max)  # a drop deletes the other segments
+        policy = replace(config.wal, commit="buffered", sync="fdatasync", spare_segments_max=spares)
         options = OpenOptions(
             policy, clock=time.monotonic_ns, recovery=config.recovery, known_end=guard.known_end
         )
@@ -221,7 +262,8 @@ class WalService:
             )
         except LostLogError as error:
             raise StartError(NodeExit.CORRUPT_LOG, str(error)) from None
-        self._list = WalList(self.log, recovered_entries(self.log, self.recovered))
+        entries = recovered_entries(self.log, self.recovered)
+        self._list = WalList(self.log, entries, recovered_first(self.recovered))
         self._done: deque[AppendHandle] = deque()
         self.log.on_complete = self._completed
         self.recovery_ns = time.monotonic_ns() - began_ns
@@ -229,8 +271,13 @@ class WalService:
         self._moved_ns = self._retry_ns = 0
 
     @property
+    def first(self) -> int:
+        """See `WalList.first`."""
+        return self._list.first
+
+    @property
     def last(self) -> int:
-        """The number of entries."""
+        """See `WalList.last`."""
         return self._list.last
 
     @property
@@ -266,9 +313,12 @@ class WalService:
         self._guard.look(self.log, now)
         if self._list.wants_sync:
             self._list.sync()
-        if self.disk_full and now >= self._retry_ns:
+        if now >= self._retry_ns:
             self._retry_ns = now + DISK_FULL_RETRY_NS
-            self.log.retry()
+            if self.first > 1:
+                self.log.look_at_disk()  # closes dropped segments, which keep their blocks while open
+            if self.disk_full:
+                self.log.retry()
         return due
 
     def close(self) -> None:

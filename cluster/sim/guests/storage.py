@@ -12,7 +12,7 @@ from typing import Final
 from cluster.sim.world.disk import SimDisk
 from cluster.sim.world.driver import DiskTimes
 from cluster.sim.world.heap import EventHeap
-from node.guest.wal_service import WalList, recovered_entries
+from node.guest.wal_service import WalList, recovered_entries, recovered_first
 from node.guest.wire import Envelope, Head, MistakeError
 from wal import Log, LogIdentity, OpenOptions, SyncPolicy
 from wal.faults.draws import Stream, draw
@@ -32,7 +32,7 @@ class _Life:
     waits_for_space = False
 
     def __init__(self, log: Log, recovered: Recovered) -> None:
-        self.entries = WalList(self, recovered_entries(log, recovered))
+        self.entries = WalList(self, recovered_entries(log, recovered), recovered_first(recovered))
         self._log = log
         self._records: list[Record] = []
         self._synced: int | None = None
