@@ -10,6 +10,7 @@ then the names of the processes that it had to kill. If the channel closes befor
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 import shutil
 import signal
@@ -25,6 +26,7 @@ import psutil
 from cluster.chaos.command.orders import ENDING_SIGNALS, RELEASE, Ending, Start, Stop
 from wal.common.system.family import Family
 from wal.common.system.orphans import (
+    GroupGuard,
     adopt_orphans,
     die_with_parent,
     kernel_ends_orphans,
@@ -44,6 +46,7 @@ class _Keeper:
     def __init__(self, channel: Connection) -> None:
         self._channel = channel
         self._family = Family(os.getpid(), psutil.pids())
+        self._guard = GroupGuard()  # in case the keeper is killed too
         self._kill_at: float | None = None
 
     def serve(self) -> None:
@@ -60,7 +63,8 @@ class _Keeper:
         try:
             child = _spawn(order)
         except OSError as error:
-            return Ending(time.time(), problem=f"could not start: {error.strerror}")
+            advice = "; check its #! line" * (error.errno in (errno.ENOENT, errno.ENOEXEC))
+            return Ending(time.time(), problem=f"could not start: {error.strerror}{advice}")
         deadline, problem = time.monotonic() + order.limit_s, ""
         while (code := reap_children().get(child.pid)) is None:
             if self._kill_at is None and time.monotonic() > deadline:
@@ -68,8 +72,7 @@ class _Keeper:
                 self._stop(Stop(signal.SIGTERM))
             if self._kill_at is not None and time.monotonic() > self._kill_at:
                 self._family.kill()
-            if not kernel_ends_orphans():
-                self._family.members()  # an orphan is only found if it was seen with its parent
+            self._guard.guard(self._family.groups() - {order.group, os.getpgrp()})
             self._listen()
         child.returncode = code
         return Ending(time.time(), code, problem)
@@ -102,6 +105,7 @@ class _Keeper:
         while self._family.attached() and time.monotonic() < deadline:
             time.sleep(_TICK_S / 5)
             reap_children()
+        self._guard.guard(frozenset())
 
 
 def _spawn(order: Start) -> subprocess.Popen[bytes]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import shutil
 import sysconfig
@@ -146,7 +147,7 @@ class _Execution:
             missed = [] if has_played else self._player.missed()
             finding = judges.judge_faults(evidence, list(faults.values()), missed)
             evidence.found.append(finding)
-            evidence.notes += [finding.reason] * (finding.verdict is Verdict.PASS)
+            evidence.notes += [finding.reason] * (finding.verdict is Verdict.PASS and bool(faults))
 
     def _keep(self, process: CommandProcess, transcript: Transcript) -> None:
         record, notes = self._record, self._evidence.notes
@@ -163,4 +164,5 @@ class _Execution:
 
     def _say(self, text: str) -> None:
         self._player.tell(f"{self._player.now():6.1f} s  {text}")
-        self._cluster.mark(text)
+        with contextlib.suppress(CommandError):  # the command may have ended the cluster
+            self._cluster.mark(text)

@@ -77,6 +77,6 @@ def _write(target: int, chunk: bytes) -> None:
             try:
                 chunk = chunk[os.write(target, chunk) :]
             except BlockingIOError:  # Node.js makes shared descriptors non-blocking
-                with selectors.SelectSelector() as selector:
+                with selectors.DefaultSelector() as selector:
                     selector.register(target, selectors.EVENT_WRITE)
                     selector.select()

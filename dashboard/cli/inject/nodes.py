@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import os
 import queue
 import threading
 from collections.abc import Callable
+from random import Random
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import click
@@ -69,6 +71,7 @@ def _command(action: Action) -> Verb:
             )
         options = action.checked({name: text for name, text in given.items() if text is not None})
         found = attach(cluster)
+        seed = _seed_of_run(found) if seed is None else seed
         if action.name in ("remove", "replace"):
             result = with_news(
                 found, lambda own: own.act(action.name, selector, seed=seed, **options)
@@ -81,6 +84,14 @@ def _command(action: Action) -> Verb:
 
     act.__doc__ = explain(action)
     return verb(action.word, example=action.example)(act)
+
+
+def _seed_of_run(cluster: LocalCluster) -> int | None:
+    """Inside `raftdeck run`, draw the seed of the next fault from that of the run."""
+    if not (text := os.environ.get("RAFTDECK_SEED")):
+        return None
+    latest = max((fault.number for fault in cluster.faults()), default=0)
+    return Random(f"{text}/{latest}").randrange(1 << 32)
 
 
 def _note_terms(action: Action, given: Options) -> None:

@@ -51,7 +51,7 @@ _run_options: Final = all_of(
 @verb(
     "run",
     example="raftdeck run --kafka --realistic --nemesis kill,partition -- mvn test\n"
-    "raftdeck run --server etcd --scenario one-way-leader -- go test ./...\n"
+    "raftdeck run --server etcd --scenario one-way-leader -- go test\n"
     "raftdeck run --etcd -- npm test   # the tests inject their own faults",
 )
 @click.argument("command", nargs=-1, type=click.Path(readable=False), metavar="-- COMMAND ...")
