@@ -14,7 +14,7 @@ import contextlib
 import json
 import os
 import random
-import select
+import selectors
 import struct
 import sys
 import threading
@@ -86,6 +86,8 @@ class _RealTime:
     def __init__(self, first: bytes) -> None:
         self.inbox, self.random = bytearray(first), random.Random()
         self._start_ns = time.time_ns() - time.monotonic_ns()
+        self._selector = selectors.DefaultSelector()
+        self._selector.register(sys.stdin, selectors.EVENT_READ)
 
     @property
     def now_ns(self) -> int:
@@ -97,7 +99,7 @@ class _RealTime:
 
     def wait(self, until_ns: int | None) -> None:
         timeout_s = None if until_ns is None else max(0, until_ns - self.now_ns) / 1e9
-        if select.select([0], [], [], timeout_s)[0]:
+        if self._selector.select(timeout_s):
             self.inbox += _read()
 
 
@@ -288,7 +290,8 @@ def _read() -> bytes:
 
 def _exit(code: int, text: str = "") -> NoReturn:
     """Exit at once, also from within a call of the program."""
-    print(text, end="\n" * bool(text), file=sys.stderr, flush=True)
+    sys.stderr.write(text and f"{text}\n")
+    sys.stderr.flush()
     os._exit(code)
 
 
