@@ -33,7 +33,6 @@ from cluster.gateways.etcd.peers import Peers
 from cluster.gateways.etcd.reading import read_txn
 from cluster.gateways.etcd.watches import Stream, Watches
 from cluster.local import LocalCluster
-from cluster.operate.backup.save import save
 from cluster.system.endpoints import HOST, Published
 from cluster.view.voters import groups_with
 from node.config import lane_path
@@ -316,6 +315,8 @@ class Services:
         """Send a backup for `raftdeck snapshot restore`, and then its SHA-256, as etcd does."""
 
         def saved(cluster: LocalCluster) -> BinaryIO:
+            from cluster.operate.backup.save import save  # noqa: PLC0415 - it would slow every start
+
             with tempfile.TemporaryDirectory(".tmp", ".", cluster.spec.data_dir) as directory:
                 save(cluster, Path(directory, "backup"), 4 * TIMEOUT_S)
                 return Path(directory, "backup").open("rb")
