@@ -315,7 +315,7 @@ class Services:
         """Send a backup for `raftdeck snapshot restore`, and then its SHA-256, as etcd does."""
 
         def saved(cluster: LocalCluster) -> BinaryIO:
-            from cluster.operate.backup.save import save  # noqa: PLC0415 - it would slow every start
+            from cluster.operate.backup.save import save  # it would slow every start
 
             with tempfile.TemporaryDirectory(".tmp", ".", cluster.spec.data_dir) as directory:
                 save(cluster, Path(directory, "backup"), 4 * TIMEOUT_S)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import traceback
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
@@ -80,7 +81,8 @@ class Deferred(asyncio.Protocol):
             make_protocol = await self._load()
         except Exception:  # for example, no file descriptor is left; the next client tries again
             self._transport.abort()
-            raise
+            traceback.print_exc()
+            return
         if not self._transport.is_closing():
             self._transport.resume_reading()
             _hand_over(self._transport, make_protocol(), self._early)
