@@ -29,6 +29,7 @@ from cluster.view.guests import GuestReport, StatusChange
 from cluster.view.selectors import select
 from node.guest.rules import ENTRIES_KEPT, LEADER_COMPLETE, ONE_LEADER, VOTES_KEPT
 from node.guest.services import DEFINITE, ErrorCode
+from node.status.metrics import WalSnapshot
 
 FIRST_KEY: Final = 1_000_000_000
 """Above the keys of a workload that runs at the same time."""
@@ -42,6 +43,9 @@ SEND_S: Final = 0.5
 """How long `send` waits for answers. Later ones are still judged."""
 RETRY_S: Final = 2.0
 """How long "writes" and "reads" wait for an answer before they ask again."""
+COMPACTION_WRITES: Final = 500
+"""After so many writes, "compacted" gives up. That is two snapshots of a node that takes one every 200 entries."""
+_WRITES_AT_ONCE: Final = 10
 NO_STATUS: Final = (
     "no node has sent a status, so raftdeck cannot know which one leads\n"
     'hint: At the start and on every change, send a body such as {"type": "status", "role": "leader", "term": 3}'
@@ -249,6 +253,8 @@ class DirectedPlayer(Player):
             return NO_STATUS
         if what in ("campaigns", "no new leader", "caught up"):
             return (yield from self._expect_statuses(what))
+        if what == "compacted":
+            return (yield from self._expect_compaction())
         late = f"within {STEP_TIMEOUT_S:.0f} s"
         if what == "one leader":
             is_met = yield from self._until(self._steady_leader())
@@ -292,6 +298,34 @@ class DirectedPlayer(Player):
             return ""
         breach = yield from catch_up(self._ask_report, self._selected("up"), names, self.now)
         return str(breach or "")
+
+    def _expect_compaction(self) -> Generator[None, None, str]:
+        """Write until each running node has dropped all that its service `wal` holds now."""
+        marks = {node: max(1, log.last_entry) for node, log in self._logs().items()}
+
+        def keeping() -> list[int]:
+            return [
+                node for node, log in self._logs().items() if log.first_entry <= marks.get(node, 1)
+            ]
+
+        for _ in range(COMPACTION_WRITES // _WRITES_AT_ONCE):
+            if problem := (yield from self._expect("writes")):
+                return problem
+            if not keeping():
+                return ""
+            nodes = self._leader()[:1] * (_WRITES_AT_ONCE - 1)
+            yield from self._ask([self._keys.write(node) for node in nodes], RETRY_S)
+        if (yield from self._until(lambda: not keeping(), RETRY_S)):
+            return ""
+        names = self.evidence.names.join(keeping())
+        return f"after {COMPACTION_WRITES} more writes, {names} had not dropped the older records from wal"
+
+    def _logs(self) -> dict[int, WalSnapshot]:
+        return {
+            part.node: part.snapshot.wal if part.snapshot else WalSnapshot()
+            for part in self.system.frame().nodes
+            if part.process.state is ProcessState.RUNNING
+        }
 
     def _until(
         self, condition: Callable[[], bool], seconds: float | None = STEP_TIMEOUT_S

@@ -58,10 +58,14 @@ from wal.faults.draws import Stream
 SCENARIOS: Final = Path(__file__).parent / "scenarios"
 STAGES: Final = Path(__file__).parent / "stages"
 """The scenarios of the track "Write your own Raft". They need a user's program."""
+OPTIONAL_STAGES: Final = ("raft-snapshots",)
+"""`raftdeck test own-raft` does not run these."""
 FILE_BYTES_MAX: Final = 1 << 20
 EXPECTATIONS: Final = ("writes", "no writes", "strike")
 """What a step can expect, besides the conditions of `status --wait`."""
-DIRECTED: Final = ("reads", "one leader", "no leader", "no new leader", "campaigns", "caught up")
+DIRECTED: Final = (
+    "reads", "one leader", "no leader", "no new leader", "campaigns", "caught up", "compacted",
+)  # fmt: skip
 LEADER_NOT: Final = "leader not "
 """These too, with a user's Raft (`cluster.chaos.directed`). A selector follows `LEADER_NOT`."""
 _OF_GUESTS: Final = {
@@ -361,16 +365,16 @@ def names() -> list[str]:
 
 
 def stages() -> list[str]:
-    """Return the names of the stages for a user's own Raft."""
-    return sorted(path.stem for path in STAGES.glob("*.toml"))
+    """Return the names of the required stages for a user's own Raft."""
+    return sorted(path.stem for path in STAGES.glob("*.toml") if path.stem not in OPTIONAL_STAGES)
 
 
 def load(where: str | Path) -> Scenario:
     """Read and check a scenario, by its name or its path. Raises `CommandError` (usage)."""
     path = SCENARIOS / f"{where}.toml" if where in names() else Path(where)
-    path = STAGES / f"{where}.toml" if where in stages() else path
+    path = STAGES / f"{where}.toml" if where in (*stages(), *OPTIONAL_STAGES) else path
     if not path.is_file():
-        hint = did_you_mean(str(where), [*names(), *stages()])
+        hint = did_you_mean(str(where), [*names(), *stages(), *OPTIONAL_STAGES])
         raise _wrong(f"{where}: no such scenario or file{hint}; see: raftdeck test --list")
     try:
         document = {"name": path.stem} | read_toml(path, limit=FILE_BYTES_MAX)

@@ -188,10 +188,12 @@ def edit(
     yield from (f"{file}:", f"- {old}", f"+ {new}")
 
 
-def reference(_lab: Lab, methods: list[str]) -> Iterator[str]:
-    """Show methods of the reference Raft node."""
+def reference(
+    _lab: Lab, methods: list[str], node: Literal["reference", "full"] = "reference"
+) -> Iterator[str]:
+    """Show methods of the reference Raft node, or of the full one."""
     for name in methods:
-        yield from (*own_raft.excerpt(name), "")
+        yield from (*own_raft.excerpt(name, node), "")
 
 
 Experiment = Callable[..., Iterator[str]]

@@ -14,7 +14,10 @@ from typing import Final
 from cluster.system.exits import UnfitEnvironmentError, UsageError
 
 REFERENCE: Final = Path(__file__).with_name("reference_raft.py")
-FILES: Final = {"skeleton": "my_raft.py", "reference": REFERENCE.name}
+FULL: Final = REFERENCE.with_name("full_raft.py")
+"""A larger node, with snapshots, pre-vote and ReadIndex."""
+FILES: Final = {"skeleton": "my_raft.py", "reference": REFERENCE.name, "full": FULL.name}
+_SOLUTIONS: Final = {"reference": REFERENCE, "full": FULL}
 _SKELETON_DOC: Final = '''"""Your Raft node. It serves a key-value store (the workload lin-kv).
 
 Write the empty methods stage by stage, with Figure 2 of the Raft paper beside you. You choose the
@@ -61,12 +64,12 @@ def skeleton() -> str:
     return re.sub(r'(?s)""".*?"""', _SKELETON_DOC, "\n".join(lines), count=1) + "\n"
 
 
-def excerpt(name: str) -> list[str]:
-    """Return the lines of one method of the reference node. Raises `UsageError`."""
-    source = REFERENCE.read_text(encoding="utf-8")
+def excerpt(name: str, node: str = "reference") -> list[str]:
+    """Return the lines of one method of the reference node, or of the full one. Raises `UsageError`."""
+    source = _SOLUTIONS[node].read_text(encoding="utf-8")
     known = methods(source)
     if name not in known:
-        raise UsageError(f"the reference node has no method {name!r}; it has: {', '.join(known)}")
+        raise UsageError(f"the {node} node has no method {name!r}; it has: {', '.join(known)}")
     lines = source.splitlines()[known[name].lineno - 1 : known[name].end_lineno]
     return textwrap.dedent("\n".join(lines)).splitlines()
 
@@ -74,7 +77,7 @@ def excerpt(name: str) -> list[str]:
 def copy(which: str, directory: Path) -> Path:
     """Write one of `FILES` as a program. It never replaces a file. Raises `CommandError`."""
     path = directory / FILES[which]
-    source = skeleton() if which == "skeleton" else REFERENCE.read_text(encoding="utf-8")
+    source = skeleton() if which == "skeleton" else _SOLUTIONS[which].read_text(encoding="utf-8")
     try:
         with path.open("x", encoding="utf-8") as file:
             file.write(source)

@@ -310,7 +310,12 @@ class Host:
         if wal is None:
             return WalSnapshot(faults=disk.standing)
         snapshot = log_snapshot(wal, disk, wal.recovered, wal.recovery_ns, self._started_ns)
-        return replace(snapshot, sync_entries=tuple(wal.sync_entries))
+        return replace(
+            snapshot,
+            sync_entries=tuple(wal.sync_entries),
+            first_entry=wal.first,
+            last_entry=wal.last,
+        )
 
     def _rules(self, _: Mapping[str, Any], _now: int) -> bool:
         self._network.faulty.replace(read_rules(self._config.run_dir))

@@ -282,6 +282,9 @@ class WalSnapshot:
     policy: str = ""
     """The policy in force, as `up --wal` takes it."""
     sync_delay_us: int = 0
+    first_entry: int = 0
+    last_entry: int = 0
+    """The numbers that the service `wal` of a user's program holds; both 0 for other nodes."""
 
     @property
     def entries_per_fsync(self) -> float | None:

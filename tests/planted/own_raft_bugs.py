@@ -16,12 +16,12 @@ class Mistake(NamedTuple):
     edits: dict[str, str]
 
 
-def edited(edits: dict[str, str], directory: Path) -> Path:
-    """Write the reference node with these edits, as a program."""
-    path = copy("reference", directory)
+def edited(edits: dict[str, str], directory: Path, node: str = "reference") -> Path:
+    """Write a node of the course with these edits, as a program."""
+    path = copy(node, directory)
     source = path.read_text()
     for old, new in edits.items():
-        assert source.count(old) == 1, f"the reference node must have this text once: {old}"
+        assert source.count(old) == 1, f"the {node} node must have this text once: {old}"
         source = source.replace(old, new)
     path.write_text(source)
     return path
@@ -143,3 +143,14 @@ MISTAKES = {
         {SEND: SEND.replace("self.stored", '0 if self.role == "leader" else self.stored')},
     ),
 }
+
+FOR_SIMULATOR = {
+    "commit-beyond-match": {'min(body["commit"], matched)': 'min(body["commit"], self.last)'},
+    # Records that were appended while the sync ran count as durable.
+    "sync-covers-later-records": {'self.synced = body["last"]': "self.synced = self.stored"},
+    # What has survived a kill counts as durable, although it may only be in the page cache.
+    "no-sync-after-recovery": {"node.stored += 1": "node.stored = node.synced = node.syncing = node.stored + 1"},
+    "recovery-keeps-cut-entries": {'self.log[record["index"] :]': 'self.log[record["index"] : record["index"] + 1]'},
+    "vote-before-sync": {SEND: 'emit(self.name, dest, body) if body["type"] == "vote_reply" else ' + SEND},
+}  # fmt: skip
+"""Mistakes that need a coincidence. `python -m tests.planted.hunt NAME` looks for one."""

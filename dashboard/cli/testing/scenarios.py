@@ -152,8 +152,8 @@ def test(wanted: tuple[str, ...], *, listing: bool, as_json: bool, **given: Any)
     An option replaces what the scenario's file says. docs/how-to/chaos.md explains how to write one.
 
     With --bin, the nodes are your own program, the flags of `maelstrom test` apply, and no scenario is
-    needed. Arguments after -- go to the program. See docs/how-to/own-node.md. The name own-raft runs all
-    stages for your own Raft, and then fixed seeds of the simulator.
+    needed. Arguments after -- go to the program. See docs/how-to/own-node.md. The name own-raft runs the
+    five required stages for your own Raft, and then fixed seeds of the simulator.
 
     With --server, the nodes are the real etcd or Kafka. See docs/how-to/test-real-servers.md.
 
@@ -248,7 +248,7 @@ def _name_next_stage(passed: str, command: Sequence[str]) -> None:
 
 
 def _list(*, as_json: bool) -> int:
-    from cluster.chaos.scenario import SCENARIOS, STAGES
+    from cluster.chaos.scenario import OPTIONAL_STAGES, SCENARIOS, STAGES
 
     titles = {name: load(name).title for name in names()}
     if as_json:
@@ -259,6 +259,7 @@ def _list(*, as_json: bool) -> int:
         note(f"for your own Raft, with --bin: {', '.join(_stages_in_order())}")
         note(f"their files: {STAGES}")
         note(f"all of these, and the simulator: {grading.TRACK}")
+        note(f"optional, and not part of {grading.TRACK}: {', '.join(OPTIONAL_STAGES)}")
     return int(Exit.HELD)
 
 

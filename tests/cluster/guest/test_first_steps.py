@@ -36,7 +36,14 @@ def test_a_wrong_way_to_name_the_program_gets_the_right_one(
 def test_the_stages_are_listed_in_the_order_of_the_track(capsys):
     assert main(["test", "--list"]) == 0
     found = re.findall(r"\braft-([a-z-]+)", capsys.readouterr().err)
-    assert found == ["election", "replication", "partitions", "persistence", "power-cuts"]
+    assert found == [
+        "election",
+        "replication",
+        "partitions",
+        "persistence",
+        "power-cuts",
+        "snapshots",
+    ]
 
 
 @pytest.mark.parametrize(

@@ -42,6 +42,7 @@ NOT_METRICS = {
     ("node", "node"), ("node", "pid"), ("group", "group"), ("group", "role"), ("peer", "node"),
     ("group", "lost_reason"), ("peer", "state"), ("lane", "lane"), ("link", "node"),
     ("compression", "codec"), ("wal", "policy"), ("wal", "sync_delay_us"),
+    ("wal", "first_entry"), ("wal", "last_entry"),
     ("map", "engine"), ("group", "contents"),
 }  # fmt: skip
 
