@@ -331,7 +331,7 @@ class Core(Follower):
                     self.leadership.take_heartbeat_reply(message, self.commit, now)
             case ReadIndex():
                 if self.leadership is not None:
-                    self.leadership.reads.add(message)
+                    self.leadership.take_read_index(message, self.commit)
             case ReadIndexReply():
                 self._outbox.reads += self._asks.confirmed(message.round, message.index)
             case Vote():

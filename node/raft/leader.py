@@ -266,7 +266,7 @@ class Leadership:
         progress.active = True
         progress.received = max(progress.received, message.received)
         progress.restarted = message.received < progress.match
-        progress.full = message.full
+        progress.full, progress.commit = message.full, message.commit
         self.offer.take_answer(message)
         if progress.round < message.round <= self.reads.round:
             progress.round = message.round
@@ -282,6 +282,20 @@ class Leadership:
             lags = message.commit < min(progress.match, commit)
             if progress.stalled() or lags:
                 self._send_append(message.sender, Index(progress.next - 1), (), commit)
+
+    def take_read_index(self, asked: ReadIndex, commit: Index) -> None:
+        """Answer a follower at once if the two of us are a quorum, else after the next round (see `reads`)."""
+        progress = self.progress.get(asked.sender)
+        if (
+            progress is not None
+            and progress.commit == commit  # else it needs the round's heartbeat to apply the index
+            and self._log.term_at(commit) == asked.term
+            and is_quorum(self._membership, {self._config.node, asked.sender})
+        ):
+            self.offer.withdraw()
+            self.grant_reads([ReadGrant(asked, commit, True)])
+        else:
+            self.reads.add(asked)
 
     def confirm_reads(self) -> None:
         """Grant the reads whose heartbeat round a quorum has answered."""

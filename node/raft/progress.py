@@ -39,6 +39,7 @@ class Progress:
         "_stall_mark",
         "active",
         "answered",
+        "commit",
         "full",
         "inflight",
         "inflight_bytes",
@@ -71,6 +72,8 @@ class Progress:
         """The follower may be fetching a snapshot that ends here, and needs the log after it."""
         self.full = False
         """Whether its disk was full at its last answer to a heartbeat."""
+        self.commit = NO_INDEX
+        """The commit index in its last answer to a heartbeat."""
         self.restarted = False
         """Whether its last answer to a heartbeat knew less than `match`, as after a restart."""
         self.round = 0

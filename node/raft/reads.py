@@ -10,6 +10,8 @@ A follower uses the same queue. Its rounds are questions to the leader (`ReadInd
 handles like reads of its own. The follower serves its reads once it has applied the index in the answer.
 A follower may restart within one term while an answer is on its way. So each process counts its rounds from
 a number of its own, and ignores an answer to a round that it has not started.
+The question also proves what the answer to a heartbeat would: the follower was still in the leader's term after
+its reads began. So where these two nodes are a quorum, the leader needs no round.
 
 **A read may accept an older proof.** A round that started at a time *t* proves that the node knew every
 write that was acknowledged before *t*. So a read with `max_age_ns` needs no round of its own if the latest

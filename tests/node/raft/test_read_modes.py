@@ -47,14 +47,39 @@ def granted(cluster: Cluster, number: int) -> list[tuple[object, int, bool]]:
 
 def test_a_follower_reads_at_the_index_that_a_quorum_confirmed_to_its_leader():
     """Thesis §6.4, last paragraph."""
-    cluster = elected()
+    cluster = elected(4)
     (question,) = read(cluster, 2, 70)
     assert isinstance(question, ReadIndex)
     beats = cluster.deliver(question)
-    assert [type(message) for message in beats] == [Heartbeat] * 2
+    assert [type(message) for message in beats] == [Heartbeat] * 3
     assert granted(cluster, 2) == []
     cluster.settle()
     assert granted(cluster, 2) == [(70, cluster.core(1).commit, True)]
+
+
+def test_a_follower_that_is_a_quorum_with_its_leader_needs_no_round():
+    cluster = elected()
+    (answer,) = cluster.deliver(*read(cluster, 2, 70))
+    cluster.deliver(answer)
+    assert granted(cluster, 2) == [(70, cluster.core(1).commit, True)]
+
+
+def test_a_follower_that_lacks_the_commit_index_gets_it_with_its_read():
+    cluster = elected()
+    cluster.propose(1, "x")
+    cluster.settle()
+    read(cluster, 2, 70)
+    cluster.settle()
+    assert cluster.core(2).commit == cluster.core(1).commit
+    assert granted(cluster, 2) == [(70, cluster.core(1).commit, True)]
+
+
+def test_a_new_leader_answers_no_follower_before_its_first_commit():
+    cluster = Cluster(3)
+    cluster.elect_without_replication(1)
+    cluster.at_deadline(1)
+    cluster.deliver(*cluster.between(1, 2, Heartbeat))
+    assert cluster.deliver(*read(cluster, 2, 70)) == []
 
 
 def test_reads_of_one_turn_share_a_question():
@@ -69,9 +94,7 @@ def test_an_answer_to_an_older_question_proves_nothing_for_a_newer_read():
     """etcd#20418, for followers."""
     cluster = elected()
     (first,) = read(cluster, 2, 1)
-    cluster.deliver(first)
-    cluster.deliver(*cluster.between(1, 2, Heartbeat))
-    (answer,) = cluster.deliver(*cluster.between(2, 1))
+    (answer,) = cluster.deliver(first)
     read(cluster, 2, 2)
     for _ in range(2):
         cluster.step(answer)
@@ -82,9 +105,7 @@ def test_an_answer_to_an_older_question_proves_nothing_for_a_newer_read():
 def test_an_answer_to_an_earlier_process_proves_nothing_after_a_restart(next_life):
     cluster = elected(life=5_000)
     (question,) = read(cluster, 2, 1)
-    cluster.deliver(question)
-    cluster.deliver(*cluster.between(1, 2, Heartbeat))
-    (late,) = cluster.deliver(*cluster.between(2, 1))
+    (late,) = cluster.deliver(question)
     cluster.drop(kind=ReadIndexReply)
     cluster.nodes[2].config = replace(cluster.nodes[2].config, life=next_life)
     cluster.crash(2)
