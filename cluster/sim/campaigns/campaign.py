@@ -11,6 +11,7 @@ from cluster.check.verdict import Verdict
 from cluster.sim.campaigns.judges import JudgeError, WorldResult, judge_run
 from cluster.sim.checks.coverage import Coverage
 from cluster.sim.checks.onlooker import InvariantError
+from cluster.sim.guests.exercised import Exercised
 from cluster.sim.world.node import Assemble
 from cluster.sim.world.plan import DEFAULT_PROFILE, Plan, Profile, draw_plan
 from cluster.sim.world.world import RefusalError, World
@@ -68,13 +69,16 @@ class Campaign:
     """Seeds of a user's program in which too little happened for a verdict."""
     why_undecided: str = ""
     warnings: list[str] = field(default_factory=list)
+    exercised: Exercised = field(default_factory=Exercised)
+    """Only for a user's program."""
 
     @property
     def verdict(self) -> Verdict:
-        """Unknown if most seeds could not be judged."""
+        """Unknown if most seeds could not be judged, or if a fault that the user asked for had no effect."""
         if self.failures:
             return Verdict.FAIL
-        return Verdict.UNKNOWN if 2 * self.undecided > self.seeds else Verdict.PASS
+        is_open = 2 * self.undecided > self.seeds or self.exercised.is_incomplete
+        return Verdict.UNKNOWN if is_open else Verdict.PASS
 
     @property
     def undecided_text(self) -> str:
@@ -97,6 +101,7 @@ class Campaign:
         self.failures += other.failures
         self.why_undecided = self.why_undecided or other.why_undecided
         self.warn(other.warnings)
+        self.exercised.merge(other.exercised)
         known = Coverage()
         known.merge(self.coverage)
         for seed in other.corpus:

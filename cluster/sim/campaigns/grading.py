@@ -61,6 +61,8 @@ def grade(
         reason, *lines = *total.undecided_text.splitlines(), *lines
     elif total.undecided:
         lines += total.undecided_text.splitlines()
+    if total.verdict is Verdict.PASS:
+        lines += total.exercised.lines()
     if total.failures:
         reason, *lines = str(total.failures[0]).splitlines()
     return Finding(

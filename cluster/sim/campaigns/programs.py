@@ -7,6 +7,7 @@ import shlex
 import socket
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
+from functools import partial
 from itertools import zip_longest
 from typing import Any, Final
 
@@ -53,18 +54,22 @@ class GuestProfile:
     nodes: int | None = None
     nemesis: tuple[str, ...] | None = None
     flags: tuple[str, ...] = ()
-    """The options that stand for the four fields above."""
+    """The options that stand for the four fields above, and for `clock_drift`."""
     reuse: bool = True
     """Whether the program's offer to reset itself is taken."""
     fail_fast: bool = True
+    clock_drift: int = 0
+    """In percent."""
 
     def plan(self, seed: int) -> GuestPlan:
         """Draw the plan of a seed. Raises `UsageError`."""
-        plan = draw_guest_plan(seed, self.workload, nodes=self.nodes, nemesis=self.nemesis)
+        draw = partial(
+            draw_guest_plan, nodes=self.nodes, nemesis=self.nemesis, clock_drift=self.clock_drift
+        )
+        plan = draw(seed, self.workload)
         if not self.traffic:
             return plan
-        traffic = msgspec.structs.replace(plan.traffic, **self.traffic)
-        return draw_guest_plan(seed, traffic, nodes=self.nodes, nemesis=self.nemesis)
+        return draw(seed, msgspec.structs.replace(plan.traffic, **self.traffic))
 
     def options(self, *first: str) -> str:
         """Return the end of a command line that names the program."""
@@ -119,6 +124,7 @@ def run_seeds(profile: GuestProfile, seeds: Iterable[int]) -> Campaign:
         if not os.path.exists(path):
             raise UsageError(f"{socket.gethostname()} has no {path}; copy it to every host")
     campaign, began_s = Campaign(), sum(os.times()[:4])
+    campaign.exercised.effects = dict.fromkeys(profile.nemesis or (), 0)
     with Processes(profile.command, reuse=profile.reuse) as processes:
         for seed in seeds:
             plan = profile.plan(seed)
@@ -126,6 +132,7 @@ def run_seeds(profile: GuestProfile, seeds: Iterable[int]) -> Campaign:
             if run.failure is not None:
                 run = confirmed(profile, plan, run)
             campaign.add(profile.result(seed, run))
+            campaign.exercised.merge(run.exercised)
             campaign.warn([*run.warnings, *[_SPARED] * bool(run.spared and not run.failure)])
             if run.unknown and not run.failure:
                 campaign.undecided += 1

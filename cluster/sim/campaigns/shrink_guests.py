@@ -13,7 +13,7 @@ from cluster.sim.campaigns.campaign import SeedFailure
 from cluster.sim.campaigns.programs import GuestProfile
 from cluster.sim.campaigns.shrink import Search, Shrunk, minimal
 from cluster.sim.guests.outcome import GuestOutcome
-from cluster.sim.guests.plan import GuestFault, GuestPlan
+from cluster.sim.guests.plan import HEALING, GuestFault, GuestPlan
 from cluster.sim.guests.processes import Processes
 from cluster.sim.guests.world import run_guest
 from cluster.sim.world.outages import NOISE
@@ -46,7 +46,7 @@ def shrink_guest(
 def _nodes(search: Search[GuestPlan]) -> None:
     nodes = min(3, search.plan.nodes)
     faults = tuple(
-        replace(fault, nodes=left)
+        replace(fault, nodes=left[:1] if fault.after == HEALING else left)
         for fault in search.plan.faults
         if (left := tuple(node for node in fault.nodes if node <= nodes)) or not fault.nodes
     )
@@ -93,7 +93,10 @@ def _requests(processes: Processes, search: Search[GuestPlan]) -> None:
 
 
 def _windows(search: Search[GuestPlan]) -> None:
-    """Narrow noise from both ends. Make a power cut a kill, so that one in a story means a missing sync."""
+    """Narrow noise from both ends. Make a power cut a kill, so that one in a story means a missing sync.
+
+    In the same way, a crash interrupts a step only if the failure needs that.
+    """
 
     def tries(at: int, fault: GuestFault) -> bool:
         faults = search.plan.faults
@@ -102,6 +105,8 @@ def _windows(search: Search[GuestPlan]) -> None:
     for at, first in enumerate(search.plan.faults):
         if first.kind is FaultKind.POWER:
             tries(at, replace(first, kind=FaultKind.CRASH))
+        if first.operations:
+            tries(at, replace(search.plan.faults[at], at_ns=first.at_ns + 1, operations=0))
         cut_ns = first.duration_ns
         while first.kind in NOISE and (cut_ns := cut_ns // 2) >= _WINDOW_NS_MIN:
             for shift_ns in (0, cut_ns):

@@ -80,7 +80,10 @@ class Clients:
             sent.dropped = f"the reply cannot be read: {error}"
             return
         sent.arrivals.append(self._heap.now)
-        if type(number := body.get("in_reply_to")) is int and (sent.dest, number) in self._open:
+        if type(number := body.get("in_reply_to")) is not int:
+            return
+        self._post.forwarding.answered(sent.dest, number)
+        if (sent.dest, number) in self._open:
             self.answers.add(sent.kind)
             self._end((sent.dest, number), body)
 
@@ -115,6 +118,7 @@ class Clients:
             self._resume(client, routine, ConnectionError(refusal))
             return
         self._post.requests.add(request["type"])
+        self._post.forwarding.asked(node.name, client.name, number)
         self._open[client.name, number] = client, routine
         self._heap.after(timeout_ns, self._end, (client.name, number), None)
         message = envelope_of(client.name, node.name, request | {"msg_id": number})

@@ -31,6 +31,8 @@ class Run:
         self.numbers = guest_numbers(plan.nodes)
         self.name_of = partial(guest_name, nodes=plan.nodes)
         self.rules = Rules(plan.nodes, self.name_of)
+        self.absent: tuple[int, ...] = ()
+        """The nodes that stay away while a bare majority must make progress."""
         self._warned: set[str] = set()
         self._count = 0
 
@@ -52,7 +54,8 @@ class Run:
 
     def blame(self, mistake: Mistake) -> NoReturn:
         """End the run. A flood during faults proves nothing, because correct retries can look like one."""
-        if mistake.kind == "flood" and self.outcome.struck and self.heap.now < self.plan.safety_ns:
+        has_faults = self.absent or (self.outcome.struck and self.heap.now < self.plan.safety_ns)
+        if mistake.kind == "flood" and has_faults:
             self.outcome.unknown = mistake.text
             raise RunEndedError
         self.fail(_CHECKS.get(mistake.kind, "protocol"), str(mistake))

@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 from collections import defaultdict, deque
-from collections.abc import Callable, Iterator, Mapping
-from dataclasses import replace
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
 
+from cluster.sim.guests.clock import TRUE_RATE
 from cluster.sim.guests.context import Run
+from cluster.sim.guests.exercised import count
+from cluster.sim.guests.moments import Moments, Output, changes
 from cluster.sim.guests.node import GuestNode
-from cluster.sim.guests.plan import GuestFault
+from cluster.sim.guests.outcome import Sent
+from cluster.sim.guests.plan import ALL_TYPES, HEALING, MOMENTS, NEMESIS_OF, GuestFault
 from cluster.sim.world.network import Network
 from cluster.sim.world.outages import Outages, victims_of
 from cluster.sim.world.schedule import DEATHS, FaultKind
@@ -21,6 +25,15 @@ from wal.common.quantities import SECOND
 _FIELDS: Final = {"vote": "vote", "append": "last", "commit": "commit"}
 """The optional field of a status in which a change shows."""
 _FIRST_ELECTION_NS: Final = 2 * SECOND
+_OF_NODES: Final = (*DEATHS, FaultKind.PAUSE, FaultKind.CLOCK_RATE)
+
+
+@dataclass(slots=True)
+class _Countdown:
+    """A crash that waits for further operations of its first victim's `wal`."""
+
+    fault: GuestFault
+    left: int
 
 
 class GuestFaults:
@@ -39,24 +52,56 @@ class GuestFaults:
         self._outages = Outages(self, run.plan.seed, self.boot)
         self._waiting: defaultdict[str, deque[GuestFault]] = defaultdict(deque)
         self._spared = self._softened = 0
+        self.active: list[GuestFault] = []
+        """The faults that are in effect, with their victims."""
+        self._moments = Moments(run)
+        self._countdowns: defaultdict[int, list[_Countdown]] = defaultdict(list)
+        self._operations: dict[NodeId, tuple[int, int]] = {}
+        """By node, the time of its latest operation of `wal`, and how many it has made at that time."""
+        for node in nodes.values():
+            node.on_wal_operation = self._count_down
+            if any(fault.after in MOMENTS for fault in run.plan.faults):
+                node.on_step = self._see_step
         for fault in run.plan.faults:
-            run.heap.at(fault.at_ns, self._arm, fault)
+            if fault.after != HEALING:
+                run.heap.at(fault.at_ns, self._arm, fault)
+
+    @property
+    def has_erased_a_node(self) -> bool:
+        """Whether a node has restarted although the program stores nothing."""
+        return any(node.life > 1 for node in self.nodes.values()) and not self._has_stored()
 
     def see(self, before: Claim | None, claim: Claim) -> None:
         """Release the oldest fault that waits for each change between two statuses of a node."""
-        for change in _changes(before, claim):
-            if self._waiting[change]:
-                fault = self._waiting[change].popleft()
-                # One ns later, so that the same fault with a fixed time also follows this step.
-                self._run.heap.after(fault.delay_ns + 1, self._strike, fault, claim.node)
+        for change in changes(before, claim):
+            self._run.outcome.exercised.truncations += change == "repair"
+            self._release(change, NodeId(claim.node))
+
+    def heal_majority(self) -> bool:
+        """End all faults, but keep a minority away until `heal`. False if the plan has no such phase."""
+        run = self._run
+        if (fault := next((x for x in run.plan.faults if x.after == HEALING), None)) is None:
+            return False
+        leader = next(iter(self.leaders()), None) if fault.victims == "leader" else None
+        run.absent = victims = self._victims(replace(fault, victims="minority"), leader)
+        self._end_faults()
+        self._record("majority", replace(fault, nodes=victims))
+        self._outages.begin(fault, victims, lambda *_: None)
+        for node in self.nodes:
+            if node not in victims:
+                self._outages.heal_node(node)
+        return True
 
     def heal(self) -> None:
         """End all faults, and say which kinds the program was spared."""
         run = self._run
         run.note("healed")
-        self._outages.heal_links()
+        run.absent = ()
+        self._end_faults()
         for node in self.nodes:
             self._outages.heal_node(node)
+        if self.network.late:
+            count(run.outcome.exercised.effects, "delay", self.network.late)
         if not self._has_stored():
             run.outcome.spared = self._spared
         elif self._softened and not self._has_synced():
@@ -66,7 +111,7 @@ class GuestFaults:
         """Start a node."""
         self.nodes[node].boot()
         self._on_life()
-        if self._outages.paused[node]:
+        if self._outages.paused[node] and self.nodes[node].up:
             self.nodes[node].pause()
 
     def connection_lost(self, node: NodeId) -> None:
@@ -80,8 +125,10 @@ class GuestFaults:
         return sorted(terms, key=lambda node: -terms[node])
 
     def _can_show(self, change: str) -> bool:
-        """Tell whether the program's statuses may ever show a change."""
+        """Tell whether the program may ever show a change or a moment."""
         run, claims = self._run, self._run.rules.latest.values()
+        if change in MOMENTS:
+            return change.startswith("rare-") or self._uses_wal()
         if field := _FIELDS.get(change):
             return any(getattr(claim, field) is not None for claim in claims)
         return bool(claims) and (run.outcome.elections > 0 or run.heap.now < _FIRST_ELECTION_NS)
@@ -91,11 +138,47 @@ class GuestFaults:
         if fault.after and self._can_show(fault.after):
             self._waiting[fault.after].append(fault)
         else:
-            self._strike(fault, None)
+            self._aim(fault, None)
 
-    def _strike(self, fault: GuestFault, cause: NodeId | None) -> None:
+    def _see_step(self, node: NodeId, cause: Sent | None, output: Output) -> None:
+        for moment in self._moments.of_step(cause, output):
+            self._release(moment, node)
+
+    def _release(self, moment: str, node: NodeId) -> None:
+        if not self._waiting[moment]:
+            return
+        fault = self._waiting[moment].popleft()
+        if fault.operations and not fault.delay_ns and self._uses_wal():
+            self._aim(fault, node)  # the operations of this step count too
+        else:
+            # One ns later, so that the same fault with a fixed time also follows this step.
+            self._run.heap.after(fault.delay_ns + 1, self._aim, fault, node)
+
+    def _aim(self, fault: GuestFault, cause: NodeId | None) -> None:
+        """Choose the victims. Strike now, or after the operations of `wal` for which the fault waits."""
+        if not (victims := self._victims(fault, cause)):
+            return
+        if fault.operations and (fault.nodes or self._uses_wal()):
+            fault = replace(fault, nodes=tuple(sorted(victims, key=lambda node: node != cause)))
+            self._countdowns[fault.nodes[0]].append(_Countdown(fault, fault.operations))
+        else:
+            self._strike(replace(fault, nodes=victims, operations=0))
+
+    def _count_down(self, node: NodeId) -> None:
+        now = self._run.heap.now
+        at_ns, made = self._operations.get(node, (now, 0))
+        made = made + 1 if at_ns == now else 1
+        self._operations[node] = now, made
+        for countdown in list(self._countdowns[node]):
+            countdown.left -= 1
+            if not countdown.left:
+                self._countdowns[node].remove(countdown)
+                # Counted from now, the same fault with a fixed time follows the same operation.
+                self._strike(replace(countdown.fault, operations=made))
+
+    def _strike(self, fault: GuestFault) -> None:
         run, kind, now = self._run, fault.kind, self._run.heap.now
-        if self._outages.is_healed or not (victims := self._victims(fault, cause)):
+        if self._outages.is_healed:
             return
         if kind in DEATHS and run.plan.kills == "stored":
             if not self._has_stored():
@@ -103,10 +186,42 @@ class GuestFaults:
                 return
             if kind is FaultKind.POWER and not self._has_synced():
                 kind, self._softened = FaultKind.CRASH, self._softened + 1
-        fault = replace(fault, kind=kind, at_ns=now, after="", delay_ns=0, nodes=victims)
-        run.outcome.struck += (fault,)
-        run.note("fault", *victims, fault=fault)
-        self._outages.begin(fault, victims, partial(run.heap.after, fault.duration_ns))
+        fault = replace(fault, kind=kind, at_ns=now, after="", delay_ns=0)
+        self._record("fault", fault)
+        at_end = partial(run.heap.after, fault.duration_ns)
+        at_end(self._end, fault)
+        if kind is FaultKind.CLOCK_RATE:
+            self._set_clocks(fault)
+        elif fault.types == ALL_TYPES:  # `Post` performs the others
+            self._outages.begin(fault, self._victims(fault, None), at_end)
+
+    def _record(self, note: str, fault: GuestFault) -> None:
+        outcome = self._run.outcome
+        self.active.append(fault)
+        self._run.note(note, *fault.nodes, fault=fault)
+        outcome.struck += (fault,)
+        running = sum(self.nodes[NodeId(node)].up for node in fault.nodes)
+        if running and fault.kind in _OF_NODES:
+            count(outcome.exercised.effects, NEMESIS_OF[fault.kind], running)
+            outcome.exercised.interrupted += fault.operations > 0
+
+    def _end(self, fault: GuestFault) -> None:
+        if fault in self.active:
+            self.active.remove(fault)
+            if fault.kind is FaultKind.CLOCK_RATE:
+                self._set_clocks(fault)
+
+    def _end_faults(self) -> None:
+        self._outages.heal_links()
+        for fault in list(self.active):
+            self._end(fault)
+
+    def _set_clocks(self, changed: GuestFault) -> None:
+        """If faults of one clock overlap, the latest decides."""
+        drifts = [fault for fault in self.active if fault.kind is FaultKind.CLOCK_RATE]
+        rates = {node: fault.amount for fault in drifts for node in fault.nodes}
+        for node in changed.nodes:
+            self.nodes[NodeId(node)].set_clock_rate(rates.get(node, TRUE_RATE))
 
     def _victims(self, fault: GuestFault, cause: NodeId | None) -> tuple[NodeId, ...]:
         run = self._run
@@ -117,24 +232,11 @@ class GuestFaults:
         )
         return victims if cause is None or cause in victims else (cause, *victims[1:])
 
+    def _uses_wal(self) -> bool:
+        return any(node.wal.has_stored for node in self.nodes.values())
+
     def _has_stored(self) -> bool:
-        nodes, has_files = self.nodes, self._run.processes.has_files
-        return any(node.wal.has_stored for node in nodes.values()) or any(map(has_files, nodes))
+        return self._uses_wal() or any(map(self._run.processes.has_files, self.nodes))
 
     def _has_synced(self) -> bool:
         return any(node.wal.has_synced for node in self.nodes.values())
-
-
-def _changes(before: Claim | None, claim: Claim) -> Iterator[str]:
-    """Yield what has happened, in the words of `plan.CHANGES`."""
-    if before is None or before.life != claim.life:
-        before = Claim(claim.node, claim.life, 0, "follower", claim.term, claim.vote, 0, claim.last)
-    if claim.role != "follower" and (claim.role, claim.term) != (before.role, before.term):
-        yield claim.role
-    is_for_other = claim.vote not in (None, 0, claim.node)
-    if is_for_other and (claim.vote, claim.term) != (before.vote, before.term):
-        yield "vote"
-    if (claim.last or 0) > (before.last or 0):
-        yield "append"
-    if claim.role == "leader" and (claim.commit or 0) > (before.commit or 0):
-        yield "commit"

@@ -38,6 +38,7 @@ _FAULTS: Final = {
     FaultKind.BRIDGE: "The network is split, and one node reaches both halves, {until}",
     FaultKind.RING: "Each node reaches only two neighbours {until}",
     FaultKind.SLOW_DISK: "The syncs of {who} are slow {until}",
+    FaultKind.CLOCK_RATE: "The clock of {who} drifts {until}",
     FaultKind.LOSS: "Some messages are lost {until}",
     FaultKind.LATE: "Some messages are delayed {until}",
     FaultKind.DUPLICATE: "Some messages arrive twice {until}",

@@ -10,7 +10,10 @@ from typing import Final, NoReturn
 
 import msgspec
 
+from cluster.sim.guests.clock import NodeClock
 from cluster.sim.guests.context import Run
+from cluster.sim.guests.exercised import count
+from cluster.sim.guests.moments import Output, is_wal_operation
 from cluster.sim.guests.outcome import Sent, Step
 from cluster.sim.guests.post import Post
 from cluster.sim.guests.processes import Process
@@ -52,13 +55,18 @@ class GuestNode:
         self.times = replace(run.plan.disk)
         stream = Stream(run.plan.seed, "wal", node)
         self.wal = SimWal(run.heap, self.times, stream, self._from_wal)
-        self._run, self._heap = run, run.heap
+        self.on_step: Callable[[NodeId, Sent | None, Output], None] = lambda *_: None
+        """Gets the cause and the output of each step, before the messages leave."""
+        self.on_wal_operation: Callable[[NodeId], None] = lambda _: None
+        """May kill the node, which then sends no further message of its step."""
+        self._run, self._heap, self._clock = run, run.heap, NodeClock(run.heap)
         self._dest = msgspec.json.encode(self.name)
         self._flood = FloodWatch(lambda: run.heap.now)
         self._closed: set[str] = set()
         """The origins whose messages wait for `init_ok`."""
         self._held: list[tuple[Sent, str]] = []
         self._wake_ns = self._timer_ns = FOREVER
+        """The first is on the node's clock, and the second on the simulator's."""
         self._stderr = b""
 
     @property
@@ -72,6 +80,7 @@ class GuestNode:
         self.up, self.life, self._stderr = True, self.life + 1, b""
         self._closed, self._role = {"peer", "client"}, Role(self.node, run.numbers)
         run.note("start", self.node)
+        run.outcome.exercised.restarts += self.life > 1
         try:
             self._process = run.processes.begin_life(self.node)
         except MistakeError as mistake:
@@ -104,6 +113,11 @@ class GuestNode:
         self._release()
         self._set_timer()
 
+    def set_clock_rate(self, rate: int) -> None:
+        """See `NodeClock.set_rate`."""
+        self._clock.set_rate(rate)
+        self._set_timer()
+
     def receive(self, sent: Sent, origin: str) -> None:
         """See `Receiver`."""
         if not self.up:
@@ -113,6 +127,8 @@ class GuestNode:
         else:
             if origin == "client":
                 self._flood.asked()
+            elif sent.sender not in (0, self.node):
+                count(self._run.outcome.exercised.messages, sent.kind)
             self._step(sent)
 
     def blame(self, mistake: MistakeError) -> NoReturn:
@@ -136,14 +152,14 @@ class GuestNode:
 
     def _set_timer(self) -> None:
         """Most steps move the deadline back. The earlier event then stays, and sets the next one."""
-        if self._wake_ns < self._timer_ns:
-            self._timer_ns = max(self._wake_ns, self._heap.now)
+        if self._wake_ns < FOREVER and (due_ns := self._clock.when(self._wake_ns)) < self._timer_ns:
+            self._timer_ns = max(due_ns, self._heap.now)
             self._heap.at(self._timer_ns, self._ring)
 
     def _ring(self) -> None:
         if self._heap.now == self._timer_ns:
             self._timer_ns = FOREVER
-            if self._wake_ns > self._heap.now:
+            if self._wake_ns > self._clock.now:
                 self._set_timer()
             elif not self.paused:
                 self._step(None)
@@ -151,7 +167,8 @@ class GuestNode:
     def _step(self, cause: Sent | None) -> None:
         run, process, now = self._run, self._process, self._heap.now
         outcome, given, step = run.outcome, cause or _TICK, None
-        line = _LINE % (msgspec.json.encode(given.src), self._dest, given.body, given.id, now // MS)
+        own_ms = self._clock.now // MS
+        line = _LINE % (msgspec.json.encode(given.src), self._dest, given.body, given.id, own_ms)
         outcome.steps += 1
         if run.has_journal:
             outcome.journal.append(step := Step(now, self.node, self.life, cause, line))
@@ -165,14 +182,15 @@ class GuestNode:
                     self._keep_output(step)
             # A step that fails is left out: how much of its output has arrived depends on real time.
             outcome.digest = zlib.crc32(process.output, zlib.crc32(line, outcome.digest))
-            for message, head in messages:
-                self._send(message, head, run.enter(message, head.kind, self.node, step))
+            self._send_all(messages, cause, step)
         except MistakeError as mistake:
             self.blame(mistake)
+        if not self.up:
+            return
         wake = done.wake
-        if cause is None and wake is not None and wake < now // MS - _PAST_MS:
+        if cause is None and wake is not None and wake < own_ms - _PAST_MS:
             run.warn("wake", PAST_WAKE)
-        self._wake_ns = FOREVER if wake is None else max(math.ceil(wake), now // MS + 1) * MS
+        self._wake_ns = FOREVER if wake is None else max(math.ceil(wake), own_ms + 1) * MS
         self._set_timer()
 
     def _keep_output(self, step: Step | None) -> None:
@@ -180,6 +198,18 @@ class GuestNode:
         self._stderr = (self._stderr + stderr)[-_STDERR_BYTES:]
         if step is not None:
             step.output, step.stderr = bytes(self._process.output), stderr.decode(errors="replace")
+
+    def _send_all(self, output: Output, cause: Sent | None, step: Step | None) -> None:
+        self.on_step(self.node, cause, output)
+        for message, head in output:
+            sent = self._run.enter(message, head.kind, self.node, step)
+            if message.dest in self._run.numbers:
+                self._post.forwarding.see(sent, cause)
+            self._send(message, head, sent)
+            if is_wal_operation(message, head):
+                self.on_wal_operation(self.node)
+                if not self.up:
+                    return
 
     def _send(self, message: Envelope, head: Head, sent: Sent) -> None:
         run, dest = self._run, message.dest
@@ -202,6 +232,7 @@ class GuestNode:
                 self._admit("peer")  # it may need the reply before it can answer `init`
         elif dest == WAL:
             sent.arrivals.append(sent.at_ns)
+            count(run.outcome.exercised.wal, head.kind)
             self.wal.take(message, head)
         else:
             try:

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 import msgspec
 
 from cluster.check.verdict import Finding
+from cluster.sim.guests.exercised import Exercised
 from cluster.sim.guests.plan import GuestFault
 
 
@@ -45,7 +46,7 @@ class Step:
 
 @dataclass(frozen=True, slots=True)
 class Note:
-    """An act of the simulator: fault, start, kill, power, pause, resume or healed."""
+    """An act of the simulator: fault, start, kill, power, pause, resume, majority or healed."""
 
     at_ns: int
     kind: str
@@ -89,3 +90,4 @@ class GuestOutcome:
     requests: tuple[tuple[int, int], ...] = ()
     """The requests that were sent, and that `GuestPlan.skipped` can leave out."""
     journal: list[Step | Note] = field(default_factory=list, repr=False)
+    exercised: Exercised = field(default_factory=Exercised)

@@ -2,12 +2,18 @@
 
 Each seed uses only some kinds of faults, because together they hide each other's findings. Faults at random
 times seldom meet the few milliseconds in which a leader is new or a vote is fresh. So many faults wait for such
-a change in a node's status, and then hit that node. A seed has one of four styles:
+a change in a node's status, and then hit that node. A seed has one of these styles:
 
     mixed        any faults, which often overlap
     succession   every new leader is soon removed, so logs diverge and nodes lead twice, as in Figure 8 of the paper
     stale        a node's requests leave in time, and then all its messages are late, so replies come terms later
     backlog      many requests and a few long faults, so a node falls behind by more than one message holds
+    laggard      a node is away while the others change their leader, so it returns several terms behind
+    diverged     the same with so many requests that a deposed leader's own entries fill more than one message
+    restarts     many short crashes, often of all nodes and with slow disks
+
+Half of the seeds are a *swarm* (Groce et al., "Swarm Testing", 2012). They have more requests, and add a random
+choice of further faults to their style: faults at a few of the `MOMENTS`, and noise for some types of messages.
 """
 
 from __future__ import annotations
@@ -18,6 +24,7 @@ from typing import Final, Literal
 
 from cluster.chaos.scenario import Traffic
 from cluster.chaos.workloads import GUEST_WORKLOADS
+from cluster.sim.guests.clock import TRUE_RATE
 from cluster.sim.world.driver import DiskTimes
 from cluster.sim.world.network import LinkProfile
 from cluster.sim.world.outages import NOISE
@@ -40,9 +47,27 @@ NEMESES: Final = {
 }
 CHANGES: Final = ("leader", "candidate", "vote", "append", "commit")
 """A node wins, campaigns, votes for another, gets a longer log, or commits as the leader."""
-_KINDS: Final = tuple(kind for kinds in NEMESES.values() for kind in kinds)
+MOMENTS: Final = ("start", "sync", "synced", "repair", "rare-send", "rare-receive", "rare-write")
+"""A node restarts, asks for a sync, learns of its end, cuts its log back, sends or receives a rare type of
+message, or uses `wal` in a rare way."""
+HEALING: Final = "healing"
+"""A fault that waits for this keeps a minority away from `safety_ns` until the others have acknowledged a write.
+If its victims are "leader", that minority includes the leader."""
+ALL_TYPES: Final = 1000
+DRIFT_PERCENT_MAX: Final = 90
+SETS: Final = ("broadcast", "g-set")
+NEMESIS_OF: Final = {
+    **{kind: name for name, kinds in NEMESES.items() for kind in kinds},
+    FaultKind.CLOCK_RATE: "clock-drift",
+}
+_KINDS: Final = tuple(NEMESIS_OF)
+_EVENTS: Final = (*CHANGES, *MOMENTS, HEALING)
+_ABSENCES: Final = (FaultKind.CUT, FaultKind.PAUSE, *DEATHS)
+_SWARM_STYLES: Final = (
+    *("mixed", "succession", "restarts") * 3, *("laggard",) * 6, *("diverged",) * 2, "stale",
+)  # fmt: skip
 _WITHOUT_LINKS: Final = ("pause", "kill", "powercut")
-_IDEMPOTENT: Final = ("lin-kv", "broadcast", "g-set")
+_IDEMPOTENT: Final = ("lin-kv", *SETS)
 """Raft and sets must bear duplicates. Other programs get them only on request: Maelstrom has none."""
 _WEIGHTS: Final = {FaultKind.CUT: 6, FaultKind.POWER: 6, FaultKind.CUT_OUT: 2}
 
@@ -52,22 +77,38 @@ class GuestFault(ScheduledFault):
     """A fault that may wait for a change of status, or name its victims."""
 
     after: str = ""
-    """One of `CHANGES`. From `at_ns` on, the fault waits for it, and that node is among the victims."""
+    """One of `CHANGES` or `MOMENTS`, or `HEALING`. From `at_ns` on, the fault waits for it, and hits that node."""
     delay_ns: int = 0
     """From that change to the fault."""
     nodes: tuple[int, ...] = ()
     """If given, these are the victims."""
+    operations: int = 0
+    """A crash then waits for so many changes or syncs of its first victim's `wal`, and interrupts that step."""
+    types: int = ALL_TYPES
+    """Noise hits this permille of the types of messages. If not all, a duplicate comes up to seconds later."""
 
     def __post_init__(self) -> None:
         ScheduledFault.__post_init__(self)
         if self.kind not in _KINDS:
             known = ", ".join(kind.value for kind in _KINDS)
             raise ValueError(f"kind: {self.kind.value} cannot strike a program; there are {known}")
-        if self.after and self.after not in CHANGES:
-            raise ValueError(f"after: there is no {self.after!r}{choices(self.after, CHANGES)}")
-        _refuse_negative(self, "at_ns", "duration_ns", "amount", "delay_ns")
+        if self.after and self.after not in _EVENTS:
+            raise ValueError(f"after: there is no {self.after!r}{choices(self.after, _EVENTS)}")
+        _refuse_negative(self, "at_ns", "duration_ns", "amount", "delay_ns", "operations")
         if self.kind in NOISE:
-            _require_permille(self, "amount")
+            _require_permille(self, "amount", "types")
+        elif self.types != ALL_TYPES:
+            raise ValueError("types: only loss, late and duplicate can choose types of messages")
+        if self.operations and (self.kind not in DEATHS or self.after == HEALING):
+            raise ValueError("operations: only crash and power can wait for wal, before healing")
+        if self.kind is FaultKind.CLOCK_RATE and not 0 < self.amount <= 10 * TRUE_RATE:
+            raise ValueError(f"amount: give a rate of 1 to 10000 permille, not {self.amount}")
+        if self.after == HEALING and (
+            self.kind not in _ABSENCES or self.victims not in ("leader", "minority")
+        ):
+            raise ValueError(
+                "after: healing needs a cut, pause, crash or power of leader or minority"
+            )
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,6 +131,9 @@ class GuestPlan:
     """With "stored", kills strike once the program has stored something, and power cuts once it has synced."""
     timeout_ns: int = 0
     """If not 0, the timeout of clients until the faults end. A short one gives a cut-off leader a long log."""
+    duplicates: Literal["own", "opaque", "without-key"] = "without-key"
+    """Which messages of a follower in lin-kv may arrive twice. "own": those that cannot be a forwarded request.
+    "opaque": all that do not name the type of a request. "without-key" is the rule of schedules of version 1."""
 
     def __post_init__(self) -> None:
         if (kind := self.traffic.kind) not in GUEST_WORKLOADS:
@@ -100,6 +144,9 @@ class GuestPlan:
             if not 1 <= node <= self.nodes:
                 valid = f"give 1 to {self.nodes}, where {self.nodes} is n0"
                 raise ValueError(f"faults: there is no node {node}; {valid}")
+        absences = [len(fault.nodes) or 1 for fault in self.faults if fault.after == HEALING]
+        if len(absences) > 1 or 2 * sum(absences) >= self.nodes:
+            raise ValueError("faults: only one can follow healing, and it must leave a majority")
         if (api := self.traffic.api) != "raftdeck":
             raise ValueError(f"api: a program has no {api} port; leave this field out")
         if wrong := [list(request) for request in self.skipped if min(request) < 1]:
@@ -128,8 +175,12 @@ def draw_guest_plan(
     *,
     nodes: int | None = None,
     nemesis: Collection[str] | None = None,
+    clock_drift: int = 0,
 ) -> GuestPlan:
-    """Draw the plan of a seed. Without `nemesis`, it has the faults that fit. Raises `UsageError`."""
+    """Draw the plan of a seed. Without `nemesis`, it has the faults that fit. Raises `UsageError`.
+
+    Each node's clock runs up to `clock_drift` percent too fast or too slow.
+    """
     stream = Stream(seed, "guest plan")
     drawn_nodes = stream.pick((3, 3, 3, 3, 3, 4, 5, 5))
     nodes = drawn_nodes if nodes is None else nodes
@@ -137,15 +188,29 @@ def draw_guest_plan(
     style = stream.pick(("mixed",) * 6 + ("succession",) * 6 + ("stale",) * 3 + ("backlog",))
     rate = (60 if style == "backlog" else stream.pick((4, 8, 8, 16))) / stretch
     keys = stream.pick((2, 6, 12))
+    name = workload if isinstance(workload, str) else workload.kind
+    swarm, clients = Stream(seed, "swarm"), nodes
+    if (is_swarm := swarm.chance(500)) and name == "lin-kv":
+        style = swarm.pick(_SWARM_STYLES)
+        rate = (100 if style == "diverged" else swarm.pick((8, 16, 30, 50))) / stretch
+        clients = max(nodes, 10 if style == "diverged" else swarm.pick((0, 6)))
     if isinstance(workload, str):
         # With more keys, a wrong value lives longer before a write hides it.
-        count = keys if workload == "lin-kv" else None
-        workload = Traffic(kind=workload, rate=rate, concurrency=nodes, key_count=count)
-    kinds = _kinds_for(workload.kind, nodes, nemesis)
+        count = max(keys, clients - nodes) if workload == "lin-kv" else None
+        workload = Traffic(kind=workload, rate=rate, concurrency=clients, key_count=count)
+    kinds = _kinds_for(name, nodes, nemesis)
     safety_ns = 10 * SECOND * stretch
     faults = _faults(seed, style, kinds, safety_ns, stretch)
+    if is_swarm:
+        faults += _at_moments(seed, kinds, safety_ns, stretch)
+        faults += _selective_noise(seed, kinds, safety_ns)
     faults.sort(key=lambda fault: fault.at_ns)
-    is_hasty = workload.kind == "lin-kv" and workload.timeout_s is None and stream.chance(500)
+    if name == "lin-kv" and nodes >= 3 and (is_swarm or swarm.chance(500)):
+        victims = swarm.pick(("leader", "leader", "minority"))
+        faults += [GuestFault(0, 0, x, victims, 0, 0, HEALING) for x in _ABSENCES if x in kinds][:1]
+    faults += _drifts(seed, nodes, clock_drift, safety_ns)
+    is_hasty = name == "lin-kv" and workload.timeout_s is None
+    is_hasty = is_hasty and (stream.chance(500) or style == "diverged")
     try:
         return GuestPlan(
             seed=seed,
@@ -158,6 +223,7 @@ def draw_guest_plan(
             torn=stream.chance(300),
             kills="stored" if nemesis is None else "always",
             timeout_ns=100 * MS * stretch * is_hasty,
+            duplicates="own" if nemesis is None else "opaque",
         )
     except ValueError as error:
         raise UsageError(str(error)) from None
@@ -182,7 +248,13 @@ def _faults(
     stream = Stream(seed, "style")
     if style == "stale" and FaultKind.LATE in kinds:
         return list(_late_replies(seed, until_ns, stretch))
-    faults = list(_successions(seed, kinds, until_ns, stretch)) if style == "succession" else []
+    own = {
+        "succession": _successions,
+        "laggard": _laggards,
+        "diverged": _laggards,
+        "restarts": _restarts,
+    }
+    faults = list(own[style](seed, kinds, until_ns, stretch)) if style in own else []
     if not faults:
         faults += _blows(seed, kinds, until_ns, stretch * (3 if style == "backlog" else 1))
     if not faults or stream.chance(700 if style == "mixed" else 300):
@@ -248,3 +320,95 @@ def _blows(
         delay_ns = stream.below(stream.pick((1, 1, 20, 150)) * MS) if after else 0
         duration_ns = stream.between(longest_ms * MS // 4, longest_ms * MS)
         yield GuestFault(0, at_ns, kind, victims, duration_ns, amount, after, delay_ns)
+
+
+def _laggards(
+    seed: int, kinds: Sequence[FaultKind], until_ns: int, stretch: int
+) -> Iterator[GuestFault]:
+    """Yield long absences, one after another, and short faults that depose the leader of the other nodes."""
+    stream, unit_ns = Stream(seed, "laggards"), MS * stretch
+    if not (able := [kind for kind in _ABSENCES if kind in kinds]):
+        return
+    at_ns, longest_ms = stream.between(500, 3500) * unit_ns, stream.pick((1500, 3000, 4500))
+    while at_ns < until_ns:
+        duration_ns = stream.between(longest_ms // 2, longest_ms) * unit_ns
+        kind = able[0] if stream.chance(850) else stream.pick(able)
+        victims = stream.pick(("leader", "leader", "leader", "one", "minority"))
+        yield GuestFault(0, at_ns, kind, victims, duration_ns)
+        at_ns += duration_ns + stream.between(200, longest_ms // 2) * unit_ns
+    at_ns, gap_ms, kind = 0, stream.pick((1500, 2500, 5000)), stream.pick(able)
+    while (at_ns := at_ns + stream.between(gap_ms // 2, gap_ms) * unit_ns) < until_ns:
+        duration_ms = 5 if kind in DEATHS else stream.between(400, 800)
+        yield GuestFault(0, at_ns, kind, "leader", duration_ms * unit_ns)
+
+
+def _restarts(
+    seed: int, kinds: Sequence[FaultKind], until_ns: int, stretch: int
+) -> Iterator[GuestFault]:
+    """Yield short crashes. A power cut soon after a kill loses what a node has read back but never synced."""
+    stream, at_ns = Stream(seed, "restarts"), 0
+    able = [kind for kind in DEATHS if kind in kinds]
+    if FaultKind.SLOW_DISK in kinds and stream.chance(700):
+        victims = stream.pick(("all", "all", "majority", "one"))
+        yield GuestFault(0, 0, FaultKind.SLOW_DISK, victims, until_ns, stream.between(10, 80))
+    while able and (at_ns := at_ns + stream.between(500, 1500) * MS * stretch) < until_ns:
+        if stream.chance(500):
+            victims, operations = stream.pick(("one", "minority")), stream.between(1, 4)
+            yield GuestFault(0, at_ns, able[0], victims, MS, operations=operations)
+        after = stream.pick(("commit", "commit", "commit", "leader", "synced", "start"))
+        victims = stream.pick(("all", "all", "majority", "one"))
+        delay_ns = stream.below(stream.pick((1, 1, 20, 150)) * MS)
+        yield GuestFault(0, at_ns, able[-1], victims, 5 * MS, 0, after, delay_ns)
+
+
+def _at_moments(
+    seed: int, kinds: Sequence[FaultKind], until_ns: int, stretch: int
+) -> Iterator[GuestFault]:
+    """Yield faults for a few of the `MOMENTS`. Most are crashes that interrupt a node's work on its log."""
+    wanted = (*DEATHS * 2, FaultKind.CRASH, FaultKind.CUT, FaultKind.PAUSE, FaultKind.LATE)
+    able = [kind for kind in wanted if kind in kinds]
+    for moment in MOMENTS if able else ():
+        stream, at_ns = Stream(seed, "moments", moment), 0
+        if not stream.chance(120 if moment in ("start", "sync", "synced") else 300):
+            continue
+        while (at_ns := at_ns + stream.between(700, 2000) * MS * stretch) < until_ns:
+            kind = stream.pick(able)
+            longest_ms = stream.pick((10, 10, 700) if kind in DEATHS else (100, 1000)) * stretch
+            duration_ns = stream.between(longest_ms * MS // 2, longest_ms * MS)
+            amount = 1000 if kind is FaultKind.LATE else 0
+            fault = GuestFault(0, at_ns, kind, "one", duration_ns, amount, moment)
+            # A kill keeps exactly the operations so far. A power cut is most telling during or after a sync.
+            if kind in DEATHS and stream.chance(800 if kind is FaultKind.CRASH else 300):
+                yield replace(
+                    fault, operations=stream.pick((1, 1, 1, 2, 2, 3, stream.between(4, 9)))
+                )
+            else:
+                yield replace(fault, delay_ns=stream.below(stream.pick((1, 5, 20, 150)) * MS))
+
+
+def _selective_noise(seed: int, kinds: Sequence[FaultKind], until_ns: int) -> Iterator[GuestFault]:
+    """Yield noise for some types of messages. It can be heavy, because the other types keep the cluster going."""
+    for kind in kinds:
+        stream = Stream(seed, "selective noise", kind.value)
+        if kind is FaultKind.DUPLICATE and stream.chance(500):
+            amount, types = stream.pick((100, 300, 700)), stream.pick((500, 900))
+            yield GuestFault(0, 0, kind, "all", until_ns, amount, types=types)
+        elif kind in (FaultKind.LOSS, FaultKind.LATE) and stream.chance(250):
+            for _ in range(stream.between(1, 3)):
+                at_ns, amount = stream.below(until_ns * 3 // 4), stream.pick((500, 800, 1000))
+                victims, duration_ns = stream.pick(("all", "one")), stream.below(until_ns // 2)
+                yield GuestFault(0, at_ns, kind, victims, duration_ns, amount, types=300)
+
+
+def _drifts(seed: int, nodes: int, percent: int, until_ns: int) -> Iterator[GuestFault]:
+    """Yield a rate for each clock. Most are at the limits, where a lease is most likely to be too long."""
+    if not 0 <= percent <= DRIFT_PERCENT_MAX:
+        raise UsageError(f"--clock-drift: give 0 to {DRIFT_PERCENT_MAX} percent, not {percent}")
+    stream, most = Stream(seed, "drifts"), percent * TRUE_RATE // 100
+    # A fast clock wins most elections, so the rates change. Otherwise a leader's clock would seldom be slow.
+    span_ns = until_ns // stream.pick((1, 4, 4))
+    for at_ns in range(0, until_ns if percent else 0, span_ns):
+        for node in range(1, nodes + 1):
+            drift = stream.pick((-1, 1)) * stream.pick((most, most, most, stream.between(1, most)))
+            rate = TRUE_RATE + drift
+            yield GuestFault(0, at_ns, FaultKind.CLOCK_RATE, "one", span_ns, rate, nodes=(node,))

@@ -7,14 +7,19 @@ plan with one request less still loses and delays mostly the same messages, and 
 
 from __future__ import annotations
 
+import zlib
 from collections.abc import Callable, Mapping
 from typing import Final, Protocol
 
 import msgspec
 
 from cluster.sim.guests.context import Run
+from cluster.sim.guests.exercised import count
+from cluster.sim.guests.forwarding import Forwarding
 from cluster.sim.guests.outcome import Sent
-from cluster.sim.world.network import Network
+from cluster.sim.guests.plan import ALL_TYPES, NEMESIS_OF, GuestFault
+from cluster.sim.world.network import LOST, Link, Network
+from cluster.sim.world.schedule import FaultKind
 from node.guest.services import ErrorCode, Services, error_body
 from node.guest.wire import Envelope, Head, envelope_of, is_client
 from node.raft.types import NodeId
@@ -23,6 +28,8 @@ from wal.faults.draws import Stream, draw
 
 _SLOT_NS: Final = 10 * MS
 _CLIENT_NS: Final = MS // 10
+_COPY_MS_MAX: Final = (50, 1000, 3000, 8000, 8000)
+"""The delays of a late copy: from one round trip to many terms."""
 _HEADS: Final = msgspec.json.Decoder(Head)
 
 
@@ -43,11 +50,15 @@ class Post:
 
     def __init__(self, run: Run) -> None:
         self.network = Network(run.heap, run.plan.seed, run.plan.links, self._arrive)
-        self.network.on_fault = _note_fault
+        self.network.on_fault = self._note_fault
         self.nodes: Mapping[NodeId, Receiver] = {}
         self.to_client: Callable[[Sent], None] = lambda _: None
         self.requests: set[str] = set()
         """The types of the clients' requests so far."""
+        self.forwarding = Forwarding(run, self.requests)
+        self.faults: list[GuestFault] = []
+        """The faults that are in effect. This class performs those that hit only some types of messages."""
+        self._copy_slots: dict[Link, int] = {}
         self._run, self._heap, self._seed = run, run.heap, run.plan.seed
         self._services = Services(self._seed)
         self._slots: dict[object, int] = {}
@@ -59,23 +70,44 @@ class Post:
             self._heap.after(self._latency(source), self._arrive, source, target, sent)
             return
         link, slot = self.network.link(source, target), self._heap.now // _SLOT_NS
-        duplicates = link.duplicates
+        self._run.outcome.exercised.sent += 1
+        noise = link.duplicates, link.loss, link.late
         # Copies of copies would multiply in any exchange of requests and replies, so a slot has one at most.
-        # A forwarded request has none: the protocol promises that a client's request arrives at most once.
-        if self._slots.get(link) == slot or (duplicates and self._is_forwarded(source, sent)):
+        if link.duplicates and (
+            self._slots.get(link) == slot or not self.forwarding.may_duplicate(source, sent)
+        ):
             link.duplicates = 0
         if self._slots.get(link) != slot:
             self._slots[link], link.stream = slot, Stream(self._seed, f"{source}>{target}@{slot}")
+        for fault in self.faults:
+            if fault.types < ALL_TYPES and self._selects(fault, link, sent):
+                self._disturb(fault, link, sent)
         self.network.send(source, target, sent)
-        link.duplicates = duplicates
+        link.duplicates, link.loss, link.late = noise
 
-    def _is_forwarded(self, source: NodeId, sent: Sent) -> bool:
-        """A request may be wrapped in another message. In lin-kv, only a leader has other reasons to send a key."""
-        claim = self._run.rules.latest.get(source)
-        may_wrap = self._run.plan.traffic.kind == "lin-kv" and not (
-            claim and claim.role == "leader"
-        )
-        return sent.kind in self.requests or (may_wrap and b'"key"' in sent.body.lower())
+    def _selects(self, fault: GuestFault, link: Link, sent: Sent) -> bool:
+        if link.cuts or not (link.source in fault.nodes or link.target in fault.nodes):
+            return False
+        bits = draw(self._seed, fault.number, zlib.crc32(sent.kind.encode()))
+        return bits % ALL_TYPES < fault.types
+
+    def _disturb(self, fault: GuestFault, link: Link, sent: Sent) -> None:
+        slot = self._slots[link]
+        if fault.kind is FaultKind.LOSS:
+            link.loss += fault.amount
+        elif fault.kind is FaultKind.LATE:
+            link.late += fault.amount
+        elif self._copy_slots.get(link) != slot:
+            self._copy_slots[link] = slot
+            stream = Stream(self._seed, f"copy {link.source}>{link.target}@{slot}")
+            if stream.chance(fault.amount) and self.forwarding.may_duplicate(link.source, sent):
+                delay_ns = stream.between(MS, stream.pick(_COPY_MS_MAX) * MS)
+                self._heap.after(delay_ns, self._deliver_copy, link, sent)
+
+    def _deliver_copy(self, link: Link, sent: Sent) -> None:
+        if not link.cuts and self._heap.now < self._run.plan.safety_ns:
+            self._note_fault(sent, "")
+            self._arrive(link.source, link.target, sent)
 
     def to_outside(self, node: Receiver, sent: Sent) -> None:
         """Send a message to a client or a service."""
@@ -117,7 +149,14 @@ class Post:
         assert isinstance(sent, Sent)
         self.nodes[NodeId(target)].receive(sent, "peer")
 
-
-def _note_fault(sent: object, why: str) -> None:
-    assert isinstance(sent, Sent)
-    sent.dropped = why or sent.dropped
+    def _note_fault(self, sent: object, why: str) -> None:
+        """See `Network.on_fault`. If cuts overlap, a dropped message counts for each kind of them."""
+        assert isinstance(sent, Sent)
+        sent.dropped = why or sent.dropped
+        if why in ("", LOST):
+            names = ["loss" if why else "duplicate"]
+        else:
+            active = {NEMESIS_OF[fault.kind] for fault in self.faults}
+            names = [name for name in ("partition", "one-way") if name in active]
+        for name in names:
+            count(self._run.outcome.exercised.effects, name)

@@ -1,8 +1,9 @@
 """One simulated run of a user's program, and its verdict.
 
-Faults and requests come until `safety_ns`, and each status is checked as it arrives. Then all faults end. A
-store of lin-kv must now acknowledge a change, and its followers must catch up. The workload's final requests
-follow, and the judges of `raftdeck test` get the history.
+Faults and requests come until `safety_ns`, and each status is checked as it arrives. Then the faults end, in many
+plans at first only for a bare majority. A store of lin-kv must acknowledge a change with that majority, and again
+with all nodes, and its followers must catch up. The workload's final requests follow, and the judges of
+`raftdeck test` get the history.
 """
 
 from __future__ import annotations
@@ -36,6 +37,16 @@ LIVENESS_S: Final = 120
 LIVENESS_STEPS: Final = 20_000
 """Per node. It ends that wait early if messages go round without a pause; a tick every ms still gets 20 s."""
 _LOOK_NS: Final = 50 * MS
+_WARNING_S: Final = 30
+"""Virtual time for a bare majority of a program that only gets a warning."""
+_NEEDS_MORE: Final = (
+    f"a bare majority of the nodes acknowledged no write in {_WARNING_S} s, until the others returned;"
+    " this fails a run only if the program reports elections in its status"
+)
+_MAJORITY_HINT: Final = (
+    "hint: Any majority must elect a leader and commit without the other nodes,"
+    " also if its members have different terms and logs."
+)
 
 
 class GuestWorld:
@@ -48,6 +59,7 @@ class GuestWorld:
         post.nodes = self.nodes = {node: GuestNode(run, post, node, self._see) for node in numbers}
         self.clients = Clients(run, post)
         self._faults = GuestFaults(run, post.network, self.nodes, self._see_lives)
+        post.faults = self._faults.active
         self._is_store = self._follows_leaders = run.plan.traffic.kind == "lin-kv"
 
     def run(self) -> None:
@@ -57,10 +69,16 @@ class GuestWorld:
             self._faults.boot(number)
         clients.begin(scheduler.work)
         self.heap.run_until(self.plan.safety_ns)
+        is_stalled = self._can_demand_writes and not self._majority_works()
+        were_absent = self._run.absent
         self._faults.heal()
+        if were_absent:
+            self._prefer_leaders()
         self._demand_init()
-        if self._is_store:
+        if self._can_demand_writes:
             self._demand_progress()
+        if is_stalled:
+            self._run.warn("majority", _NEEDS_MORE)
         scheduler.stop()
         self._follows_leaders = False
         clients.prefer([])
@@ -89,11 +107,42 @@ class GuestWorld:
             silent = next(node for node in self.nodes.values() if not node.is_ready)
             silent.blame(MistakeError("init", text))
 
-    def _demand_progress(self) -> None:
+    @property
+    def _can_demand_writes(self) -> bool:
         """Followers may refuse all requests, so this needs a busy client at every node."""
-        scheduler, traffic, healed_ns = self.clients.scheduler, self.plan.traffic, self.heap.now
-        if traffic.concurrency < self.plan.nodes or not traffic.rate:
-            return
+        traffic = self.plan.traffic
+        return self._is_store and traffic.concurrency >= self.plan.nodes and bool(traffic.rate)
+
+    def _majority_works(self) -> bool:
+        """Run the phase with a bare majority, if the plan has one.
+
+        Only a program that holds elections promises progress here. A fixed primary or a chain is linearizable too.
+        A node that has lost its memory may need the absent nodes to recover, as in Viewstamped Replication.
+        """
+        run = self._run
+        if not self._faults.heal_majority() or self._faults.has_erased_a_node:
+            return True
+        self._prefer_leaders()
+        began_ns, is_promised = self.heap.now, run.outcome.elections > 0
+        if self._writes_within(LIVENESS_S if is_promised else _WARNING_S):
+            run.outcome.exercised.majorities += 1
+            return True
+        if is_promised:
+            present = ", ".join(x.name for x in self.nodes.values() if x.node not in run.absent)
+            text = self._stall(began_ns, f"in which a majority ({present}) had no faults")
+            run.fail("majority", f"{text}\n{_MAJORITY_HINT}")
+        return False
+
+    def _demand_progress(self) -> None:
+        healed_ns = self.heap.now
+        if not self._writes_within(LIVENESS_S):
+            self._run.fail("progress", self._stall(healed_ns, "after the last fault"))
+        # The judges want to see each kind of request succeed.
+        self.clients.scheduler.writes_min = sys.maxsize
+        self._reaches(lambda: self.clients.answers >= {"read_ok", "write_ok", "cas_ok"}, 10)
+
+    def _writes_within(self, seconds: int) -> bool:
+        scheduler, healed_ns = self.clients.scheduler, self.heap.now
 
         def has_written() -> bool:
             # Bursts find the leader at any rate, and leave a slow one time for its backlog.
@@ -101,19 +150,19 @@ class GuestWorld:
             scheduler.writes_min = sys.maxsize if is_burst else 0
             return scheduler.newest_write >= healed_ns / SECOND
 
-        if not self._reaches(has_written):
-            states = "".join(
-                f"; {self._name(one.node)} is {one.role} in term {one.term}"
-                for one in self.rules.latest.values()
-            )
-            waited_s = (self.heap.now - healed_ns) / SECOND
-            text = f"no write was acknowledged in the {waited_s:.3g} s after the last fault{states}"
-            if waited_s < LIVENESS_S:
-                text += "\nhint: The nodes were busy all the time. Look for messages that cause each other without end."
-            self._run.fail("progress", text)
-        # The judges want to see each kind of request succeed.
-        scheduler.writes_min = sys.maxsize
-        self._reaches(lambda: self.clients.answers >= {"read_ok", "write_ok", "cas_ok"}, 10)
+        return self._reaches(has_written, seconds)
+
+    def _stall(self, since_ns: int, when: str) -> str:
+        states = "".join(
+            f"; {self._name(one.node)} is {one.role} in term {one.term}"
+            for one in self.rules.latest.values()
+            if one.node not in self._run.absent
+        )
+        waited_s = (self.heap.now - since_ns) / SECOND
+        text = f"no write was acknowledged in the {waited_s:.3g} s {when}{states}"
+        if waited_s < LIVENESS_S:
+            text += "\nhint: The nodes were busy all the time. Look for messages that cause each other without end."
+        return text
 
     def _demand_catching_up(self) -> None:
         rules, mark = self.rules, self.rules.led_commit
@@ -132,7 +181,8 @@ class GuestWorld:
 
     def _prefer_leaders(self) -> None:
         if self._follows_leaders:
-            self.clients.prefer([self._name(node) for node in self._faults.leaders()])
+            leaders = (node for node in self._faults.leaders() if node not in self._run.absent)
+            self.clients.prefer([self._name(node) for node in leaders])
 
     def _see(self, claim: Claim) -> None:
         """Check a status, and release the faults that wait for it."""
@@ -173,7 +223,9 @@ def _judge(outcome: GuestOutcome, clients: Clients) -> None:
     outcome.operations = len(history.operations)
     outcome.acked, outcome.indefinite = history.count(Status.OK), history.count(Status.INFO)
     # Wrong replies explain a lack of progress better than the lack itself.
-    if outcome.unknown or (outcome.failure and outcome.failure.kind != "progress"):
+    if outcome.unknown or (
+        outcome.failure and outcome.failure.kind not in ("progress", "majority")
+    ):
         return
     judgement = judge_workload(history, clients.options, Budget(), final_s=evidence.final_s)
     findings = [*judgement.findings, *evidence.found]

@@ -24,6 +24,7 @@ from wal.faults.draws import Stream
 Deliver = Callable[[int, int, object], None]
 """Called with (source, target, frame)."""
 
+LOST = "the link loses messages"
 LATE_NS_MAX = 4 * SECOND
 """Several terms of a usual Raft. Most late frames take one or two election timeouts, and none is only a little
 late: then the news of a later term would always overtake a stale reply."""
@@ -86,6 +87,7 @@ class Network:
         """Deliver frames through `deliver`, at their time."""
         self.sent = 0
         self.dropped = 0
+        self.late = 0
         self.on_fault: Callable[[object, str], None] = lambda _frame, _why: None
         """Gets each frame that is dropped, with the reason, and each that is duplicated, with none."""
         self._heap = heap
@@ -141,7 +143,7 @@ class Network:
         bits = link.stream.bits()
         loss = self._profile.loss + link.loss
         if loss and (bits & 0x3FF) < loss * 1024 // 1000:
-            self._drop(frame, "the link loses messages")
+            self._drop(frame, LOST)
             return
         if link.corruption and link.stream.chance(link.corruption):
             self.on_fault(frame, "a bit was flipped")
@@ -228,6 +230,7 @@ class Network:
         if link.extra_delay:
             delay += (bits >> 26 & 0xFFFF) * link.extra_delay // 0xFFFF
         if link.late and link.stream.chance(link.late):
+            self.late += 1
             longest = LATE_NS_MAX // link.stream.pick((1, 2, 4, 4, 4, 6))
             delay += link.stream.between(longest // 2, longest)
         arrival = self._heap.now + delay

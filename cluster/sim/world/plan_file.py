@@ -23,8 +23,10 @@ from node.formats import NewerFormatError, check_format
 from wal.policy import fixed_changes, policy_of_text
 
 SCHEMA: Final = "raftdeck.schedule/1"
-GUEST_SCHEMA: Final = "raftdeck.guest-schedule/1"
+GUEST_SCHEMA: Final = "raftdeck.guest-schedule/2"
 """Of a `GuestPlan`. It names no program, so a file cannot start one."""
+_GUEST_SCHEMA_1: Final = "raftdeck.guest-schedule/1"
+"""It lacks some fields, whose defaults give the run that it always gave."""
 _Plan = TypeVar("_Plan")
 
 
@@ -109,11 +111,12 @@ def _check_policy_changes(plan: Plan) -> None:
 
 
 def _check_schema(schema: object, wanted: str) -> None:
-    if found := re.fullmatch(r"raftdeck\.(?:guest-)?schedule/([0-9]{1,9})", str(schema)):
+    if found := re.fullmatch(r"raftdeck\.(guest-)?schedule/([0-9]{1,9})", str(schema)):
         try:
-            check_format("schema", int(found[1]), 1)
+            check_format("schema", int(found[2]), 2 if found[1] else 1)
         except NewerFormatError as error:
             raise ScheduleError(str(error)) from None
+    schema = GUEST_SCHEMA if schema == _GUEST_SCHEMA_1 else schema
     if schema == wanted:
         return
     if schema == GUEST_SCHEMA:

@@ -155,6 +155,8 @@ def _run_guest(
         with pool_on(options["on"], jobs) as pool:
             work = partial(run_task, task, pool or jobs or _cores(), fail_fast=guest.fail_fast)
             total, _, _ = _campaign(lambda tell: (work(tell), {}), seeds, None, None, guest=guest)
+        if total.exercised.caveat and not total.failures:
+            total.warnings.append(total.exercised.caveat)
         for warning in total.warnings:
             note(f"warning: {warning}")
         return total
@@ -163,7 +165,10 @@ def _run_guest(
     if options["as_json"]:
         print_json(_document(total, first, kept) | {"coverage": None, "story": story})
     else:
-        summary = f"{total.verdict}: {_summary(total, first)}"  # its sums lack the failed seeds
+        idle = "" if total.failures else ",".join(total.exercised.idle)
+        verdict = f"{total.verdict} ({idle} had no effect)" if idle else total.verdict
+        summary = f"{verdict}: {_summary(total, first)}"  # its sums lack the failed seeds
+        summary = "\n  ".join([summary, *total.exercised.lines()])
         click.echo("\n".join([*story, summary.partition(";")[0] if total.failures else summary]))
         if total.undecided and not total.failures:
             click.echo(total.undecided_text)

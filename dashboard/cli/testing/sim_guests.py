@@ -30,7 +30,7 @@ _AS_IN_TEST: Final = "With --bin: see raftdeck test."
 _TRAFFIC: Final = (
     "rate", "concurrency", "topology", "consistency_models", "key_count", "max_txn_length", "max_writes_per_key",
 )  # fmt: skip
-_OF_PLAN: Final = ("workload", "nodes", "nemesis", *_TRAFFIC)
+_OF_PLAN: Final = ("workload", "nodes", "nemesis", "clock_drift", *_TRAFFIC)
 _OF_OWN_NODE: Final = {
     "profile": "choose the cluster with --workload, --nodes and --nemesis",
     "crash_points": "seeds have kills and power cuts anyway",
@@ -67,6 +67,7 @@ program_options: Final = all_of(
     _option("--workload", "-w", type=click.Choice(get_args(GuestKind)), metavar="NAME", help="With --bin: what the clients do. [lin-kv]"),
     _option("--nodes", "--node-count", "-n", type=click.IntRange(1, GUESTS_MAX), metavar="N", help="With --bin: the number of nodes. [3 to 5]"),
     _option("--nemesis", metavar="LIST", help="With --bin: only these faults, by commas: partition, kill, pause, delay, loss, duplicate, one-way, powercut; or none. [all that fit the workload]"),
+    _option("--clock-drift", type=int, metavar="PERCENT", help="With --bin: each node's clock runs up to so much too fast or too slow; at most 90. [0]"),
     _option("--rate", type=click.FloatRange(0, 1000, min_open=True), metavar="N", help=_AS_IN_TEST),
     *(_option(flag, help=_AS_IN_TEST) for flag in ("--concurrency", "--topology", "--consistency-models")),
     *(_option(flag, type=click.IntRange(1), metavar="N", help=_AS_IN_TEST) for flag in ("--key-count", "--max-txn-length", "--max-writes-per-key")),
@@ -110,6 +111,7 @@ def profile_of(options: Mapping[str, Any]) -> GuestProfile | None:
         options["nodes"],
         None if nemesis is None else _nemesis(nemesis),
         tuple(flags),
+        clock_drift=options["clock_drift"] or 0,
     )
     return replace(profile, command=adapted(profile.command, note))
 
@@ -158,6 +160,9 @@ def run_once(profile: GuestProfile, plan: GuestPlan) -> GuestOutcome:
 
     run = profile.run_fresh(plan)
     run = confirmed(profile, plan, run) if run.failure else run
+    idle = [name for name in profile.nemesis or () if name not in run.exercised.effects]
+    if idle and not run.failure:
+        run.warnings.append(f"--nemesis {','.join(idle)} had no effect in this seed")
     for warning in run.warnings:
         note(f"warning: {warning}")
     return run

@@ -1,0 +1,85 @@
+"""Counts what the runs of a user's program have exercised, so that a pass says how much it is worth."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import Final
+
+from cluster.chaos.kinds import OF_LINKS
+
+_NAMES_MAX: Final = 40
+"""Further types count as "other", because a program may put anything into the type of a message."""
+
+
+@dataclass(slots=True)
+class Exercised:
+    """The counts of one run, or the sums of many."""
+
+    messages: dict[str, int] = field(default_factory=dict)
+    """The messages that a node has received from another node, by type."""
+    sent: int = 0
+    """All messages to other nodes, also the lost ones."""
+    wal: dict[str, int] = field(default_factory=dict)
+    """The requests to `wal`, by type."""
+    effects: dict[str, int] = field(default_factory=dict)
+    """How many messages or nodes each nemesis has hit. It has an entry of 0 only if the user asked for it."""
+    restarts: int = 0
+    interrupted: int = 0
+    """Crashes directly after an operation of `wal`."""
+    truncations: int = 0
+    """How often a status has shown a shorter log than the one before it."""
+    majorities: int = 0
+    """Runs in which a bare majority has acknowledged a write."""
+
+    def merge(self, other: Exercised) -> None:
+        """Add the counts of other runs."""
+        for table in ("messages", "wal", "effects"):
+            for name, amount in getattr(other, table).items():
+                count(getattr(self, table), name, amount)
+        for name in ("sent", "restarts", "interrupted", "truncations", "majorities"):
+            setattr(self, name, getattr(self, name) + getattr(other, name))
+
+    @property
+    def idle(self) -> list[str]:
+        """The faults that the user asked for, and that had no effect."""
+        return [name for name, amount in self.effects.items() if not amount]
+
+    @property
+    def is_incomplete(self) -> bool:
+        """Whether an idle fault leaves the verdict open. As on real time, unused links need no faults."""
+        return any(self.sent or name not in OF_LINKS for name in self.idle)
+
+    @property
+    def caveat(self) -> str:
+        """Which faults had no effect, and why; empty if all had one."""
+        if not self.idle:
+            return ""
+        text = f"--nemesis {','.join(self.idle)} had no effect"
+        if not self.is_incomplete:
+            return f"{text}, because the nodes sent each other no messages"
+        text += "; each seed uses only some faults, so try more seeds"
+        return text + " (forwarded requests are never duplicated)" * ("duplicate" in self.idle)
+
+    def lines(self) -> list[str]:
+        """Return the counts for a person."""
+        return [
+            f"messages:   {_listed(self.messages)}",
+            f"wal:        {_listed(self.wal)}",
+            f"fault hits: {_listed(self.effects)}",
+            (
+                f"recovery:   restarts {self.restarts:,}, crashes at a wal operation {self.interrupted:,},"
+                f" log truncations {self.truncations:,}, bare majorities {self.majorities:,}"
+            ),
+        ]
+
+
+def count(table: dict[str, int], name: str, amount: int = 1) -> None:
+    """Add to one of the tables of `Exercised`."""
+    if name not in table and len(table) >= _NAMES_MAX:
+        name = "other"
+    table[name] = table.get(name, 0) + amount
+
+
+def _listed(table: dict[str, int]) -> str:
+    names = sorted(table, key=lambda name: (-table[name], name))
+    return ", ".join(f"{name} {table[name]:,}" for name in names) or "none"

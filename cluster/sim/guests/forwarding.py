@@ -1,0 +1,66 @@
+"""Tells forwarded requests from a protocol's own messages, so that only the latter are duplicated.
+
+A client's request arrives at most once, and a correct program may rely on that when it forwards one. The
+simulator cannot read every encoding, so it also looks at the circumstances in which a node sends a message.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+
+from cluster.sim.guests.context import Run
+from cluster.sim.guests.outcome import Sent
+from cluster.sim.guests.plan import SETS
+from node.guest.wire import is_client
+
+
+class Forwarding:
+    """Follows the requests of one run. See `GuestPlan.duplicates` for the three rules."""
+
+    def __init__(self, run: Run, requests: set[str]) -> None:
+        """The caller adds the types of the clients' requests to `requests`."""
+        self._run, self._requests = run, requests
+        self._unanswered: defaultdict[str, set[tuple[str, int]]] = defaultdict(set)
+        """By node, the client and the number of each request that it may still forward."""
+        self._own_types: set[str] = set()
+        """Types that a node has sent while it had nothing to forward."""
+        self._suspects: set[int] = set()
+        """The ids of the messages that a request has directly caused."""
+
+    def asked(self, node: str, client: str, number: int) -> None:
+        """Note a client's request."""
+        self._unanswered[node].add((client, number))
+
+    def answered(self, client: str, number: int) -> None:
+        """Note the reply to a request, from any node."""
+        for requests in self._unanswered.values():
+            requests.discard((client, number))
+
+    def see(self, sent: Sent, cause: Sent | None) -> None:
+        """Note a message between nodes, and the message that its sender was handling."""
+        if self._leads(sent.sender):
+            return
+        if cause and (
+            is_client(cause.src) or (cause.id in self._suspects and cause.kind == sent.kind)
+        ):
+            self._suspects.add(sent.id)
+        elif not self._unanswered[self._run.name_of(sent.sender)]:
+            self._own_types.add(sent.kind)
+
+    def may_duplicate(self, source: int, sent: Sent) -> bool:
+        """Tell whether a correct program must tolerate a copy of this message."""
+        rule, workload = self._run.plan.duplicates, self._run.plan.traffic.kind
+        if sent.kind in self._requests:
+            return workload in SETS and rule != "without-key"
+        if workload != "lin-kv" or self._leads(source):
+            return True
+        body = sent.body.lower()
+        if rule == "without-key":
+            return b'"key"' not in body
+        if any(f'"{kind}"'.encode() in body for kind in self._requests):
+            return False
+        return rule == "opaque" or (sent.kind in self._own_types and sent.id not in self._suspects)
+
+    def _leads(self, node: int) -> bool:
+        claim = self._run.rules.latest.get(node)
+        return claim is not None and claim.role == "leader"
