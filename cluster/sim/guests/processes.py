@@ -23,8 +23,9 @@ from pathlib import Path
 from typing import Annotated, Final, Self
 
 import msgspec
+import psutil
 
-from cluster.sim.guests.adapters.runtimes import REFUSAL, AdaptedCommand
+from cluster.sim.guests.adapters.runtimes import ADAPTERS, REFUSAL, AdaptedCommand
 from cluster.supervisor.children.processes import INIT_TIMEOUT_S, guest_command
 from cluster.system.exits import UsageError
 from cluster.system.text import printable
@@ -50,6 +51,8 @@ _STDERR_BYTES: Final = 16 << 10
 _OUTPUT_BYTES_MAX: Final = 256 << 20
 """Of one step: the longest line to each of 25 nodes."""
 _LOOK_MS: Final = 50
+_BUSY_SHARE: Final = 0.3
+"""Of the timeout. A step under an adapter that uses so much CPU time counts as an endless loop."""
 _ADAPTED_HANG: Final = (
     "look for an endless loop, a busy loop or a blocking call into native code;"
     " virtual time passes only while the program sleeps or waits for stdin"
@@ -95,6 +98,8 @@ class Process:
         self.stderr = b""
         """The end of what it wrote there, since the caller last emptied this."""
         self._command, self._reader, self._guard = command, LineReader(), GroupGuard()
+        self._adapter = ADAPTERS[command.adapter] if isinstance(command, AdaptedCommand) else None
+        self._cpu_s = math.inf
         self._is_open = True
         self._unsent = b""
         self._waited_s = self._looked_s = 0.0
@@ -119,7 +124,7 @@ class Process:
 
     def step(self, line: bytes) -> tuple[list[tuple[Envelope, Head]], Done]:
         """Give it a line, and return what it sends. Raises `MistakeError` and `NotOptedInError`."""
-        self.is_busy, self._waited_s = True, 0.0
+        self.is_busy, self._waited_s, self._cpu_s = True, 0.0, math.inf
         self.output.clear()
         self._write(line)
         messages: list[tuple[Envelope, Head]] = []
@@ -182,7 +187,8 @@ class Process:
                 " it may have wake (a time in ms, or null) and reset (true or false)",
             ) from None
         self.is_busy, self.has_stepped = False, True
-        self.can_reset |= done.reset
+        # An adapter withdraws its offer to get a new process.
+        self.can_reset = done.reset or (self.can_reset and self._adapter is None)
         return done
 
     def _refusal(self) -> RefusedError | None:
@@ -194,6 +200,19 @@ class Process:
             f"{shlex.join(self._command.arguments)} does not run on virtual time: {text}\n"
             "`raftdeck test` runs it on real time."
         )
+
+    def _spins(self) -> bool:
+        """The first step of WASI does not count, because it compiles the program."""
+        adapter, is_long = self._adapter, self._waited_s > 4 * _LOOK_MS / 1000
+        if not (is_long and adapter and (self.has_stepped or adapter.is_optional)):
+            return False
+        try:
+            first = psutil.Process(self._child.pid)
+            used_s = sum(sum(one.cpu_times()[:2]) for one in (first, *first.children()))
+        except psutil.Error:
+            return False
+        self._cpu_s = min(self._cpu_s, used_s)
+        return used_s - self._cpu_s > _BUSY_SHARE * self._command.init_timeout_s
 
     def _check(self, messages: int) -> None:
         """Raise if the step cannot end. Time in which the simulator itself stood still does not count."""
@@ -209,11 +228,10 @@ class Process:
         if not messages:
             self._silent_s = self._waited_s
         limit_s = min(self._command.init_timeout_s, self._silent_s + self._opt_in_s)
-        if self._waited_s < limit_s and not is_endless:
+        if self._waited_s < limit_s and not is_endless and not self._spins():
             return
-        if isinstance(self._command, AdaptedCommand) and not (is_endless or is_cut_off):
-            text = f"was busy with one step for {limit_s:g} s of real time; {_ADAPTED_HANG}"
-            raise MistakeError("silent", text)
+        if self._adapter and not (is_endless or is_cut_off):
+            raise MistakeError("silent", f"was busy with one step for seconds; {_ADAPTED_HANG}")
         if messages and not self.has_stepped and not is_cut_off:
             raise NotOptedInError(
                 f"{shlex.join(self._command.arguments)} does not run on virtual time: it sent no done"

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import re
+import sysconfig
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from pathlib import Path
@@ -47,11 +48,12 @@ class AdaptedCommand(Command, frozen=True):
 
 def _split_at_interpreter(arguments: Words, name: str) -> tuple[Words, Words] | None:
     """Split a command line after an interpreter whose file name matches. It may be in the #! line, or follow env."""
-    for words in (arguments, (*_shebang(arguments[0]), *arguments)):
+    for words in ((*_shebang(arguments[0]), *arguments), arguments):
         at = 0
         if os.path.basename(words[0]) == "env":
             at = next((n for n, x in enumerate(words) if n and not re.match(r"-|\w+=", x)), 0)
-        if re.fullmatch(name, os.path.basename(words[at])):
+        # Without a script after it, `node` is more likely the user's own binary.
+        if re.fullmatch(name, os.path.basename(words[at])) and words[at + 1 :]:
             return words[: at + 1], words[at + 1 :]
     return None
 
@@ -66,7 +68,28 @@ def _shebang(path: str) -> list[str]:
     return re.findall(r"[^ \t\n]+", os.fsdecode(line[2:])) if line.startswith(b"#!") else []
 
 
+def _python(arguments: Words) -> Words | None:
+    if (parts := _split_at_interpreter(arguments, r"python(3[.0-9]*t?)?")) is None:
+        return None
+    interpreter, rest = parts
+    at = 0
+    while at < len(rest) and re.fullmatch(r"-[bBdEIOPqRsSuv]*([WX].*)?", rest[at]):
+        at += 2 if rest[at].endswith(("W", "X")) else 1
+    if at >= len(rest) or (rest[at].startswith("-") and rest[at] != "-m"):
+        return None
+    adapter = str(_HERE / "python.py"), sysconfig.get_path("platlib")
+    return *interpreter, *rest[:at], *adapter, *rest[at:]
+
+
+def _nodejs(arguments: Words) -> Words | None:
+    if (parts := _split_at_interpreter(arguments, r"node(js)?-?[0-9]*")) is None:
+        return None
+    return *parts[0], "--require", str(_HERE / "nodejs.cjs"), *parts[1]
+
+
 ADAPTERS: Final[dict[str, Adapter]] = {
+    "Python": Adapter(_python),
+    "Node.js": Adapter(_nodejs),
     "WASI": Adapter(wasm_command, is_optional=False, warnings=wasm_warnings),
 }
 """By the name of the runtime."""

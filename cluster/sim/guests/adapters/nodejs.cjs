@@ -1,0 +1,495 @@
+// Runs an unchanged Node.js program on virtual time: `node --require nodejs.cjs SCRIPT`.
+//
+// Timers, clocks, randomness and stdin are replaced, so nothing keeps the event loop alive. Node.js
+// then emits `beforeExit` exactly when the program waits, and that ends a step.
+//
+// A new process or worker for each life would cost more than the rest of a seed. So a reset restores
+// the global objects, and loads all modules again. Where that cannot work, no reset is offered.
+"use strict";
+
+const crypto = require("node:crypto");
+const fs = require("node:fs");
+const Module = require("node:module");
+const { Readable, Writable } = require("node:stream");
+const timers = require("node:timers");
+const timerPromises = require("node:timers/promises");
+const util = require("node:util");
+const workers = require("node:worker_threads");
+
+const EPOCH_MS = 1.7e12;
+const POLLS_MAX = 200_000; // in one step; a busy loop needs about a second for them
+const LIVES_MAX = 200; // of one process, because Node.js never frees an ES module
+const DELAY_MAX = 2 ** 31 - 1;
+const CHUNK_BYTES = 64 << 10;
+
+const { readSync, writeSync } = fs;
+const { setImmediate } = timers;
+const { exit } = process;
+const chunk = Buffer.alloc(CHUNK_BYTES);
+const lives = new Int32Array(new SharedArrayBuffer(4)); // the thread of the module hooks reads it
+let life;
+let canReset = Boolean(Module.register);
+
+function refuse(why) {
+  const calls = new Error().stack.split("\n").slice(1);
+  const own = calls.filter((call) => !call.includes(__filename) && !call.includes("node:"));
+  writeAll(2, `\nraftdeck cannot simulate this: ${why}\n${own.slice(0, 3).join("\n")}`);
+  process.removeAllListeners("exit");
+  exit(1);
+}
+
+function refuseEscapes() {
+  const forbid = (owner, names, why) => {
+    for (const name of names) {
+      owner[name] = function () {
+        refuse(why);
+      };
+    }
+  };
+  const socket = "it uses a socket; send all messages through stdin and stdout";
+  forbid(require("node:net").Socket.prototype, ["connect"], socket);
+  forbid(require("node:net").Server.prototype, ["listen"], socket);
+  forbid(require("node:dgram"), ["createSocket"], socket);
+  forbid(globalThis, ["fetch"], socket);
+  forbid(
+    require("node:child_process"),
+    ["spawn", "spawnSync", "exec", "execSync", "execFile", "execFileSync", "fork"],
+    "it starts another process; do that work in the node's own process",
+  );
+  forbid(workers, ["Worker"], "it starts a worker thread; do that work in the main thread");
+  const { wait } = Atomics; // Node.js itself calls it, without a timeout
+  Atomics.wait = (array, index, value, timeout) =>
+    timeout
+      ? refuse("it sleeps with Atomics.wait; use setTimeout")
+      : wait(array, index, value, timeout);
+}
+
+// ---- The exchange with the simulator ----
+
+function writeAll(fd, text) {
+  const bytes = Buffer.from(text);
+  for (let at = 0; at < bytes.length;) at += writeSync(fd, bytes, at);
+}
+
+/** The simulator sends nothing more before `done`, so a line ends where a read does. */
+function readLine() {
+  const parts = [];
+  for (;;) {
+    const size = readSync(0, chunk, 0, CHUNK_BYTES, null);
+    if (size === 0) exit(0);
+    const isLast = chunk[size - 1] === 10;
+    if (isLast && parts.length === 0) return chunk.toString("utf8", 0, size);
+    parts.push(Buffer.from(chunk.subarray(0, size)));
+    if (isLast) return Buffer.concat(parts).toString();
+  }
+}
+
+/** Write the program's complete lines, and then `last`. */
+function flush(last = "") {
+  const end = life.output.lastIndexOf("\n") + 1;
+  writeAll(1, life.output.slice(0, end) + last);
+  life.output = life.output.slice(end);
+}
+
+/** End this step, and wait for the next. Return its message if that is a new `init`. */
+function nextStep(wake) {
+  const body = `{"type":"done","wake":${wake},"reset":${canReset}}`;
+  flush(`{"src":"${life.name}","dest":"raftdeck","body":${body}}\n`);
+  const line = readLine();
+  if (line.includes('"node_ids"')) {
+    const message = JSON.parse(line);
+    if (message.body.type === "init" && "seed" in message.body) return message;
+  }
+  const end = line.lastIndexOf(',"now":');
+  life.now = Number(line.slice(end + ',"now":'.length, -2));
+  life.polls = 0;
+  life.steps += 1;
+  if (!line.startsWith('{"src":"raftdeck"')) life.input = Buffer.from(`${line.slice(0, end)}}\n`);
+  return null;
+}
+
+/** Give the waiting program its next event. */
+function advance() {
+  const isDue = () => life.timers[0]?.due <= life.now;
+  while (!life.input && !isDue()) {
+    if (life.steps === 0 && lives[0] === 1) canReset &&= isRestorable();
+    const init = nextStep(life.timers[0]?.due ?? null);
+    if (init) return reset(init);
+  }
+  if (isDue()) return life.timers[0].fire();
+  const { input } = life;
+  life.input = null;
+  life.stdin.push(input);
+}
+
+/** A program that blocks in a read runs no timers, and its stack cannot be reset. */
+function readStdinSync(buffer, ...rest) {
+  const options = typeof rest[0] === "object" ? rest[0] : { offset: rest[0], length: rest[1] };
+  const { offset = 0, length = buffer.length - offset } = options ?? {};
+  canReset = false;
+  life.input ??= life.stdin.read();
+  while (!life.input) nextStep(null);
+  const size = life.input.copy(buffer, offset, 0, length);
+  life.input = size < life.input.length ? life.input.subarray(size) : null;
+  return size;
+}
+
+function replaceStreams() {
+  const collect = (text) => {
+    life.output += text;
+    if (life.output.length > CHUNK_BYTES) flush();
+  };
+  const writable = (fd, take) => {
+    const write = (text, _encoding, done) => {
+      take(text);
+      done();
+    };
+    return Object.assign(new Writable({ write, decodeStrings: false }), { fd });
+  };
+  const stdout = writable(1, collect);
+  const stderr = writable(2, (text) => writeAll(2, text));
+  Object.defineProperties(process, {
+    stdin: { get: () => life.stdin },
+    stdout: { get: () => stdout },
+    stderr: { get: () => stderr },
+  });
+  const { createReadStream, openSync, read } = fs;
+  fs.createReadStream = (path, options) => {
+    if (path !== "/dev/stdin" && options?.fd !== 0) return createReadStream(path, options);
+    const encoding = typeof options === "string" ? options : options?.encoding;
+    return encoding ? life.stdin.setEncoding(encoding) : life.stdin;
+  };
+  fs.openSync = (path, ...rest) => (path === "/dev/stdin" ? 0 : openSync(path, ...rest));
+  fs.readSync = (fd, ...rest) => (fd === 0 ? readStdinSync(...rest) : readSync(fd, ...rest));
+  fs.read = new Proxy(read, {
+    apply: (_read, _this, args) =>
+      args[0] === 0 ? refuse("it reads stdin with fs.read; use process.stdin") : read(...args),
+  });
+}
+
+// ---- Time ----
+
+function countPoll() {
+  if (++life.polls > POLLS_MAX) {
+    refuse("it polls in a busy loop, in which no virtual time passes; wait with setTimeout");
+  }
+}
+
+/** Return the time in ms. A reading takes 1 µs, because programs use timestamps as unique ids. */
+function readClock() {
+  countPoll();
+  life.micros = Math.min(Math.max(life.micros + 1, life.now * 1000), (life.now + 2) * 1000);
+  return life.micros / 1000;
+}
+
+class Timeout {
+  #call;
+  #delay;
+  #repeats;
+  #id = ++life.timerIds;
+  #hasRef = true;
+
+  constructor(callback, delay, args, { repeats }) {
+    if (typeof callback !== "function") throw new TypeError("The callback must be a function");
+    this.#call = () => callback.apply(this, args);
+    this.#delay = delay >= 1 && delay <= DELAY_MAX ? Math.trunc(delay) : 1;
+    this.#repeats = repeats;
+    this.refresh();
+  }
+
+  refresh() {
+    if (!this.#call) return this;
+    this.#remove();
+    this.due = life.now + this.#delay;
+    life.timers.splice(life.timers.findLastIndex(({ due }) => due <= this.due) + 1, 0, this);
+    return this;
+  }
+
+  fire() {
+    if (this.#repeats) this.refresh();
+    else this.#remove();
+    this.#call();
+  }
+
+  close() {
+    this.#remove();
+    this.#call = null;
+    return this;
+  }
+
+  ref() {
+    this.#hasRef = true;
+    return this;
+  }
+
+  unref() {
+    this.#hasRef = false;
+    return this;
+  }
+
+  hasRef() {
+    return this.#hasRef;
+  }
+
+  [Symbol.toPrimitive]() {
+    return this.#id;
+  }
+
+  #remove() {
+    const at = life.timers.indexOf(this);
+    if (at >= 0) life.timers.splice(at, 1);
+  }
+}
+
+function clearTimer(timer) {
+  if (timer instanceof Timeout) timer.close();
+  else if (timer) life.timers.find((one) => Number(one) === Number(timer))?.close();
+}
+
+function sleep(delay, value, { signal } = {}) {
+  return new Promise((resolve, reject) => {
+    const finish = () => {
+      timer.close();
+      signal?.removeEventListener("abort", finish);
+      if (!signal?.aborted) return resolve(value);
+      const error = new Error("The operation was aborted", { cause: signal.reason });
+      reject(Object.assign(error, { name: "AbortError", code: "ABORT_ERR" }));
+    };
+    const timer = new Timeout(finish, delay, [], { repeats: false });
+    if (signal?.aborted) finish();
+    else signal?.addEventListener("abort", finish);
+  });
+}
+
+async function* sleepRepeatedly(delay = 1, value, options) {
+  for (let due = life.now + delay; ; due = Math.max(due + delay, life.now)) {
+    yield await sleep(due - life.now, value, options);
+  }
+}
+
+function replaceTimers() {
+  const functions = {
+    setTimeout: (call, delay, ...args) => new Timeout(call, delay, args, { repeats: false }),
+    setInterval: (call, delay, ...args) => new Timeout(call, delay, args, { repeats: true }),
+    clearTimeout: clearTimer,
+    clearInterval: clearTimer,
+    setImmediate(...args) {
+      countPoll();
+      return setImmediate(...args);
+    },
+  };
+  functions.setTimeout[util.promisify.custom] = sleep;
+  functions.setImmediate[util.promisify.custom] = timerPromises.setImmediate;
+  Object.assign(globalThis, functions);
+  Object.assign(timers, functions);
+  Object.assign(timerPromises, { setTimeout: sleep, setInterval: sleepRepeatedly });
+  timerPromises.scheduler.wait = (delay, options) => sleep(delay, undefined, options);
+  AbortSignal.timeout = (delay) => {
+    const controller = new AbortController();
+    const reason = new DOMException("The operation was aborted due to timeout", "TimeoutError");
+    functions.setTimeout(() => controller.abort(reason), delay);
+    return controller.signal;
+  };
+}
+
+function replaceClocks() {
+  const now = () => EPOCH_MS + Math.floor(readClock());
+  Date.now = now;
+  globalThis.Date = Date.prototype.constructor = new Proxy(Date, {
+    apply: (RealDate) => new RealDate(now()).toString(),
+    construct: (RealDate, args, target) =>
+      Reflect.construct(RealDate, args.length ? args : [now()], target),
+  });
+  performance.now = () => readClock() - life.start;
+  Object.defineProperty(performance, "timeOrigin", { get: () => EPOCH_MS + life.start });
+  process.uptime = () => performance.now() / 1000;
+  process.hrtime = ([seconds, nanos] = [0, 0]) => {
+    const elapsed = Math.round(readClock() * 1e6) - seconds * 1e9 - nanos;
+    return [Math.floor(elapsed / 1e9), elapsed % 1e9];
+  };
+  process.hrtime.bigint = () => BigInt(Math.round(readClock() * 1e6));
+}
+
+// ---- Randomness ----
+
+/** Return the next bytes of a key stream. Unlike a small generator, it never repeats a UUID. */
+function randomBytes(size) {
+  if (life.entropy.length < size) life.entropy = life.cipher.update(Buffer.alloc(size + 1024));
+  const bytes = life.entropy.subarray(0, size);
+  life.entropy = life.entropy.subarray(size);
+  return bytes;
+}
+
+function replaceRandomness() {
+  const random = () => randomBytes(6).readUIntLE(0, 6) / 2 ** 48;
+  const between = (min, max) =>
+    max === undefined ? between(0, min) : min + Math.floor(random() * (max - min));
+  const fill = (target, offset = 0, size) => {
+    const unit = target.BYTES_PER_ELEMENT ?? 1;
+    const all = Buffer.from(target.buffer ?? target, target.byteOffset, target.byteLength);
+    randomBytes(size === undefined ? all.length : size * unit).copy(all, offset * unit);
+    return target;
+  };
+  const randomUUID = () => {
+    const bytes = randomBytes(16);
+    bytes[6] = 0x40 | (bytes[6] & 0x0f);
+    bytes[8] = 0x80 | (bytes[8] & 0x3f);
+    return bytes.toString("hex").replace(/(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
+  };
+  const withCallback =
+    (draw) =>
+    (...args) =>
+      typeof args.at(-1) === "function"
+        ? process.nextTick(args.pop(), null, draw(...args))
+        : draw(...args);
+  Math.random = random;
+  Object.assign(crypto.webcrypto, { randomUUID, getRandomValues: fill });
+  Object.assign(crypto, {
+    randomUUID,
+    randomBytes: withCallback((size) => fill(Buffer.alloc(size))),
+    randomInt: withCallback(between),
+    randomFill: withCallback(fill),
+    randomFillSync: fill,
+  });
+  const { pid, kill } = process;
+  Object.defineProperty(process, "pid", { get: () => life.pid });
+  process.kill = (target, signal) => kill(target === life.pid ? pid : target, signal);
+}
+
+// ---- Lives ----
+
+const savedProperties = new Map();
+const savedListeners = new Map();
+const directory = process.cwd();
+
+/** Save the global objects, the usual built-in modules, and their prototypes. */
+function saveGlobals() {
+  const globals = Object.values(Object.getOwnPropertyDescriptors(globalThis));
+  const modules = [fs, util, crypto, timers, require("node:events"), require("node:readline")];
+  const emitters = [process, process.stdout, process.stderr];
+  const roots = [process.env, process.argv, ...emitters, ...modules];
+  for (const root of [...roots, ...globals.map(({ value }) => value)]) {
+    for (const owner of [root, root?.prototype].filter((one) => Object(one) === one)) {
+      const describe = (key) => [key, Object.getOwnPropertyDescriptor(owner, key)];
+      savedProperties.set(owner, new Map(Reflect.ownKeys(owner).map(describe)));
+    }
+  }
+  for (const emitter of emitters) {
+    savedListeners.set(emitter, new Set(emitter.eventNames().flatMap((x) => emitter.listeners(x))));
+  }
+}
+
+function hasRequiredEsModule() {
+  const isEsModule = ({ exports }) => util.types.isModuleNamespaceObject(exports);
+  return Object.values(require.cache).some(isEsModule);
+}
+
+function isRestorable() {
+  const canDelete = (owner, key) => Object.getOwnPropertyDescriptor(owner, key).configurable;
+  const canRestore = ([owner, saved]) =>
+    Reflect.ownKeys(owner).every((key) => saved.has(key) || canDelete(owner, key));
+  return [...savedProperties].every(canRestore) && !hasRequiredEsModule();
+}
+
+function restoreGlobals() {
+  for (const [emitter, saved] of savedListeners) {
+    for (const event of emitter.eventNames()) {
+      for (const one of emitter.listeners(event)) if (!saved.has(one)) emitter.off(event, one);
+    }
+  }
+  for (const [owner, saved] of savedProperties) {
+    for (const key of Reflect.ownKeys(owner)) {
+      if (!saved.has(key)) Reflect.deleteProperty(owner, key);
+    }
+    saved.forEach((before, key) => {
+      const after = Object.getOwnPropertyDescriptor(owner, key);
+      if (!Object.is(after?.value, before.value) || after?.get !== before.get) {
+        Reflect.defineProperty(owner, key, before);
+      }
+    });
+  }
+  process.chdir(directory);
+}
+
+// An ES module runs once for each URL, so each life gets its own URLs. The module still sees the
+// plain one, because programs compare it with process.argv[1].
+const MODULE_HOOKS = String.raw`
+  let lives;
+  export function initialize(shared) {
+    lives = shared;
+  }
+  export async function resolve(specifier, context, next) {
+    const found = await next(specifier, context);
+    if (!found.url.startsWith("file:")) return found;
+    return { ...found, url: found.url.split("#")[0] + "#" + lives[0] };
+  }
+  const sources = new Map();
+  export async function load(url, context, next) {
+    const [plain] = url.split("#");
+    if (!sources.has(plain)) {
+      const found = await next(url, context);
+      if (!found.format.startsWith("module")) return found;
+      const text = Buffer.from(found.source).toString().replace(/^#!/, "//");
+      const source = "import.meta.url = " + JSON.stringify(plain) + ";" + text;
+      sources.set(plain, { format: found.format, source, shortCircuit: true });
+    }
+    return sources.get(plain);
+  }`;
+
+function beginLife({ now, body: { seed, ...body }, ...envelope }) {
+  const key = crypto.createHash("sha256").update(String(seed)).digest();
+  const stdin = new Readable({ read() {} });
+  life = {
+    name: envelope.dest,
+    pid: 2 ** 23 + (seed >> 1), // above every real process id
+    start: now,
+    now,
+    micros: 0,
+    polls: 0,
+    steps: 0,
+    timers: [], // in the order in which they fire
+    timerIds: 0,
+    cipher: crypto.createCipheriv("aes-256-ctr", key, Buffer.alloc(16)),
+    entropy: Buffer.alloc(0),
+    stdin: Object.assign(stdin, { fd: 0, ref: () => stdin, unref: () => stdin }),
+    input: Buffer.from(`${JSON.stringify({ ...envelope, body })}\n`),
+    output: "",
+  };
+  lives[0] += 1;
+  canReset &&= lives[0] < LIVES_MAX;
+  Module.syncBuiltinESMExports();
+}
+
+function reset(init) {
+  if (hasRequiredEsModule()) {
+    refuse("it loads an ES module with require() after init; load it at the start, or import it");
+  }
+  restoreGlobals();
+  for (const path of Object.keys(require.cache)) delete require.cache[path];
+  if (lives[0] === 1) {
+    Module.register(`data:text/javascript,${encodeURIComponent(MODULE_HOOKS)}`, { data: lives });
+  }
+  beginLife(init);
+  Module.runMain();
+}
+
+function main() {
+  process.env.UV_THREADPOOL_SIZE = "1"; // file operations then finish in the order of their calls
+  canReset &&= !process.execArgv
+    .slice(2)
+    .some((x) => /^(-r|--require|--import|--.*loader)/.test(x));
+  replaceStreams();
+  replaceTimers();
+  replaceClocks();
+  replaceRandomness();
+  refuseEscapes();
+  process.on("beforeExit", () => setImmediate(advance));
+  process.on("newListener", (event, listener) => {
+    // On real time, the open stdin prevents this event.
+    if (event === "beforeExit") process.nextTick(() => process.off(event, listener));
+  });
+  beginLife(JSON.parse(readLine()));
+  saveGlobals();
+}
+
+if (workers.isMainThread) main();

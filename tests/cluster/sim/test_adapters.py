@@ -1,0 +1,195 @@
+"""Ordinary Python and JavaScript programs run unchanged on virtual time, or are told why they cannot."""
+
+from __future__ import annotations
+
+import re
+import shutil
+import sys
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from msgspec.structs import asdict
+
+from cluster.chaos.scenario import Traffic
+from cluster.sim.guests.adapters.runtimes import ADAPTERS, AdaptedCommand
+from cluster.sim.guests.choice import adapted
+from cluster.sim.guests.plan import GuestPlan
+from cluster.sim.guests.processes import Processes, RefusedError, command_for
+from cluster.sim.guests.world import run_guest
+from cluster.system.exits import Exit
+from tests.support.commands import call_raftdeck
+from tests.support.paths import ROOT
+from wal.common.quantities import SECOND
+
+pytestmark = pytest.mark.process
+slow = pytest.mark.long("simulator")
+NODES = ROOT / "tests/cluster/guest/nodes"
+PROGRAMS = {
+    "ordinary/ids.py": "unique-ids",
+    "ordinary/streams.py": "broadcast",
+    "ordinary/threads.py": "g-set",
+    "ordinary/ids.cjs": "unique-ids",
+    "ordinary/counter.mjs": "g-counter",
+    "broadcast.js": "broadcast",
+}
+ECHO_JS = """
+require("readline").createInterface({ input: process.stdin }).on("line", (line) => {
+  const { src, dest, body } = JSON.parse(line);
+  const reply = { type: `${body.type}_ok`, in_reply_to: body.msg_id, echo: body.echo };
+  console.log(JSON.stringify({ src: dest, dest: src, body: reply }));
+});"""
+
+
+@pytest.fixture(autouse=True)
+def _in_own_directory(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+@pytest.fixture
+def without_gevent():
+    """Hide gevent from a program in this directory."""
+    Path("gevent.py").write_text("raise ImportError")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("PYTHONPATH", str(Path.cwd()))
+        yield
+
+
+def interpreter(path):
+    if str(path).endswith(".py"):
+        return sys.executable
+    return shutil.which("node") or pytest.skip("needs Node.js")
+
+
+def under_adapter(path, *arguments, timeout_s=60):
+    command = command_for([interpreter(path), path, *arguments], timeout_s)
+    name = "Python" if str(path).endswith(".py") else "Node.js"
+    return AdaptedCommand(**asdict(command), adapter=name)
+
+
+def short(workload, nodes=2):
+    return GuestPlan(1, nodes, Traffic(kind=workload, rate=20, concurrency=2, settle_s=2), SECOND)
+
+
+def run_source(name, source, **options):
+    Path(name).write_text(source)
+    with Processes(under_adapter(name, **options)) as processes:
+        return run_guest(short("echo", 1), processes)
+
+
+def assert_repeats(command, plan):
+    """Compare a run in new processes with one after another seed. Return the number of processes."""
+    with Processes(command) as processes:
+        first, other, again = (run_guest(replace(plan, seed=n), processes) for n in (1, 2, 1))
+    assert [(run.failure, run.unknown) for run in (first, other, again)] == [(None, "")] * 3
+    assert (again.digest, again.history) == (first.digest, first.history)
+    return processes.started
+
+
+@pytest.mark.parametrize(
+    "name", [pytest.param(x, marks=() if "streams" in x else slow) for x in PROGRAMS]
+)
+def test_an_ordinary_program_passes_and_repeats_its_history_after_a_reset(name):
+    assert assert_repeats(under_adapter(NODES / name), short(PROGRAMS[name])) == 2
+
+
+@pytest.mark.long("simulator")
+@pytest.mark.parametrize("name", PROGRAMS)
+def test_the_same_program_passes_on_real_time(name):
+    flags = "-w", PROGRAMS[name], "--nodes=2", "--time-limit=2", "--rate=20", "--settle=2"
+    answer = call_raftdeck("test", *flags, "--bin", interpreter(name), "--", str(NODES / name))
+    assert answer.returncode == 0, answer.stdout
+
+
+@slow
+def test_a_loop_around_select_gets_its_timeouts():
+    assert_repeats(under_adapter(NODES / "small.py", "g-set"), short("g-set"))
+
+
+@slow
+@pytest.mark.parametrize("has_gevent", [True, False])
+@pytest.mark.parametrize("way", ["reader", "executor", "pool", "to_thread"])
+def test_asyncio_can_read_stdin_in_each_usual_way(way, has_gevent, request):
+    if not has_gevent:
+        request.getfixturevalue("without_gevent")
+    assert_repeats(under_adapter(NODES / "ordinary/streams.py", way), short("broadcast", 1))
+
+
+@slow
+def test_a_global_that_cannot_be_removed_gives_each_life_a_new_process():
+    Path("x.js").write_text(f"Object.defineProperty(globalThis, 'x', {{ value: [] }});{ECHO_JS}")
+    assert assert_repeats(under_adapter("x.js"), short("echo", 1)) == 3
+
+
+@slow
+@pytest.mark.parametrize(
+    ("name", "source", "words"),
+    [
+        ("x.py", "import time\nwhile time.time(): pass", "busy loop"),
+        ("x.py", "import socket\nsocket.socket().bind(('127.0.0.1', 0))", "a socket"),
+        ("x.py", "import subprocess\nsubprocess.run('true')", "another process"),
+        ("x.py", "import threading\nthreading.Thread().start()", "need gevent"),
+        ("x.js", "\nwhile (Date.now());", "busy loop"),
+        ("x.js", "\nrequire('net').createServer().listen(0, '127.0.0.1');", "a socket"),
+        ("x.mjs", "import { execSync } from 'child_process';\nexecSync('true');", "process"),
+    ],
+)
+def test_what_cannot_be_simulated_is_refused_with_its_line(name, source, words, without_gevent):
+    with pytest.raises(RefusedError, match=rf'(?s){words}.*{name}(", line |:)2'):
+        run_source(name, source)
+
+
+@slow
+def test_an_endless_loop_is_a_hang_whose_advice_does_not_ask_for_done():
+    failure = run_source("x.js", "for (;;);", timeout_s=1).failure
+    assert failure.kind == "hang"
+    assert "busy loop" in failure.text
+    assert "done" not in failure.text
+
+
+@slow
+def test_a_crash_ends_with_the_programs_own_error():
+    source = "import asyncio\nasync def main(): 1 / 0\nasyncio.run(main())"
+    assert re.search(r"(?s)code 1.*division by zero$", run_source("x.py", source).failure.text)
+
+
+@pytest.mark.parametrize(
+    ("line", "expected"),
+    [
+        ("/v/python3.13 -u -X dev x.py -a", "/v/python3.13 -u -X dev @ x.py -a"),
+        ("/v/python -m package", "/v/python @ -m package"),
+        ("/v/node --no-warnings x.js", "/v/node @ --no-warnings x.js"),
+        ("#!/usr/bin/env -S A=1 python3 -u", "/usr/bin/env -S A=1 python3 -u @ node"),
+        ("#! /v/nodejs", "/v/nodejs @ node"),
+        ("#!/bin/sh", None),
+        ("#!/usr/bin/env python3\r", None),
+        ("/v/python3 -c pass", None),
+        ("/v/node", None),
+    ],
+)
+def test_the_adapter_goes_between_the_users_interpreter_and_script(line, expected):
+    Path("node").write_text(f"{line}\n")
+    words = ("node",) if line.startswith("#!") else tuple(line.split())
+    found = ADAPTERS["Python"].wrap(words) or ADAPTERS["Node.js"].wrap(words)
+    adapter = r"[^\0]*python\.py\0[^\0]*|--require\0[^\0]*"
+    assert (found and re.sub(adapter, "@", "\0".join(found)).replace("\0", " ")) == expected
+
+
+@pytest.mark.parametrize(
+    ("name", "is_adapted"),
+    [("virtual.py", False), ("missing.py", False), ("ordinary/ids.py", True)],
+)
+def test_only_a_program_that_needs_an_adapter_gets_one(name, is_adapted):
+    command, said = command_for([sys.executable, NODES / name, "echo"], 60), []
+    assert (adapted(command, said.append) is not command) == is_adapted
+    assert ["adapter for Python" in text for text in said] == [True] * is_adapted
+
+
+@slow
+def test_a_campaign_announces_the_adapter_and_finds_the_bug_of_an_unchanged_program():
+    program = "--bin", interpreter("x.js"), "--", str(NODES / "broadcast.js"), "wrong"
+    flags = "-w", "broadcast", "--nodes=2", "--nemesis=partition", "--rate=2", "--jobs=1"
+    answer = call_raftdeck("sim", "run", *flags, *program)
+    assert answer.returncode == Exit.FAILED
+    assert "adapter for Node.js" in answer.stderr
+    assert "raftdeck sim replay" in answer.stdout
