@@ -1,0 +1,98 @@
+"""The parts of `raftdeck run` that need no process: its options, its verdict on faults, and its transcript."""
+
+import io
+
+import pytest
+
+from cluster.chaos.command import transcript
+from cluster.chaos.command.judges import judge_faults
+from cluster.chaos.command.plan import Plan, completed, scenario_for
+from cluster.chaos.command.transcript import Transcript
+from cluster.chaos.evidence import CommandRecord, Evidence
+from cluster.chaos.scenario import Nemesis, Scenario
+from cluster.view.frames import FaultTruth
+from tests.support.commands import call_raftdeck
+
+
+@pytest.mark.parametrize(
+    ("line", "advice"),
+    [
+        ("--etcd", "name a command after --"),
+        ("-- true", "--etcd, --kafka or --server"),
+        ("--etcd -- no-such-program", "no-such-program: command not found"),
+        ("--etcd -- A=1 true", "sh -c 'A=1 true'"),
+        ("--etcd -- orders.txt", "make it executable"),
+        ("--etcd --scenario figure-8 true", "play it with: raftdeck test"),
+        ("--etcd -n 1 --nemesis partition true --help", "needs at least 2 nodes"),
+        ("--etcd --seconds 5 true", "use --time-limit"),
+        ("--etcd --nemesis-interval 5 true", "name them with --nemesis"),
+        ("--etcd --server-arg=-v true", "name it with --server"),
+    ],
+)
+def test_a_wrong_line_is_refused_before_anything_is_made(home, monkeypatch, line, advice):
+    monkeypatch.chdir(home)
+    (home / "orders.txt").touch()
+    done = call_raftdeck("run", *line.split())
+    assert done.returncode == 2
+    assert advice in done.stderr
+    assert [path.name for path in home.iterdir()] == ["orders.txt"]
+
+
+@pytest.mark.parametrize(
+    ("settings", "seconds"),
+    [
+        ({"kafka": True}, 8),
+        ({"etcd": True, "realistic": True}, 16),
+        ({"kafka": True, "realistic": True}, 40),
+        ({"kafka": True, "realistic": True, "failover_ms": 500}, 8),
+    ],
+)
+def test_a_built_in_scenario_is_stretched_for_slow_failovers(settings, seconds):
+    scenario = scenario_for(["true"], "one-way-leader")
+    plan = Plan(command=["true"], limit_s=1, scenario=scenario, settings=settings)
+    assert completed(plan, None, {}).scenario.seconds == seconds
+
+
+def fault(number, began_s, strikes):
+    return FaultTruth(number, "kill", (1,), "node kill n1", 1000 * began_s, None, None, strikes, "")
+
+
+@pytest.mark.parametrize(
+    ("nemesis", "faults", "verdict"),
+    [
+        pytest.param((), [], "pass", id="none wanted"),
+        pytest.param((), [fault(9, 2, 1)], "pass", id="own"),
+        pytest.param((), [fault(8, 2, 1), fault(9, 3, 0)], "unknown", id="own without effect"),
+        pytest.param(("kill",), [], "unknown", id="ended too early"),
+        pytest.param(("kill",), [fault(1, 6, 1)], "unknown", id="struck after the end"),
+        pytest.param(("kill",), [fault(9, 2, 1)], "unknown", id="only its own"),
+        pytest.param(("kill",), [fault(1, 2, 1), fault(2, 4, 0)], "pass", id="ended in the second"),
+    ],
+)
+def test_only_faults_that_struck_while_the_command_ran_count(nemesis, faults, verdict):
+    record = CommandRecord(["true"], connected_s=1, ended_s=5)
+    evidence = Evidence(Scenario("", nemesis=Nemesis(nemesis)), 1, optional=[1, 2], client=record)
+    assert judge_faults(evidence, faults, []).verdict == verdict
+
+
+@pytest.mark.parametrize("size", [1, 3, 10_000])
+def test_lines_are_the_same_however_the_bytes_arrive(size):
+    printed = "\x1b[31mrød\x1b[0m\r\n1%\r99%\n".encode() + b"\xff\x00\n" + b"x" * 900 + b"\nend"
+    kept = Transcript(file := io.BytesIO())
+    for at in range(0, len(printed), size):
+        kept.add(1, printed[at : at + size])
+    assert [x for _, x in kept.lines()] == ["rød", "99%", r"\xff\x00", "x" * 500 + "…", "end"]
+    assert file.getvalue() == printed
+
+
+def test_a_flood_keeps_lines_of_every_second_and_the_last_ones(monkeypatch):
+    monkeypatch.setattr(transcript, "FILE_BYTES_MAX", 1 << 20)
+    kept = Transcript(file := io.BytesIO(), iter(range(100)).__next__)
+    for second in range(20):
+        kept.add(1, b"second %d\n" % second * 10_000)
+    kept.add(1, b"FAIL\n")
+    texts = [text for _, text in kept.lines()]
+    assert {f"second {second}" for second in range(20)} <= set(texts)
+    assert (texts[2_000], texts[-1]) == ("[lines left out: 8,000; see output.log]", "FAIL")
+    assert len(texts) < 2_500
+    assert (file.tell(), kept.problem) == (1 << 20, "output.log has only the first 1 MiB")

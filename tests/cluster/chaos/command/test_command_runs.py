@@ -1,0 +1,242 @@
+"""`raftdeck run` with right and wrong programs."""
+
+import json
+import os
+import signal
+import subprocess
+import sys
+from contextlib import closing, contextmanager
+from pathlib import Path
+from xml.etree import ElementTree
+
+import pytest
+
+from tests.support.commands import RAFTDECK, call_raftdeck, run_raftdeck
+from tests.support.homes import processes_naming
+from tests.support.servers import toy_recipe
+from tests.support.terminal import Terminal
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.process
+extended = pytest.mark.long("extended")
+SMALL = ("--etcd", "-n", "1")
+PRELUDE = """
+import json, os, signal, subprocess, sys, time
+from urllib.request import urlopen
+
+def connect(path="/version", body=None, variable="ETCD_ENDPOINTS"):
+    return urlopen(f"http://{os.environ[variable].split(',')[0]}{path}", body).read()
+
+def raftdeck(line):
+    return json.loads(subprocess.check_output(["raftdeck", *line.split(), "--json"]))
+
+def struck():
+    return [fault for fault in raftdeck("faults --all")["faults"] if fault["strikes"]]
+
+def daemonize():
+    if not os.fork():
+        os.setsid()
+        signal.signal(signal.SIGTERM, signal.SIG_IGN)
+        if not os.fork():
+            time.sleep(600)
+        os._exit(0)
+    os.wait()
+"""
+
+
+@pytest.fixture(autouse=True)
+def _in_home(home, monkeypatch):
+    monkeypatch.chdir(home)
+    monkeypatch.setenv("PATH", f"{sys.prefix}/bin{os.pathsep}{os.environ['PATH']}")
+    yield
+    assert not list(home.glob("raftdeck/*")), "a run directory was left"
+
+
+def program(text):
+    """Return a command. It names the test's home, so that the fixture finds its survivors."""
+    (path := Path("program.py").absolute()).write_text(PRELUDE + text)
+    return "--", sys.executable, "-u", str(path)
+
+
+def run(*arguments, **options):
+    return run_raftdeck("run", *arguments, start_new_session=True, **options)
+
+
+def stored(name):
+    [path] = Path("raftdeck-runs").glob(f"*/{name}")
+    return path
+
+
+def problems():
+    checks = json.loads(stored("results.json").read_bytes())["checks"]
+    return {one["name"]: one["reason"] for one in checks if one["verdict"] != "pass"}
+
+
+@contextmanager
+def started(*arguments):
+    command = [*RAFTDECK, "run", *arguments]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, start_new_session=True) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def test_a_program_that_dies_fails_with_its_output_around_its_own_fault():
+    text = "connect(); print('<a>'); raftdeck('node kill leader'); sys.exit('no' + input())"
+    done = run(*SMALL, "--junit", "new/junit.xml", *program(text), input=" pizza\n")
+    assert (done.returncode, done.stdout) == (1, "<a>\n"), done.stderr
+    assert problems() == {"the command": "it exited with 1"}
+    assert "no pizza" in ElementTree.parse("new/junit.xml").findtext(".//failure")
+    page = stored("report.html").read_text().partition("Output of the command")[2]
+    assert page.index("&lt;a&gt;") < page.index("node kill n1") < page.index("no pizza")
+
+
+@pytest.mark.parametrize(
+    "nodes",
+    [
+        pytest.param("--etcd", marks=extended),
+        pytest.param("--server=etcd", marks=pytest.mark.long("servers")),
+    ],
+)
+def test_the_nemesis_waits_for_the_first_connection_and_no_key_is_written(nodes, request):
+    if "server" in nodes:
+        request.getfixturevalue("pinned_etcd")
+    text = """
+time.sleep(2)  # longer than a nemesis waits
+assert not struck()
+assert "kvs" not in json.loads(connect("/v3/kv/range", b'{"key": "AA==", "range_end": "AA=="}'))
+while not struck():
+    pass
+"""
+    done = run(nodes, "--nemesis", "kill", "--seed", 1, *program(text))
+    assert done.returncode == 0, done.stderr
+    assert "the command met node kill" in done.stderr
+    assert not list(Path().glob("raftdeck-runs/*/data"))
+
+
+@pytest.mark.parametrize(
+    ("nodes", "variable"),
+    [
+        pytest.param("--kafka", "KAFKA_BOOTSTRAP_SERVERS", marks=extended),
+        pytest.param("--server=etcd", "ETCD_ENDPOINTS", marks=pytest.mark.long("servers")),
+    ],
+)
+def test_probes_and_peers_that_reconnect_are_no_clients(nodes, variable, request):
+    if "server" in nodes:
+        request.getfixturevalue("pinned_etcd")
+    script = (
+        f"raftdeck node restart follower && raftdeck status --wait healthy=all && test ${variable}"
+    )
+    done = run(nodes, "sh", "-c", script)
+    assert done.returncode == 3, done.stderr
+    assert list(problems()) == ["connected"]
+    assert variable in problems()["connected"]
+
+
+@extended
+def test_a_program_that_ends_before_the_last_fault_of_a_scenario_is_unknown():
+    Path("late.toml").write_text(
+        'title = "Late"\nseconds = 200\nstep = [{do = "node pause n1", expect = "writes"},'
+        ' {do = "node kill n1"}, {at = 100, do = "node start n1"}, {do = "node stop n1"}]'
+    )
+    text = "import contextlib\nwith contextlib.suppress(OSError): connect()\nwhile len(struck()) < 2: pass"
+    done = run(*SMALL, "--scenario", "late.toml", *program(text))
+    assert done.returncode == 3, done.stderr
+    assert "before `node stop n1`; let it work for more than 100 s" in problems()["under faults"]
+    assert 'not checked, because raftdeck writes nothing: expect = "writes"' in done.stderr
+
+
+@extended
+def test_each_repetition_has_its_seed_which_decides_the_programs_own_faults(home):
+    text = """
+connect(variable="RAFTDECK_ENDPOINTS")
+os.system("raftdeck node pause random 2>&1 | grep picked >> picks")
+sys.exit(os.environ["RAFTDECK_SEED"] == "7")
+"""
+    options = "--server", toy_recipe(home), "-n", 2, "--json", *program(text)
+    done = run("--seed", 7, "--repeat", 2, *options)
+    runs = [(x["seed"], x["verdict"], x["exit_code"]) for x in json.loads(done.stdout)["runs"]]
+    assert (done.returncode, runs) == (1, [(7, "fail", 1), (8, "pass", 0)])
+    assert run("--seed", 8, *options).returncode == 0
+    seven, eight, again = Path("picks").read_text().splitlines()
+    assert seven != eight == again
+
+
+@extended
+def test_a_program_that_hangs_and_ignores_sigterm_fails_at_its_time_limit():
+    done = run(*SMALL, "--time-limit", 0.5, "sh", "-c", "trap '' TERM; sleep 600")
+    assert done.returncode == 1, done.stderr
+    assert "exceeded its time limit of 0.5 s" in problems()["the command"]
+
+
+@extended
+@pytest.mark.linux
+def test_binary_output_passes_unchanged_and_a_daemon_is_killed(home):
+    text = "connect(); daemonize(); open(1, 'wb').write(bytes(range(256)) * 40_000)"
+    done = run(*SMALL, *program(text), text=False)
+    assert done.returncode == 0, done.stderr
+    assert done.stdout == stored("output.log").read_bytes() == bytes(range(256)) * 40_000
+    assert b"killed what the command left running" in done.stderr
+    assert not processes_naming(str(home))
+
+
+@extended
+@pytest.mark.linux
+@pytest.mark.parametrize("moment", ["starting", "running"])
+def test_sigkill_of_the_process_group_leaves_no_process_and_no_directory(home, moment):
+    text = "daemonize(); raftdeck('node pause n1'); print(); time.sleep(600)"
+    with started(*SMALL, *program(text)) as process:
+        if moment == "running":
+            assert process.stdout.readline()
+        until(lambda: processes_naming(f"--run-dir {home}"))
+        os.killpg(process.pid, signal.SIGKILL)
+    until(lambda: not processes_naming(str(home)))
+    assert not os.listdir("raftdeck-runs")
+
+
+@extended
+def test_sigterm_reaches_the_program_while_the_cluster_still_serves():
+    text = """
+signal.signal(signal.SIGTERM, lambda *_: sys.exit(print(connect())))
+print()
+while True:
+    time.sleep(0.1)
+"""
+    with started(*SMALL, "--junit", "junit.xml", *program(text)) as process:
+        process.stdout.readline()
+        process.terminate()
+        assert b"etcdserver" in process.stdout.read()
+        assert process.wait() == 130
+    assert ElementTree.parse("junit.xml").getroot().get("errors") == "1"
+    assert list(problems()) == ["complete"]
+
+
+@extended
+def test_the_program_has_the_terminal_and_gets_each_ctrl_c_once():
+    text = """
+signal.signal(signal.SIGINT, lambda *_: os.write(1, b"interrupt!"))
+print(os.get_terminal_size().columns, input("dish? ").upper())
+print(input().upper())
+time.sleep(600)
+"""
+    with closing(Terminal([*RAFTDECK, "run", *SMALL, *program(text)])) as terminal:
+        for shown, keys in (("dish", "soup\n"), ("120 SOUP", "\x03"), ("interrupt!", "tea\n")):
+            terminal.await_text(shown)
+            terminal.press(keys)
+        terminal.await_text("TEA")
+        assert terminal.raw.count(b"interrupt!") == 1
+        terminal.press("\x03")
+        assert terminal.ends() == 130
+    assert "120 SOUP" in stored("report.html").read_text()
+
+
+@extended
+def test_a_scenario_on_a_running_cluster_says_that_it_judges_no_other_client():
+    Path("calm.toml").write_text('title = "Calm"\nseconds = 1')
+    assert call_raftdeck("up", *SMALL, "--etcd-port", 0, "--detach").returncode == 0
+    try:
+        done = call_raftdeck("test", "calm.toml", "--cluster", "deck")
+    finally:
+        call_raftdeck("down")
+    assert "for a verdict on your program, use: raftdeck run" in done.stdout
