@@ -16,8 +16,14 @@ from cluster.system.exits import UnfitEnvironmentError, UsageError
 REFERENCE: Final = Path(__file__).with_name("reference_raft.py")
 FULL: Final = REFERENCE.with_name("full_raft.py")
 """A larger node, with snapshots, pre-vote and ReadIndex."""
-FILES: Final = {"skeleton": "my_raft.py", "reference": REFERENCE.name, "full": FULL.name}
+FILES: Final = {
+    "skeleton": "my_raft.py",
+    "skeleton-js": "my_raft.mjs",
+    "reference": REFERENCE.name,
+    "full": FULL.name,
+}
 _SOLUTIONS: Final = {"reference": REFERENCE, "full": FULL}
+_SOURCES: Final = _SOLUTIONS | {"skeleton-js": REFERENCE.with_name("skeleton.mjs")}
 _SKELETON_DOC: Final = '''"""Your Raft node. It serves a key-value store (the workload lin-kv).
 
 Write the empty methods stage by stage, with Figure 2 of the Raft paper beside you. You choose the
@@ -77,7 +83,7 @@ def excerpt(name: str, node: str = "reference") -> list[str]:
 def copy(which: str, directory: Path) -> Path:
     """Write one of `FILES` as a program. It never replaces a file. Raises `CommandError`."""
     path = directory / FILES[which]
-    source = skeleton() if which == "skeleton" else _SOLUTIONS[which].read_text(encoding="utf-8")
+    source = skeleton() if which == "skeleton" else _SOURCES[which].read_text(encoding="utf-8")
     try:
         with path.open("x", encoding="utf-8") as file:
             file.write(source)

@@ -58,7 +58,7 @@ if TYPE_CHECKING:
     help="Directory for temporary files, on the disk to be measured. [the state directory]",
 )  # fmt: skip
 @click.option(
-    "--copy", type=click.Choice(["skeleton", "reference", "full"]),
+    "--copy", type=click.Choice(["skeleton", "skeleton-js", "reference", "full"]),
     help="Write this node of the track own-raft into the current directory.",
 )  # fmt: skip
 @json_option

@@ -18,12 +18,14 @@ from cluster.sim.guests.plan import GuestPlan
 from cluster.sim.guests.processes import Processes, RefusedError, command_for
 from cluster.sim.guests.world import run_guest
 from cluster.system.exits import Exit
+from dashboard.course import own_raft
 from tests.support.commands import call_raftdeck
 from tests.support.paths import ROOT
 from wal.common.quantities import SECOND
 
 pytestmark = pytest.mark.process
 slow = pytest.mark.long("simulator")
+guard = pytest.mark.long("extended")
 NODES = ROOT / "tests/cluster/guest/nodes"
 PROGRAMS = {
     "ordinary/ids.py": "unique-ids",
@@ -58,7 +60,7 @@ def without_gevent():
 def interpreter(path):
     if str(path).endswith(".py"):
         return sys.executable
-    return shutil.which("node") or pytest.skip("needs Node.js")
+    return shutil.which("node") or pytest.skip("not installed: Node.js")
 
 
 def under_adapter(path, *arguments, timeout_s=60):
@@ -87,13 +89,13 @@ def assert_repeats(command, plan):
 
 
 @pytest.mark.parametrize(
-    "name", [pytest.param(x, marks=() if "streams" in x else slow) for x in PROGRAMS]
+    "name", [pytest.param(x, marks=() if "streams" in x else guard) for x in PROGRAMS]
 )
 def test_an_ordinary_program_passes_and_repeats_its_history_after_a_reset(name):
     assert assert_repeats(under_adapter(NODES / name), short(PROGRAMS[name])) == 2
 
 
-@pytest.mark.long("simulator")
+@pytest.mark.long("guests")
 @pytest.mark.parametrize("name", PROGRAMS)
 def test_the_same_program_passes_on_real_time(name):
     flags = "-w", PROGRAMS[name], "--nodes=2", "--time-limit=2", "--rate=20", "--settle=2"
@@ -121,7 +123,7 @@ def test_a_global_that_cannot_be_removed_gives_each_life_a_new_process():
     assert assert_repeats(under_adapter("x.js"), short("echo", 1)) == 3
 
 
-@slow
+@guard
 @pytest.mark.parametrize(
     ("name", "source", "words"),
     [
@@ -193,3 +195,12 @@ def test_a_campaign_announces_the_adapter_and_finds_the_bug_of_an_unchanged_prog
     assert answer.returncode == Exit.FAILED
     assert "adapter for Node.js" in answer.stderr
     assert "raftdeck sim replay" in answer.stdout
+
+
+@slow
+def test_the_javascript_skeleton_has_the_methods_of_the_lessons_and_elects_nobody():
+    path = own_raft.copy("skeleton-js", Path())
+    for name in own_raft.methods(own_raft.skeleton()):
+        assert f"\n  {name.replace('_', '')}(" in path.read_text().lower()
+    with Processes(under_adapter(path)) as processes:
+        assert "n1 is follower in term 0" in run_guest(short("lin-kv"), processes).failure.text
