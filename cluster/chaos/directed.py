@@ -46,6 +46,8 @@ RETRY_S: Final = 2.0
 COMPACTION_WRITES: Final = 500
 """After so many writes, "compacted" gives up. That is two snapshots of a node that takes one every 200 entries."""
 _WRITES_AT_ONCE: Final = 10
+_READS_AT_ONCE: Final = 25
+"""A slow node would not answer hundreds of reads within `RETRY_S`, and each retry would add to its backlog."""
 NO_STATUS: Final = (
     "no node has sent a status, so raftdeck cannot know which one leads\n"
     'hint: At the start and on every change, send a body such as {"type": "status", "role": "leader", "term": 3}'
@@ -297,7 +299,9 @@ class DirectedPlayer(Player):
         if self._has_failed():
             return ""
         breach = yield from catch_up(self._ask_report, self._selected("up"), names, self.now)
-        return str(breach or "")
+        if breach is None:
+            return ""
+        return f"{breach}\nhint: {self._step.hint}" if self._step.hint else str(breach)
 
     def _expect_compaction(self) -> Generator[None, None, str]:
         """Write until each running node has dropped all that its service `wal` holds now."""
@@ -342,12 +346,15 @@ class DirectedPlayer(Player):
                 self._last_outcome = f"no node led: {self._roles()}"
             else:
                 reads = [one for one in self._keys.reads(leader) if one.key in unread]
-                requests = reads if what == "reads" else [self._keys.write(leader)]
+                requests = reads[:_READS_AT_ONCE] if what == "reads" else [self._keys.write(leader)]
                 yield from self._ask(requests, RETRY_S)
                 unread -= {one.key for one in requests if one.outcome == "ok"}
                 failed = [one for one in requests if one.outcome != "ok"]
                 if not failed:
-                    return True
+                    if what != "reads" or not unread:
+                        return True
+                    deadline = self.now() + STEP_TIMEOUT_S
+                    continue
                 self._last_outcome = (
                     failed[0].outcome or f"{self.evidence.names(leader)} did not answer"
                 )

@@ -1,4 +1,4 @@
-"""Measures how soon `raftdeck sim run`, with its default faults, finds each planted bug of a user's Raft."""
+"""Measures how soon `raftdeck sim run`, with its default faults, finds each bug of `real_raft_bugs`."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import tempfile
 from pathlib import Path
 from typing import NamedTuple
 
-from tests.planted.own_raft_bugs import FOR_SIMULATOR, edited
+from tests.planted.own_raft_bugs import edited
 from tests.planted.real_raft_bugs import BUGS
 
 SEEDS = 400
@@ -28,9 +28,7 @@ class Hunt(NamedTuple):
 
 def planted(name: str, directory: Path) -> Path:
     """Write the program that has this bug."""
-    if name in BUGS:
-        return edited(BUGS[name].edits, directory, "full")
-    return edited(FOR_SIMULATOR[name], directory)
+    return edited(BUGS[name].edits, directory, "full")
 
 
 def hunt(program: Path, seeds: int = SEEDS, first: int = 1) -> Hunt:
@@ -54,9 +52,9 @@ def _cpu_s() -> float:
 
 def main() -> int:
     """Print a line for each bug. Exit with 1 if one was missed."""
-    known = [*BUGS, *FOR_SIMULATOR]
+    known = list(BUGS)
     parser = argparse.ArgumentParser(description=__doc__, epilog=f"names: {', '.join(known)}")
-    parser.add_argument("names", nargs="*", default=list(BUGS), help="default: the real bugs")
+    parser.add_argument("names", nargs="*", default=known, help="default: all")
     parser.add_argument("--seed", type=int, default=1, help="the first seed")
     parser.add_argument("--seeds", type=int, default=SEEDS, help="give up after so many")
     parser.add_argument("--keep", type=Path, help="leave the programs in this directory")

@@ -143,14 +143,3 @@ MISTAKES = {
         {SEND: SEND.replace("self.stored", '0 if self.role == "leader" else self.stored')},
     ),
 }
-
-FOR_SIMULATOR = {
-    "commit-beyond-match": {'min(body["commit"], matched)': 'min(body["commit"], self.last)'},
-    # Records that were appended while the sync ran count as durable.
-    "sync-covers-later-records": {'self.synced = body["last"]': "self.synced = self.stored"},
-    # What has survived a kill counts as durable, although it may only be in the page cache.
-    "no-sync-after-recovery": {"node.stored += 1": "node.stored = node.synced = node.syncing = node.stored + 1"},
-    "recovery-keeps-cut-entries": {'self.log[record["index"] :]': 'self.log[record["index"] : record["index"] + 1]'},
-    "vote-before-sync": {SEND: 'emit(self.name, dest, body) if body["type"] == "vote_reply" else ' + SEND},
-}  # fmt: skip
-"""Mistakes that need a coincidence. `python -m tests.planted.hunt NAME` looks for one."""

@@ -86,7 +86,7 @@ MISTAKES = {
     ),
     "the leader's snapshot is not stored": SnapshotMistake(
         "full",
-        "out of range|stays at",
+        "out of range|has no entry",
         {"self.load_snapshot()\n            self.save_snapshot()": "self.load_snapshot()"},
     ),
     "a snapshot is confirmed before its sync": SnapshotMistake(
