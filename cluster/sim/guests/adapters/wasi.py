@@ -1,7 +1,7 @@
 """Runs a WebAssembly program (WASI preview 1) as a node: `wasi.py run|compile FILE [ARGUMENT...]`.
 
 Such a program has one thread, and reaches the world only through the functions that it imports. This adapter
-replaces those for the clock, randomness, stdin and waiting, and leaves files to wasmtime. Go schedules its
+replaces those for the clock, randomness, stdio and waiting, and leaves files to wasmtime. Go schedules its
 goroutines inside the module and calls `poll_oneoff` when all are blocked. That call ends a step.
 
 If the first message has no `now`, the program runs on real time. This file imports nothing of raftdeck,
@@ -21,7 +21,7 @@ import threading
 import time
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any, Final, NoReturn
+from typing import Any, Final, NoReturn, TextIO
 
 import msgspec
 import wasmtime
@@ -37,6 +37,7 @@ _OK, _EAGAIN = 0, 6
 _CLOCK, _FD_READ = 0, 1
 _ABSOLUTE, _NONBLOCK, _RIGHT_TO_READ = 1, 4, 2
 _U32: Final = struct.Struct("<I")
+_U64: Final = struct.Struct("<Q")
 _IOVEC: Final = struct.Struct("<II")
 _FDSTAT: Final = struct.Struct("<2xH4xQ8x")  # flags, rights
 _SUBSCRIPTION: Final = struct.Struct("<QB7xI4xQ8xH6x")  # tag, kind, clock or fd, timeout, flags
@@ -55,21 +56,25 @@ _BEFORE: Final = """(module
 # The other exports reach wasmtime's own functions, which need a caller that exports the memory.
 _AFTER: Final = f"""(module
   (import "{_WASI}" "fd_read" (func $read (param i32 i32 i32 i32) (result i32)))
+  (import "{_WASI}" "fd_write" (func $write (param i32 i32 i32 i32) (result i32)))
   (import "{_WASI}" "fd_fdstat_get" (func $get (param i32 i32) (result i32)))
   (import "{_WASI}" "fd_fdstat_set_flags" (func $set (param i32 i32) (result i32)))
   (import "program" "memory" (memory 0))
   (import "program" "table" (table 1 funcref))
   (export "memory" (memory 0))
-  (global $now (export "now") (mut i64) (i64.const 0))
+  (memory $now (export "now") 1 1)
   (global $wall (mut i64) (i64.const 0))
   (elem (i32.const 0) $clock)
-  (func $clock (param $id i32) (param $result i32)
-    (if (local.get $id) (then (i64.store (local.get $result) (global.get $now)) (return)))
+  (func $clock (param $id i32) (param $result i32) (local $now i64)
+    (local.set $now (i64.load $now (i32.const 0)))
+    (if (local.get $id) (then (i64.store (local.get $result) (local.get $now)) (return)))
     (global.set $wall (i64.add (global.get $wall) (i64.const 1000)))
-    (if (i64.lt_u (global.get $wall) (global.get $now)) (then (global.set $wall (global.get $now))))
+    (if (i64.lt_u (global.get $wall) (local.get $now)) (then (global.set $wall (local.get $now))))
     (i64.store (local.get $result) (global.get $wall)))
   (func (export "fd_read") (param i32 i32 i32 i32) (result i32)
     (call $read (local.get 0) (local.get 1) (local.get 2) (local.get 3)))
+  (func (export "fd_write") (param i32 i32 i32 i32) (result i32)
+    (call $write (local.get 0) (local.get 1) (local.get 2) (local.get 3)))
   (func (export "fd_fdstat_get") (param i32 i32) (result i32)
     (call $get (local.get 0) (local.get 1)))
   (func (export "fd_fdstat_set_flags") (param i32 i32) (result i32)
@@ -94,8 +99,7 @@ class _RealTime:
         return self._start_ns + time.monotonic_ns()
 
     def write(self, output: bytes) -> None:
-        sys.stdout.buffer.write(output)
-        sys.stdout.buffer.flush()
+        _send(sys.stdout, output)
 
     def wait(self, until_ns: int | None) -> None:
         timeout_s = None if until_ns is None else max(0, until_ns - self.now_ns) / 1e9
@@ -117,8 +121,7 @@ class _VirtualTime:
         wake = b"null" if until_ns is None else b"%d" % -((self._start_ns - until_ns) // _MS)
         lines, newline, self._output = self._output.rpartition(b"\n")
         done = b'%b%b{"src":%b,"dest":"raftdeck","body":{"type":"done","wake":%b,"reset":true}}\n'
-        sys.stdout.buffer.write(done % (lines, newline, self._name, wake))
-        sys.stdout.buffer.flush()
+        _send(sys.stdout, done % (lines, newline, self._name, wake))
         self._take(_read())
 
     def _take(self, line: bytes) -> None:
@@ -184,6 +187,7 @@ class _Life:
         linker.define(store, "program", "memory", self._memory)
         linker.define(store, "program", "table", clock["table"])
         self._after: Any = linker.instantiate(store, after).exports(store)
+        self._clock = self._after["now"].get_buffer_ptr(store)
         self._set_clock()
         exports["_start"](store)
 
@@ -194,6 +198,7 @@ class _Life:
             "fd_fdstat_set_flags": self._set_flags,
         }
         others: dict[str, Callable[..., int]] = {
+            "fd_write": self._write,
             "poll_oneoff": self._poll,
             "random_get": self._random,
             "sched_yield": self._yield,
@@ -217,9 +222,8 @@ class _Life:
         self._set_clock()
 
     def _set_clock(self) -> None:
-        if (now_ns := self._world.now_ns) != self._now_ns:
-            self._now_ns = now_ns
-            self._after["now"].set_value(self._store, now_ns)
+        self._now_ns = self._world.now_ns
+        _U64.pack_into(self._clock, 0, self._now_ns)
 
     def _get_flags(self, result: int) -> int:
         _FDSTAT.pack_into(self._bytes(), result, self._stdin_flags, _RIGHT_TO_READ)
@@ -239,6 +243,19 @@ class _Life:
             memory[at : at + min(room, len(inbox))] = inbox[:room]
             del inbox[:room]
         _U32.pack_into(memory, result, size - len(inbox))
+        return _OK
+
+    def _write(self, fd: int, vectors: int, count: int, result: int) -> int:
+        if fd not in (1, 2):
+            return int(self._after["fd_write"](self._store, fd, vectors, count, result))
+        memory = self._bytes()
+        parts = _IOVEC.iter_unpack(memory[vectors : vectors + count * _IOVEC.size])
+        output = b"".join(memory[at : at + size] for at, size in parts)
+        if fd == 1:
+            self._world.write(output)
+        else:
+            _send(sys.stderr, output)
+        _U32.pack_into(memory, result, len(output))
         return _OK
 
     def _poll(self, first: int, events: int, count: int, result: int) -> int:
@@ -288,6 +305,11 @@ def _read() -> bytes:
     return b"".join(chunks)
 
 
+def _send(stream: TextIO, output: bytes) -> None:
+    stream.buffer.write(output)
+    stream.buffer.flush()
+
+
 def _exit(code: int, text: str = "") -> NoReturn:
     """Exit at once, also from within a call of the program."""
     sys.stderr.write(text and f"{text}\n")
@@ -296,7 +318,7 @@ def _exit(code: int, text: str = "") -> NoReturn:
 
 
 def _refuse(why: str) -> NoReturn:
-    _exit(1, f"raftdeck cannot simulate this: {why}.\nOr build a native binary.")
+    _exit(1, f"raftdeck cannot simulate this: {why}.\nFor real time, build a native binary.")
 
 
 def _linker(engine: wasmtime.Engine) -> wasmtime.Linker:
@@ -307,7 +329,7 @@ def _linker(engine: wasmtime.Engine) -> wasmtime.Linker:
 
 
 def _new_store(
-    engine: wasmtime.Engine, arguments: Sequence[str], write: Callable[[bytes], None]
+    engine: wasmtime.Engine, arguments: Sequence[str]
 ) -> wasmtime.Store:
     """The name and environment are fixed: their size would move Go's garbage collections, and so change a run."""
     config, store = wasmtime.WasiConfig(), wasmtime.Store(engine)
@@ -315,8 +337,6 @@ def _new_store(
     config.env = [("PWD", "/"), ("RAFTDECK_NODE_DIR", _NODE_DIR)]
     config.preopen_dir(".", "/")
     config.preopen_dir(os.environ["RAFTDECK_NODE_DIR"], _NODE_DIR)
-    config.stdout_custom = write
-    config.inherit_stderr()
     store.set_wasi(config)
     store.set_epoch_deadline(1)
     return store
@@ -362,7 +382,7 @@ def main() -> None:
     is_virtual = "now" in _FIELDS.decode(first.partition(b"\n")[0])
     world = _VirtualTime(first) if is_virtual else _RealTime(first)
     while True:
-        with _new_store(engine, arguments, world.write) as store, contextlib.suppress(_NewLife):
+        with _new_store(engine, arguments) as store, contextlib.suppress(_NewLife):
             try:
                 _Life(store, world, watchdog).run(*modules)
             except wasmtime.ExitTrap as ended:
