@@ -1,13 +1,13 @@
 """Turns the journal of a run into sentences, without knowing what a program's messages mean.
 
 The verbs come from the changes of each node's status. The message that caused a change is quoted in the
-program's own words. A change is *odd* if it undoes something, or if its message is from an older term. That is
-where most mistakes in a Raft first show.
+program's own words. A change is *odd* if it undoes something, or if its message is a duplicate or from an older
+term. That is where most mistakes in a Raft first show.
 """
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from enum import IntEnum
@@ -15,8 +15,10 @@ from typing import Final
 
 import msgspec
 
+from cluster.sim.guests.clock import TRUE_RATE
 from cluster.sim.guests.outcome import GuestOutcome, Note, Sent, Step
-from cluster.sim.guests.plan import GuestPlan
+from cluster.sim.guests.plan import ALL_TYPES, HEALING, GuestFault, GuestPlan
+from cluster.sim.world.network import LOST
 from cluster.sim.world.schedule import FaultKind
 from cluster.system.names import NodeNames
 from cluster.view.guests import describe
@@ -27,6 +29,7 @@ from wal.common.quantities import MS
 LATE_NS: Final = 50 * MS
 """Without a fault, no message takes so long."""
 _QUOTE_MAX: Final = 100
+_TYPES_MAX: Final = 4
 _OF_ONE_STEP: Final = ("no crash", "hang", "protocol")
 _FAULTS: Final = {
     FaultKind.CRASH: "{who} {are} killed",
@@ -38,10 +41,10 @@ _FAULTS: Final = {
     FaultKind.BRIDGE: "The network is split, and one node reaches both halves, {until}",
     FaultKind.RING: "Each node reaches only two neighbours {until}",
     FaultKind.SLOW_DISK: "The syncs of {who} are slow {until}",
-    FaultKind.CLOCK_RATE: "The clock of {who} drifts {until}",
-    FaultKind.LOSS: "Some messages are lost {until}",
-    FaultKind.LATE: "Some messages are delayed {until}",
-    FaultKind.DUPLICATE: "Some messages arrive twice {until}",
+    FaultKind.CLOCK_RATE: "The clock of {who} runs at {rate:.1%} of true speed {until}",
+    FaultKind.LOSS: "{messages} are lost {until}",
+    FaultKind.LATE: "{messages} are delayed {until}",
+    FaultKind.DUPLICATE: "{messages} arrive twice {until}",
 }
 
 
@@ -87,7 +90,6 @@ class _Status(msgspec.Struct):
 @dataclass(slots=True)
 class _Node:
     status: _Status = field(default_factory=_Status)
-    life: int = 1
     heard_ns: int = 0
     inherited: int = 0
     """The last entry that it had when it won its term."""
@@ -96,6 +98,9 @@ class _Node:
     unsynced: list[Step] = field(default_factory=list)
     """Steps that wrote to wal. The first `syncing` of them are covered by the sync under way."""
     syncing: int = 0
+    latest: Step | None = None
+    start: Sentence | None = None
+    """Its restart, until its first status adds what it has kept."""
 
 
 class Narrator:
@@ -108,6 +113,7 @@ class Narrator:
         self._terms: dict[Step | None, int] = {}
         """The term of the node after each step."""
         self._requests: dict[tuple[str, str], Step] = {}
+        self._sent = [x for step in run.journal if isinstance(step, Step) for x in step.sent]
         for entry in run.journal:
             if isinstance(entry, Step):
                 self._step(entry)
@@ -124,13 +130,10 @@ class Narrator:
     def _note(self, note: Note) -> None:
         if (fault := note.fault) is None:
             return
-        end_ns = min(self._plan.safety_ns, note.at_ns + fault.duration_ns)
-        text = _FAULTS[fault.kind].format(
-            who=_listed(map(self._names, note.nodes)),
-            are="are" if len(note.nodes) > 1 else "is",
-            until=f"until {clock(end_ns)}",
-        )
-        text += f" (fault {fault.number})"
+        text = f"{self._fault(note, fault)} (fault {fault.number}){self._hits(fault)}"
+        if fault.operations and (step := self._nodes[note.nodes[0]].latest) and step.sent:
+            request = quote(step.sent[-1])
+            text += f".\n{self._names(step.node)} dies just after its {request} to wal"
         for node in note.nodes if fault.kind is FaultKind.POWER else ():
             unsynced = self._nodes[node].unsynced
             early = [x for step in unsynced for x in step.sent if x.dest not in (WAL, RAFTDECK)]
@@ -142,8 +145,42 @@ class Narrator:
         weight = Weight.DETAIL if is_quoted else Weight.NOTABLE
         self.sentences.append(Sentence(note.at_ns, weight, "fault", [], text))
 
+    def _fault(self, note: Note, fault: GuestFault) -> str:
+        who, is_last = _listed(map(self._names, note.nodes)), fault.after == HEALING
+        end = clock(min(self._plan.safety_ns, note.at_ns + fault.duration_ns))
+        text = _FAULTS[fault.kind].format(
+            who=who,
+            are="are" if len(note.nodes) > 1 else "is",
+            until="until the others acknowledge a write" if is_last else f"until {end}",
+            messages=("Some messages" if fault.types == ALL_TYPES else "Some types of messages")
+            + f" from or to {who}" * (len(note.nodes) < self._plan.nodes),
+            rate=fault.amount / TRUE_RATE,
+        )
+        return (
+            f"All other faults end, and a majority must go on alone.\n{text}" if is_last else text
+        )
+
+    def _hits(self, fault: GuestFault) -> str:
+        """Count by type the messages that were lost or duplicated during such a fault."""
+        if fault.kind not in (FaultKind.LOSS, FaultKind.DUPLICATE):
+            return ""
+        victims = set(map(self._names, fault.nodes))
+        kinds = Counter(
+            sent.kind
+            for sent in self._sent
+            if 0 <= sent.at_ns - fault.at_ns < fault.duration_ns
+            and (sent.sender in fault.nodes or sent.dest in victims)
+            and (sent.dropped == LOST if fault.kind is FaultKind.LOSS else len(sent.arrivals) > 1)
+        )
+        counts = ", ".join(f"{count} {kind}" for kind, count in kinds.most_common(_TYPES_MAX))
+        return counts and f": {counts}" + " and others" * (len(kinds) > _TYPES_MAX)
+
     def _step(self, step: Step) -> None:
         node, cause = self._nodes[step.node], step.cause
+        if node.latest and node.latest.life != step.life:
+            self._say(step, Weight.ROUTINE, "start", "starts again")
+            node.start = self.sentences[-1]
+        node.latest = step
         synced: list[Step] = []
         if cause and cause.sender:
             node.heard.append(step)
@@ -198,12 +235,11 @@ class Narrator:
     def _change(self, step: Step, new: _Status, origin: Step | None) -> None:
         node = self._nodes[step.node]
         old, node.status = node.status, new
-        has_grown = (new.last or 0) > (old.last or 0) and node.life == step.life
+        has_grown = (new.last or 0) > (old.last or 0) and node.start is None
         new.grown_in = old.grown_in if new.last == old.last else new.term * has_grown
-        if node.life != step.life:
-            node.life, node.heard = step.life, []
-            weight, text = _restart(old, new)
-            self._say(step, weight, "start", text)
+        if node.start is not None:
+            node.start.weight, node.start.text = _restart(old, new)
+            node.start, node.heard = None, []
             return
         changes = [*_of_role(old, new), *_of_log(old, new, node.inherited)]
         cause = origin.cause if origin else None
@@ -220,6 +256,7 @@ class Narrator:
                 self._say(step, weight, topic, f"{text} for {cause.src}'s {quote(cause)}", cause)
                 continue
             is_odd = any(self._is_stale(each, old.term) for each in reasons)
+            is_odd |= topic != "commit" and any(map(_got_copy, reasons))
             if is_odd or weight > Weight.ROUTINE:
                 got = "".join(
                     f"\n{'and' if at else 'after'} {self._got(each, old.term)}"
@@ -258,7 +295,7 @@ class Narrator:
     def _got(self, step: Step, term: int) -> str:
         sent = step.cause
         assert sent is not None
-        words = "a second copy of " * (step.at_ns > sent.arrivals[0])
+        words = "a second copy of " * _got_copy(step)
         words += f"{self._names(sent.sender)}'s {quote(sent)}"
         if self._is_stale(step, term):
             words += f", which is from term {self._term_of(sent)}"
@@ -327,6 +364,10 @@ def _restart(old: _Status, new: _Status) -> tuple[Weight, str]:
         lost.append(f"the entries from {new.last + 1} on")
     text = f"starts again in term {new.term}{_with_log(new)}"
     return (Weight.ODD, f"{text}. Lost: {', '.join(lost)}") if lost else (Weight.ROUTINE, text)
+
+
+def _got_copy(step: Step) -> bool:
+    return step.cause is not None and step.at_ns > step.cause.arrivals[0]
 
 
 def _says_no(reply: Sent) -> bool:

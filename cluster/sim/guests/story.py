@@ -25,17 +25,27 @@ _INDENT: Final = " " * 12
 
 
 def short_story(plan: GuestPlan, run: GuestOutcome) -> list[str]:
-    """Return the lines of a story that fits a screen."""
-    sentences = _focused(_merged(_relevant(Narrator(plan, run).sentences, run)))
-    earlier = sorted(sentences[:-_LAST], key=lambda each: (each.weight, each.at_ns))
-    kept = {*earlier[_LAST - SENTENCES_MAX :], *sentences[-_LAST:]}
-    told = [(each.at_ns, str(each)) for each in sentences if each in kept]
+    """Return the lines of a story. It fits a screen, unless the plan has many faults."""
+    kept = _chosen(Narrator(plan, run).sentences, run)
+    told = [(each.at_ns, str(each)) for each in kept]
     told += sorted({delay for each in kept for delay in _delays(each, NodeNames(plan.nodes))})
     rows = [_row(*each) for each in sorted(told, key=lambda each: each[0])]
     verdict, *evidence = ending(run).splitlines()
     if any(each.topic == "answer" and each.weight is Weight.ODD for each in kept):
         evidence = [line for line in evidence if line.startswith("hint:")]  # the rest is told
     return "\n".join([f"{_title(plan)}; the main events:", *rows, verdict, *evidence]).splitlines()
+
+
+def _chosen(sentences: list[Sentence], run: GuestOutcome) -> list[Sentence]:
+    """Return the main events, every fault, and each restart that explains why a killed node appears again."""
+    relevant = set(_relevant(sentences, run))
+    merged = _merged([x for x in sentences if x in relevant or x.topic in ("fault", "start")])
+    main = _focused([each for each in merged if each in relevant])
+    earlier = sorted(main[:-_LAST], key=lambda each: (each.weight, each.at_ns))
+    kept = {*earlier[_LAST - SENTENCES_MAX :], *main[-_LAST:]}
+    kept.update(each for each in merged if each.topic == "fault")
+    end_ns = max((each.at_ns for each in kept), default=0)
+    return [x for x in merged if x in kept or (x.topic == "start" and x.at_ns <= end_ns)]
 
 
 def _focused(sentences: list[Sentence]) -> list[Sentence]:
