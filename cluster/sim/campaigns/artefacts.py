@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from cluster.sim.campaigns.campaign import SeedFailure, traced
+from cluster.sim.campaigns.interrupt import deferred_interrupt
 from cluster.sim.campaigns.programs import GuestProfile, can_shrink
 from cluster.sim.campaigns.shrink import SECONDS_MAX, Shrunk, operations_of
 from cluster.sim.campaigns.shrink_guests import shrink_guest
@@ -81,8 +82,9 @@ def keep_guest(
         return [], []
     directory = out / f"{plan.traffic.kind}-{plan.seed}"
     try:
-        keep_original(directory, plan, failure, say)
-        return [str(directory)], _keep_story(directory, profile, plan, failure, seconds)
+        with deferred_interrupt():
+            keep_original(directory, plan, failure, say)
+            return [str(directory)], _keep_story(directory, profile, plan, failure, seconds)
     except OSError as error:
         raise CommandError(Exit.UNFIT, f"{directory}: {error.strerror}; give --out DIR") from None
 

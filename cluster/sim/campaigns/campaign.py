@@ -71,6 +71,8 @@ class Campaign:
     warnings: list[str] = field(default_factory=list)
     exercised: Exercised = field(default_factory=Exercised)
     """Only for a user's program."""
+    interrupted: bool = False
+    """Whether Ctrl-C ended it early. Its seeds may then have gaps."""
 
     @property
     def verdict(self) -> Verdict:
@@ -78,7 +80,7 @@ class Campaign:
         if self.failures:
             return Verdict.FAIL
         is_open = 2 * self.undecided > self.seeds or self.exercised.is_incomplete
-        return Verdict.UNKNOWN if is_open else Verdict.PASS
+        return Verdict.UNKNOWN if is_open or self.interrupted else Verdict.PASS
 
     @property
     def undecided_text(self) -> str:

@@ -25,6 +25,7 @@ from typing import Any, Final, Protocol, TypeVar
 
 from cluster.sim.campaigns.campaign import Campaign, SeedFailure, outcome_of, plan_of
 from cluster.sim.campaigns.conversion import read_document, write_document
+from cluster.sim.campaigns.interrupt import follow_flags, is_interrupted, shared_flags
 from cluster.sim.campaigns.manifest import Manifest
 from cluster.sim.campaigns.programs import GuestProfile, run_seeds
 from cluster.sim.checks.coverage import Coverage
@@ -41,7 +42,7 @@ _BEHIND: Final = 16
 _SAVE_S: Final = 1.0
 """A thousand cores finish hundreds of chunks in a second, and each save writes the whole file."""
 _NOT_AMONG_SUMS: Final = (
-    "failures", "coverage", "brought", "undecided", "why_undecided", "warnings", "exercised"
+    "failures", "coverage", "brought", "undecided", "why_undecided", "warnings", "exercised", "interrupted"
 )  # fmt: skip
 _T = TypeVar("_T")
 _is_over = c_bool(False)
@@ -85,7 +86,7 @@ def run_chunk(
     profile: Profile | GuestProfile, seeds: Iterable[int], crash_points: bool = False
 ) -> Campaign:
     """Run seeds one after another, with coverage."""
-    seeds = takewhile(lambda _: not _is_over.value, seeds)
+    seeds = takewhile(lambda _: not (_is_over.value or is_interrupted()), seeds)
     if isinstance(profile, GuestProfile):
         return run_seeds(profile, seeds)
     campaign = Campaign()
@@ -117,6 +118,7 @@ def run_task(
     Coverage that is `known` does not count as new. With `fail_fast` no chunk is begun after one that failed.
 
     Ctrl-C ends the processes and is raised; the progress file then has all chunks that `on_chunk` got.
+    Within `deferred_interrupt`, the sum so far is returned instead.
     `ProgressError` if the file is of another campaign. OSError if it cannot be written.
     """
     total, done = _read(progress, task) if progress is not None else (Campaign(), set())
@@ -129,6 +131,8 @@ def run_task(
 
     def take(seeds: Sequence[int], part: Campaign) -> bool:
         nonlocal saved_s, is_whole
+        if progress is not None and is_interrupted() and part.seeds < len(seeds):
+            return False  # the file holds only whole chunks
         is_whole = False  # a Ctrl-C between the next two lines must not be saved
         total.merge(part)
         done.add(seeds[0])
@@ -139,12 +143,14 @@ def run_task(
         on_chunk(total, part.failures)
         return not (fail_fast and total.failures)
 
-    left = (chunk for chunk in task.chunks() if chunk.start not in done)
+    chunks = takewhile(lambda _: not is_interrupted(), task.chunks())
+    left = (chunk for chunk in chunks if chunk.start not in done)
     try:
         spread(((task.profile, chunk, task.crash_points) for chunk in left), jobs, take)
     finally:
         if progress is not None and is_whole:
             _write(progress, task, total, done)
+    total.interrupted = is_interrupted() and total.seeds < task.seeds
     return total
 
 
@@ -165,7 +171,9 @@ def spread(
                 return
     else:
         is_over = RawValue(c_bool)
-        with ProcessPoolExecutor(jobs, initializer=_end_with_campaign, initargs=(is_over,)) as pool:
+        with ProcessPoolExecutor(
+            jobs, initializer=_end_with_campaign, initargs=(is_over, shared_flags())
+        ) as pool:
             try:
                 _spread(iter(chunks), lambda *x: pool.submit(run_chunk, *x), jobs * _AHEAD, take)
             except BaseException:
@@ -192,13 +200,14 @@ def _run_checked(manifest: Manifest, *chunk: Any) -> Campaign:
     return campaign
 
 
-def _end_with_campaign(is_over: c_bool) -> None:
+def _end_with_campaign(is_over: c_bool, interrupts: list[c_bool]) -> None:
     """End this worker when the campaign's process is killed. A pool's worker would wait forever.
 
     `die_with_parent` does not fit: since Python 3.14, the parent of a worker is a fork server.
     """
     global _is_over  # noqa: PLW0603 - shared memory reaches a worker only through its initializer
     _is_over = is_over
+    follow_flags(interrupts)
     # A broken pool ends its workers with SIGTERM. An inherited handler would only fail their current task.
     signal.signal(signal.SIGTERM, signal.SIG_DFL)
     campaign = parent_process()

@@ -13,6 +13,7 @@ from time import monotonic
 from typing import Final, Generic, TypeVar
 
 from cluster.sim.campaigns.campaign import SeedFailure, outcome_of
+from cluster.sim.campaigns.interrupt import is_interrupted
 from cluster.sim.world.network import LinkProfile
 from cluster.sim.world.node import Assemble
 from cluster.sim.world.plan import Plan
@@ -75,7 +76,7 @@ def minimal(items: Sequence[_Item], fails: Callable[[Sequence[_Item]], bool]) ->
 
 
 class _Exhausted(Exception):
-    """No more runs, or no more time."""
+    """No more runs, no more time, or Ctrl-C."""
 
 
 class Search(Generic[_Plan]):
@@ -99,7 +100,7 @@ class Search(Generic[_Plan]):
         """Keep a plan if it fails as the first one did."""
         if plan == self.plan:
             return False
-        if self.runs >= self._runs_max or monotonic() > self._end_s:
+        if self.runs >= self._runs_max or monotonic() > self._end_s or is_interrupted():
             raise _Exhausted
         self.runs += 1
         outcome = self._run(plan)

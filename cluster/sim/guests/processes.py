@@ -18,7 +18,7 @@ import shutil
 import signal
 import tempfile
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Annotated, Final, Self
 
@@ -53,6 +53,7 @@ _OUTPUT_BYTES_MAX: Final = 256 << 20
 _LOOK_MS: Final = 50
 _BUSY_SHARE: Final = 0.3
 """Of the timeout. A step under an adapter that uses so much CPU time counts as an endless loop."""
+_AT_BREAKPOINT: Final = "; to stop at a breakpoint, use sim replay --debugger"
 _ADAPTED_HANG: Final = (
     "look for an endless loop, a busy loop or a blocking call into native code;"
     " virtual time passes only while the program sleeps or waits for stdin"
@@ -89,7 +90,14 @@ def command_for(
 class Process:
     """One process of the program."""
 
-    def __init__(self, command: Command, files: Path, opt_in_s: float = math.inf) -> None:
+    def __init__(
+        self,
+        command: Command,
+        files: Path,
+        opt_in_s: float = math.inf,
+        *,
+        variables: Mapping[str, str] | None = None,
+    ) -> None:
         """Start it. Its first `done` must follow its first message within `opt_in_s`. Raises `MistakeError`."""
         self._opt_in_s, self._silent_s = opt_in_s, 0.0
         self.can_reset = self.is_busy = self.has_stepped = False
@@ -100,11 +108,14 @@ class Process:
         self._command, self._reader, self._guard = command, LineReader(), GroupGuard()
         self._adapter = ADAPTERS[command.adapter] if isinstance(command, AdaptedCommand) else None
         self._cpu_s = math.inf
+        self.on_stderr: Callable[[bytes], None] = lambda _: None
         self._is_open = True
         self._unsent = b""
         self._waited_s = self._looked_s = 0.0
         # Without it, Python orders a set of strings differently in each process.
         environment = {"PYTHONHASHSEED": "0"} | environment_of(command, files)
+        # pdb would read the messages as its commands.
+        environment |= {"PYTHONBREAKPOINT": "0", **(variables or {})}
         (stdin, self._stdin), (self._stdout, stdout) = os.pipe(), os.pipe()
         self._stderr, stderr = os.pipe()
         with contextlib.ExitStack() as ending, contextlib.ExitStack() as started:
@@ -117,6 +128,7 @@ class Process:
                 command = command.wrapped()
             self._child = spawn(command, environment, (stdin, stdout, stderr), self._guard)
             self._ending = ending.pop_all()
+        self.pid = self._child.pid
         os.set_blocking(self._stdin, False)
         self._poll = poller()
         self._poll.register(self._stderr, READABLE)
@@ -165,7 +177,8 @@ class Process:
             if fd == self._stdin:
                 self._write(self._unsent)
             elif fd == self._stderr:
-                self.stderr = (self.stderr + os.read(fd, _READ_BYTES))[-_STDERR_BYTES:]
+                self.on_stderr(chunk := os.read(fd, _READ_BYTES))
+                self.stderr = (self.stderr + chunk)[-_STDERR_BYTES:]
             elif chunk := os.read(fd, _READ_BYTES):
                 self.output += chunk
                 lines = self._reader.feed(chunk)
@@ -231,7 +244,9 @@ class Process:
         if self._waited_s < limit_s and not is_endless and not self._spins():
             return
         if self._adapter and not (is_endless or is_cut_off):
-            raise MistakeError("silent", f"was busy with one step for seconds; {_ADAPTED_HANG}")
+            raise MistakeError(
+                "silent", f"was busy with one step for seconds; {_ADAPTED_HANG}{_AT_BREAKPOINT}"
+            )
         if messages and not self.has_stepped and not is_cut_off:
             raise NotOptedInError(
                 f"{shlex.join(self._command.arguments)} does not run on virtual time: it sent no done"
@@ -248,7 +263,9 @@ class Process:
                 "send done after every message and flush stdout; look for an endless loop,"
                 " or a wait for another message"
             )
-        raise MistakeError("silent", f"did not send done {waited} of real time; {advice}")
+        raise MistakeError(
+            "silent", f"did not send done {waited} of real time; {advice}{_AT_BREAKPOINT}"
+        )
 
 
 class Processes:
@@ -273,7 +290,7 @@ class Processes:
             self.resets += 1
         else:
             os.makedirs(self._files(node), exist_ok=True)
-            self._running[node] = Process(self.command, Path(self._files(node)))
+            self._running[node] = self._start(node)
             self.started += 1
         return self._running[node]
 
@@ -302,6 +319,9 @@ class Processes:
         while self._running:
             self._running.popitem()[1].close()
         self._root.cleanup()
+
+    def _start(self, node: int) -> Process:
+        return Process(self.command, Path(self._files(node)))
 
     def _files(self, node: int) -> str:
         return f"{self._root.name}/{node}"

@@ -8,6 +8,7 @@ import sys
 import tempfile
 from collections.abc import Callable
 from concurrent.futures import BrokenExecutor
+from contextlib import nullcontext
 from dataclasses import asdict, replace
 from functools import partial
 from pathlib import Path
@@ -103,13 +104,25 @@ def run_command(seeds: int, first: int, profile: Profile, jobs: int | None, **op
 
     Exits with 1 if a seed fails. A failing seed is made smaller: raftdeck removes faults,
     operations and nodes as long as it still fails in the same way. With --bin, the first
-    failure ends the campaign, unless you give --no-shrink.
+    failure ends the campaign, unless you give --no-shrink. Ctrl-C prints the summary, and keeps
+    the smallest failure so far.
     """
+    from cluster.sim.campaigns.interrupt import deferred_interrupt
+
+    guest = sim_guests.profile_of(options)
+    # Other hosts may never answer, and a corpus would lose the seeds that were not replayed.
+    with nullcontext() if options["on"] or options["corpus"] else deferred_interrupt():
+        run = partial(_run_guest, guest) if guest else partial(_run_own, profile)
+        code = run(first, seeds, jobs, options)
+    sys.exit(code)
+
+
+def _run_own(
+    profile: Profile, first: int, seeds: int, jobs: int | None, options: dict[str, Any]
+) -> int:
     from cluster.sim.campaigns.parallel import Task, run_task
     from cluster.supervisor.hosts.connection import pool_on
 
-    if guest := sim_guests.profile_of(options):
-        sys.exit(_run_guest(guest, first, seeds, jobs, options))
     task = Task(first, seeds, profile, options["crash_points"])
     corpus, resume = options["corpus"], options["resume"]
     if corpus is not None and (resume or task.crash_points):
@@ -138,7 +151,7 @@ def run_command(seeds: int, first: int, profile: Profile, jobs: int | None, **op
         _tell(story, kept)
     if missing and total.seeds >= _MARKS_SEEDS:
         note("never seen: " + "; ".join(mark.value for mark in missing))
-    sys.exit(Exit.FAILED if total.failures else Exit.HELD)
+    return Exit.FAILED if total.failures else Exit.HELD
 
 
 def _run_guest(
@@ -193,13 +206,16 @@ def minimise_command(corpus: Path, jobs: int | None, *, as_json: bool, **options
     With --bin: make a failing seed or schedule smaller, for up to five minutes, and tell its story.
     """
     from cluster.sim.campaigns.corpus import minimise, read_corpus
+    from cluster.sim.campaigns.interrupt import deferred_interrupt
 
     if guest := sim_guests.profile_of(options):
         if jobs is not None:
             text = "--jobs does not go with --bin; one process makes a failure smaller"
             raise CommandError(Exit.USAGE, text)
         plan, named = _guest_plan(str(corpus), guest), {"replayed": str(corpus)}
-        sys.exit(sim_guests.minimise(guest, plan, options["out"], named if as_json else None))
+        with deferred_interrupt():
+            code = sim_guests.minimise(guest, plan, options["out"], named if as_json else None)
+        sys.exit(code)
     if click.get_current_context().get_parameter_source("out") is ParameterSource.COMMANDLINE:
         raise CommandError(Exit.USAGE, "--out is for your own node; name it with --bin")
     if not corpus.exists():
@@ -234,6 +250,7 @@ def minimise_command(corpus: Path, jobs: int | None, *, as_json: bool, **options
 @click.option("--without", default="", metavar="N,…", help="Leave out these faults, by number.")
 @sim_guests.program_options
 @sim_guests.log_options
+@sim_guests.debugger_options
 @json_option
 def replay_command(
     story: str, profile: Profile, *, crash_points: bool, without: str, as_json: bool, **options: Any
@@ -243,7 +260,10 @@ def replay_command(
 
     if guest := sim_guests.profile_of(options):
         plan, named = _without(_guest_plan(story, guest), _numbers(without)), {"replayed": story}
-        sys.exit(sim_guests.replay(guest, plan, logged(options), named if as_json else None))
+        run = sim_guests.run_once
+        if options["debugger"] or options["attach"] is not None:
+            run = partial(sim_guests.run_debugged, attach=options["attach"])
+        sys.exit(sim_guests.replay(guest, plan, logged(options), named if as_json else None, run))
     outcome, text = traced(_world(story, profile, _numbers(without), crash_points=crash_points))
     failed = isinstance(outcome, SeedFailure)
     if as_json:
@@ -338,9 +358,12 @@ def _campaign(
     from cluster.sim.campaigns.progress import Progress
 
     kept: list[Callable[[], str]] = []
+    so_far: Campaign | None = None
     progress = Progress(seeds, note, has_coverage=guest is None)
 
     def on_chunk(total: Campaign, failed: list[SeedFailure]) -> None:
+        nonlocal so_far
+        so_far = total
         for failure in failed:
             note(sim_guests.headline(failure) if guest else str(failure))
             if out is not None and len(kept) < kept_max:
@@ -349,6 +372,10 @@ def _campaign(
 
     try:
         return *run(on_chunk), [finish() for finish in kept]
+    except KeyboardInterrupt:
+        if so_far is not None:
+            note(_summary(replace(so_far, interrupted=True), 0))
+        raise
     except BrokenExecutor:
         text = "a worker was killed, perhaps for lack of memory; run it again with fewer --jobs"
         raise CommandError(Exit.UNFIT, text) from None
@@ -534,8 +561,11 @@ def _numbers(text: str) -> list[int]:
 
 
 def _summary(campaign: Campaign, first: int) -> str:
+    seeds = f"seeds {first} to {first + campaign.seeds - 1}"
+    if campaign.interrupted:
+        seeds = f"interrupted after {campaign.seeds:,} seed{'s' * (campaign.seeds != 1)}"
     return (
-        f"seeds {first} to {first + campaign.seeds - 1}: {len(campaign.failures)} failed;"
+        f"{seeds}: {len(campaign.failures)} failed;"
         f" {campaign.operations:,} operations ({campaign.acked:,} acknowledged,"
         f" {campaign.unknown:,} unknown), {campaign.faults:,} faults, {campaign.elections:,}"
         f" elections, {campaign.turns:,} turns, {campaign.virtual_ns / 1e9:,.0f} virtual s;"

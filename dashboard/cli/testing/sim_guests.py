@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import asdict, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, get_args
@@ -77,6 +77,10 @@ log_options: Final = all_of(
     _option("--log-stderr", is_flag=True, help="With --bin: also show what the nodes print on stderr."),
     _option("--log-net-send", is_flag=True, help="With --bin: also show messages as they are sent."),
     _option("--log-net-recv", is_flag=True, help="With --bin: also show messages as they arrive."),
+)  # fmt: skip
+debugger_options: Final = all_of(
+    _option("--debugger", is_flag=True, help="With --bin: let a node stop for any time, show its stderr at once, and open pdb at Python's breakpoint()."),
+    _option("--attach", metavar="NODE", help="Like --debugger, and each start of this node waits until you have attached a debugger."),
 )  # fmt: skip
 
 
@@ -168,6 +172,19 @@ def run_once(profile: GuestProfile, plan: GuestPlan) -> GuestOutcome:
     return run
 
 
+def run_debugged(profile: GuestProfile, plan: GuestPlan, attach: str | None) -> GuestOutcome:
+    """Run a plan under a debugger, only once. Raises `UsageError`."""
+    from cluster.sim.guests.debugger import DebuggedProcesses
+    from cluster.sim.guests.world import run_guest
+    from node.guest.wire import guest_numbers
+
+    numbers = guest_numbers(plan.nodes)
+    if attach is not None and attach not in numbers:
+        raise UsageError(f"--attach {attach}: give one of this run's nodes: {', '.join(numbers)}")
+    with DebuggedProcesses(profile.command, numbers.get(attach or "")) as processes:
+        return run_guest(plan, processes, journal=True)
+
+
 def verdict_of(run: GuestOutcome) -> Verdict:
     """Return the verdict of one run."""
     return Verdict.FAIL if run.failure else Verdict.UNKNOWN if run.unknown else Verdict.PASS
@@ -191,12 +208,16 @@ def tell(
 
 
 def replay(
-    profile: GuestProfile, plan: GuestPlan, logs: list[str], document: dict[str, Any] | None
+    profile: GuestProfile,
+    plan: GuestPlan,
+    logs: list[str],
+    document: dict[str, Any] | None,
+    run_plan: Callable[[GuestProfile, GuestPlan], GuestOutcome] = run_once,
 ) -> int:
     """Run `sim replay`."""
     from cluster.sim.guests.story import whole_story
 
-    run = run_once(profile, plan)
+    run = run_plan(profile, plan)
     return tell(profile, plan, run, whole_story(plan, run, logs), document)
 
 

@@ -1,0 +1,71 @@
+"""The processes of a replay under a debugger. Time is virtual, so a stop of any length changes nothing."""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import os
+import shutil
+import sys
+import threading
+from pathlib import Path
+from typing import Final
+
+from msgspec.structs import replace
+
+from cluster.sim.guests.adapters.runtimes import ADAPTERS
+from cluster.sim.guests.processes import Process, Processes
+from node.guest.program import Command
+
+_HOOK: Final = "raftdeck_pdb"
+
+
+class DebuggedProcesses(Processes):
+    """Steps have no time limit, stderr appears at once, and Python's `breakpoint()` reads our stdin."""
+
+    def __init__(self, command: Command, attached: int | None) -> None:
+        """Each life of the node `attached` first waits for a debugger."""
+        super().__init__(command, reuse=False)
+        self._attached, root = attached, Path(self._root.name)
+        python_path = os.pathsep.join(filter(None, [command.python_path, str(root)]))
+        self.command = replace(command, init_timeout_s=math.inf, python_path=python_path)
+        shutil.copyfile(Path(__file__).with_name("pdb_hook.py"), root / f"{_HOOK}.py")
+        # A node is in a process group of its own, so it may not read the terminal.
+        os.mkfifo(pipe := root / "keyboard")
+        self._keyboard = os.fdopen(os.open(pipe, os.O_RDONLY | os.O_NONBLOCK), "rb", 0)
+        os.set_blocking(self._keyboard.fileno(), True)
+        threading.Thread(target=_copy_stdin, args=[os.open(pipe, os.O_WRONLY)], daemon=True).start()
+
+    def close(self) -> None:
+        """See `Processes`."""
+        super().close()
+        self._keyboard.close()
+
+    def _start(self, node: int) -> Process:
+        variables = {"PYTHONBREAKPOINT": os.environ.get("PYTHONBREAKPOINT", f"{_HOOK}.stop")}
+        waits_by_itself = node == self._attached and ADAPTERS["Node.js"].wrap(
+            self.command.arguments
+        )
+        if waits_by_itself:
+            given = os.environ.get("NODE_OPTIONS", "")
+            variables["NODE_OPTIONS"] = f"{given} --inspect-brk=127.0.0.1:0"
+        process = Process(self.command, Path(self._files(node)), variables=variables)
+        process.on_stderr = _show
+        if node == self._attached and not waits_by_itself:
+            with contextlib.ExitStack() as on_interrupt:
+                on_interrupt.callback(process.close)
+                _show(b"attach your debugger to process %d, then press Enter\n" % process.pid)
+                self._keyboard.readline()
+                on_interrupt.pop_all()
+        return process
+
+
+def _copy_stdin(pipe: int) -> None:
+    with contextlib.suppress(OSError), os.fdopen(pipe, "wb", 0) as copy:
+        while typed := os.read(0, 512):
+            copy.write(typed)
+
+
+def _show(output: bytes) -> None:
+    sys.stderr.write(output.decode(errors="replace"))
+    sys.stderr.flush()
