@@ -17,7 +17,6 @@ import random
 import selectors
 import struct
 import sys
-import threading
 import time
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -26,8 +25,6 @@ from typing import Any, Final, NoReturn, TextIO
 import msgspec
 import wasmtime
 
-BUSY_S: Final = 3
-"""CPU time that a program may use without waiting. A stop in a debugger uses none."""
 _YIELDS_MAX: Final = 10_000
 _WASI: Final = "wasi_snapshot_preview1"
 _NODE_DIR: Final = "/raftdeck-node"
@@ -143,30 +140,11 @@ class _VirtualTime:
             raise _NewLife
 
 
-class _Watchdog:
-    """Interrupts a program that never waits. WebAssembly cannot preempt a goroutine."""
-
-    def __init__(self, engine: wasmtime.Engine) -> None:
-        self.waits = 0
-        threading.Thread(target=self._watch, args=(engine,), daemon=True).start()
-
-    def _watch(self, engine: wasmtime.Engine) -> None:
-        waits, busy_s, seen_s = 0, 0.0, 0.0
-        while busy_s < BUSY_S:
-            time.sleep(0.25)
-            before_s, seen_s = seen_s, time.process_time() - time.thread_time()
-            busy_s = busy_s + seen_s - before_s if before_s and waits == self.waits else 0
-            waits = self.waits
-        engine.increment_epoch()
-
-
 class _Life:
     """One instance of the program, and the functions of WASI that it gets from this adapter."""
 
-    def __init__(
-        self, store: wasmtime.Store, world: _RealTime | _VirtualTime, watchdog: _Watchdog
-    ) -> None:
-        self._store, self._world, self._watchdog = store, world, watchdog
+    def __init__(self, store: wasmtime.Store, world: _RealTime | _VirtualTime) -> None:
+        self._store, self._world = store, world
         self._stdin_flags = self._yields = self._now_ns = 0
         self._view = memoryview(b"")
 
@@ -216,7 +194,6 @@ class _Life:
         return self._view
 
     def _wait(self, until_ns: int | None) -> None:
-        self._watchdog.waits += 1
         self._yields = 0
         self._world.wait(until_ns)
         self._set_clock()
@@ -328,9 +305,7 @@ def _linker(engine: wasmtime.Engine) -> wasmtime.Linker:
     return linker
 
 
-def _new_store(
-    engine: wasmtime.Engine, arguments: Sequence[str]
-) -> wasmtime.Store:
+def _new_store(engine: wasmtime.Engine, arguments: Sequence[str]) -> wasmtime.Store:
     """The name and environment are fixed: their size would move Go's garbage collections, and so change a run."""
     config, store = wasmtime.WasiConfig(), wasmtime.Store(engine)
     config.argv = ["node", *arguments]
@@ -338,14 +313,12 @@ def _new_store(
     config.preopen_dir(".", "/")
     config.preopen_dir(os.environ["RAFTDECK_NODE_DIR"], _NODE_DIR)
     store.set_wasi(config)
-    store.set_epoch_deadline(1)
     return store
 
 
 def _load(path: str) -> tuple[wasmtime.Engine, wasmtime.Module]:
     """Compile the program, or take it from wasmtime's cache."""
     config = wasmtime.Config()
-    config.epoch_interruption = True
     remedy = "set XDG_CACHE_HOME to a writable directory"
     try:
         config.cache = True
@@ -360,17 +333,6 @@ def _load(path: str) -> tuple[wasmtime.Engine, wasmtime.Module]:
     return engine, program
 
 
-def _report(trap: wasmtime.Trap) -> NoReturn:
-    if trap.trap_code is not wasmtime.TrapCode.INTERRUPT:
-        _exit(1, str(trap))
-    names = (frame.func_name or "" for frame in trap.frames)
-    where = next((f" in {name}" for name in names if name.startswith("main.")), "")
-    _refuse(
-        f"it computed for {BUSY_S} s{where} without waiting, so its time stood still;"
-        " look for an endless loop, and make a busy loop sleep or block on a channel"
-    )
-
-
 def main() -> None:
     """Run one life after another."""
     verb, path, *arguments = sys.argv[1:]
@@ -378,18 +340,16 @@ def main() -> None:
     modules = program, wasmtime.Module(engine, _BEFORE), wasmtime.Module(engine, _AFTER)
     if verb == "compile":
         return
-    first, watchdog = _read(), _Watchdog(engine)
+    first = _read()
     is_virtual = "now" in _FIELDS.decode(first.partition(b"\n")[0])
     world = _VirtualTime(first) if is_virtual else _RealTime(first)
     while True:
         with _new_store(engine, arguments) as store, contextlib.suppress(_NewLife):
             try:
-                _Life(store, world, watchdog).run(*modules)
+                _Life(store, world).run(*modules)
             except wasmtime.ExitTrap as ended:
                 _exit(ended.code)
-            except wasmtime.Trap as trap:
-                _report(trap)
-            except wasmtime.WasmtimeError as error:
+            except (wasmtime.Trap, wasmtime.WasmtimeError) as error:
                 _exit(1, str(error))
             _exit(0)
 
