@@ -19,11 +19,15 @@ FULL: Final = REFERENCE.with_name("full_raft.py")
 FILES: Final = {
     "skeleton": "my_raft.py",
     "skeleton-js": "my_raft.mjs",
+    "skeleton-go": "my_raft.go",
     "reference": REFERENCE.name,
     "full": FULL.name,
 }
 _SOLUTIONS: Final = {"reference": REFERENCE, "full": FULL}
-_SOURCES: Final = _SOLUTIONS | {"skeleton-js": REFERENCE.with_name("skeleton.mjs")}
+_SOURCES: Final = _SOLUTIONS | {
+    "skeleton-js": REFERENCE.with_name("skeleton.mjs"),
+    "skeleton-go": REFERENCE.with_name("skeleton.go"),
+}
 _SKELETON_DOC: Final = '''"""Your Raft node. It serves a key-value store (the workload lin-kv).
 
 Write the empty methods stage by stage, with Figure 2 of the Raft paper beside you. You choose the
@@ -87,7 +91,8 @@ def copy(which: str, directory: Path) -> Path:
     try:
         with path.open("x", encoding="utf-8") as file:
             file.write(source)
-        path.chmod(path.stat().st_mode | 0o100)
+        if source.startswith("#!"):
+            path.chmod(path.stat().st_mode | 0o100)
     except FileExistsError:
         raise UsageError(f"{path} exists already; rename it, or use another directory") from None
     except OSError as error:

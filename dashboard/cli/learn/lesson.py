@@ -58,7 +58,7 @@ if TYPE_CHECKING:
     help="Directory for temporary files, on the disk to be measured. [the state directory]",
 )  # fmt: skip
 @click.option(
-    "--copy", type=click.Choice(["skeleton", "skeleton-js", "reference", "full"]),
+    "--copy", type=click.Choice(["skeleton", "skeleton-js", "skeleton-go", "reference", "full"]),
     help="Write this node of the track own-raft into the current directory.",
 )  # fmt: skip
 @json_option
@@ -113,7 +113,10 @@ def _copy(which: str) -> int:
 
     path = copy(which, Path())
     click.echo(path)
-    note(f"test its first stage: raftdeck test raft-election --bin ./{path}")
+    build, program = (
+        (f"go build {path} && ", path.stem) if path.suffix == ".go" else ("", path.name)
+    )
+    note(f"test its first stage: {build}raftdeck test raft-election --bin ./{program}")
     return Exit.HELD
 
 
