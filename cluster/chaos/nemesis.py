@@ -5,7 +5,8 @@ Each kind of fault begins and ends in turn, after a time between 0 and twice the
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from itertools import cycle
 from typing import Final
 
 from cluster.chaos.kinds import OF_LINKS, NemesisKind
@@ -15,6 +16,8 @@ from wal.faults.draws import Stream
 
 SHORTEST_MS: Final = 1_000
 """A shorter fault would often meet no message. A shorter interval or run lowers this."""
+FIRST_TURN_MS: Final = (500, 1_500)
+"""The length of a command is unknown, so its first fault does not wait for a whole interval."""
 _LATE_MS: Final = (100, 500, 2_000)
 """From a few heartbeats to a few terms."""
 
@@ -37,6 +40,23 @@ def draw_faults(
         for_ms = min(draws.between(shortest_ms, longest_ms), end_ms - at_ms, FOR_MS_MAX)
         yield at_ms / 1000, f"{_command(kind, nodes, draws, names)} --for {for_ms}ms"
         at_ms += for_ms + draws.between(shortest_ms, longest_ms)
+
+
+def draw_turns(
+    kinds: Sequence[NemesisKind], nodes: int, seed: int, *, interval_s: float, seconds: float
+) -> Iterator[tuple[float, str]]:
+    """As `draw_faults`, but the kinds take turns, and at least one interval of calm follows each fault.
+
+    A user's command must finish its work, and overlapping kinds would leave it almost no time for that.
+    """
+    draws, interval_ms = Stream(seed, "nemesis", "turns"), round(1000 * interval_s)
+    at_ms = draws.between(*FIRST_TURN_MS)
+    for kind in cycle(draws.shuffled(sorted(set(kinds)))):
+        if at_ms >= 1000 * seconds:
+            return
+        for_ms = min(draws.between(interval_ms // 2, 3 * interval_ms // 2), FOR_MS_MAX)
+        yield at_ms / 1000, f"{_command(kind, nodes, draws, NUMBERED)} --for {for_ms}ms"
+        at_ms += for_ms + draws.between(interval_ms, 3 * interval_ms // 2)
 
 
 def aimed(selector: str, leader: str) -> str:

@@ -98,7 +98,7 @@ class Player:
     def play(self) -> Iterator[None]:
         """Play all steps, and wait for the end of the scenario. Stops at the first step that fails."""
         scenario = self.evidence.scenario
-        steps = scenario.steps_of(self.evidence.seed, names=self.evidence.names)
+        steps = self._planned_steps()
         for number, step in enumerate(steps, 1):
             yield from self._wait_until_due(step.at, number)
             if not step.optional:
@@ -226,6 +226,10 @@ class Player:
         return True
 
     # ---- what subclasses override ------------------------------------------------------------
+
+    def _planned_steps(self) -> list[Step]:
+        """Return all steps, with those that the seed draws."""
+        return self.evidence.scenario.steps_of(self.evidence.seed, names=self.evidence.names)
 
     def _facts(self) -> dict[str, object]:
         """Return the facts of a failed step, by which the report finds its messages."""

@@ -16,7 +16,6 @@ from cluster.chaos.client_apis import check_apis
 from cluster.chaos.run import server_of, spec_of
 from cluster.chaos.scenario import (
     SECONDS_MAX,
-    Nemesis,
     Scenario,
     ScenarioCluster,
     Traffic,
@@ -31,7 +30,7 @@ from cluster.system.endpoints import APIS, Api
 from cluster.system.exits import UsageError
 from wal import SyncPolicy
 
-NEMESIS_INTERVAL_S: Final = 5
+_INTERVAL_S_MIN: Final = 2
 _TITLE: Final = "The verdict covers the command and the cluster."
 _FAILOVER_S: Final = {"etcd": 3, "kafka": 12}
 """With the real timeouts: etcd elects a leader after 1 to 2 s, and Kafka fences a broker after 9 s."""
@@ -92,7 +91,6 @@ def scenario_for(command: Sequence[str], where: str | None) -> Scenario:
             name=Path(command[0]).name,
             seconds=SECONDS_MAX,
             cluster=ScenarioCluster(nodes=3),
-            nemesis=Nemesis(interval_s=NEMESIS_INTERVAL_S),
         )
     scenario = load(where)
     if scenario.cluster.hold or scenario.kind.runs_program:
@@ -126,6 +124,8 @@ def completed(plan: Plan, nodes: int | None, nemesis: Mapping[str, Any]) -> Plan
         scenario = adapted(scenario, api, traffic=traffic)
     elif plan.is_slow and scenario.name in names() and scenario == load(scenario.name):
         scenario = scenario.lasting(STRETCH[api] * scenario.seconds)
+    if not scenario.nemesis.faults:  # a shorter fault would rarely cause a failover
+        nemesis = {"interval_s": max(_INTERVAL_S_MIN, plan.failover_s), **nemesis}
     scenario = replace(
         _without_checks_of_writes(scenario),
         workload=traffic,

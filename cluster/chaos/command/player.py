@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Generator
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Final
 
-from cluster.chaos.player import Player
-from cluster.chaos.scenario import Step, parse_command
-from wal.faults.draws import Stream
+from msgspec.structs import replace
 
-FIRST_FAULT_MS: Final = (500, 1_500)
-"""When a nemesis begins. The length of the command is unknown, so it does not wait for a whole interval."""
+from cluster.chaos.nemesis import draw_turns
+from cluster.chaos.player import Player
+from cluster.chaos.scenario import AimedStep, Nemesis, Step, parse_command
+
 _REPAIRS: Final = ("heal", "start", "resume")
 
 
@@ -21,21 +21,22 @@ class CommandPlayer(Player):
 
     failover_s: float
     _played: int = 0
-    _steps: list[Step] = field(default_factory=list)
-
-    def count_from_now(self) -> None:
-        """See `Player`."""
-        scenario, seed = self.evidence.scenario, self.evidence.seed
-        self._steps = scenario.steps_of(seed)
-        self._delay = self.now()
-        if self._steps and not scenario.step:
-            first_s = Stream(seed, "first fault").between(*FIRST_FAULT_MS) / 1000
-            self._delay -= max(0, self._steps[0].at - first_s)
 
     def missed(self) -> list[Step]:
         """Return the steps whose faults the command had to meet, and that have not been played."""
-        rest = (step for step in self._steps[self._played :] if step.do and not step.optional)
+        rest = (
+            step for step in self._planned_steps()[self._played :] if step.do and not step.optional
+        )
         return [x for x in rest if not x.fault or parse_command(x.do).verb.word not in _REPAIRS]
+
+    def _planned_steps(self) -> list[Step]:
+        scenario, seed = self.evidence.scenario, self.evidence.seed
+        kinds, steps = scenario.nemesis.faults, replace(scenario, nemesis=Nemesis()).steps_of(seed)
+        times = {"interval_s": scenario.nemesis.interval_s, "seconds": scenario.seconds}
+        for turn, (at, line) in enumerate(draw_turns(kinds, scenario.cluster.nodes, seed, **times)):
+            shape = (AimedStep, AimedStep, Step)[turn // len(kinds) % 3]
+            steps.append(shape(at=at, do=line, optional=True))
+        return sorted(steps, key=lambda step: step.at)
 
     def _do(self, step: Step, number: int) -> None:
         Player._do(self, step, number)

@@ -137,8 +137,6 @@ class _Execution:
         self._cluster.frame()  # the nodes report their strikes
         faults = evidence.faults | {fault.number: fault for fault in self._cluster.faults()}
         if has_come:
-            if record.connected_s is None:
-                self._player.count_from_now()
             record.connected_s = min(record.connected_s or record.ended_s, record.ended_s)
         evidence.found.append(judges.judge_connection(record, list(self._addresses)))
         # After a failed step, the command is not to blame for the steps that were left.

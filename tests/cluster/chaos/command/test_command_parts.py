@@ -1,6 +1,7 @@
 """The parts of `raftdeck run` that need no process: its options, its verdict on faults, and its transcript."""
 
 import io
+from itertools import pairwise
 
 import pytest
 
@@ -9,7 +10,8 @@ from cluster.chaos.command.judges import judge_faults
 from cluster.chaos.command.plan import Plan, completed, scenario_for
 from cluster.chaos.command.transcript import Transcript
 from cluster.chaos.evidence import CommandRecord, Evidence
-from cluster.chaos.scenario import Nemesis, Scenario
+from cluster.chaos.nemesis import draw_turns
+from cluster.chaos.scenario import Nemesis, Scenario, parse_command
 from cluster.view.frames import FaultTruth
 from tests.support.commands import call_raftdeck
 
@@ -51,6 +53,17 @@ def test_a_built_in_scenario_is_stretched_for_slow_failovers(settings, seconds):
     scenario = scenario_for(["true"], "one-way-leader")
     plan = Plan(command=["true"], limit_s=1, scenario=scenario, settings=settings)
     assert completed(plan, None, {}).scenario.seconds == seconds
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_the_kinds_of_a_nemesis_begin_early_take_turns_and_leave_time_to_recover(seed):
+    drawn = draw_turns(("kill", "partition"), 3, seed, interval_s=12, seconds=600)
+    turns = [(at, parse_command(line)) for at, line in drawn]
+    assert turns[0][0] <= 1.5
+    assert turns[-1][0] > 560
+    for (at, one), (later, other) in pairwise(turns):
+        assert one.verb != other.verb
+        assert later - at - one.options["for_ms"] / 1000 > 11.99
 
 
 def fault(number, began_s, strikes):
