@@ -16,20 +16,21 @@ METHODS = {method.name: method for service in SERVICES for method in service.met
 
 class Caller(contextlib.AbstractContextManager):
     def __init__(self, address):
-        self.channel = grpc.insecure_channel(address, [("grpc.use_local_subchannel_pool", 1)])
+        options = {"grpc.use_local_subchannel_pool": 1, "grpc.max_reconnect_backoff_ms": 200}
+        self.channel = grpc.insecure_channel(address, [*options.items()])
 
     def __exit__(self, *_):
         self.channel.close()
 
     @contextlib.contextmanager
-    def stream(self, name, token=None):
+    def stream(self, name, token=None, metadata=(), timeout_s=WAIT_S):
         """Yield a function that sends a request, and the responses. On the wire, every call is a stream."""
         method, requests = METHODS[name], queue.SimpleQueue()
         request_type, response_type = map(GetMessageClass, (method.input_type, method.output_type))
         path = f"/{method.containing_service.full_name}/{name}"
         start = self.channel.stream_stream(path, None, response_type.FromString)
-        metadata = [] if token is None else [("token", token)]
-        responses = start(iter(requests.get, None), WAIT_S, metadata, wait_for_ready=True)
+        metadata = metadata if token is None else [*metadata, ("token", token)]
+        responses = start(iter(requests.get, None), timeout_s, metadata, wait_for_ready=True)
 
         def send(**fields):
             requests.put(request_type(**fields).SerializeToString())
