@@ -142,6 +142,8 @@ class Contests:
         try:
             return await self._own.call(method, **fields)
         except CallError as error:
+            if error.code is StatusCode.DEADLINE_EXCEEDED:  # gRPC itself gives this code
+                raise
             raise _failure(error.details) from None
 
 

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Callable
 from typing import Final, TypeVar
 
 from grpc import StatusCode
@@ -70,8 +70,7 @@ class Forwarder:
         """Send a write to one leader."""
         began = self._now()
         deadline = began + self._timeout_s
-        if not await self._finds_leader(deadline):  # etcd does not translate this error of Go
-            raise CallError(StatusCode.UNKNOWN, "context deadline exceeded", prefix="")
+        await self._require_leader(deadline)
         term, sent = self._term, self._now()
         while isinstance(answer := await self._send(operation, deadline), ClientError):
             # A leader that has just handed over passes the write on to its successor.
@@ -81,6 +80,18 @@ class Forwarder:
             if not (is_passed_on and await self._finds_leader(deadline)):
                 raise CallError(StatusCode.UNAVAILABLE, self._timeout_text(term, began))
         return answer
+
+    async def as_proposal(self, read: Callable[[], Awaitable[T]]) -> T:
+        """Return the result of a linearizable read, or fail as a write would."""
+        began = self._now()
+        deadline = began + self._timeout_s
+        await self._require_leader(deadline)
+        term = self._term
+        with contextlib.suppress(CallError, ClientError, TimeoutError):
+            async with asyncio.timeout_at(deadline):
+                return await read()
+        await asyncio.sleep(deadline - self._now())
+        raise CallError(StatusCode.UNAVAILABLE, self._timeout_text(term, began))
 
     async def ask_leader(self, operation: Operation) -> Outcome:
         """Send a request about a lease, which may be applied twice, until a leader answers."""
@@ -102,6 +113,10 @@ class Forwarder:
     def _follow(self, term: int, leader: NodeId) -> None:
         self._term, self._leader = term, leader
         self._has_leader.set()
+
+    async def _require_leader(self, deadline: float) -> None:
+        if not await self._finds_leader(deadline):  # etcd passes this error of Go on to gRPC
+            raise CallError(StatusCode.DEADLINE_EXCEEDED, "context deadline exceeded", prefix="")
 
     async def _finds_leader(self, deadline: float) -> bool:
         if self.has_leader():

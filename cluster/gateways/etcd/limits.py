@@ -47,6 +47,23 @@ def check_operations(step: Step, room: int = OPERATIONS_MAX) -> None:
             check_operations(inner, room)
 
 
+def check_sorting(request: Any) -> None:
+    """Raise `CallError` for a RangeRequest with an unknown order or target. Only a realistic port checks this."""
+    if not (
+        0 <= request.sort_order <= request.DESCEND and 0 <= request.sort_target <= request.VALUE
+    ):
+        raise CallError(StatusCode.INVALID_ARGUMENT, "invalid sort option")
+
+
+def check_sorting_within(txn: Any) -> None:
+    """Apply `check_sorting` to all ranges of a TxnRequest."""
+    for op in (*txn.success, *txn.failure):
+        if op.HasField("request_range"):
+            check_sorting(op.request_range)
+        elif op.HasField("request_txn"):
+            check_sorting_within(op.request_txn)
+
+
 def check_peer_urls(urls: Sequence[str]) -> None:
     """Raise `CallError` unless there are URLs, and each has a port and no path."""
     if not urls or not all(_PEER_URL.fullmatch(url.strip()) for url in urls):

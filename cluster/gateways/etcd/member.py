@@ -8,7 +8,10 @@ whose process, disk and links are in the same state.
 from __future__ import annotations
 
 import asyncio
-from typing import Final
+from collections.abc import Awaitable, Callable
+from typing import Final, TypeVar
+
+from grpc import StatusCode
 
 from cluster.client.api import TIMEOUT_S
 from cluster.client.in_loop import InLoopClient
@@ -22,15 +25,19 @@ from node.kv.model import (
     KeepAlive,
     Read,
     ReadSummary,
+    RefusedError,
     Result,
     Select,
     TimeToLive,
+    Why,
     Write,
     pack,
     result_of,
     unpack_result,
 )
 from node.raft.types import NodeId
+
+T = TypeVar("T")
 
 LEADERLESS_MS: Final = 3_000
 """After this time, open streams that require a leader end. etcd waits for 3 election timeouts of 1 s."""
@@ -57,6 +64,7 @@ class Member:
         self.forwarder = (
             Forwarder(self.node, client, election_ms / 1000, timeout_s) if election_ms else None
         )
+        self.is_realistic = bool(election_ms)
         self._leaderless_ms = 3 * election_ms or LEADERLESS_MS
         self.frame = frame
         self.revision = 0
@@ -140,6 +148,23 @@ class Member:
             outcome = await self.forwarder.propose(operation)
         self.revision = max(self.revision, outcome.revision)
         return result_of(outcome)
+
+    async def ask_about_lease(self, request: KeepAlive | TimeToLive) -> Result:
+        """Renew or describe a lease. A missing lease is no error."""
+        try:
+            return await self.write(request)
+        except RefusedError as error:
+            if error.why is not Why.LEASE_NOT_FOUND:
+                raise
+            return Result(self.revision, lease=request.lease, left_s=-1)
+        except (ClientError, TimeoutError):
+            if self.has_leader:
+                raise
+            raise CallError(StatusCode.UNAVAILABLE, "no leader") from None
+
+    async def as_proposal(self, read: Callable[[], Awaitable[T]]) -> T:
+        """Run a linearizable read in place of a request that etcd sends through its log."""
+        return await (self.forwarder.as_proposal(read) if self.forwarder else read())
 
     async def read(self, request: Select | Read, mode: ReadMode = FOLLOWER) -> Result:
         """Read from the node: linearizably, or with `LOCAL` from what it has applied."""

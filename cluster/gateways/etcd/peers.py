@@ -30,8 +30,9 @@ class Peers:
         return 2 * len(steady) > len(self._voters) if leader == self._node else leader in steady
 
     def allows_adding(self, now: float) -> bool:
-        """Tell whether all voters are connected."""
-        return self._connected(now - self._steady_s) == self._voters
+        """Tell whether the connected voters are a quorum of the larger cluster. A single member may always grow."""
+        voters = len(self._voters)
+        return voters == 1 or 2 * len(self._connected(now - self._steady_s)) > voters + 1
 
     def allows_removing(self, node: int, now: float) -> bool:
         """Tell whether a member is down already, or a connected quorum remains without it."""

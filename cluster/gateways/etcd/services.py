@@ -15,7 +15,7 @@ from grpc import StatusCode
 
 from cluster.client.api import TIMEOUT_S
 from cluster.client.paging import ALL
-from cluster.client.types import FOLLOWER, LOCAL, ClientError, ReadMode
+from cluster.client.types import FOLLOWER, LOCAL, ReadMode
 from cluster.gateways.etcd import limits
 from cluster.gateways.etcd.calls import Calls, Send, beside
 from cluster.gateways.etcd.member import Member
@@ -37,13 +37,13 @@ from cluster.system.endpoints import HOST, Published
 from cluster.view.voters import groups_with
 from node.config import lane_path
 from node.kv import model
-from node.kv.model import ReadPage, ReadSummary, RefusedError, Result, Select, Why
+from node.kv.model import ReadPage, ReadSummary, Result, Select
 from wal.checksum import crc32c
 
 T = TypeVar("T")
 
 VERSION: Final = "3.5.13"
-"""The version of etcd whose behaviour raftdeck has. Clients choose their features by it."""
+"""The version of etcd whose API raftdeck has. Clients choose their features by it."""
 BLOB_BYTES: Final = 256 << 10
 RENEWALS_MAX: Final = 1_024
 """Renewals of one stream that are under way."""
@@ -83,6 +83,8 @@ class Services:
 
     async def Range(self, request: Any) -> Any:
         """Read keys."""
+        if self._realistic:
+            limits.check_sorting(request)
         return pb.RangeResponse(**await self._step(request))
 
     async def Put(self, request: Any) -> Any:
@@ -95,6 +97,8 @@ class Services:
 
     async def Txn(self, request: Any) -> Any:
         """Run a transaction."""
+        if self._realistic:
+            limits.check_sorting_within(request)
         return pb.TxnResponse(**await self._step(request))
 
     async def Compact(self, request: Any) -> Any:
@@ -138,7 +142,8 @@ class Services:
 
         async def listen() -> None:
             async for request in requests:
-                await renewals.put(asyncio.create_task(self._of_lease(model.KeepAlive(request.ID))))
+                renewal = self._member.ask_about_lease(model.KeepAlive(request.ID))
+                await renewals.put(asyncio.create_task(renewal))
             await renewals.put(None)
 
         async def tell() -> None:
@@ -155,7 +160,7 @@ class Services:
 
     async def LeaseTimeToLive(self, request: Any) -> Any:
         """Describe a lease."""
-        result = await self._of_lease(model.TimeToLive(request.ID, request.keys))
+        result = await self._member.ask_about_lease(model.TimeToLive(request.ID, request.keys))
         return pb.LeaseTimeToLiveResponse(
             header=self._header(result), ID=request.ID, TTL=result.left_s, grantedTTL=result.ttl_s,
             keys=[item.key for item in result.items],
@@ -166,19 +171,6 @@ class Services:
         result = await self._member.read(ReadSummary(leases=True), self._own_mode())
         leases = [{"ID": lease} for lease in result.leases]
         return pb.LeaseLeasesResponse(header=self._header(result), leases=leases)
-
-    async def _of_lease(self, request: model.KeepAlive | model.TimeToLive) -> Result:
-        """In these two requests, a missing lease is no error."""
-        try:
-            return await self._member.write(request)
-        except RefusedError as error:
-            if error.why is not Why.LEASE_NOT_FOUND:
-                raise
-            return Result(self._member.revision, lease=request.lease, left_s=-1)
-        except (ClientError, TimeoutError):
-            if self._member.has_leader:
-                raise
-            raise CallError(StatusCode.UNAVAILABLE, "no leader") from None
 
     # --- Cluster --------------------------------------------------------------------------
 
@@ -274,7 +266,7 @@ class Services:
         """List, raise or end alarms."""
         kind = named(ALARMS, request.alarm)
         if request.action == request.GET or kind == "NONE":
-            result = await self._member.read(ReadSummary())
+            result = await self._member.as_proposal(lambda: self._member.read(ReadSummary()))
             listed = self._alarms(result) if request.action == request.GET else []
             found = [one for one in listed if kind in ("NONE", one.kind)]
         else:

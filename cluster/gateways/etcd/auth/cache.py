@@ -11,6 +11,7 @@ No byte is ever cleared, so no lock is needed. A byte that was set in vain only 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import copy
 import mmap
 from collections.abc import Callable
@@ -19,14 +20,17 @@ from typing import Final
 
 import msgspec
 
-from cluster.client.types import FOLLOWER, LOCAL, ReadMode
+from cluster.client.types import FOLLOWER, LOCAL, ClientError, ReadMode
 from cluster.gateways.etcd.auth.accounts import Accounts
 from cluster.gateways.etcd.member import Member
+from cluster.gateways.etcd.messages import CallError
 from node.kv.model import Access, ReadAccess, pack
 
 MARKS: Final = 1 << 16
 """After so many changes in one run of a cluster, every call needs a read."""
 _UNREAD: Final = -1
+_GENTLE_WAIT_S: Final = 2.0
+_REALISTIC_WAIT_S: Final = 0.25
 
 
 class AccountCache:
@@ -47,12 +51,28 @@ class AccountCache:
         version = self._version
         return not (self.accounts.secret or version == _UNREAD or self._marks[version % MARKS])
 
+    def may_be_stale(self) -> bool:
+        """Tell whether a port has proposed newer accounts."""
+        return self._version == _UNREAD or bool(self._marks[self._version % MARKS])
+
+    async def without_quorum(self) -> Accounts:
+        """Return the accounts that the node has applied.
+
+        A change that is on its way gets a moment to arrive, because the caller's token may already depend on it.
+        """
+        await self.current(LOCAL)
+        if self.may_be_stale() and self._member.has_leader:
+            wait_s = _REALISTIC_WAIT_S if self._member.is_realistic else _GENTLE_WAIT_S
+            with contextlib.suppress(CallError, ClientError, TimeoutError):
+                await asyncio.wait_for(self.read(), wait_s)
+        return self.accounts
+
     async def current(self, mode: ReadMode) -> Accounts:
         """Return the accounts. Read them only if they may have changed."""
         # A port serves only after its node has caught up. Mostly the node has applied a change, too.
-        if self._version == _UNREAD or self._marks[self._version % MARKS]:
+        if self.may_be_stale():
             await self.read(LOCAL)
-        if mode is not LOCAL and self._marks[self._version % MARKS]:
+        if mode is not LOCAL and self.may_be_stale():
             await self.read(mode)
         return self.accounts
 
@@ -68,7 +88,8 @@ class AccountCache:
     async def change(self, edit: Callable[[Accounts], None]) -> int:
         """Apply `edit` to the newest accounts, atomically. Return the revision of the map."""
         while True:  # a round fails only because another change has succeeded
-            await self.read()  # without a quorum, calls time out together and not one by one
+            # Without a quorum, calls time out together and not one by one.
+            await self._member.as_proposal(self.read)
             async with self._changing:
                 revision = await self.read()
                 edit(changed := copy.deepcopy(self.accounts))

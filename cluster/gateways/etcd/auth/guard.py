@@ -1,4 +1,7 @@
-"""Checks each call against the permissions of its user, as etcd 3.5.13 does.
+"""Checks each call against the permissions of its user (`rules`), at the moment when etcd does.
+
+etcd checks a write when it applies it, and a linearizable read when the leader has confirmed it. So without a quorum,
+these calls time out even if they are forbidden. All other calls are checked against the member's own state.
 
 A watch is checked only when it is created, with the token that its *stream* began with. So it outlives that token
 and its user's permissions, and does not keep the token alive. Locks and elections run as their caller.
@@ -7,7 +10,7 @@ and its user's permissions, and does not keep the token alive. Locks and electio
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import AsyncIterator, Iterable, Iterator
+from collections.abc import AsyncIterator
 from contextvars import ContextVar
 from dataclasses import replace
 from pathlib import Path
@@ -16,12 +19,12 @@ from typing import Any, Final
 from aetcd.rpc import rpc_pb2 as pb
 from grpc import StatusCode
 
-from cluster.client.store import with_prefix
 from cluster.client.types import FOLLOWER
 from cluster.faults.client_rules import ClientRule
-from cluster.gateways.etcd.auth.accounts import READ, ROOT, WRITE, Accounts
+from cluster.gateways.etcd.auth.accounts import Accounts
 from cluster.gateways.etcd.auth.cache import AccountCache
-from cluster.gateways.etcd.auth.errors import AuthError, Reason, untranslated
+from cluster.gateways.etcd.auth.errors import AuthError, untranslated
+from cluster.gateways.etcd.auth.rules import Rules
 from cluster.gateways.etcd.auth.service import AuthService
 from cluster.gateways.etcd.auth.tokens import Tokens
 from cluster.gateways.etcd.calls import Answer, Call, Calls
@@ -33,16 +36,13 @@ from cluster.gateways.etcd.watches import EMPTY_WATCH
 from cluster.gateways.faults import PortFaults
 from node.kv import model
 
-Need = tuple[int, bytes, bytes]
-"""`READ` or `WRITE`, a key, and the end of its range."""
-
-_OPEN: Final = frozenset({
-    "Authenticate", "LeaseKeepAlive", "LeaseLeases", "MemberList", "Status", "MoveLeader", "Downgrade",
-})  # fmt: skip
-"""These methods do not look at the token."""
 _STEPS: Final = frozenset({"Range", "Put", "DeleteRange", "Txn"})
 _OF_THE_FILE: Final = frozenset({"Defragment", "Snapshot", "Hash", "HashKV"})
-"""They need no quorum, and etcd gives their refusals no code."""
+"""etcd 3.5.13 gives their refusals no code."""
+_PROPOSED: Final = (
+    "Put", "DeleteRange", "Txn", "Compact", "LeaseGrant", "LeaseRevoke", "Alarm", "Auth", "User", "Role", "Lock",
+)  # fmt: skip
+"""How the names of the methods begin that pass through etcd's log."""
 _CONTENDER: Final[ContextVar[str | None]] = ContextVar("contender", default=None)
 """The token of the lock or election that this task serves, for its calls through `Loopback`."""
 
@@ -65,6 +65,7 @@ class _Guard:
 
     def __init__(self, member: Member, cache: AccountCache, tokens: Tokens) -> None:
         self._member, self._cache, self._tokens = member, cache, tokens
+        self._rules = Rules(member)
         self.is_disabled = cache.is_disabled
 
     async def admit(self, call: Call, handler: Answer) -> Any:
@@ -72,12 +73,13 @@ class _Guard:
         token = _token_of(call)
         if service in (LOCK.full_name, ELECTION.full_name):
             return await self._contend(call, handler, token)
-        if name in _OPEN or service == HEALTH.full_name:
+        if service == HEALTH.full_name or self._rules.ignores_token(name, call.request):
             return await handler(call)
         if name == "Watch":
             return await handler(self._with_checked_watches(call, token))
-        if name != "LeaseTimeToLive" or call.request.keys:
-            await self._check(name, call.request, token)
+        if name == "LeaseKeepAlive":
+            return await handler(replace(call, request=self._checked_renewals(call, token)))
+        await self._check(name, call.request, token)
         return await handler(call)
 
     async def _contend(self, call: Call, handler: Answer, token: str | None) -> Any:
@@ -95,65 +97,51 @@ class _Guard:
             _CONTENDER.reset(earlier)
 
     async def _check(self, name: str, request: Any, token: str | None) -> None:
-        mode = FOLLOWER if _needs_quorum(name, request) else self._member.freshest
-        accounts = await self._cache.current(mode)
-        if not accounts.secret:
-            return
         try:
-            user = "" if token is None else self._tokens.user_of(accounts, token)
-            if not accounts.has_role(user, ROOT):
-                await self._check_user(accounts, user, name, request)
+            if _is_linearizable(name, request):
+                await self._check_read(name, request, token)
+            elif _is_proposed(name, request):
+                await self._check_proposal(name, request, token)
+            else:
+                await self._check_with(await self._cache.without_quorum(), name, request, token)
         except AuthError as error:
             if name in _STEPS:  # etcd reports a malformed request first
                 model.unpack_write(model.pack(step_of(request)))
             if name == "MemberAdd":
                 check_peer_urls(request.peerURLs)
-            if name in _OF_THE_FILE:
+            if name in _OF_THE_FILE and not self._member.is_realistic:
                 raise untranslated(str(error)) from None
             raise
 
-    async def _check_user(self, accounts: Accounts, user: str, name: str, request: Any) -> None:
-        """Raise `AuthError` unless a user without the role root may do this. "" is a caller without a token."""
-
-        def require(needs: Iterable[Need]) -> None:
-            if not all(user and accounts.permits(user, *need) for need in needs):
-                raise _denial(user)
-
-        match name:
-            case "Range" | "DeleteRange" | "Txn":
-                require(_needs(step_of(request)))
-            case "Put":
-                require([(WRITE, request.key, b"")])
-                require([(READ, request.key, b"")] if request.prev_kv else [])
-                require(await self._on_lease(WRITE, request.lease))
-            case "Watch":
-                require([(READ, request.key or b"\0", request.range_end)])
-            case "Lock" | "Observe":  # in etcd, their first request reads the queue
-                require([(READ, *with_prefix(request.name + b"/"))])
-            case "LeaseRevoke":
-                require(await self._on_lease(WRITE, request.ID))
-            case "LeaseTimeToLive" if user:
-                require(await self._on_lease(READ, request.ID))
-            case "Compact" | "LeaseGrant" | "Alarm":
-                pass
-            case "UserGet" if request.name == user:
-                pass
-            case "RoleGet" if accounts.has_role(user, request.role):
-                pass
-            case _:
-                raise _denial(user)
-
-    async def _on_lease(self, kind: int, lease: int) -> list[Need]:
-        """Return a need for each key of a lease."""
-        if not lease:
-            return []
+    async def _check_read(self, name: str, request: Any, token: str | None) -> None:
         try:
-            found = await self._member.write(model.TimeToLive(lease, keys=True))
-        except model.RefusedError as error:
-            if error.why is not model.Why.LEASE_NOT_FOUND:
-                raise
-            return []
-        return [(kind, item.key, b"") for item in found.items]
+            await self._check_with(await self._cache.current(FOLLOWER), name, request, token)
+        except AuthError:
+            if self._member.is_realistic:
+                await self._cache.read()
+            raise
+
+    async def _check_proposal(self, name: str, request: Any, token: str | None) -> None:
+        if self._member.is_realistic:
+            if (accounts := await self._cache.without_quorum()).secret:
+                self._rules.check_caller(accounts, self._user(accounts, token), name, request)
+            if self._cache.may_be_stale() or not self._member.has_leader:
+                await self._member.as_proposal(self._cache.read)
+        await self._check_with(await self._cache.current(FOLLOWER), name, request, token)
+
+    async def _check_with(
+        self, accounts: Accounts, name: str, request: Any, token: str | None
+    ) -> None:
+        if accounts.secret:
+            await self._rules.check(accounts, self._user(accounts, token), name, request)
+
+    def _user(self, accounts: Accounts, token: str | None) -> str:
+        return "" if token is None else self._tokens.user_of(accounts, token)
+
+    async def _checked_renewals(self, call: Call, token: str | None) -> AsyncIterator[Any]:
+        async for request in call.request:
+            await self._check("LeaseKeepAlive", request, token)
+            yield request
 
     def _with_checked_watches(self, call: Call, token: str | None) -> Call:
         reasons: deque[str] = deque()  # one for each watch that awaits its reply
@@ -186,30 +174,13 @@ def _token_of(call: Call) -> str | None:
     return sent.get("token", sent.get("authorization", _CONTENDER.get()))
 
 
-def _denial(user: str) -> AuthError:
-    return AuthError(Reason.DENIED if user else Reason.USER_EMPTY)
-
-
-def _needs_quorum(name: str, request: Any) -> bool:
+def _is_linearizable(name: str, request: Any) -> bool:
     if name == "Txn":
-        return not (is_read_only(request) and is_serializable(request))
-    return not (
-        name == "Watch" or name in _OF_THE_FILE or (name == "Range" and request.serializable)
-    )
+        return is_read_only(request) and not is_serializable(request)
+    if name == "MemberList":
+        return bool(request.linearizable)
+    return name == "Observe" or (name == "Range" and not request.serializable)
 
 
-def _needs(step: model.Step | model.Compare) -> Iterator[Need]:
-    """Both branches of a transaction count. So do nested ones, which etcd 3.5.13 fails to check."""
-    match step:
-        case model.Txn():
-            for part in (step.compares, step.then, step.otherwise):
-                for inner in part:
-                    yield from _needs(inner)
-        case model.Put():
-            yield WRITE, step.key, b""
-        case model.Delete():
-            yield WRITE, step.key, step.end
-            if step.previous:
-                yield READ, step.key, step.end
-        case _:
-            yield READ, step.key, step.end
+def _is_proposed(name: str, request: Any) -> bool:
+    return name.startswith(_PROPOSED) and not (name == "Txn" and is_read_only(request))

@@ -4,18 +4,20 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Callable
-from typing import Any
+from typing import Any, Final
 
 from aetcd.rpc import rpc_pb2 as pb
 from grpc import StatusCode
 
-from cluster.gateways.etcd.auth.accounts import Accounts, Permission
+from cluster.gateways.etcd.auth.accounts import READ_WRITE, ROOT, Accounts, Permission
 from cluster.gateways.etcd.auth.cache import AccountCache
 from cluster.gateways.etcd.auth.errors import AuthError, Reason, untranslated
 from cluster.gateways.etcd.auth.passwords import hash_password, matches
 from cluster.gateways.etcd.auth.tokens import Tokens
 from cluster.gateways.etcd.member import Member
 from cluster.gateways.etcd.messages import CallError, Fields
+
+BCRYPT_BYTES_MAX: Final = 72
 
 
 class AuthService:
@@ -41,7 +43,7 @@ class AuthService:
 
     async def Authenticate(self, request: Any) -> Any:
         """Exchange a password for a token. If the password changes meanwhile, the token is invalid."""
-        header, accounts = await self._read()
+        header, accounts = self._member.header(await self._cache.read()), self._cache.accounts
         if not accounts.secret:
             raise AuthError(Reason.NOT_ENABLED)
         if (user := accounts.users.get(request.name)) is None:
@@ -55,7 +57,7 @@ class AuthService:
 
     async def UserAdd(self, request: Any) -> Any:
         """Create a user. Like etcd, ignore `hashedPassword`."""
-        password = None if request.options.no_password else await hash_password(request.password)
+        password = None if request.options.no_password else await self._hash(request.password)
         header = await self._change(lambda x: x.add_user(request.name, password))
         return pb.AuthUserAddResponse(header=header)
 
@@ -79,7 +81,7 @@ class AuthService:
         if request.hashedPassword:
             text = "raftdeck takes no hashedPassword; send the field password instead"
             raise CallError(StatusCode.UNIMPLEMENTED, text, prefix="")
-        password = await hash_password(request.password) if request.password else b""
+        password = await self._hash(request.password) if request.password else b""
         header = await self._change(lambda x: x.change_password(request.name, password))
         return pb.AuthUserChangePasswordResponse(header=header)
 
@@ -101,6 +103,8 @@ class AuthService:
         """List the permissions of a role."""
         header, accounts = await self._read()
         granted = accounts.role(request.role)
+        if request.role == ROOT and self._member.is_realistic:
+            granted = [Permission(READ_WRITE, b"", b"\0")]
         listed = [{"permType": one.kind, "key": one.key, "range_end": one.end} for one in granted]
         return pb.AuthRoleGetResponse(header=header, perm=listed)
 
@@ -128,8 +132,15 @@ class AuthService:
         header = await self._change(lambda x: x.revoke_permission(request.role, *keys))
         return pb.AuthRoleRevokePermissionResponse(header=header)
 
+    async def _hash(self, password: str) -> bytes:
+        if self._member.is_realistic and len(password.encode()) > BCRYPT_BYTES_MAX:
+            text = f"password length exceeds {BCRYPT_BYTES_MAX} bytes"
+            raise CallError(StatusCode.UNKNOWN, text, prefix="bcrypt: ")
+        return await hash_password(password)
+
     async def _read(self) -> tuple[Fields, Accounts]:
-        return self._member.header(await self._cache.read()), self._cache.accounts
+        revision = await self._member.as_proposal(self._cache.read)
+        return self._member.header(revision), self._cache.accounts
 
     async def _change(self, edit: Callable[[Accounts], None]) -> Fields:
         return self._member.header(await self._cache.change(edit))

@@ -97,7 +97,7 @@ def test_only_the_read_that_spans_an_election_fails():
 @pytest.mark.parametrize(
     ("voters", "present", "now", "adds", "removes"),
     [(3, 3, 5, True, [1, 2, 3]), (3, 3, 4, False, []), (3, 2, 5, False, [3]), (1, 1, 0, True, []),
-     (2, 2, 5, True, [1, 2]), (5, 4, 5, False, [1, 2, 3, 4, 5]), (5, 3, 5, False, [4, 5])],
+     (2, 2, 5, True, [1, 2]), (5, 4, 5, True, [1, 2, 3, 4, 5]), (5, 3, 5, False, [4, 5])],
 )  # fmt: skip
 def test_members_change_only_among_steady_peers(voters, present, now, adds, removes):
     peers, nodes = Peers(1, election_s=1), range(1, voters + 1)

@@ -29,6 +29,8 @@ def described(response):
     if kind == "LeaseTimeToLiveResponse":  # a measured time, and the order of a Go map
         response.TTL = min(response.TTL, 1)
         response.keys.sort()
+    if kind == "LeaseLeasesResponse":  # a follower lists them in any order
+        response.leases.sort(key=lambda lease: lease.ID)
     own = IDS.union(*(names for start, names in OWN_FIELDS.items() if kind.startswith(start)))
     return without(own, MessageToDict(response, preserving_proto_field_name=True))
 
@@ -40,7 +42,7 @@ def received(responses, describe=described):
     except StopIteration:
         return "no response"
     except grpc.RpcError as error:
-        if error.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
+        if responses.time_remaining() < 0.5:  # either end may report the client's deadline
             return "silence"
         # The cause that etcd guesses for a timeout depends on how long an election takes.
         return f"{error.code().name}: {error.details().partition(', possibly')[0]}"

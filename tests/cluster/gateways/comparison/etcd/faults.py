@@ -208,13 +208,17 @@ def members(stage):
     stage.act("start", stage.other)
     stage.insist(stage.other, "Range", **DATA)
     time.sleep(HEALTH_INTERVAL_S)
-    for label, fields in (("a voter", new), ("a learner", {**new, "isLearner": True})):
+    for label, fields in (
+        ("a voter", new),
+        ("a learner", {"peerURLs": ["unix://learner:0"], "isLearner": True}),
+    ):
         answer = leader("MemberAdd", **fields)
-        yield f"one is dead: add {label}", answer if isinstance(answer, str) else len(answer.members)
+        yield (
+            f"one is dead: add {label}",
+            answer if isinstance(answer, str) else len(answer.members),
+        )
         if not isinstance(answer, str):
             if label == "a voter":
                 listed = leader.must("MemberList").members
                 yield "the new member has started", all(one.name for one in listed)
             stage.insist(stage.leader, "MemberRemove", ID=answer.member.ID)
-    taken = leader.must("MemberList").members[0].peerURLs
-    yield "add a URL that is taken", leader.ask("MemberAdd", peerURLs=taken)

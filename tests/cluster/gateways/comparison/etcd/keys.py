@@ -98,7 +98,7 @@ def edge_cases():
     for _ in range(30):
         deep = nest(deep)
     for ops in (
-        [], [{}], [get(b"")], [get()] * 128, [get()] * 129, [deep], [get(revision=1 << 40)],
+        [], [{}], [get(b"")], [get()] * 128, [get()] * 129, [deep], [get(revision=1 << 40)], [nest(get(sort_order=7))],
         *([get()] * 63 + [nest(*[get()] * count)] for count in (64, 65)),
         [nest(nest(get(), get()), compare=[{"key": b"k"}] * 126)],
         *([nest(*map(kind, part)) for part in keys] for kind in (put, drop)),
