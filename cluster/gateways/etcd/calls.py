@@ -88,6 +88,11 @@ class Calls:
         self._member = member
         self.strict = strict
 
+    @property
+    def is_realistic(self) -> bool:
+        """Whether the port runs with `--realistic`."""
+        return self._member.is_realistic
+
     def add(self, service: Any, handlers: object) -> None:
         """Serve a protobuf `ServiceDescriptor` with the methods of `handlers` that have its names."""
         for one in service.methods:

@@ -76,7 +76,7 @@ def encoded(value: object) -> bytes:
 
 async def answer(calls: Calls, method: Method, request: web.BaseRequest) -> web.StreamResponse:
     """Run a call, and return or stream its response."""
-    exchange = _Exchange(method, request)
+    exchange = _Exchange(method, request, realistic=calls.is_realistic)
     try:
         try:
             return await exchange.run(calls)
@@ -89,7 +89,8 @@ async def answer(calls: Calls, method: Method, request: web.BaseRequest) -> web.
 class _Exchange:
     """One request and its response."""
 
-    def __init__(self, method: Method, request: web.BaseRequest) -> None:
+    def __init__(self, method: Method, request: web.BaseRequest, *, realistic: bool) -> None:
+        self._realistic = realistic
         self._method = method
         self._request = request
         self._stream: web.StreamResponse | None = None
@@ -98,7 +99,8 @@ class _Exchange:
     async def run(self, calls: Calls) -> web.StreamResponse:
         """Raises `CallError`."""
         requires_leader = self._request.headers.get("Grpc-Metadata-Hasleader") == "true"
-        timeout_s, messages = self._timeout_s(), self._messages(RequestReader(strict=calls.strict))
+        reader = RequestReader(strict=calls.strict, realistic=calls.is_realistic)
+        timeout_s, messages = self._timeout_s(), self._messages(reader)
         first = await anext(messages, None)
         if self._method.takes_stream:
             sent = _chain(first, messages)
@@ -127,6 +129,8 @@ class _Exchange:
         if not self._stream.prepared:
             self._stream.set_status(status)
         fields = {"grpc_code": code, "http_code": status, "message": text}
+        if self._realistic:  # the name in etcd 3.6
+            fields["code"] = code
         await self._send(encoded({"error": {**fields, "http_status": HTTPStatus(status).phrase}}))
         return self._stream
 

@@ -1,7 +1,8 @@
 """Turns a JSON value into a request, as etcd's gateway does. Every function raises ValueError.
 
 By itself, protobuf's `json_format` would ignore an unknown name of an enumeration, and whatever is not base64. It also
-takes 30.0 or "+30" for an integer. etcd refuses these, and so does a `strict` port.
+takes 30.0 or "+30" for an integer. etcd 3.5 refuses these, and so does a `strict` port. A `realistic` port also
+refuses what only etcd 3.6 refuses: " 30", a list of numbers for bytes, and null for a request.
 """
 
 from __future__ import annotations
@@ -23,14 +24,16 @@ _INTEGERS: Final = {
 class RequestReader:
     """Reads the requests of one call."""
 
-    def __init__(self, *, strict: bool) -> None:
+    def __init__(self, *, strict: bool, realistic: bool = False) -> None:
         self.decoder = json.JSONDecoder(parse_constant=_refuse_constant if strict else None)
-        self._strict = strict
+        self._strict, self._realistic = strict, realistic
 
     def message(self, kind: Any, value: object) -> Any:
         """Return a message of the class `kind`."""
         try:
-            known = {} if value is None else self._known(kind.DESCRIPTOR, value)
+            known = (
+                {} if value is None and not self._realistic else self._known(kind.DESCRIPTOR, value)
+            )
             return json_format.ParseDict(known, kind())
         except (TypeError, OverflowError, json_format.ParseError) as error:
             raise ValueError(str(error)) from None
@@ -55,10 +58,13 @@ class RequestReader:
             return self._base64(field, value)
         if self._strict and type(value) is not int:
             _check_spelling(field, value)
+        if self._realistic and field.type in _INTEGERS and " " in str(value):
+            raise ValueError(f'the field "{field.name}" takes plain digits, without spaces')
         return value.strip(" ") if field.type in _INTEGERS and isinstance(value, str) else value
 
     def _base64(self, field: Any, value: Any) -> str:
-        if isinstance(value, list) and all(type(byte) is int for byte in value):  # as in Go
+        is_list = isinstance(value, list) and all(type(byte) is int for byte in value)
+        if is_list and not self._realistic:  # as in Go
             return base64.b64encode(bytes(value)).decode()
         problem = ValueError(f'illegal base64 data in the field "{field.name}"')
         try:

@@ -27,6 +27,7 @@ class Reason(Enum):
     NOT_ENABLED = StatusCode.FAILED_PRECONDITION, "authentication is not enabled"
     LOGIN_FAILED = StatusCode.INVALID_ARGUMENT, "authentication failed, invalid user ID or password"
     INVALID_TOKEN = StatusCode.UNAUTHENTICATED, "invalid auth token"
+    OLD_REVISION = StatusCode.INVALID_ARGUMENT, "revision of auth store is old"
     INVALID_CHANGE = StatusCode.INVALID_ARGUMENT, "invalid auth management"
 
 

@@ -23,7 +23,7 @@ from cluster.client.types import FOLLOWER
 from cluster.faults.client_rules import ClientRule
 from cluster.gateways.etcd.auth.accounts import Accounts
 from cluster.gateways.etcd.auth.cache import AccountCache
-from cluster.gateways.etcd.auth.errors import AuthError, untranslated
+from cluster.gateways.etcd.auth.errors import AuthError, Reason, untranslated
 from cluster.gateways.etcd.auth.rules import Rules
 from cluster.gateways.etcd.auth.service import AuthService
 from cluster.gateways.etcd.auth.tokens import Tokens
@@ -127,6 +127,12 @@ class _Guard:
                 self._rules.check_caller(accounts, self._user(accounts, token), name, request)
             if self._cache.may_be_stale() or not self._member.has_leader:
                 await self._member.as_proposal(self._cache.read)
+                newest = self._cache.accounts
+                is_overtaken = (
+                    accounts.secret and newest.secret and newest.revision > accounts.revision
+                )
+                if is_overtaken and token and name in _STEPS:
+                    raise AuthError(Reason.OLD_REVISION)
         await self._check_with(await self._cache.current(FOLLOWER), name, request, token)
 
     async def _check_with(
@@ -140,7 +146,10 @@ class _Guard:
 
     async def _checked_renewals(self, call: Call, token: str | None) -> AsyncIterator[Any]:
         async for request in call.request:
-            await self._check("LeaseKeepAlive", request, token)
+            if not self.is_disabled():
+                if not self._member.has_leader:  # etcd reports that before it looks at the token
+                    await self._member.ask_about_lease(model.TimeToLive(request.ID))
+                await self._check("LeaseKeepAlive", request, token)
             yield request
 
     def _with_checked_watches(self, call: Call, token: str | None) -> Call:

@@ -35,15 +35,20 @@ def over_http(cluster, rng):
     address = cluster.etcd_endpoints()[1]
     for path, body in odd_requests():
         yield f"status of {path} {body}", fetch(address, f"/v3/{path}", body)[0]
-    for path in ("/health", "/livez", "/readyz", "/version", "/none", "/v3/kv/range"):
+    for path in ("/health", "/livez", "/readyz", "/version", "/none", "/v3/none", "/v3/kv/range"):
         yield f"GET {path}", fetch(address, path)
     for path, body in (
         ("v3/kv/put", {"key": "YQ=="}), ("v3/kv/range", {"key": "YQ=="}), ("v3beta/kv/range", {"key": "YQ=="}),
-        ("v3/kv/put", {}), ("v3/kv/compaction", {"revision": 99}), ("v3/lease/revoke", {"ID": 9}), ("v3/none", {}),
+        ("v3/kv/put", {}), ("v3/kv/compaction", {"revision": 99}), ("v3/lease/revoke", {"ID": 9}),
         ("v3/lease/keepalive", {"ID": 9}), ("v3/watch", {"create_request": {"key": "YQ=="}}),
         ("v3/auth/enable", {}), ("v3/auth/user/add", {"name": "root", "password": "p"}),
         ("v3/auth/user/grant", {"user": "root", "role": "root"}), ("v3/auth/enable", {}),
         ("v3/kv/range", {"key": "YQ=="}), ("v3/lease/keepalive", {"ID": 9}), ("v3/maintenance/snapshot", {}),
     ):  # fmt: skip
-        yield f"POST {path} {body}", fetch(address, f"/{path}", json.dumps(body))
+        status, answer = fetch(address, f"/{path}", json.dumps(body))
+        if status != 200 and isinstance(answer, dict):
+            error = answer if "message" in answer else answer["error"]
+            yield f"fields of the error of {path}", sorted(error)
+            answer = error.get("code"), error["message"]
+        yield f"POST {path} {body}", (status, answer)
     yield "GET /health with users", fetch(address, "/health")

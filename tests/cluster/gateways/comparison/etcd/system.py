@@ -1,5 +1,7 @@
 """etcd's episodes, and the differences that stay."""
 
+from functools import partial
+
 from scripts._servers import ETCD_VERSION
 from tests.cluster.gateways.comparison.etcd import faults, gateway, keys, users
 from tests.cluster.gateways.comparison.frame import Episode, Known, System
@@ -22,5 +24,29 @@ EPISODES = {
     "failover": Episode(faults.failover),
     "members": Episode(faults.members, 5),
 }
-KNOWN = []
+_other = partial(Known, passes_wrongly=False)
+_LOOSE_JSON = r'"?1[.e]0"?}|memberID": "-0|sort_target": "(?!KEY)|range_end": "(.{2,3}|-_8=)"'
+KNOWN = [
+    Known("There is no quota. etcd refuses puts when its database reaches 2 GiB.",
+          "^quota:", "database space exceeded", "revision"),
+    Known("A CORRUPT alarm does not block deletes, compaction or the revocation of leases.",
+          "^alarms: ACTIVATE CORRUPT: (DeleteRange|LeaseRevoke|Compact)", "corrupt cluster"),
+    Known("A member that is cut off accepts a token that was issued after the cut. In etcd, the call hangs.",
+          "^lagging: a token that it has not heard of", "False", "True"),
+    Known("`member add` starts the new member. With etcd, you must start it yourself.",
+          "^members: the new member has started", "False", "True"),
+    Known("Leases are listed by id. etcd's leader lists them by expiry.",
+          "^watches: the order of leases", "2, 1", "1, 2"),
+    Known("Errors over HTTP keep the fields of etcd 3.5: `error`, or in a stream `grpc_code`, `http_code` and "
+          "`http_status`. etcd 3.6 sends only `code` and `message`.",
+          "^http: fields of the error", r"^\['code', 'message'\]", "'code', '(error|grpc_code)'"),
+    _other("reports the version 3.5.13", "^http: GET /version", port="3.5.13"),
+    _other("refuses JSON that only etcd 3.6 accepts", f"^http: status of .*({_LOOSE_JSON})", "200", "400"),
+    _other("a wrong path or method in plain text", "^http: GET /v3/", "404|501", "404|405"),
+    _other("Unknown compare targets", "^limits: Txn .*'target': 7", port="INVALID_ARGUMENT"),
+    _other("a leader without a quorum renews no lease", "^failover: a leader that was just cut off", "TTL", "UNAVAILABLE"),
+    _other("tokens that were issued while it was down", "^restarted: a token from its downtime", "kvs", "invalid auth token"),
+    _other("`snapshot save` needs a quorum", "^offline: no leader: snapshot", port="nothing was saved"),
+    _other("Learners,", "^members: one is dead: add a learner", "6", "UNIMPLEMENTED"),
+]  # fmt: skip
 SYSTEM = System("etcd", ETCD_VERSION, etcd_on_path, EPISODES, KNOWN)

@@ -94,10 +94,29 @@ def test_a_port_needs_no_leader_for_the_users_that_its_node_has_applied(home):
         assert not idle("AuthStatus").enabled
         token = ports[leader - 1].enable()
         ports[leader - 1]("Put", token, key=b"k")
-        until(lambda: idle("Status").header.revision == 2)
+        until(lambda: getattr(idle("Range", token, key=b"k", serializable=True), "kvs", None))
         cluster.net.isolate(leader % 3 + 1, seconds=600)
         assert idle("Range", key=b"k", serializable=True) == NO_TOKEN
         assert idle("Range", token, key=b"k", serializable=True).count == 1
+
+
+@pytest.mark.long("etcd")
+def test_a_gentle_port_needs_no_token_for_leases_and_no_quorum_for_stale_reads(home):
+    with running(spec_in(home, 3)) as (cluster, first, second, _):
+        token = first.enable()
+        assert second("LeaseGrant", ID=7, TTL=600).TTL == second("LeaseKeepAlive", ID=7).TTL
+        for method in (
+            "LeaseTimeToLive",
+            "LeaseLeases",
+            "MemberList",
+            "Status",
+            "Alarm",
+            "Compact",
+        ):
+            assert second(method).header
+        cluster.net.isolate("n2", seconds=600)
+        until(lambda: "exists" in str(first("RoleAdd", token, name="new")))
+        assert second("Range", token, key=b"k", serializable=True).header
 
 
 @pytest.mark.long("etcd")

@@ -1,0 +1,37 @@
+"""A realistic port answers as the pinned etcd does, apart from the differences that the manual lists."""
+
+from dataclasses import replace
+
+import pytest
+
+from node.config import ENGINES
+from tests.cluster.gateways.comparison.etcd.system import EPISODES, KNOWN, SYSTEM
+from tests.cluster.gateways.comparison.frame import compare
+from tests.cluster.gateways.comparison.manual import assert_manual_lists_known
+
+IN_CI = ("keys", "limits", "watches", "alarms", "users", "http", "cut-off")
+
+
+def test_the_manual_lists_the_known_differences():
+    assert_manual_lists_known(SYSTEM)
+
+
+@pytest.mark.process
+@pytest.mark.parametrize(
+    "name",
+    [pytest.param(x, marks=pytest.mark.long("etcd" if x in IN_CI else "server-scenarios")) for x in EPISODES],
+)  # fmt: skip
+def test_an_episode_shows_exactly_the_known_differences(name, home, pinned_etcd):
+    outcome = compare(SYSTEM, name, 1, home)
+    assert outcome.agrees, str(outcome)
+    assert set(outcome.known) == {row for row in KNOWN if row.label.startswith(f"^{name}:")}
+
+
+@pytest.mark.process
+@pytest.mark.long("scenarios")
+@pytest.mark.parametrize("engine", [x for x in ENGINES if x != "memory"])
+@pytest.mark.parametrize("name", ["keys", "limits", "watches"])
+def test_every_engine_gives_the_answers_of_etcd(name, engine, home, pinned_etcd):
+    episodes = {name: replace(EPISODES[name], port_settings={"engine": engine})}
+    outcome = compare(replace(SYSTEM, episodes=episodes), name, 1, home)
+    assert outcome.agrees, str(outcome)
