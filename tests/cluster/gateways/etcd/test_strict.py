@@ -9,6 +9,7 @@ from aetcd.rpc import rpc_pb2 as pb
 
 from cluster.client.types import FOLLOWER
 from cluster.gateways.etcd.calls import Call
+from cluster.gateways.etcd.member import Member
 from cluster.gateways.etcd.messages import CallError
 from cluster.gateways.etcd.services import Services
 from node.kv.model import Compact, Put, Select
@@ -20,6 +21,8 @@ STALE_GET = {"request_range": {"key": b"k", "serializable": True}}
 
 class Machine:
     """Stands in for a `Member`."""
+
+    ask_about_lease = Member.ask_about_lease
 
     def __init__(self) -> None:
         self.replicas = Replicas()
