@@ -2,6 +2,7 @@
 
 Go builds etcd, and Maven copies Kafka's jars; both use the repositories that they are configured with.
 Each server is made in a temporary directory and then renamed, so a directory that exists is complete.
+On request, it also downloads the libraries of the tests' Go and Java programs.
 This module needs only the standard library.
 """
 
@@ -15,6 +16,7 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
 
 from scripts._setup import EXIT_UNFIT, OUTPUT_LINES_MAX, ROOT, SetupError
@@ -24,26 +26,30 @@ KAFKA_VERSION = "4.3.2"
 DIRECTORY = Path(os.environ.get("TEST_SERVERS_DIR") or ROOT / "build" / "servers").absolute()
 ETCD_HOME = DIRECTORY / f"etcd-{ETCD_VERSION}"
 KAFKA_HOME = DIRECTORY / f"kafka-{KAFKA_VERSION}"
+CLIENT_JARS = DIRECTORY / f"kafka-clients-{KAFKA_VERSION}"
 
 _ETCD_MODULE = "go.etcd.io/etcd/server/v3"
 _COPY_JARS = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies"
-_POM = f"""\
+_POM = """\
 <project>
   <modelVersion>4.0.0</modelVersion>
   <groupId>raftdeck</groupId><artifactId>servers</artifactId><version>0</version>
-  <dependencies>
-    <dependency>
-      <groupId>org.apache.kafka</groupId><artifactId>kafka_2.13</artifactId><version>{KAFKA_VERSION}</version>
-    </dependency>
-    <dependency>
-      <groupId>org.apache.kafka</groupId><artifactId>kafka-tools</artifactId><version>{KAFKA_VERSION}</version>
-    </dependency>
-    <dependency> <!-- As in Kafka's own archive. Without it the broker logs nothing. -->
-      <groupId>org.apache.logging.log4j</groupId><artifactId>log4j-slf4j-impl</artifactId><version>2.25.5</version>
-    </dependency>
-  </dependencies>
+  <dependencies>{}</dependencies>
 </project>
 """
+_DEPENDENCY = (
+    "<dependency><groupId>{}</groupId><artifactId>{}</artifactId><version>{}</version></dependency>"
+)
+_BROKER = (
+    ("org.apache.kafka", "kafka_2.13", KAFKA_VERSION),
+    ("org.apache.kafka", "kafka-tools", KAFKA_VERSION),
+    # As in Kafka's own archive. Without it the broker logs nothing.
+    ("org.apache.logging.log4j", "log4j-slf4j-impl", "2.25.5"),
+)
+_CLIENTS = (
+    ("org.apache.kafka", "kafka-streams", KAFKA_VERSION),
+    ("org.slf4j", "slf4j-simple", "1.7.36"),
+)
 _TOOLS = {"go": "Go 1.26 or newer", "mvn": "Maven, and Java 17 or newer"}
 
 
@@ -55,32 +61,47 @@ def _build_etcd(work: Path, home: Path) -> None:
     _run(work, "go", "build", "-buildvcs=false", *no_debug_data, f"-o={home}/etcd", _ETCD_MODULE)
 
 
-def _copy_kafka(work: Path, home: Path) -> None:
-    (work / "pom.xml").write_text(_POM)
+def _copy_jars(artifacts: Sequence[tuple[str, str, str]], work: Path, home: Path) -> None:
+    dependencies = "".join(_DEPENDENCY.format(*artifact) for artifact in artifacts)
+    (work / "pom.xml").write_text(_POM.format(dependencies))
     _run(work, "mvn", "--batch-mode", "--quiet", _COPY_JARS, f"-DoutputDirectory={home}/libs")
 
 
-SERVERS = {
-    "etcd": (ETCD_HOME, _build_etcd, f'export PATH={shlex.quote(str(ETCD_HOME))}:"$PATH"'),
-    "kafka": (KAFKA_HOME, _copy_kafka, f"export KAFKA_HOME={shlex.quote(str(KAFKA_HOME))}"),
-}
+def _etcd() -> None:
+    _provide(ETCD_HOME, _build_etcd)
+    print(f'export PATH={shlex.quote(str(ETCD_HOME))}:"$PATH"', flush=True)
+
+
+def _kafka() -> None:
+    _provide(KAFKA_HOME, partial(_copy_jars, _BROKER))
+    print(f"export KAFKA_HOME={shlex.quote(str(KAFKA_HOME))}", flush=True)
+
+
+def _go_libraries() -> None:
+    for checksums in sorted((ROOT / "tests").rglob("go.sum")):
+        _run(checksums.parent, "go", "mod", "download")
+
+
+def _java_libraries() -> None:
+    _provide(CLIENT_JARS, partial(_copy_jars, _CLIENTS))
+
+
+SERVERS = {"etcd": _etcd, "kafka": _kafka}
+_PARTS = SERVERS | {"go": _go_libraries, "java": _java_libraries}
 
 
 def main(names: Sequence[str]) -> int:
-    """Provide each server and print its line for a shell. One that fails does not stop the other."""
-    if unknown := [name for name in names if name not in SERVERS]:
-        print(f"no server {unknown[0]!r}; the servers are {', '.join(SERVERS)}", file=sys.stderr)
+    """Provide each part, by default the servers. One that fails does not stop the others."""
+    if unknown := [name for name in names if name not in _PARTS]:
+        print(f"cannot provide {unknown[0]!r}; choose from {', '.join(_PARTS)}", file=sys.stderr)
         return 2
     exit_code = 0
     for name in names or SERVERS:
-        home, make, export = SERVERS[name]
         try:
-            _provide(home, make)
+            _PARTS[name]()
         except (SetupError, OSError) as error:
-            print(f"cannot provide {home.name}: {error}", file=sys.stderr)
+            print(f"cannot provide {name}: {error}", file=sys.stderr)
             exit_code = EXIT_UNFIT
-        else:
-            print(export, flush=True)
     return exit_code
 
 

@@ -15,6 +15,7 @@ OTHERS = {
     "seeds": "simulator seeds and examples of Hypothesis that are new in every run",
     "guests": "other programs as nodes: their hosts, each workload, and each stage of the Raft track once",
     "programs": "real programs under faults: kube-apiserver, Patroni, Quix Streams, aiokafka and the classic mistakes",
+    "clients": "Go and Java programs with third-party libraries, which `scripts/servers go java` provides",
     "server-scenarios": "scenarios, classic mistakes and known weaknesses on real servers",
     "simulator": "large campaigns, planted bugs, crash points, models of Raft and of the log",
     "scenarios": "every story, scenario and engine; a fault at each step of a transaction or the archiver; wrong guests, 20 seeds of each stage",

@@ -1,13 +1,18 @@
-"""Lets raftdeck find the real servers that scripts/servers has provided."""
+"""Finds the real servers and the libraries that scripts/servers has provided."""
 
 import fcntl
 import os
 import shutil
+import subprocess
 from contextlib import contextmanager
 
 import pytest
 
-from scripts._servers import ETCD_HOME, KAFKA_HOME
+from scripts._servers import CLIENT_JARS, ETCD_HOME, KAFKA_HOME
+from tests.support.paths import ROOT
+
+GO_CLIENTS = ROOT / "tests/cluster/gateways/clients/go"
+"""A module that requires etcd's client and franz-go."""
 
 
 def _require(home):
@@ -34,6 +39,35 @@ def kafka_home():
         fcntl.flock(lock, fcntl.LOCK_EX)
         patch.setenv("KAFKA_HOME", str(KAFKA_HOME))
         yield KAFKA_HOME
+
+
+def offline_go(module):
+    """Return the variables with which Go builds this module from its cache, or skip the test."""
+    if not shutil.which("go"):
+        pytest.skip("not installed: go")
+    variables = {"GOPROXY": "off", "GOWORK": "off", "CGO_ENABLED": "0"}
+    # As for etcd itself, so that Go reuses the compiled packages.
+    variables["GOFLAGS"] = "-buildvcs=false -gcflags=all=-dwarf=false"
+    found = subprocess.run(
+        ["go", "list", "-deps", "./..."],
+        cwd=module,
+        env=os.environ | variables,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    if "GOPROXY=off" in found.stderr:
+        pytest.skip("not installed: Go libraries; run scripts/servers go")
+    return variables
+
+
+def java_classpath():
+    """Return the class path of Kafka's client and Kafka Streams, or skip the test."""
+    if not shutil.which("javac"):
+        pytest.skip("not installed: javac")
+    if not CLIENT_JARS.exists():
+        pytest.skip("not installed: Java libraries; run scripts/servers java")
+    return f"{CLIENT_JARS}/libs/*"
 
 
 @pytest.fixture
