@@ -1,5 +1,6 @@
 """The request `drop` of the service `wal`, on a real disk."""
 
+import threading
 import time
 
 import msgspec
@@ -25,7 +26,9 @@ class Host:
 
     def start(self):
         self.disk = DiskFaults(self.config, OsFilesystem())
-        self.wal, self.replies = wal_service.WalService(self.config, self.disk, lambda: None), []
+        self.woken = threading.Semaphore(0)
+        self.wal = wal_service.WalService(self.config, self.disk, self.woken.release)
+        self.replies = []
 
     def restart(self):
         self.wal.log.abort()
@@ -38,7 +41,7 @@ class Host:
         deadline = time.monotonic() + 30
         while not condition():
             assert time.monotonic() < deadline
-            time.sleep(0.001)
+            self.woken.acquire(timeout=0.05)
             self.replies += self.wal.replies(time.monotonic_ns())
 
     def ask(self, kind, **body):
