@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import sys
 from collections import Counter
 from typing import Final
 
@@ -43,6 +44,8 @@ class Clients:
         self.scheduler = Scheduler(self.evidence, workload, lambda: heap.now / SECOND)
         self.running = 0
         """Clients that have not finished the current phase."""
+        self.is_quiet = False
+        """Whether all requests are left out."""
         self.requests: list[tuple[int, int]] = []
         self._post, post.to_client = post, self.receive
         self.answers: set[str] = set()
@@ -52,6 +55,7 @@ class Clients:
         self._run, self._heap = run, heap
         self._timeout_ns = round(workload.timeout_s * SECOND)
         self._skipped = set(plan.skipped)
+        self._burst_end_ns = 0
         self._last_ids = Counter[str]()
         self._open: dict[tuple[str, int], tuple[Client, Exchange]] = {}
 
@@ -66,6 +70,17 @@ class Clients:
         self._leaders = leaders
         for client in self.scheduler.clients:
             self._aim(client)
+
+    def burst(self) -> None:
+        """Send requests without waiting for their turns, for `GuestPlan.burst_ns`."""
+        plan = self._run.plan
+        if plan.burst_ns and (end_ns := self._heap.now + plan.burst_ns) < plan.safety_ns:
+            self.scheduler.writes_min, self._burst_end_ns = sys.maxsize, end_ns
+            self._heap.at(end_ns, self._end_burst)
+
+    def _end_burst(self) -> None:
+        if self._heap.now == self._burst_end_ns:
+            self.scheduler.writes_min = 0
 
     def _aim(self, client: Client) -> None:
         turn, leaders = client.number + self._last_ids[client.name], self._leaders
@@ -114,6 +129,8 @@ class Clients:
                 refusal = "the schedule leaves this request out"
             elif node.up:
                 self.requests.append((client.number + 1, number))
+        if self.is_quiet:
+            refusal = "the clients wait until the followers have caught up"
         if refusal:
             self._resume(client, routine, ConnectionError(refusal))
             return

@@ -54,6 +54,7 @@ class GuestFaults:
         self._spared = self._softened = 0
         self.active: list[GuestFault] = []
         """The faults that are in effect, with their victims."""
+        self.on_leader_cut: Callable[[], None] = lambda: None
         self._moments = Moments(run)
         self._countdowns: defaultdict[int, list[_Countdown]] = defaultdict(list)
         self._operations: dict[NodeId, tuple[int, int]] = {}
@@ -128,7 +129,8 @@ class GuestFaults:
         """Tell whether the program may ever show a change or a moment."""
         run, claims = self._run, self._run.rules.latest.values()
         if change in MOMENTS:
-            return change.startswith("rare-") or self._uses_wal()
+            is_early = run.heap.now < _FIRST_ELECTION_NS
+            return is_early or change in ("rare-send", "rare-receive") or self._uses_wal()
         if field := _FIELDS.get(change):
             return any(getattr(claim, field) is not None for claim in claims)
         return bool(claims) and (run.outcome.elections > 0 or run.heap.now < _FIRST_ELECTION_NS)
@@ -190,6 +192,8 @@ class GuestFaults:
         self._record("fault", fault)
         at_end = partial(run.heap.after, fault.duration_ns)
         at_end(self._end, fault)
+        if kind is FaultKind.CUT and set(fault.nodes).intersection(self.leaders()):
+            self.on_leader_cut()
         if kind is FaultKind.CLOCK_RATE:
             self._set_clocks(fault)
         elif fault.types == ALL_TYPES:  # `Post` performs the others

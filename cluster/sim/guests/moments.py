@@ -41,6 +41,8 @@ class Moments:
             yield "start"
         if (source, kind) == (WAL, "sync_ok"):
             yield "synced"
+        if writes and cause and cause.sender:
+            yield "store"
         if "sync" in writes:
             yield "sync"
         if "truncate" in writes:

@@ -54,7 +54,9 @@ class GuestNode:
         self.life = 0
         self.times = replace(run.plan.disk)
         stream = Stream(run.plan.seed, "wal", node)
-        self.wal = SimWal(run.heap, self.times, stream, self._from_wal)
+        self.wal = SimWal(
+            run.heap, self.times, stream, self._from_wal, strict=run.plan.strict_syncs
+        )
         self.on_step: Callable[[NodeId, Sent | None, Output], None] = lambda *_: None
         """Gets the cause and the output of each step, before the messages leave."""
         self.on_wal_operation: Callable[[NodeId], None] = lambda _: None

@@ -47,9 +47,11 @@ NEMESES: Final = {
 }
 CHANGES: Final = ("leader", "candidate", "vote", "append", "commit")
 """A node wins, campaigns, votes for another, gets a longer log, or commits as the leader."""
-MOMENTS: Final = ("start", "sync", "synced", "repair", "rare-send", "rare-receive", "rare-write")
-"""A node restarts, asks for a sync, learns of its end, cuts its log back, sends or receives a rare type of
-message, or uses `wal` in a rare way."""
+MOMENTS: Final = (
+    "start", "store", "sync", "synced", "repair", "rare-send", "rare-receive", "rare-write",
+)  # fmt: skip
+"""A node restarts, writes because of a peer's message, asks for a sync, learns of its end, cuts its log back, sends
+or receives a rare type of message, or uses `wal` in a rare way."""
 HEALING: Final = "healing"
 """A fault that waits for this keeps a minority away from `safety_ns` until the others have acknowledged a write.
 If its victims are "leader", that minority includes the leader."""
@@ -134,6 +136,12 @@ class GuestPlan:
     duplicates: Literal["own", "opaque", "without-key"] = "without-key"
     """Which messages of a follower in lin-kv may arrive twice. "own": those that cannot be a forwarded request.
     "opaque": all that do not name the type of a request. "without-key" is the rule of schedules of version 1."""
+    strict_syncs: bool = False
+    """Whether a sync leaves out the changes that arrive while it runs."""
+    burst_ns: int = 0
+    """How long the clients ignore their rate after a leader is elected or cut off."""
+    quiet_healing: bool = False
+    """Whether the followers of a Raft must catch up before the clients continue, when all faults have ended."""
 
     def __post_init__(self) -> None:
         if (kind := self.traffic.kind) not in GUEST_WORKLOADS:
@@ -151,7 +159,7 @@ class GuestPlan:
             raise ValueError(f"api: a program has no {api} port; leave this field out")
         if wrong := [list(request) for request in self.skipped if min(request) < 1]:
             raise ValueError(f"skipped: clients and requests count from 1; correct {wrong[0]}")
-        _refuse_negative(self, "safety_ns", "timeout_ns")
+        _refuse_negative(self, "safety_ns", "timeout_ns", "burst_ns")
         _refuse_negative(self.links, "delay_min", "delay_spread", "delay_tail", "rate")
         _require_permille(self.links, "loss", "duplication")
         _refuse_negative(self.disk, "wake", "operation", "sync_min", "sync_spread", "slow")
@@ -189,11 +197,12 @@ def draw_guest_plan(
     rate = (60 if style == "backlog" else stream.pick((4, 8, 8, 16))) / stretch
     keys = stream.pick((2, 6, 12))
     name = workload if isinstance(workload, str) else workload.kind
-    swarm, clients = Stream(seed, "swarm"), nodes
+    swarm, clients, burst_ns = Stream(seed, "swarm"), nodes, 0
     if (is_swarm := swarm.chance(500)) and name == "lin-kv":
         style = swarm.pick(_SWARM_STYLES)
-        rate = (100 if style == "diverged" else swarm.pick((8, 16, 30, 50))) / stretch
+        rate = (100 if style == "diverged" else swarm.pick((4, 8, 16, 40))) / stretch
         clients = max(nodes, 10 if style == "diverged" else swarm.pick((0, 6)))
+        burst_ns = swarm.pick((0, 100, 100, 400)) * MS
     if isinstance(workload, str):
         # With more keys, a wrong value lives longer before a write hides it.
         count = max(keys, clients - nodes) if workload == "lin-kv" else None
@@ -202,12 +211,11 @@ def draw_guest_plan(
     safety_ns = 10 * SECOND * stretch
     faults = _faults(seed, style, kinds, safety_ns, stretch)
     if is_swarm:
-        faults += _at_moments(seed, kinds, safety_ns, stretch)
-        faults += _selective_noise(seed, kinds, safety_ns)
+        faults += _swarm_faults(seed, style, kinds, safety_ns, stretch)
     faults.sort(key=lambda fault: fault.at_ns)
-    if name == "lin-kv" and nodes >= 3 and (is_swarm or swarm.chance(500)):
-        victims = swarm.pick(("leader", "leader", "minority"))
-        faults += [GuestFault(0, 0, x, victims, 0, 0, HEALING) for x in _ABSENCES if x in kinds][:1]
+    ending = swarm.pick(("majority", "majority", "quiet") if is_swarm else ("majority", "plain"))
+    if name == "lin-kv" and nodes >= 3:
+        faults += _last_fault(seed, ending, kinds, safety_ns, stretch)
     faults += _drifts(seed, nodes, clock_drift, safety_ns)
     is_hasty = name == "lin-kv" and workload.timeout_s is None
     is_hasty = is_hasty and (stream.chance(500) or style == "diverged")
@@ -224,6 +232,9 @@ def draw_guest_plan(
             kills="stored" if nemesis is None else "always",
             timeout_ns=100 * MS * stretch * is_hasty,
             duplicates="own" if nemesis is None else "opaque",
+            strict_syncs=True,
+            burst_ns=burst_ns,
+            quiet_healing=ending == "quiet",
         )
     except ValueError as error:
         raise UsageError(str(error)) from None
@@ -257,7 +268,7 @@ def _faults(
     faults = list(own[style](seed, kinds, until_ns, stretch)) if style in own else []
     if not faults:
         faults += _blows(seed, kinds, until_ns, stretch * (3 if style == "backlog" else 1))
-    if not faults or stream.chance(700 if style == "mixed" else 300):
+    if not faults or stream.chance({"mixed": 700, "diverged": 0}.get(style, 300)):
         faults += _noise(seed, kinds, until_ns)
     return faults
 
@@ -345,20 +356,32 @@ def _laggards(
 def _restarts(
     seed: int, kinds: Sequence[FaultKind], until_ns: int, stretch: int
 ) -> Iterator[GuestFault]:
-    """Yield short crashes. A power cut soon after a kill loses what a node has read back but never synced."""
+    """Yield short crashes of nodes that have just written, and power cuts that test what they have promised."""
     stream, at_ns = Stream(seed, "restarts"), 0
     able = [kind for kind in DEATHS if kind in kinds]
     if FaultKind.SLOW_DISK in kinds and stream.chance(700):
         victims = stream.pick(("all", "all", "majority", "one"))
         yield GuestFault(0, 0, FaultKind.SLOW_DISK, victims, until_ns, stream.between(10, 80))
     while able and (at_ns := at_ns + stream.between(500, 1500) * MS * stretch) < until_ns:
-        if stream.chance(500):
-            victims, operations = stream.pick(("one", "minority")), stream.between(1, 4)
-            yield GuestFault(0, at_ns, able[0], victims, MS, operations=operations)
+        for _ in range(stream.pick((0, 0, 0, 1, 2))):
+            yield GuestFault(0, at_ns, able[0], "one", MS, 0, "store")
         after = stream.pick(("commit", "commit", "commit", "leader", "synced", "start"))
         victims = stream.pick(("all", "all", "majority", "one"))
         delay_ns = stream.below(stream.pick((1, 1, 20, 150)) * MS)
         yield GuestFault(0, at_ns, able[-1], victims, 5 * MS, 0, after, delay_ns)
+
+
+def _swarm_faults(
+    seed: int, style: str, kinds: Sequence[FaultKind], until_ns: int, stretch: int
+) -> Iterator[GuestFault]:
+    """Yield what a swarm adds to its style. Logs diverge widely only if most requests succeed."""
+    stream = Stream(seed, "late copies")
+    if FaultKind.DUPLICATE in kinds and stream.chance(800 if style == "diverged" else 500):
+        amount, types = stream.pick((100, 300, 700)), stream.pick((500, 950, 950))
+        yield GuestFault(0, 0, FaultKind.DUPLICATE, "all", until_ns, amount, types=types)
+    if style != "diverged":
+        yield from _at_moments(seed, kinds, until_ns, stretch)
+        yield from _selective_noise(seed, kinds, until_ns)
 
 
 def _at_moments(
@@ -369,7 +392,7 @@ def _at_moments(
     able = [kind for kind in wanted if kind in kinds]
     for moment in MOMENTS if able else ():
         stream, at_ns = Stream(seed, "moments", moment), 0
-        if not stream.chance(120 if moment in ("start", "sync", "synced") else 300):
+        if not stream.chance(300 if moment.startswith(("rare", "repair")) else 100):
             continue
         while (at_ns := at_ns + stream.between(700, 2000) * MS * stretch) < until_ns:
             kind = stream.pick(able)
@@ -390,14 +413,25 @@ def _selective_noise(seed: int, kinds: Sequence[FaultKind], until_ns: int) -> It
     """Yield noise for some types of messages. It can be heavy, because the other types keep the cluster going."""
     for kind in kinds:
         stream = Stream(seed, "selective noise", kind.value)
-        if kind is FaultKind.DUPLICATE and stream.chance(500):
-            amount, types = stream.pick((100, 300, 700)), stream.pick((500, 900))
-            yield GuestFault(0, 0, kind, "all", until_ns, amount, types=types)
-        elif kind in (FaultKind.LOSS, FaultKind.LATE) and stream.chance(250):
+        if kind in (FaultKind.LOSS, FaultKind.LATE) and stream.chance(250):
             for _ in range(stream.between(1, 3)):
                 at_ns, amount = stream.below(until_ns * 3 // 4), stream.pick((500, 800, 1000))
                 victims, duration_ns = stream.pick(("all", "one")), stream.below(until_ns // 2)
                 yield GuestFault(0, at_ns, kind, victims, duration_ns, amount, types=300)
+
+
+def _last_fault(
+    seed: int, ending: str, kinds: Sequence[FaultKind], until_ns: int, stretch: int
+) -> Iterator[GuestFault]:
+    """Yield the absence that leaves a bare majority, or one that leaves a log to repair in a quiet healing."""
+    stream = Stream(seed, "last fault")
+    victims = stream.pick(("leader", "leader", "leader", "minority"))
+    kind = next((kind for kind in _ABSENCES if kind in kinds), None)
+    if kind and ending == "majority":
+        yield GuestFault(0, 0, kind, victims, 0, after=HEALING)
+    elif kind and ending == "quiet":
+        duration_ns = stream.between(500, 2500) * MS * stretch
+        yield GuestFault(0, until_ns - duration_ns, kind, victims, duration_ns)
 
 
 def _drifts(seed: int, nodes: int, percent: int, until_ns: int) -> Iterator[GuestFault]:

@@ -28,6 +28,7 @@ from wal.faults.draws import Stream, draw
 
 _SLOT_NS: Final = 10 * MS
 _CLIENT_NS: Final = MS // 10
+_RETRY_NS: Final = 200 * MS
 _COPY_MS_MAX: Final = (50, 1000, 3000, 8000, 8000)
 """The delays of a late copy: from one round trip to many terms."""
 _HEADS: Final = msgspec.json.Decoder(Head)
@@ -105,7 +106,12 @@ class Post:
                 self._heap.after(delay_ns, self._deliver_copy, link, sent)
 
     def _deliver_copy(self, link: Link, sent: Sent) -> None:
-        if not link.cuts and self._heap.now < self._run.plan.safety_ns:
+        """A copy waits for the end of a cut, as a retransmission does."""
+        if self._heap.now >= self._run.plan.safety_ns:
+            return
+        if link.cuts:
+            self._heap.after(_RETRY_NS, self._deliver_copy, link, sent)
+        else:
             self._note_fault(sent, "")
             self._arrive(link.source, link.target, sent)
 

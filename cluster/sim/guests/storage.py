@@ -2,6 +2,7 @@
 
 An append reaches the disk's cache at once, so a kill loses nothing. A sync takes time, and makes the cache
 durable in the middle of it. So a power cut can strike before the data is safe, or before the node knows.
+A strict sync covers only the changes from before its beginning, which is all that a real disk promises.
 """
 
 from __future__ import annotations
@@ -35,6 +36,7 @@ class _Life:
         self.entries = WalList(self, recovered_entries(log, recovered), recovered_first(recovered))
         self._log = log
         self._records: list[Record] = []
+        self._flushed = 0
         self._synced: int | None = None
 
     def append(self, records: Sequence[Record], context: object) -> None:
@@ -42,8 +44,11 @@ class _Life:
         self.entries.completed(context)
 
     def flush(self, context: object) -> None:
-        self._synced = len(self._records)
+        self._flushed = len(self._records)
         self.entries.completed(context)
+
+    def make_durable(self) -> None:
+        self._synced = self._flushed
 
     def end(self) -> None:
         if self._synced is not None:
@@ -60,14 +65,20 @@ class SimWal:
     """One node's log, through all its lives."""
 
     def __init__(
-        self, heap: EventHeap, times: DiskTimes, stream: Stream, reply: Callable[[Envelope], None]
+        self,
+        heap: EventHeap,
+        times: DiskTimes,
+        stream: Stream,
+        reply: Callable[[Envelope], None],
+        *,
+        strict: bool = False,
     ) -> None:
         self.has_stored = self.has_synced = False
         self._heap, self._times, self._stream, self._reply = heap, times, stream, reply
         self._seed = stream.bits()
         self._disk = SimDisk()
         self._life: _Life | None = None
-        self._is_syncing = False
+        self._is_syncing, self._is_strict = False, strict
 
     def take(self, request: Envelope, head: Head) -> None:
         """Take a request. Raises `MistakeError`."""
@@ -99,6 +110,8 @@ class SimWal:
             self._reply(reply)
         self._is_syncing = life.entries.wants_sync
         if self._is_syncing:
+            if self._is_strict:
+                life.entries.sync()
             times = self._times
             spread = draw(self._seed, 0, self._heap.now >> 24) % (times.sync_spread + 1)
             half_ns = (times.sync_min + spread + times.slow) // 2
@@ -106,5 +119,7 @@ class SimWal:
 
     def _sync(self, life: _Life, half_ns: int) -> None:
         if life is self._life:
-            life.entries.sync()
+            if not self._is_strict:
+                life.entries.sync()
+            life.make_durable()
             self._heap.after(half_ns, self._answer, life)

@@ -59,7 +59,7 @@ class GuestWorld:
         post.nodes = self.nodes = {node: GuestNode(run, post, node, self._see) for node in numbers}
         self.clients = Clients(run, post)
         self._faults = GuestFaults(run, post.network, self.nodes, self._see_lives)
-        post.faults = self._faults.active
+        post.faults, self._faults.on_leader_cut = self._faults.active, self.clients.burst
         self._is_store = self._follows_leaders = run.plan.traffic.kind == "lin-kv"
 
     def run(self) -> None:
@@ -75,6 +75,8 @@ class GuestWorld:
         if were_absent:
             self._prefer_leaders()
         self._demand_init()
+        if self._is_store and self.plan.quiet_healing:
+            self._demand_quiet_repair()
         if self._can_demand_writes:
             self._demand_progress()
         if is_stalled:
@@ -128,7 +130,9 @@ class GuestWorld:
             run.outcome.exercised.majorities += 1
             return True
         if is_promised:
-            present = ", ".join(x.name for x in self.nodes.values() if x.node not in run.absent)
+            present = ", ".join(
+                name for name, node in run.numbers.items() if node not in run.absent
+            )
             text = self._stall(began_ns, f"in which a majority ({present}) had no faults")
             run.fail("majority", f"{text}\n{_MAJORITY_HINT}")
         return False
@@ -164,6 +168,16 @@ class GuestWorld:
             text += "\nhint: The nodes were busy all the time. Look for messages that cause each other without end."
         return text
 
+    def _demand_quiet_repair(self) -> None:
+        """New entries can free a follower that is stuck, but a leader in Raft must repair it without any.
+
+        Other protocols may notice a gap only at the next request, so `vote` must show that this is Raft.
+        """
+        if self._faults.leaders() and any(claim.vote for claim in self.rules.latest.values()):
+            self.clients.is_quiet = True
+            self._demand_catching_up()
+            self.clients.is_quiet = False
+
     def _demand_catching_up(self) -> None:
         rules, mark = self.rules, self.rules.led_commit
 
@@ -195,6 +209,8 @@ class GuestWorld:
             self._run.outcome.elections += 1
         if before is None or before.role != claim.role:
             self._prefer_leaders()
+            if claim.role == "leader":
+                self.clients.burst()
         self._faults.see(before, claim)
 
 

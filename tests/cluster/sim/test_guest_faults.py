@@ -1,0 +1,272 @@
+"""The simulator's faults for rare bugs in a user's program: bare majorities, crash points, clocks and copies."""
+
+from __future__ import annotations
+
+import json
+import sys
+from dataclasses import replace
+
+import pytest
+
+from cluster.chaos.scenario import Traffic
+from cluster.sim.campaigns.programs import GuestProfile
+from cluster.sim.campaigns.shrink_guests import shrink_guest
+from cluster.sim.guests.clock import NodeClock
+from cluster.sim.guests.outcome import Note, Step
+from cluster.sim.guests.plan import HEALING, MOMENTS, GuestFault, GuestPlan, draw_guest_plan
+from cluster.sim.guests.processes import Processes, command_for
+from cluster.sim.guests.storage import SimWal
+from cluster.sim.guests.world import run_guest
+from cluster.sim.world.driver import DiskTimes
+from cluster.sim.world.heap import EventHeap
+from cluster.sim.world.plan_file import ScheduleError, decode_as, encode_plan
+from cluster.sim.world.schedule import FaultKind
+from dashboard.course.own_raft import REFERENCE
+from node.guest.wire import decode_line, envelope_of
+from tests.planted.own_raft_bugs import edited
+from tests.planted.rare_raft_bugs import LEASE, MISTAKES
+from tests.support.commands import call_raftdeck
+from tests.support.paths import ROOT
+from wal.common.quantities import MS, SECOND
+from wal.faults.draws import Stream
+
+pytestmark = pytest.mark.process
+slow = pytest.mark.long("simulator")
+NODES = ROOT / "tests/cluster/guest/nodes"
+PRIMARY = NODES / "primary.py"
+ABSENCE = GuestFault(9, 0, FaultKind.CUT, "leader", 0, after=HEALING)
+TWICE = GuestFault(0, 0, FaultKind.DUPLICATE, "all", 2 * SECOND, 1000)
+
+
+def python(*words):
+    return command_for([sys.executable, "-S", *words], 60)
+
+
+def short(*faults, nodes=3, **fields):
+    traffic = Traffic(kind="lin-kv", rate=10, concurrency=nodes)
+    return GuestPlan(1, nodes, traffic, 2 * SECOND, faults=faults, **fields)
+
+
+def run(plan, *words):
+    with Processes(python(*words)) as processes:
+        return run_guest(plan, processes, journal=True)
+
+
+def messages(outcome):
+    return [sent for step in outcome.journal if isinstance(step, Step) for sent in step.sent]
+
+
+def stored(plan):
+    return decode_as(GuestPlan, encode_plan(plan))
+
+
+@pytest.fixture(scope="module")
+def reference():
+    with Processes(python(REFERENCE)) as processes:
+        yield processes
+
+
+def test_a_schedule_of_version_1_gives_the_run_that_it_gave_when_it_was_written():
+    text = (ROOT / "tests/releases/guest-schedule-1.json").read_text()
+    outcome = run(decode_as(GuestPlan, text), PRIMARY, "opaque")
+    assert f"digest {outcome.digest}" == json.loads(text)["expect"]
+
+
+@pytest.mark.parametrize("kind", [FaultKind.CUT, FaultKind.PAUSE, FaultKind.CRASH])
+def test_a_raft_elects_a_leader_and_writes_with_a_bare_majority(reference, kind):
+    outcome = run_guest(short(replace(ABSENCE, kind=kind)), reference, journal=True)
+    assert (outcome.failure, outcome.exercised.majorities) == (None, 1)
+    times = {note.kind: note.at_ns for note in outcome.journal if isinstance(note, Note)}
+    assert times["healed"] > times["majority"] + 250 * MS
+
+
+@slow
+def test_a_raft_that_needs_all_nodes_fails_and_shrinks_to_the_absence(tmp_path, monkeypatch):
+    monkeypatch.setattr("cluster.sim.guests.world.LIVENESS_S", 3)
+    profile = GuestProfile(
+        python(edited({"len(names) // 2 + 1": "len(names)"}, tmp_path)), ("raft",)
+    )
+    plan = short(TWICE, replace(ABSENCE, nodes=(1, 2)), nodes=5)
+    shrunk, _ = shrink_guest(profile, plan, profile.result(1, profile.run_fresh(plan)), 300)
+    assert (shrunk.plan.nodes, shrunk.plan.faults) == (3, (replace(ABSENCE, nodes=(1,)),))
+    assert "a majority (n0, n2)" in profile.run_fresh(stored(shrunk.plan)).failure.text
+
+
+@slow
+def test_a_quiet_healing_catches_a_leader_that_repairs_only_with_new_entries(tmp_path, monkeypatch):
+    monkeypatch.setattr("cluster.sim.guests.world.LIVENESS_S", 3)
+    edits = {
+        "prev + 1 + BATCH_MAX]": "prev + 1 + BATCH_MAX * (self.commit < self.last)]",
+        "self.role, self.leader, self.votes =": 'if self.name != "n0": return self.reset_election_timer()\n'
+        "        self.role, self.leader, self.votes =",
+    }
+    program = edited(edits, tmp_path)
+    plan = short(GuestFault(0, SECOND, FaultKind.CUT, "one", SECOND, nodes=(1,)))
+    assert run(plan, program).failure is None
+    assert run(replace(plan, quiet_healing=True), program).failure.kind == "followers catch up"
+
+
+def test_a_store_with_a_fixed_primary_only_gets_a_warning_without_it():
+    outcome = run(short(replace(ABSENCE, nodes=(3,))), PRIMARY, "plain")
+    assert (outcome.failure, outcome.unknown) == (None, "")
+    assert "a bare majority" in outcome.warnings[0]
+
+
+@pytest.mark.parametrize(
+    ("operations", "made"),
+    [(1, ["append"]), (2, ["append"] * 2), (3, ["append", "append", "sync"])],
+)
+def test_a_crash_interrupts_a_vote_after_any_operation_of_wal(reference, operations, made):
+    crash = GuestFault(0, 0, FaultKind.CRASH, "one", MS, after="store", operations=operations)
+    plan = short(crash)
+    outcome = run_guest(plan, reference, journal=True)
+    at = next(at for at, x in enumerate(outcome.journal) if isinstance(x, Note) and x.fault)
+    step = outcome.journal[at - 1]
+    assert (step.cause.kind, [sent.kind for sent in step.sent]) == ("vote_request", made)
+    assert (outcome.failure, outcome.exercised.interrupted) == (None, 1)
+    pinned = stored(replace(plan, faults=outcome.struck))
+    assert run_guest(pinned, reference).digest == outcome.digest
+
+
+@slow
+@pytest.mark.parametrize("moment", MOMENTS)
+def test_a_fault_waits_for_each_moment(reference, moment):
+    plan = short(
+        GuestFault(0, SECOND, FaultKind.CUT, "leader", SECOND),
+        GuestFault(1, 1500 * MS, FaultKind.CRASH, "majority", MS),
+        GuestFault(2, SECOND, FaultKind.PAUSE, "one", MS, after=moment),
+        timeout_ns=50 * MS,
+        burst_ns=400 * MS,
+    )
+    outcome = run_guest(replace(plan, safety_ns=4 * SECOND), reference)
+    assert [fault.at_ns > SECOND for fault in outcome.struck if fault.number == 2] == [True]
+
+
+@slow
+@pytest.mark.parametrize("seed", range(1, 9))
+def test_the_stored_faults_of_a_run_repeat_it(reference, seed):
+    plan = draw_guest_plan(seed, clock_drift=30)
+    first = run_guest(plan, reference)
+    assert first.failure is None
+    assert run_guest(stored(replace(plan, faults=first.struck)), reference).digest == first.digest
+
+
+def test_a_strict_sync_leaves_out_later_entries_and_recovery_makes_them_durable():
+    heap, replies = EventHeap(), []
+    wal = SimWal(heap, DiskTimes(), Stream(1), replies.append, strict=True)
+
+    def ask(*bodies):
+        for body in bodies:
+            wal.take(*decode_line(envelope_of("n0", "wal", body | {"msg_id": 1}).line()))
+        heap.run_until(heap.now + SECOND)
+        wal.kill()
+        return json.loads(bytes(replies.pop().body))
+
+    ask({"type": "append", "entries": [1]}, {"type": "sync"}, {"type": "append", "entries": [2]})
+    wal.power_cut(torn=False)
+    ask({"type": "append", "entries": [3]})
+    assert ask({"type": "read"})["entries"] == [1, 3]
+    wal.power_cut(torn=False)
+    assert ask({"type": "read"})["entries"] == [1, 3]
+
+
+def test_a_clock_keeps_what_it_has_lost_and_never_rings_early():
+    clock = NodeClock(heap := EventHeap())
+    clock.set_rate(300)
+    heap.run_until(clock.when(100))
+    assert (heap.now, clock.now) == (334, 100)
+    clock.set_rate(1000)
+    assert clock.when(150) == 384
+
+
+def test_a_node_with_a_slow_clock_gets_its_ticks_later():
+    drift = GuestFault(0, 0, FaultKind.CLOCK_RATE, "one", 800 * MS, 500, nodes=(1,))
+    steps = [x for x in run(short(drift), PRIMARY, "plain").journal if isinstance(x, Step)]
+    ticks = [
+        (x.at_ns // MS, json.loads(x.line)["now"]) for x in steps if x.node == 1 and not x.cause
+    ]
+    assert ticks[:3] == [(400, 200), (800, 400), (1000, 600)]
+
+
+@pytest.mark.parametrize(
+    ("mode", "rule", "copied"),
+    [
+        ("opaque", "own", {"hello"}),
+        ("queued", "own", {"hello"}),
+        ("opaque", "opaque", {"hello", "propose"}),
+    ],
+)
+def test_an_encoded_request_is_duplicated_only_on_request(mode, rule, copied):
+    outcome = run(short(TWICE, duplicates=rule), PRIMARY, mode)
+    assert {sent.kind for sent in messages(outcome) if len(sent.arrivals) > 1} == copied
+
+
+def test_selective_noise_hits_only_some_types_and_its_copies_come_late(reference):
+    outcome = run_guest(short(replace(TWICE, types=500)), reference, journal=True)
+    copied = [sent for sent in messages(outcome) if len(sent.arrivals) > 1]
+    assert set() < {sent.kind for sent in copied} < set(outcome.exercised.messages)
+    assert max(sent.arrivals[1] - sent.at_ns for sent in copied) > 200 * MS
+
+
+@slow
+@pytest.mark.parametrize(
+    ("program", "nemesis", "code", "start"),
+    [
+        ((PRIMARY, "plain"), "duplicate", 3, "unknown (duplicate had no effect): "),
+        ((NODES / "virtual.py", "lin-kv"), "loss", 0, "pass (loss had no effect): "),
+        ((PRIMARY, "plain"), "delay", 0, "pass: "),
+    ],
+)
+def test_a_fault_without_an_effect_gives_no_plain_pass(program, nemesis, code, start):
+    words = f"sim run --seeds 2 --jobs 1 -n 3 --no-shrink --nemesis {nemesis} --bin".split()
+    answer = call_raftdeck(*words, sys.executable, "--", *map(str, program))
+    assert (answer.returncode, answer.stdout[: len(start)]) == (code, start)
+    assert f"fault hits: {nemesis} " in answer.stdout
+
+
+def test_the_counts_of_a_run_agree_with_its_journal(reference):
+    plan = short(GuestFault(0, SECOND, FaultKind.POWER, "all", MS))
+    outcome = run_guest(plan, reference, journal=True)
+    counts = outcome.exercised
+    for kind in ("vote_request", "append_reply", "sync"):
+        arrivals = sum(len(sent.arrivals) for sent in messages(outcome) if sent.kind == kind)
+        assert (counts.messages | counts.wal)[kind] == arrivals
+    assert (counts.restarts, counts.effects) == (3, {"powercut": 3})
+
+
+@pytest.mark.parametrize(
+    ("change", "words"),
+    [
+        ({"nodes": [1, 2]}, "must leave a majority"),
+        ({"kind": "loss"}, "healing needs a cut"),
+        ({"operations": 1}, "only crash and power"),
+        ({"types": 500}, "only loss, late and duplicate"),
+        ({"kind": "clock-rate", "after": ""}, "give a rate of 1 to"),
+    ],
+)
+def test_a_schedule_with_an_impossible_fault_is_refused(change, words):
+    document = json.loads(encode_plan(short(ABSENCE)))
+    document["plan"]["faults"][0] |= change
+    with pytest.raises(ScheduleError, match=words):
+        decode_as(GuestPlan, json.dumps(document))
+
+
+def failing_seed(program, seeds, **options):
+    with Processes(python(program)) as processes:
+        plans = (draw_guest_plan(seed, **options) for seed in range(1, seeds + 1))
+        return next((plan.seed for plan in plans if run_guest(plan, processes).failure), None)
+
+
+@slow
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("name", MISTAKES)
+def test_a_mistake_that_needs_a_rare_fault_is_found(name, tmp_path):
+    assert failing_seed(edited(MISTAKES[name], tmp_path), 300)
+
+
+@slow
+@pytest.mark.timeout(900)
+def test_a_lease_fails_only_with_clock_drift(tmp_path):
+    program = edited(LEASE, tmp_path)
+    assert (seed := failing_seed(program, 300, clock_drift=50))
+    assert not failing_seed(program, seed)
