@@ -131,6 +131,8 @@ class Clients:
                 self.requests.append((client.number + 1, number))
         if self.is_quiet:
             refusal = "the clients wait until the followers have caught up"
+        elif node.node in run.absent:
+            refusal = f"{node.name} is outside the majority"
         if refusal:
             self._resume(client, routine, ConnectionError(refusal))
             return

@@ -394,8 +394,9 @@ def _at_moments(
         stream, at_ns = Stream(seed, "moments", moment), 0
         if not stream.chance(300 if moment.startswith(("rare", "repair")) else 100):
             continue
+        only_kills = FaultKind.CRASH in able and stream.chance(400)
         while (at_ns := at_ns + stream.between(700, 2000) * MS * stretch) < until_ns:
-            kind = stream.pick(able)
+            kind = FaultKind.CRASH if only_kills else stream.pick(able)
             longest_ms = stream.pick((10, 10, 700) if kind in DEATHS else (100, 1000)) * stretch
             duration_ns = stream.between(longest_ms * MS // 2, longest_ms * MS)
             amount = 1000 if kind is FaultKind.LATE else 0
