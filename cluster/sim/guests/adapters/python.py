@@ -29,28 +29,30 @@ import types
 from collections import deque
 from collections.abc import Callable
 from os import read, write
+from signal import setitimer
 from typing import Any, Final, NoReturn
 
 MS: Final = 1_000_000
 EPOCH_NS: Final = 1_700_000_000_000 * MS
 UPTIME_NS: Final = 1_000_000 * MS
-POLLS_MAX: Final = 200_000
-"""In one step. A busy loop reads the clock or polls stdin so often within a second or two."""
+POLLS_MAX: Final = 100_000  # in one step; a busy loop needs about a second for them
+LONG_STEP_S: Final = 2
 CHUNK_BYTES: Final = 64 << 10
-PID_MIN: Final = 1 << 23
-"""Above every real process id."""
+PID_MIN: Final = 1 << 23  # above every real process id
 DONE: Final = b'{"src":"%b","dest":"raftdeck","body":{"type":"done","wake":%b,"reset":true}}\n'
 BUSY: Final = "it polls in a busy loop, in which no virtual time passes; sleep in that loop, or wait with a timeout"
 SOCKET: Final = "it uses a socket; send all messages through stdin and stdout"
 PROCESS: Final = "it starts another process; do that work in the node's own process"
+ALARM: Final = "it uses a signal as a timer; sleep instead, or wait with a timeout"
 THREADS: Final = (
     "it uses threads, which need gevent; install raftdeck's extra [threads], or if raftdeck runs on"
     f" another version of Python: {sys.executable} -m pip install gevent"
 )
-REFUSED_EVENTS: Final = {
+REFUSED: Final = {  # audit events, and imported modules
     **dict.fromkeys(("socket.bind", "socket.connect", "socket.sendto"), SOCKET),
     **dict.fromkeys(("subprocess.Popen", "os.system", "os.fork", "os.exec"), PROCESS),
-    "os.posix_spawn": PROCESS,
+    **dict.fromkeys(("os.posix_spawn", "multiprocessing.resource_tracker"), PROCESS),
+    **dict.fromkeys(("uvloop", "trio"), "its event loop waits in the kernel; use that of asyncio"),
 }
 Function = Callable[..., Any]
 
@@ -82,7 +84,7 @@ class Lockstep:
         self.lines = os.fdopen(os.dup(0), "rb")
         os.dup2(os.pipe()[0], 0)  # the program's stdin is a pipe, but its data is in `inbox`
         self.inbox, self.outbox = bytearray(), bytearray()
-        self.now_ms = self.clock_ns = self.steps = self._polls = 0
+        self.now_ms = self.clock_ns = self._polls = 0
         self._name, self._parent, self._phase_ns = b"", -1, 0
 
     def begin(self, line: bytes, parent: int) -> int:
@@ -131,7 +133,8 @@ class Lockstep:
             write(self._parent, line)
             os._exit(0)
         message, _, now = line.rpartition(b',"now":')
-        self.now_ms, self.steps, self._polls = int(now[:-2]), self.steps + 1, 0
+        self.now_ms, self._polls = int(now[:-2]), 0
+        setitimer(signal.ITIMER_PROF, LONG_STEP_S)
         self.clock_ns = max(self.clock_ns, self.now_ms * MS + self._phase_ns)
         if not message.startswith(b'{"src":"raftdeck"'):
             self.inbox += message + b"}\n"
@@ -504,38 +507,26 @@ def replace_asyncio() -> None:
             self.raftdeck_hash = next(numbers)
         return self.raftdeck_hash
 
-    numbers = itertools.count()
-    task = type("Task", (asyncio.Task,), {"__hash__": number})
+    numbers, completed, start = itertools.count(), asyncio.as_completed, asyncio.ensure_future
     future = type("Future", (asyncio.Future,), {"__hash__": number})
     patch(concurrent.futures.Future, __hash__=number)
     patch(threading.Thread, __hash__=number)
-    patch(asyncio.tasks, Task=task)
+    patch(asyncio.tasks, Task=type("Task", (asyncio.Task,), {"__hash__": number}))
+    patch(asyncio, as_completed=lambda jobs, **more: completed(list(map(start, jobs)), **more))
     patch(asyncio.BaseEventLoop, create_future=lambda loop: future(loop=loop))
     patch(asyncio.BaseEventLoop, run_in_executor=run_in_executor)
 
 
 def watch_program() -> None:
     """Refuse what escapes the simulator, and show on stderr where a long step spends its time."""
-    seen = -1
 
     def audit(event: str, args: tuple[Any, ...]) -> None:
-        if event in REFUSED_EVENTS:
-            refuse(REFUSED_EVENTS[event])
-        if event == "import" and args[0] in ("uvloop", "trio"):
-            refuse(f"it imports {args[0]}, which waits in the kernel; use asyncio's own event loop")
+        if why := REFUSED.get(args[0] if event == "import" else event):
+            refuse(why)
 
-    def show_long_step(*_: object) -> None:
-        nonlocal seen
-        if seen == lockstep.steps:
-            write(2, f"The program is busy here:\n{location()}".encode())
-        seen = lockstep.steps
-
-    def alarm(*_: object) -> NoReturn:
-        refuse("it uses a signal as a timer; sleep instead, or wait with a timeout")
-
-    signal.signal(signal.SIGPROF, show_long_step)
-    signal.setitimer(signal.ITIMER_PROF, 1.3, 1.3)
-    patch(signal, alarm=alarm, setitimer=alarm)
+    signal.signal(signal.SIGPROF, lambda *_: write(2, f"It is busy here:\n{location()}".encode()))
+    setitimer(signal.ITIMER_PROF, LONG_STEP_S)
+    patch(signal, alarm=lambda *_: refuse(ALARM), setitimer=lambda *_: refuse(ALARM))
     sys.addaudithook(audit)
 
 
