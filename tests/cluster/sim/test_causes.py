@@ -16,7 +16,7 @@ from cluster.sim.campaigns.parallel import CHUNK, Task, run_task
 from cluster.sim.campaigns.programs import GuestProfile
 from cluster.sim.campaigns.shrink import Search
 from cluster.sim.guests.debugger import DebuggedProcesses
-from cluster.sim.guests.outcome import GuestFailure
+from cluster.sim.guests.outcome import GuestFailure, GuestOutcome, Sent, Step
 from cluster.sim.guests.plan import HEALING, NEMESIS_OF, GuestFault, draw_guest_plan
 from cluster.sim.guests.processes import Processes, command_for
 from cluster.sim.guests.story import short_story
@@ -96,6 +96,15 @@ def test_a_killed_node_starts_again_before_it_appears_in_a_story(words):
     later = story.partition("are killed")[2]
     for name in ("n0", "n1", "n2"):
         assert re.search(r"starts? again", re.search(f"{name}.*", later)[0]), story
+
+
+def test_a_story_quotes_a_duplicate_that_changes_a_log():
+    proposal = Sent(1, 0, 2, "n2", "n1", "propose", b"{}", arrivals=[MS, 2 * MS])
+    run = GuestOutcome()
+    for last, at_ns in enumerate(proposal.arrivals, 1):
+        status = Sent(0, at_ns, 1, "n1", "raftdeck", "status", b'{"last":%d}' % last)
+        run.journal.append(Step(at_ns, 1, 1, proposal, b"", sent=[status]))
+    assert "after a second copy of n2's propose" in short_story(plan_with("lin-kv", []), run)[-2]
 
 
 def test_a_step_under_a_debugger_has_no_time_limit(capsys):
