@@ -215,9 +215,8 @@ class Process:
         )
 
     def _spins(self) -> bool:
-        """The first step of WASI does not count, because it compiles the program."""
         adapter, is_long = self._adapter, self._waited_s > 4 * _LOOK_MS / 1000
-        if not (is_long and adapter and (self.has_stepped or adapter.is_optional)):
+        if not (is_long and adapter):
             return False
         try:
             first = psutil.Process(self._child.pid)
