@@ -11,7 +11,7 @@ import sys
 import threading
 from contextlib import suppress
 
-ROUNDS_PER_STEP = 5
+ROUNDS_PER_STEP = 3
 
 
 class Program:
