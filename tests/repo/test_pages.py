@@ -24,6 +24,8 @@ from tests.support.suites import core_in_ci
 pytestmark = pytest.mark.process
 
 CORE = [ROOT / "docs" / x for x in ("tutorial.md", "how-to/checking.md", "how-to/wal-tools.md")]
+RUN = ROOT / "docs/how-to/run.md"
+"""Its examples need Go, Java and Node.js, so test_run_page.py follows them one by one."""
 SERVERS = {
     "real-servers.md": ["pinned_etcd"],
     "server-weaknesses.md": ["pinned_etcd", "installed_valkey"],
@@ -52,7 +54,9 @@ def test_the_example_that_launches_a_cluster_works_twice(person: Person) -> None
 
 @pytest.mark.long("manual")
 @pytest.mark.parametrize(
-    "page", core_in_ci([page for page in PAGES[1:] if has_work(page)], CORE), ids=name_of
+    "page",
+    core_in_ci([page for page in PAGES[1:] if has_work(page) and page != RUN], CORE),
+    ids=name_of,
 )
 def test_every_command_does_what_the_page_says(page: Path, request: pytest.FixtureRequest) -> None:
     for fixture in SERVERS.get(page.name, ()):

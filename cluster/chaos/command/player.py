@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator
+from collections.abc import Generator, Iterator
 from dataclasses import dataclass
 from typing import Final
 
 from msgspec.structs import replace
 
+from cluster.chaos.evidence import SAMPLE_S
 from cluster.chaos.nemesis import draw_turns
 from cluster.chaos.player import Player
 from cluster.chaos.scenario import AimedStep, Nemesis, Step, parse_command
@@ -37,6 +38,24 @@ class CommandPlayer(Player):
             shape = (AimedStep, AimedStep, Step)[turn // len(kinds) % 3]
             steps.append(shape(at=at, do=line, optional=True))
         return sorted(steps, key=lambda step: step.at)
+
+    def _wait_until_due(self, at: float, number: int) -> Iterator[None]:
+        """The pause of a nemesis counts from the recovery, because a JVM may need all of it to restart."""
+        scenario = self.evidence.scenario
+        if self._fault and not scenario.step and not scenario.mix:
+            deadline = at + self._delay + self._timeout_s
+            while self._is_recovering() and self.now() < deadline:
+                yield from self._until(lambda: False, SAMPLE_S)
+            self._delay = max(self._delay, self.now() + scenario.nemesis.interval_s - at)
+        yield from Player._wait_until_due(self, at, number)
+
+    def _is_recovering(self) -> bool:
+        """Under the command's own faults, the cluster need not become healthy."""
+        frame = self.system.frame()
+        if standing := {fault.number for fault in frame.faults if fault.ended_unix_ms is None}:
+            return self._fault in standing
+        running = sum(part.process.state.alive for part in frame.nodes)
+        return len(frame.healthy()) < running or bool(frame.late_brokers())
 
     def _do(self, step: Step, number: int) -> None:
         Player._do(self, step, number)

@@ -21,11 +21,16 @@ pytestmark = pytest.mark.process
 extended = pytest.mark.long("extended")
 SMALL = ("--etcd", "-n", "1")
 PRELUDE = """
-import json, os, signal, subprocess, sys, time
+import contextlib, json, os, signal, subprocess, sys, time
+from http.client import HTTPException
 from urllib.request import urlopen
 
 def connect(path="/version", body=None, variable="ETCD_ENDPOINTS"):
     return urlopen(f"http://{os.environ[variable].split(',')[0]}{path}", body).read()
+
+def knock(**where):
+    with contextlib.suppress(OSError, HTTPException):  # the first fault may precede the answer
+        connect(**where)
 
 def raftdeck(line):
     return json.loads(subprocess.check_output(["raftdeck", *line.split(), "--json"]))
@@ -83,7 +88,12 @@ def started(*arguments):
 
 
 def test_a_program_that_dies_fails_with_its_output_around_its_own_fault():
-    text = "connect(); print('<a>'); raftdeck('node kill leader'); sys.exit('no' + input())"
+    text = """
+assert "kvs" not in json.loads(connect("/v3/kv/range", b'{"key": "AA==", "range_end": "AA=="}'))
+print("<a>")
+raftdeck("node kill leader")
+sys.exit("no" + input())
+"""
     done = run(*SMALL, "--junit", "new/junit.xml", *program(text), input=" pizza\n")
     assert (done.returncode, done.stdout) == (1, "<a>\n"), done.stderr
     assert problems() == {"the command": "it exited with 1"}
@@ -99,13 +109,13 @@ def test_a_program_that_dies_fails_with_its_output_around_its_own_fault():
         pytest.param("--server=etcd", marks=pytest.mark.long("servers")),
     ],
 )
-def test_the_nemesis_waits_for_the_first_connection_and_no_key_is_written(nodes, request):
+def test_the_nemesis_waits_for_the_first_connection(nodes, request):
     if "server" in nodes:
         request.getfixturevalue("pinned_etcd")
     text = """
 time.sleep(2)  # longer than a nemesis waits
 assert not struck()
-assert "kvs" not in json.loads(connect("/v3/kv/range", b'{"key": "AA==", "range_end": "AA=="}'))
+knock()
 while not struck():
     pass
 """
@@ -140,7 +150,7 @@ def test_a_program_that_ends_before_the_last_fault_of_a_scenario_is_unknown():
         'title = "Late"\nseconds = 200\nstep = [{do = "node pause n1", expect = "writes"},'
         ' {do = "node kill n1"}, {at = 100, do = "node start n1"}, {do = "node stop n1"}]'
     )
-    text = "import contextlib\nwith contextlib.suppress(OSError): connect()\nwhile len(struck()) < 2: pass"
+    text = "knock()\nwhile len(struck()) < 2: pass"
     done = run(*SMALL, "--scenario", "late.toml", *program(text))
     assert done.returncode == 3, done.stderr
     assert "before `node stop n1`; let it work for more than 100 s" in problems()["under faults"]
@@ -161,6 +171,17 @@ sys.exit(os.environ["RAFTDECK_SEED"] == "7")
     assert run("--seed", 8, *options).returncode == 0
     seven, eight, again = Path("picks").read_text().splitlines()
     assert seven != eight == again
+
+
+@extended
+def test_the_nemesis_lets_a_slow_server_restart_before_its_next_fault(home):
+    recipe = toy_recipe(home, 'command = "', """command = "sh -c 'sleep 1; exec $0 \\"$@\\"' """)
+    text = 'knock(variable="RAFTDECK_ENDPOINTS")\nwhile len(struck()) < 2: pass'
+    nemesis = "--nemesis", "kill", "--nemesis-interval", 0.1, "--seed", 1
+    done = run("--server", recipe, "-n", 1, *nemesis, *program(text))
+    assert done.returncode == 0, done.stderr
+    first, second, *_ = json.loads(stored("faults.json").read_bytes())
+    assert second["began_unix_ms"] - first["began_unix_ms"] > 1_000
 
 
 @extended
