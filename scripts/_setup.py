@@ -44,6 +44,7 @@ STAMP = VENV / ".raftdeck-stamp"
 PENDING = VENV / ".raftdeck-pending"
 ALWAYS = (
     "kafka",
+    "threads",  # the simulator imports gevent inside a node, where nothing can be installed
     "pytest",
     "hatchling",
     "editables",

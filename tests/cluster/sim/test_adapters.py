@@ -204,3 +204,10 @@ def test_the_javascript_skeleton_has_the_methods_of_the_lessons_and_elects_nobod
         assert f"\n  {name.replace('_', '')}(" in path.read_text().lower()
     with Processes(under_adapter(path)) as processes:
         assert "n1 is follower in term 0" in run_guest(short("lin-kv"), processes).failure.text
+
+
+@slow
+def test_a_sleep_of_a_minute_takes_a_minute_of_virtual_time():
+    failure = run_source("x.py", "import time\ntime.sleep(60)\nraise SystemExit(4)").failure
+    assert "exited with code 4" in failure.text
+    assert failure.at_ns == 60 * SECOND

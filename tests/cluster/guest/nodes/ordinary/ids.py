@@ -5,6 +5,7 @@ import json
 import os
 import random
 import secrets
+import select
 import time
 import uuid
 from dataclasses import dataclass
@@ -21,7 +22,7 @@ class Message:
 
 def new_id():
     before = time.monotonic()
-    time.sleep(0.01)
+    select.select([], [], [], 0.01)
     assert time.monotonic() - before >= 0.01
     clocks = time.time(), time.perf_counter_ns(), datetime.now(UTC), time.strftime("%c")
     draws = random.random(), random.Random().random(), secrets.token_hex(), os.urandom(4)
