@@ -37,7 +37,7 @@ class Program:
 
 
 def raftdeck(*arguments):
-    subprocess.run(["raftdeck", *arguments], check=True)
+    subprocess.run([f"{sys.prefix}/bin/raftdeck", *arguments], check=True)
 
 
 def main(selectors, *command):

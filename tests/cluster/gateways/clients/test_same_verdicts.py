@@ -25,9 +25,9 @@ RIGHT = [
     ("kafka", "java Orders wait", ["leader:orders/0", "coordinator:billing"]),
     ("kafka", "java Counts", STREAMS_LEADERS),
 ]
-# A mistake shows only if the leader dies during a certain call. The first violation ends the run.
+# Two of these mistakes show only if the leader dies during a certain call. The first violation ends the run.
 WRONG = [
-    ("etcd", "go etcd unchecked-lock", ["leader"] * 20, "a worker acted out of turn"),
+    ("etcd", "go etcd unchecked-lock", ["leader"] * 30, "a worker acted out of turn"),
     ("kafka", "go franz uncommitted", ["leader:invoices/0"], "a second invoice"),
     ("kafka", "java Orders resend", ["leader:orders/0"] * 10, "expected one"),
 ]
@@ -66,9 +66,7 @@ def cluster_flags(request, system):
 
 
 @pytest.fixture
-def run(request, cluster_flags, home, monkeypatch):
-    monkeypatch.setenv("PATH", f"{sys.prefix}/bin", prepend=os.pathsep)
-
+def run(request, cluster_flags, home):
     def run(program, victims):
         language, name, *arguments = program.split()
         command = [*request.getfixturevalue(language)(name), *arguments]

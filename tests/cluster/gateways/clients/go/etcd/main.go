@@ -36,7 +36,7 @@ func withLock(session *concurrency.Session) {
 // withUncheckedLock is wrong: it ignores the timeout that a failover causes.
 func withUncheckedLock(session *concurrency.Session) {
 	mutex := concurrency.NewMutex(session, "lock")
-	ctx, cancel := context.WithTimeout(context.Background(), 700*time.Millisecond)
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
 	_ = mutex.Lock(ctx)
 	increment(session.Client(), mutex.IsOwner())
