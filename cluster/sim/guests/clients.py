@@ -15,6 +15,7 @@ from cluster.chaos.scheduler import Phase, Scheduler, recorder_for
 from cluster.chaos.traffic import options_of
 from cluster.chaos.workloads import GUEST_WORKLOADS
 from cluster.chaos.workloads.base import Client, Exchange, Pause
+from cluster.chaos.workloads.guest.lin_kv import LinKv
 from cluster.chaos.workloads.messages import MessageWorkload
 from cluster.sim.guests.context import Run
 from cluster.sim.guests.outcome import Sent
@@ -24,6 +25,7 @@ from node.guest.wire import envelope_of
 from node.raft.types import NodeId
 from wal.common.quantities import SECOND
 
+_REREADS: Final = 3
 _HOME_EVERY: Final = 5
 """One of so many requests goes to the client's own node, whoever leads."""
 
@@ -42,6 +44,7 @@ class Clients:
         workload = GUEST_WORKLOADS[plan.traffic.kind](self.options, recorder)
         assert isinstance(workload, MessageWorkload)
         self.scheduler = Scheduler(self.evidence, workload, lambda: heap.now / SECOND)
+        self._workload = workload
         self.running = 0
         """Clients that have not finished the current phase."""
         self.is_quiet = False
@@ -77,6 +80,13 @@ class Clients:
         if plan.burst_ns and (end_ns := self._heap.now + plan.burst_ns) < plan.safety_ns:
             self.scheduler.writes_min, self._burst_end_ns = sys.maxsize, end_ns
             self._heap.at(end_ns, self._end_burst)
+            self._reread()
+
+    def _reread(self) -> None:
+        """A new leader, or a deposed one, may not know the latest write."""
+        plan = self._run.plan
+        if plan.burst_ns and self._heap.now < plan.safety_ns and isinstance(self._workload, LinKv):
+            self._workload.rereads = _REREADS
 
     def _end_burst(self) -> None:
         if self._heap.now == self._burst_end_ns:
@@ -100,6 +110,8 @@ class Clients:
         self._post.forwarding.answered(sent.dest, number)
         if (sent.dest, number) in self._open:
             self.answers.add(sent.kind)
+            if len(self._leaders) > 1 and sent.kind in ("write_ok", "cas_ok"):
+                self._reread()
             self._end((sent.dest, number), body)
 
     def _end(self, key: tuple[str, int], reply: Body | None) -> None:

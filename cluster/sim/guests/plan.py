@@ -139,7 +139,8 @@ class GuestPlan:
     strict_syncs: bool = False
     """Whether a sync leaves out the changes that arrive while it runs."""
     burst_ns: int = 0
-    """How long the clients ignore their rate after a leader is elected or cut off."""
+    """How long the clients ignore their rate after a leader is elected or cut off. If not 0, they also read
+    the latest write back at those times, and while two nodes claim to lead."""
     quiet_healing: bool = False
     """Whether the followers of a Raft must catch up before the clients continue, when all faults have ended."""
 

@@ -251,6 +251,17 @@ def test_a_schedule_with_an_impossible_fault_is_refused(change, words):
         decode_as(GuestPlan, json.dumps(document))
 
 
+@slow
+def test_a_cut_off_leader_serves_a_stale_read_only_if_its_clock_is_slow(tmp_path):
+    drift = GuestFault(0, SECOND, FaultKind.CLOCK_RATE, "leader", SECOND, 300)
+    cut = GuestFault(1, SECOND, FaultKind.CUT, "leader", SECOND)
+    traffic = Traffic(kind="lin-kv", rate=60, concurrency=3, key_count=4)
+    plan = replace(short(drift, cut, timeout_ns=30 * MS, burst_ns=MS), traffic=traffic)
+    program = edited(LEASE, tmp_path)
+    assert "linearizab" in run(plan, program).failure.kind
+    assert run(replace(plan, faults=(cut,)), program).failure is None
+
+
 def failing_seed(program, seeds, **options):
     with Processes(python(program)) as processes:
         plans = (draw_guest_plan(seed, **options) for seed in range(1, seeds + 1))

@@ -44,6 +44,9 @@ class LinKv(MessageWorkload):
         """The last values that each key had."""
         self._unknown: Counter[int] = Counter()
         self._read_back = ReadBack()
+        self.rereads = 0
+        """So many next operations read the key that changed last, where a stale value is most likely."""
+        self._changed: int | None = None
 
     @property
     def timeout_s(self) -> float:
@@ -56,6 +59,8 @@ class LinKv(MessageWorkload):
         outcome = yield from self._ask(client, request)
         key = request.body["key"]
         if outcome.error is None:
+            if not request.is_read:
+                self._changed = key
             value = request.body.get("to", outcome.value)
             seen = self._seen.setdefault(key, deque(maxlen=2))
             if type(value) is int and value not in seen:
@@ -78,6 +83,9 @@ class LinKv(MessageWorkload):
         return self._read_back.unconfirmed()
 
     def _next(self, client: Client) -> Request:
+        if self.rereads and self._changed is not None:
+            self.rereads -= 1
+            return _read(self._changed)
         rng = client.rng
         kind = rng.choice(("read", "read", "read", "cas", "cas", "write"))
         if kind == "read":
