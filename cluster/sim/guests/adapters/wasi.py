@@ -25,7 +25,7 @@ from typing import Any, Final, NoReturn, TextIO
 import msgspec
 import wasmtime
 
-_YIELDS_MAX: Final = 10_000
+_YIELDS_MAX: Final = 1000
 _WASI: Final = "wasi_snapshot_preview1"
 _NODE_DIR: Final = "/raftdeck-node"
 _MS: Final = 1_000_000
@@ -107,6 +107,9 @@ class _RealTime:
 class _VirtualTime:
     """The same in the simulator, where each wait ends a step."""
 
+    _name: bytes
+    _output: bytearray
+
     def __init__(self, first: bytes) -> None:
         with contextlib.suppress(_NewLife):
             self._take(first)
@@ -164,7 +167,7 @@ class _Life:
         linker = _linker(store.engine)
         linker.define(store, "program", "memory", self._memory)
         linker.define(store, "program", "table", clock["table"])
-        self._after: Any = linker.instantiate(store, after).exports(store)
+        self._after: dict[str, Any] = dict(linker.instantiate(store, after).exports(store))
         self._clock = self._after["now"].get_buffer_ptr(store)
         self._set_clock()
         exports["_start"](store)
