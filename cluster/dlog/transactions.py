@@ -174,6 +174,12 @@ class Transactions:
             if await self._decide(producer, revision, replace(new, owner=self._owner), "abort"):
                 return Holder(producer, new.epoch)
 
+    async def forget_outcome(self, holder: Holder) -> None:
+        """After `start`: make `end` refuse the outcome of the last holder's transaction."""
+        revision, state = await self._own(holder)
+        if state.phase == "ended":
+            await self._store(holder.producer, revision, replace(state, outcome=""))
+
     async def extend(
         self,
         holder: Holder,
@@ -298,6 +304,23 @@ class Transactions:
             partition, opened.producer, opened.transaction, state.outcome if is_known else "abort"
         )
         return True
+
+    async def supersede(self, progress: Progress) -> None:
+        """Before a plain commit: keep the open transactions from overwriting it with their older offsets."""
+        group = progress.group
+        for producer in await Groups(self._map).stagers(group, progress.offsets):
+            while True:
+                revision, state = await self._load(producer)
+                staged = state.offsets.get(group, {})
+                kept = {x: offset for x, offset in staged.items() if x not in progress.offsets}
+                if kept == staged:
+                    break
+                # The same write commits the newer offsets, so a failure cannot lose both.
+                state = replace(state, offsets=state.offsets | {group: kept})
+                if await self._store(producer, revision, state, progress.guards, progress.puts):
+                    break
+                if not await self._map.change(progress.guards, []):
+                    raise progress.refusal()
 
     async def stable_offsets(
         self, group: str, partitions: Collection[int]

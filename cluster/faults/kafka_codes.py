@@ -1,8 +1,9 @@
-"""The errors with which Kafka 3.9 may answer each request, with the classic group protocol.
+"""The errors with which Kafka may answer each request, with the classic group protocol.
 
 A client treats most other errors as fatal. So a port logs each answer of its own that is not in this table, and the
-tests fail on such a line. Kafka publishes no such table: the facts are in its coordinators, in the comments of its
-response classes, and in the handlers of its clients.
+tests fail on such a line. Kafka publishes no such table. The comparison with Kafka 4.3.2 fails if that gives an error
+which is missing here. Errors that it does not provoke, such as those of ACLs, quotas and disks, are from the
+coordinators, response classes and clients of Kafka 3.9.
 """
 
 from __future__ import annotations
@@ -44,6 +45,7 @@ _EPOCH: Final = ("FENCED_LEADER_EPOCH", "UNKNOWN_LEADER_EPOCH")
 _CONTROLLER: Final = ("REQUEST_TIMED_OUT", "NOT_CONTROLLER", "INVALID_REQUEST", "TOPIC_AUTHORIZATION_FAILED")
 _CONFIGS: Final = (
     *_CONTROLLER, "UNKNOWN_TOPIC_OR_PARTITION", "INVALID_CONFIG", "POLICY_VIOLATION", "CLUSTER_AUTHORIZATION_FAILED",
+    "INVALID_TOPIC_EXCEPTION",
 )
 _PLACEMENT: Final = (
     "INVALID_PARTITIONS", "INVALID_REPLICATION_FACTOR", "INVALID_REPLICA_ASSIGNMENT", "POLICY_VIOLATION",
@@ -112,7 +114,7 @@ _OWN: Final = {
     "SyncGroup": (*_MOVED, *_MEMBER, "ILLEGAL_GENERATION", "REBALANCE_IN_PROGRESS", "INCONSISTENT_GROUP_PROTOCOL"),
     "Heartbeat": (*_MOVED, *_MEMBER, "ILLEGAL_GENERATION", "REBALANCE_IN_PROGRESS"),
     "LeaveGroup": (*_COORDINATOR, *_MEMBER),
-    "OffsetCommit": (*_COMMIT, "REBALANCE_IN_PROGRESS"),
+    "OffsetCommit": (*_COMMIT, "REBALANCE_IN_PROGRESS", "GROUP_ID_NOT_FOUND"),
     "OffsetFetch": (*_COORDINATOR, *_GROUP, *_TOPIC, "UNSTABLE_OFFSET_COMMIT"),
     "OffsetDelete": (
         *_COORDINATOR, *_GROUP, *_TOPIC, "GROUP_ID_NOT_FOUND", "NON_EMPTY_GROUP", "GROUP_SUBSCRIBED_TO_TOPIC",

@@ -40,6 +40,8 @@ class BrokerSessions:
     """Those of one broker are in order."""
     moved: tuple[tuple[int, int], ...] = ()
     """The id of a partition, and the leader that a fault has given it."""
+    stalled: tuple[int, ...] = ()
+    """The brokers whose disks take no write. A sync that hangs does not count, because Kafka waits for none."""
 
     def seniors(self, nodes: Iterable[int]) -> list[int]:
         """Return those with the oldest session. So a broker that returns takes no role back."""

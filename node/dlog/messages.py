@@ -51,6 +51,8 @@ class Append(Request, frozen=True):
     """See `Head.codec`."""
     is_early: bool = False
     """The sender does not wait for the write quorum, so the reply may be `Numbered`."""
+    at: Natural | None = None
+    """The only offset that the batch may get."""
 
 
 class Locate(Request, frozen=True):

@@ -23,6 +23,7 @@ class Problem(StrEnum):
     UNKNOWN_PRODUCER = "the partition does not know the producer"
     FENCED = "the producer is fenced"
     BAD_REQUEST = "a wrong request"
+    MISPLACED = "the batch would get another offset than it asks for"
 
     @property
     def is_definite(self) -> bool:

@@ -350,6 +350,8 @@ class Sequencer:
             if request.is_next and error.problem is Problem.OUT_OF_ORDER:
                 await self.confirm_term()  # a successor may have the missing batch
             raise
+        if request.at not in (None, self.next_offset):
+            raise RefusalError(Problem.MISPLACED)
         flight = _Flight(self._number(request, times), Later(), self._meter.clock())
         self._accepted.add(flight.head)
         self._window.append(flight)

@@ -2,11 +2,13 @@
 
 The port of the leader keeps each batch in the *backlog* of its partition until the batch has its write quorum. It
 answers as soon as the sequencer has given the batch an offset. If no sequencer does, because the broker is cut off,
-the port counts the offsets itself. They hold unless another write is stored first: one that was in flight, a
-marker, or one of raftdeck's own API.
+the port counts the offsets itself. It leaves room for the batches of other producers whose outcome is unknown.
+
+An acknowledged batch is stored at its offset, or not at all (`Append.at`). If batches before it were lost, a marker
+fills their offsets, and consumers skip it. If another write has taken its offset, the backlog is lost.
 
 A backlog writes with a producer id of its own. So it can repeat its batches after a change of the sequencer, in
-their order and without duplicates. It gives up only when the broker no longer leads. The sequence of that id in the
+their order and without duplicates. It also gives up when the broker no longer leads. The sequence of that id in the
 log then tells how many records were lost (`cluster.system.early_acks`).
 
 All of this runs on the thread of the session.
@@ -28,10 +30,11 @@ from cluster.gateways.kafka.leaders import Leaders
 from cluster.system.early_acks import EarlyAcks, Slot, records_written
 from node.dlog import messages as m
 from node.dlog.catalog import PARTITIONS_MAX
-from node.dlog.loop import Loop, Signal
-from node.dlog.records import SEQUENCES, Origin
+from node.dlog.loop import Later, Loop, Signal
+from node.dlog.records import RECORDS_MAX, SEQUENCES, Origin, Record, pack
 from node.dlog.refusals import Problem
 from node.limits import MIB
+from wal.checksum import crc32c
 from wal.common.quantities import MS, SECOND
 
 BYTES_MAX: Final = 64 * MIB
@@ -41,6 +44,8 @@ _BATCH_BYTES: Final = 1_024
 _STALL_NS, _CUT_OFF_NS = SECOND, 250 * MS
 """After so long without an offset from a sequencer, the port counts by itself; sooner if it is cut off."""
 _TICK_NS: Final = 20 * MS
+_OTHERS_MAX: Final = 1_024
+"""Batches of other producers with an unknown outcome, for each partition."""
 _FINAL: Final = (
     Problem.NOT_SEQUENCER, Problem.REMOVED, Problem.CLOSED, Problem.BAD_REQUEST, Problem.DISK_FULL,
 )  # fmt: skip
@@ -63,6 +68,8 @@ class _Held:
     """The records of the backlog up to its end."""
     offset: int | None = None
     may_be_stored: bool = False
+    expected: int | None = None
+    """The offset that its attempts demand until it has one. So the port knows it even if the reply is lost."""
 
 
 class Backlogs:
@@ -84,10 +91,14 @@ class Backlogs:
         backlog = self._of(partition)
         return await self.loop.until(lambda: not backlog.owes_offsets, backlog.changed, timeout)
 
-    def note_end(self, partition: int, end: int) -> None:
-        """After any other batch: take the offset behind it."""
-        backlog = self._of(partition)
-        backlog.end = max(backlog.end, end)
+    def track(self, request: m.Append, records: int, outcome: Later[m.Reply]) -> None:
+        """Note an attempt to store any other batch."""
+        self._of(request.partition).track(request, records, outcome)
+
+    def end(self, partition: int) -> int:
+        """Return the offset behind the acknowledged records, or 0. Any thread may call it."""
+        backlog = self._backlogs.get(partition)
+        return backlog.end if backlog and not backlog.failure else 0
 
     def _of(self, partition: int) -> _Backlog:
         backlog = self._backlogs.get(partition)
@@ -107,17 +118,39 @@ class _Backlog:
         self.end = 0
         """The next offset of the partition, as far as the port knows."""
         self._port, self._loop, self._partition = port, port.loop, partition
-        self._producer = (1 + secrets.randbits(61 - SPARE_BITS)) << SPARE_BITS
+        self._producer = _new_producer()
         self._slot: Slot | None = None
         self._numbered: deque[_Held] = deque()
         """The sequencer of `_term` has these batches."""
         self._waiting: deque[_Held] = deque()
         self._term = self._total = self._stored = self._taken = self._progress_at = 0
+        self._others: dict[tuple[Origin, int], int] = {}
+        """By origin and checksum: the records of other batches that may lie behind `end`, the oldest first."""
+        self._has_sequencer = True
+        """False while the sequencer of `_term` may be gone."""
 
     @property
     def owes_offsets(self) -> bool:
-        """Whether a batch has an offset of which the sequencer does not know."""
+        """Whether a batch has an offset of which the sequencer may not know."""
+        if self._numbered and not self._has_sequencer:
+            return True
         return bool(self._waiting) and self._waiting[0].offset is not None
+
+    def track(self, request: m.Append, records: int, outcome: Later[m.Reply]) -> None:
+        key, others = (request.origin, request.crc), self._others
+        was_in_doubt, others[key] = key in others, records
+        if len(others) > _OTHERS_MAX:
+            del others[next(iter(others))]
+
+        def take(reply: m.Reply) -> None:
+            if isinstance(reply, m.Done):
+                self.end = max(self.end, reply.offset + records)
+                while key in others:  # the earlier ones are below it, or lost
+                    del others[next(iter(others))]
+            elif isinstance(reply, m.Failed) and reply.problem.is_definite and not was_in_doubt:
+                others.pop(key, None)
+
+        outcome.then(take)
 
     async def add(self, request: m.Append, records: int, timeout: int) -> Taken | m.Failed:
         loop, deadline = self._loop, self._loop.now + timeout
@@ -181,16 +214,20 @@ class _Backlog:
             return  # the broker itself hangs
         if not self._is_stalled():
             return
-        # The checkpoint may include a batch whose reply is late.
-        if isinstance(place, m.Place) and not (self.end and self._is_in_doubt()):
-            self.end = max(self.end, place.released)
+        released = place.released if isinstance(place, m.Place) else 0
+        unsure = sum(self._others.values())
         fresh = list(takewhile(lambda x: x.offset is None, reversed(self._waiting)))
+        if fresh and (first := fresh[-1]).may_be_stored:
+            if first.expected is None or (released and not self.end):
+                return  # it may be stored, and the port cannot tell where
+            fresh.pop().offset = first.expected
+            self.end = max(released, max(self.end + unsure, first.expected) + first.records)
+        else:
+            self.end = max(self.end, released) + unsure
+        self._others.clear()
         for held in reversed(fresh):
             held.offset, self.end = self.end, self.end + held.records
         self.changed.fire()
-
-    def _is_in_doubt(self) -> bool:
-        return bool(self._waiting) and self._waiting[0].may_be_stored
 
     # ---- storing --------------------------------------------------------------------------
 
@@ -208,15 +245,27 @@ class _Backlog:
 
     async def _send(self, held: _Held) -> bool:
         was_in_doubt, held.may_be_stored = held.may_be_stored, True
-        reply = await self._ask(replace(held.request, is_next=not self._numbered))
+        others = list(self._others)
+        if not was_in_doubt:
+            held.expected = self.end + sum(self._others.values())
+        reply = await self._append(held)
+        if _is_misplaced(reply) and held.offset is None:
+            held.expected = None
+            reply = await self._append(held)
         if isinstance(reply, m.Failed):
             held.may_be_stored = was_in_doubt or not reply.problem.is_definite
+            if _is_misplaced(reply) and held.offset is not None:
+                await self._fill_up_to(held.offset)
             if (
                 reply.problem is Problem.OUT_OF_ORDER and not self._numbered
             ):  # the log has lost data
                 self._give_up(m.Failed(Problem.NOT_READY, str(reply)))
             return False
         assert isinstance(reply, m.Done | m.Numbered)
+        assert held.offset in (None, reply.offset), "a record keeps its acknowledged offset"
+        for key in others:
+            self._others.pop(key, None)
+        self._has_sequencer = True
         held.offset, self._progress_at = reply.offset, self._loop.now
         self.end = max(self.end, reply.offset + held.records)
         self._numbered.append(self._waiting.popleft())
@@ -226,12 +275,31 @@ class _Backlog:
         self._release(reply.released if isinstance(reply, m.Numbered) else reply.offset + 1)
         return True
 
+    async def _append(self, held: _Held) -> m.Reply:
+        at = held.expected if held.offset is None else held.offset
+        return await self._ask(replace(held.request, is_next=not self._numbered, at=at))
+
+    async def _fill_up_to(self, offset: int) -> None:
+        """Try to make an offset the next one of the partition. Give up if it is taken."""
+        ends = await self._ask(m.Follow(self._partition))
+        if not isinstance(ends, m.Ends):
+            return
+        if ends.released > offset:
+            self._give_up(m.Failed(Problem.MISPLACED))
+        elif gap := min(offset - ends.released, RECORDS_MAX):
+            origin = Origin(_new_producer(), transaction=1, marker="abort")
+            payload = pack([Record(None, time_ms=1)] * gap)
+            await self._ask(
+                m.Append(self._partition, origin, crc32c(payload), payload, at=ends.released)
+            )
+
     async def _follow(self) -> None:
         """Forget the batches that are stored. Repeat those that a new sequencer lacks."""
         ends = await self._ask(m.Follow(self._partition))
         if not isinstance(ends, m.Ends):
             return
-        if ends.term == self._term:
+        self._has_sequencer = ends.term == self._term
+        if self._has_sequencer:
             self._release(ends.released)
         elif isinstance(known := await self._ask(m.ListProducers(self._partition)), m.ProducerList):
             stored = records_written(known.producers, self._producer, self._stored)
@@ -241,8 +309,10 @@ class _Backlog:
 
     async def _ask(self, request: m.Request) -> m.Reply:
         reply = await self._port.leaders.ask(request, SECOND)
-        if isinstance(reply, m.Failed) and reply.problem in _FINAL:
-            self._give_up(reply)
+        if isinstance(reply, m.Failed):
+            self._has_sequencer = False
+            if reply.problem in _FINAL:
+                self._give_up(reply)
         return reply
 
     def _release(self, end: int) -> None:
@@ -267,6 +337,14 @@ class _Backlog:
             self._slot.write(pid=0)
         self.changed.fire()
         self._port.has_shrunk.fire()
+
+
+def _new_producer() -> int:
+    return (1 + secrets.randbits(61 - SPARE_BITS)) << SPARE_BITS
+
+
+def _is_misplaced(reply: m.Reply) -> bool:
+    return isinstance(reply, m.Failed) and reply.problem is Problem.MISPLACED
 
 
 def _size(held: _Held) -> int:

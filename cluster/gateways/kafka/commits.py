@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from kafka import errors
 
+from cluster.dlog import groups as stored_groups
 from cluster.dlog.admin import Admin
 from cluster.dlog.groups import Offset, Progress, checked
 from cluster.gateways.kafka.coordinator import Seat
@@ -20,6 +21,8 @@ from cluster.gateways.kafka.wire import CodeError, Fields, by_partition
 
 METADATA_MAX: Final = 4_096
 """Characters in the note of an offset, as in Kafka."""
+_NOT_FOUND_SINCE: Final = 9
+"""A version of OffsetCommit."""
 _NONE: Final = Offset(-1)
 
 
@@ -34,12 +37,13 @@ class Commits:
         """Answer OffsetCommit."""
 
         def store(seat: Seat, progress: Progress) -> None:
-            stored = seat.stored
+            shared = seat.tenure.map
             if progress.generation is None:  # an outsider may commit only for an empty group
-                stored = seat.until_rebalance(errors.UnknownMemberIdError)
+                shared = seat.map_until_rebalance(errors.UnknownMemberIdError)
                 if seat.group.members or self._groups.natives(progress.group):
                     raise CodeError(errors.UnknownMemberIdError)
-            self._run(stored.commit, progress)
+            self._run(self._admin.transactions.through(shared).supersede, progress)
+            self._run(stored_groups.Groups(shared).commit, progress)
 
         generation = request.generation_id_or_member_epoch
         caller = Caller(request.member_id, request.group_instance_id, generation)
@@ -69,6 +73,12 @@ class Commits:
         def store_all() -> None:
             seat, is_member = self._coordinator.seat(request.group_id), caller.generation >= 0
             seat.tenure.admit(arrived_after)
+            is_realistic = self._topics.spec.realistic
+            if is_realistic and is_member and not self._coordinator.knows(request.group_id):
+                is_new = request.version >= _NOT_FOUND_SINCE
+                raise CodeError(
+                    errors.GroupIdNotFoundError if is_new else errors.IllegalGenerationError
+                )
             # A consumer that has lost its place has no generation, but may still give its ids.
             has_ids = bool(caller.member) or caller.instance is not None
             with seat.group.changed:

@@ -39,12 +39,14 @@ class ConfigRequests:
             failure = error
 
         def describe(resource: Any) -> Fields:
+            if resource.resource_type == _TOPIC and self._topics.spec.realistic:
+                self._topics.check_name(resource.resource_name)
             if resource.resource_type != _TOPIC:
                 found = self._of_broker(resource)
             elif failure is not None and resource.resource_name not in self._topics.by_name:
                 raise CodeError(errors.UnknownTopicOrPartitionError, str(failure))
             else:
-                found = described(self._topics.log(resource.resource_name))
+                found = described(self._topics.log(resource.resource_name), self._topics.configs)
             keys = resource.configuration_keys
             hidden: Fields = {} if request.include_synonyms else {"synonyms": []}
             return {"configs": [x | hidden for x in found if not keys or x["name"] in keys]}
@@ -74,7 +76,7 @@ class ConfigRequests:
             "num.partitions": (Kind.INT, self._topics.spec.kafka_partitions),
         }
         found = [entry(kind, (key, str(x), _STATIC)) for key, (kind, x) in static.items()]
-        defaults = (x for x in CONFIGS.values() if x.of_broker)
+        defaults = (x for x in self._topics.configs.values() if x.of_broker)
         found += [entry(x.kind, (x.of_broker, x.default, _DEFAULT)) for x in defaults]
         return [each | {"read_only": True} for each in found]
 
@@ -99,14 +101,31 @@ class ConfigRequests:
                 raise CodeError(errors.InvalidRequestError, "the request names this topic twice")
             if len({each.name for each in resource.configs}) < len(resource.configs):
                 raise CodeError(errors.InvalidRequestError, "the request names a config twice")
+            if self._topics.spec.realistic:
+                self._check(resource, edit)
 
             def change(log: LogSpec) -> LogSpec:
                 given = edit(configs.own(log), resource.configs)
-                return configs.configured(log, given, strict=self._topics.spec.is_strict)
+                return configs.configured(
+                    log, given, strict=self._topics.spec.is_strict, table=self._topics.configs
+                )
 
             self._topics.update(resource.resource_name, change, is_trial=request.validate_only)
 
         return {"responses": [named(x) | outcome(alter, x) for x in request.resources]}
+
+    def _check(self, resource: Any, edit: _Edit) -> None:
+        """Raise `CodeError` for what Kafka refuses before it looks for the topic."""
+        topics, name = self._topics, resource.resource_name
+        if not name:
+            raise CodeError(errors.InvalidRequestError, "the request names no topic")
+        if edit is not _edited and any(x.value is None for x in resource.configs):
+            raise CodeError(errors.InvalidRequestError, "a config has no value")
+        topics.check_name(name)
+        if name not in topics.by_name:
+            configs.configured(
+                LogSpec(name), edit({}, resource.configs), strict=True, table=topics.configs
+            )
 
 
 def named(resource: Any) -> Fields:

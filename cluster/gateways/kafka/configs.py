@@ -97,6 +97,17 @@ CONFIGS: Final = {
     "unclean.leader.election.enable": Config(Kind.BOOLEAN, "false", "unclean.leader.election.enable"),
 }  # fmt: skip
 """Those of Kafka 3.9. Only the default of `retention.ms` differs: records stay for ever."""
+_REMOVED_IN_4: Final = (
+    "message.downconversion.enable",
+    "message.format.version",
+    "message.timestamp.difference.max.ms",
+)
+CONFIGS_OF_4: Final = {name: x for name, x in CONFIGS.items() if name not in _REMOVED_IN_4} | {
+    "message.timestamp.after.max.ms": _long(3_600_000, "log.message.timestamp.after.max.ms"),
+    "segment.bytes": _int(1 << 30, "log.segment.bytes", 1 << 20),
+}
+"""Those of Kafka 4, for a realistic cluster."""
+DEFAULTS_OF_4: Final = {name: x.default for name, x in CONFIGS_OF_4.items()}
 _ONLY_WITHOUT_STRICT: Final = {
     ("compression.gzip.level", "0"): "it must be from 1 to 9, or -1",
     ("remote.storage.enable", "true"): "the brokers have no tiered storage",
@@ -148,13 +159,19 @@ def codec(log: LogSpec, of_producer: int) -> int:
     return _CODECS.index(name) if name in _CODECS else of_producer
 
 
-def configured(log: LogSpec, given: Mapping[str, str], *, strict: bool) -> LogSpec:
+def configured(
+    log: LogSpec, given: Mapping[str, str], *, strict: bool, table: Mapping[str, Config] = CONFIGS
+) -> LogSpec:
     """Return a log that has exactly these configs. Raises `CodeError`.
 
     A setting of the log changes only with its config, so a log of `raftdeck dlog` keeps its own.
+    Only new values must fit `table`, so a topic from another mode or release can still be changed.
     """
     old = own(log)
-    new = {name: _checked(name, text, strict=strict) for name, text in given.items()}
+    new = {
+        name: _checked(name, text, CONFIGS if old.get(name) == text else table, strict=strict)
+        for name, text in given.items()
+    }
     for name, text in new.items():
         if strict and (why := _ONLY_WITHOUT_STRICT.get((name, text))):
             raise _invalid(name, text, why)
@@ -192,9 +209,9 @@ def _retention(configs: Mapping[str, str]) -> tuple[bool, int, int]:
     return "compact" in policy, retain_s, 0 if size < 0 else max(1, size)
 
 
-def _checked(name: str, given: str, *, strict: bool) -> str:
+def _checked(name: str, given: str, table: Mapping[str, Config], *, strict: bool) -> str:
     """Return a value as DescribeConfigs shows it."""
-    config, text = CONFIGS.get(name), given.strip()
+    config, text = table.get(name), given.strip()
     if config is None:
         if strict:
             raise CodeError(errors.InvalidConfigurationError, f"Unknown topic config name: {name}")

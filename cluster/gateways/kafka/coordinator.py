@@ -20,7 +20,7 @@ from cluster.client.types import ClientError
 from cluster.dlog import groups as stored
 from cluster.dlog.admin import Admin
 from cluster.dlog.groups import KAFKA, REBALANCES, TENURES, Generation, Progress, checked, key_of
-from cluster.dlog.map import decoded
+from cluster.dlog.map import Map, decoded
 from cluster.gateways.kafka.brokers import Brokers
 from cluster.gateways.kafka.membership import Group, Roster
 from cluster.gateways.kafka.tenures import Tenure, Tenures
@@ -83,9 +83,13 @@ class Seat:
 
         Call this before a check of the members: the group's lock does not keep a `GroupConsumer` from joining.
         """
+        return stored.Groups(self.map_until_rebalance(refusal))
+
+    def map_until_rebalance(self, refusal: Any) -> Map:
+        """As `until_rebalance`, for any keys."""
         number, _ = self._run(self.stored.generation, self._name)
         (guard,) = Progress(self._name, number, {}).guards
-        return stored.Groups(self.tenure.map.fenced(guard, lambda: CodeError(refusal)))
+        return self.tenure.map.fenced(guard, lambda: CodeError(refusal))
 
     def vacate(self) -> None:
         """If the last member has gone, store that. The caller holds the group's lock."""

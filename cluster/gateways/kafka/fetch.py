@@ -18,6 +18,7 @@ from cluster.client.types import ClientError
 from cluster.dlog.admin import Admin
 from cluster.dlog.errors import DataLossError, DivergedError, RefusedError, TrimmedError
 from cluster.gateways.kafka import configs
+from cluster.gateways.kafka.backlog import Backlogs
 from cluster.gateways.kafka.cursor import Cursor
 from cluster.gateways.kafka.leaders import NO_EPOCH, Leaders, led
 from cluster.gateways.kafka.redirects import redirect
@@ -97,7 +98,10 @@ class _Part:
 class Fetcher:
     """For one connection."""
 
-    def __init__(self, admin: Admin, topics: Topics, leaders: Leaders) -> None:
+    def __init__(
+        self, admin: Admin, topics: Topics, leaders: Leaders, backlogs: Backlogs | None = None
+    ) -> None:
+        self._backlogs = backlogs
         self._admin, self._topics, self._leaders = admin, topics, leaders
         self._cursors: dict[tuple[int, bool], Cursor] = {}
         """By the id of the partition, and whether it reads only committed records."""
@@ -193,13 +197,17 @@ class Fetcher:
                 part.fail(error)
         # A successor may have this offset. The error would make the consumer skip or repeat records.
         readable = [(x, x.ends) for x in parts if x.ends and x.cursor]
-        behind = [(x, ends) for x, ends in readable if x.wanted.fetch_offset > ends.released]
+        behind = [(x, ends) for x, ends in readable if x.wanted.fetch_offset > self._end(x, ends)]
         replies = self._leaders.look((part.id for part, _ in behind), confirm=True)
         for part, ends in behind:
             reply = replies[part.id]
             is_leader = isinstance(reply, Ends) and reply.term == ends.term
             kind = errors.OffsetOutOfRangeError if is_leader else errors.NotLeaderForPartitionError
             part.fail(CodeError(kind))
+
+    def _end(self, part: _Part, ends: Ends) -> int:
+        """Return the end of the leader's log. With acks=1, it can be beyond the high watermark."""
+        return max(ends.released, self._backlogs.end(part.id) if self._backlogs else 0)
 
     def _watch(self, part: _Part) -> Future[Any]:
         cursor, ends = part.cursor, part.ends

@@ -78,6 +78,9 @@ class Groups:
         with self.coordinator.timed(seat) as group:
             if not (name := request.member_id):
                 name = f"{(profile.instance or profile.client_id)[:255]}-{secrets.token_hex(16)}"
+                if profile.instance is None:
+                    others = [x.profile for x in group.members.values()]
+                    group.check_protocols(profile, request.protocol_type, others)
                 group.invite(name)
                 if request.version >= 4 and profile.instance is None:
                     return {"member_id": name, "error_code": errors.MemberIdRequiredError.errno}
@@ -175,7 +178,7 @@ class Groups:
                     "client_id": x.profile.client_id,
                     "client_host": f"/{HOST}",
                     "member_metadata": x.profile.protocols[group.protocol] if is_stable else b"",
-                    "member_assignment": x.assignment if is_stable else b"",
+                    "member_assignment": x.assignment,
                 }
                 for key, x in group.members.items()
             ]

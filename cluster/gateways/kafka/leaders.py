@@ -109,6 +109,23 @@ class Leaders:
             text = f"only {len(roles.in_sync)} of the replicas are in sync; see min.insync.replicas"
             raise CodeError(errors.NotEnoughReplicasError, text)
 
+    async def require_disk(self, partition: int) -> None:
+        """Before any batch: raise `CodeError` if this broker leads, and its disk takes no write.
+
+        It waits only briefly, because the other requests of the connection wait behind the batch.
+        """
+        topics = self._topics
+
+        def can_write() -> bool:
+            sessions = topics.brokers.sessions
+            return sessions is None or self._node not in sessions.stalled
+
+        if can_write() or ((roles := topics.roles(partition)) and roles.leader != self._node):
+            return
+        self.ask(Follow(partition, confirm=True), SECOND)  # a write for the fault to strike
+        if not await self._session.router.loop.until(can_write, topics.roles_changed, SECOND):
+            raise CodeError(errors.RequestTimedOutError, "the leader's disk takes no write")
+
     async def replicated(self, log: LogSpec, partition: int, timeout: int) -> None:
         """After a batch with acks=all: wait while a silent broker counts as in sync. Raises `CodeError`."""
         topics = self._topics

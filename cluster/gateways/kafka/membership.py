@@ -145,9 +145,7 @@ class Group:
         former = self._holder(profile.instance) if name in self._invited else None
         known = None if name in self._invited else self._identify(name, profile.instance)
         others = [x.profile for key, x in self.members.items() if key not in (name, former)]
-        common = set(profile.protocols).intersection(*(x.protocols for x in others))
-        if not common or not protocol_type or (others and protocol_type != self.protocol_type):
-            raise CodeError(errors.InconsistentGroupProtocolError)
+        self.check_protocols(profile, protocol_type, others)
         if len(others) >= MEMBERS_MAX:
             raise CodeError(errors.GroupMaxSizeReachedError)
         self._invited.pop(name, None)
@@ -171,6 +169,12 @@ class Group:
         member.has_joined, before = True, self.generation
         self._wait(name, lambda: self.generation != before)
         return None
+
+    def check_protocols(self, profile: Profile, protocol_type: str, others: list[Profile]) -> None:
+        """Raise unless a member has a protocol in common with the others."""
+        common = set(profile.protocols).intersection(*(x.protocols for x in others))
+        if not common or not protocol_type or (others and protocol_type != self.protocol_type):
+            raise CodeError(errors.InconsistentGroupProtocolError)
 
     def _replace(self, former: str, name: str, profile: Profile) -> bool:
         """Give a static member a new id. Tell whether its assignment still holds."""

@@ -32,7 +32,7 @@ _TIMEOUTS_NS: Final = (250 * MS, 750 * MS)
 _REPLICAS_NS: Final = 500 * MS
 """After this time the last known replicas count, or the planned ones. The next request asks again."""
 _NO_LEADER: Final = errors.LeaderNotAvailableError
-_BROKERS_ENDPOINT: Final = 1
+_BROKERS_ENDPOINT, _CONTROLLERS_ENDPOINT = 1, 2
 _ON_TOPIC: Final = frozenset({3, 4, 5, 6, 7, 8, 10, 11})
 _ON_CLUSTER: Final = frozenset({5, 7, 8, 9, 10, 11, 12})
 """There are no ACLs, so a client is authorized for every operation."""
@@ -53,7 +53,13 @@ class Metadata:
         """Answer DescribeCluster."""
         if request.version >= 1 and request.endpoint_type != _BROKERS_ENDPOINT:
             text = "this is the port of a broker; there are no controllers"
-            return {"error_code": errors.MismatchedEndpointTypeError.errno, "error_message": text}
+            is_known = request.endpoint_type == _CONTROLLERS_ENDPOINT
+            kind = (
+                errors.MismatchedEndpointTypeError
+                if is_known
+                else errors.UnsupportedEndpointTypeError
+            )
+            return {"error_code": kind.errno, "error_message": text}
         return self._cluster(request, "broker_id", self._brokers.able)
 
     def _cluster(self, request: Any, id_field: str, listed: Collection[int]) -> Fields:
@@ -123,6 +129,8 @@ class Metadata:
         if not may_create:
             raise CodeError(errors.UnknownTopicOrPartitionError)
         topics.create_missing(name)
+        if topics.spec.realistic:  # Kafka answers before it has created the topic
+            raise CodeError(errors.UnknownTopicOrPartitionError)
         return topics.log(name)
 
     def _partition(
@@ -134,6 +142,8 @@ class Metadata:
             leader, nodes, in_sync = self._of_sequencer(log, number, leaders.get(group))
         else:
             leader, nodes, in_sync = sessions.roles(partition, self._topics.replicas(log, number))
+            if leader == NO_LEADER:  # Kafka 4 keeps the last replica outside the ISR (KIP-966)
+                in_sync = ()
         offline = [node for node in nodes if node not in self._brokers.able and node != leader]
         hidden = offline if version == 0 else []
         code = errors.ReplicaNotAvailableError.errno if hidden else 0

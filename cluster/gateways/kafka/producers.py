@@ -103,7 +103,12 @@ class Producers:
         deadline = self._admin.deadline()
 
         def describe(topic: str, number: int) -> Fields:
+            if self._topics.spec.realistic:
+                self._topics.check_name(topic)
             asking = ListProducers(self._topics.id_of(topic, number))
+            roles = self._topics.roles(asking.partition)
+            if roles and self._topics.brokers.node not in roles.replicas:
+                raise CodeError(errors.NotLeaderForPartitionError)
             reply = self._run(self._admin.session.router.ask, asking, deadline)
             if isinstance(reply, Failed):
                 raise error_of(reply, number, in_doubt=False)

@@ -18,6 +18,7 @@ With `--realistic`, such a batch with `acks=1` or `acks=0` does not wait for its
 
 from __future__ import annotations
 
+import time
 from collections.abc import Sequence
 from concurrent.futures import Future
 from functools import partial
@@ -29,7 +30,7 @@ from msgspec.structs import replace
 
 from cluster.client.types import ClientError
 from cluster.dlog.admin import Admin
-from cluster.dlog.transactions import Holder
+from cluster.dlog.transactions import Holder, producer_of
 from cluster.gateways.kafka import configs
 from cluster.gateways.kafka.backlog import Backlogs
 from cluster.gateways.kafka.batches import Header, decode_batch
@@ -160,6 +161,11 @@ class Records:
                 raise CodeError(errors.MessageSizeTooLargeError)
             append = Append(log.partitions[part.index].id, origin, crc32c(payload), payload)
             if self._backlogs is not None:
+                _check_times(log, records)
+                if header.is_transactional and origin.producer != producer_of(
+                    request.transactional_id
+                ):
+                    raise CodeError(errors.InvalidProducerIdMappingError)
                 if (codec := configs.codec(log, header.codec)) != header.codec:
                     _check_topic(log, encoded_size(records, codec), records)
                 # A single replica of Kafka shows a record at once, and keeps it when its process is killed.
@@ -211,17 +217,16 @@ class Records:
                 await self._admit(batch, work, timeout, acks)
                 # With acks=0 nobody else would repeat a batch, so the broker must stay free to do that.
                 if acks and work.origin.producer and lane.is_smooth:
-                    lane.ahead.append(ahead := self._attempt(work, timeout))
+                    lane.ahead.append(ahead := self._attempt(work, batch.records, timeout))
                     sent.set(None)
                 await last_ended
+                partition = work.partition
                 if work.is_early:
                     work = await self._append_early(work, batch.records, timeout)
                 else:
-                    partition, work = work.partition, await self._append(lane, work, timeout, ahead)
-                    if self._backlogs is not None:
-                        self._backlogs.note_end(partition, work["base_offset"] + batch.records)
-                    if acks == -1 and batch.log is not None:
-                        await self._leaders.replicated(batch.log, partition, timeout)
+                    work = await self._append(lane, work, batch.records, timeout, ahead)
+                if acks == -1 and batch.log is not None:
+                    await self._leaders.replicated(batch.log, partition, timeout)
             except ClientError as error:
                 work = _refusal(error)
         await last_ended
@@ -238,6 +243,7 @@ class Records:
 
     async def _admit(self, batch: _Batch, request: Append, timeout: int, acks: int) -> None:
         assert batch.log is not None
+        await self._leaders.require_disk(request.partition)
         if acks == -1:
             self._leaders.require_in_sync(batch.log, request.partition)
         if not request.is_early:
@@ -257,18 +263,23 @@ class Records:
         return {"base_offset": taken.offset, "log_start_offset": start, EARLY: taken}
 
     async def _in_transaction(self, request: Append) -> Append:
+        roles = self._topics.roles(request.partition)
+        if roles and roles.leader != self._topics.brokers.node:
+            raise CodeError(_NOT_LEADER)
         holder = Holder(request.origin.producer, request.origin.epoch)
         if not (number := await self._admin.transactions.open_in(holder, request.partition)):
             raise CodeError(errors.InvalidTxnStateError, "the partition is not in the transaction")
         return replace(request, origin=replace(request.origin, transaction=number))
 
-    def _attempt(self, request: Append, timeout: int) -> _Attempt:
+    def _attempt(self, request: Append, records: int, timeout: int) -> _Attempt:
         # Without a producer id, only the client may decide to try again.
         appended = self._leaders.ask(request, SECOND if request.origin.producer else timeout)
+        if self._backlogs is not None:
+            self._backlogs.track(request, records, appended)
         return _Attempt(appended, self._leaders.ask(Locate(request.partition), SECOND))
 
     async def _append(
-        self, lane: _Lane, request: Append, timeout: int, ahead: _Attempt | None
+        self, lane: _Lane, request: Append, records: int, timeout: int, ahead: _Attempt | None
     ) -> Fields:
         """Store the oldest batch of a lane. `ahead` is its first attempt, if that is under way."""
         router, has_id = self._admin.session.router, bool(request.origin.producer)
@@ -278,7 +289,7 @@ class Records:
         if missing and missing.successor != replace(request.origin, transaction=0):
             missing = None
         request, deadline = replace(request, is_next=not missing), loop.now + timeout
-        attempt = ahead or self._attempt(request, timeout)
+        attempt = ahead or self._attempt(request, records, timeout)
         while isinstance(reply := await attempt.appended, Failed):
             lane.is_smooth = False
             if not (in_doubt or reply.problem.is_definite):
@@ -297,7 +308,7 @@ class Records:
             await loop.sleep(pause)
             pause = min(2 * pause, 100 * MS)
             await self._make_way(partition, deadline - loop.now)
-            attempt = self._attempt(request, max(SECOND, deadline - loop.now))
+            attempt = self._attempt(request, records, max(SECOND, deadline - loop.now))
         assert isinstance(reply, Done)
         router.reached[partition], place = reply.offset, await attempt.place
         start = place.start if isinstance(place, Place) else -1
@@ -324,8 +335,6 @@ def _check_request(request: Any, header: Header) -> None:
         raise CodeError(errors.TransactionalIdAuthorizationFailedError, text)
     if header.codec == Format.CODEC_ZSTD and request.version < _ZSTD_SINCE:
         raise CodeError(errors.UnsupportedCompressionTypeError, "zstd needs Produce 7 or later")
-    if header.attributes & Format.TIMESTAMP_TYPE_MASK:
-        raise CodeError(errors.InvalidTimestampError, "only a broker may set LogAppendTime")
     if header.format < 2 and request.version >= _BATCHES_SINCE:
         raise CodeError(errors.InvalidRecordError, "since Produce 3, batches have the format 2")
     if header.records and (header.base_offset or header.last_offset_delta != header.records - 1):
@@ -339,6 +348,19 @@ def _check_topic(log: LogSpec, size: int, records: list[Record]) -> None:
         raise CodeError(errors.MessageSizeTooLargeError, text)
     if log.compact and (places := [n for n, x in enumerate(records) if x.key is None]):
         raise _RecordsError(f"a record needs a key, because {log.name} is compacted", places)
+
+
+def _check_times(log: LogSpec, records: list[Record]) -> None:
+    """Raise `CodeError` if a timestamp is too far from the broker's clock."""
+    values = configs.DEFAULTS_OF_4 | configs.own(log)
+    times = [x.time_ms for x in records if x.time_ms]
+    if not times or values["message.timestamp.type"] != "CreateTime":
+        return
+    now_ms = time.time_ns() // MS
+    for side, distance in ("before", now_ms - min(times)), ("after", max(times) - now_ms):
+        if distance > int(values[name := f"message.timestamp.{side}.max.ms"]):
+            text = f"a timestamp is {distance} ms {side} now, and {name} of {log.name} is {values[name]}"
+            raise CodeError(errors.InvalidTimestampError, text)
 
 
 def _refusal(error: ClientError) -> Fields:

@@ -14,6 +14,7 @@ from kafka.protocol import producer as p
 
 from cluster.dlog.admin import Admin
 from cluster.gateways.kafka.audit import check_answer
+from cluster.gateways.kafka.backlog import Backlogs
 from cluster.gateways.kafka.brokers import Brokers
 from cluster.gateways.kafka.commits import Commits
 from cluster.gateways.kafka.config_requests import ConfigRequests
@@ -63,14 +64,14 @@ class Broker:
 class Connection:
     """Answers the requests of one client."""
 
-    def __init__(self, broker: Broker) -> None:
+    def __init__(self, broker: Broker, backlogs: Backlogs | None = None) -> None:
         self.quiet_at = 0.0
         """When no request was last seen waiting on this connection (monotonic s). The next one came later."""
         self._is_librdkafka = False
         self._topics = broker.topics
         topics, metadata = broker.topics, broker.metadata
         leaders = Leaders(broker.admin.session, topics)
-        fetcher = Fetcher(broker.admin, topics, leaders)
+        fetcher = Fetcher(broker.admin, topics, leaders, backlogs)
         offsets = Offsets(broker.admin, topics, leaders)
         configs = ConfigRequests(topics)
         apis = (

@@ -198,7 +198,7 @@ class KafkaServer:
 
     async def _converse(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         records = Records(self._broker.admin, self._broker.topics, self._backlogs)
-        connection, produced = Connection(self._broker), _Produced(records, writer)
+        connection, produced = Connection(self._broker, self._backlogs), _Produced(records, writer)
         try:
             while True:
                 size = int.from_bytes(await reader.readexactly(4))

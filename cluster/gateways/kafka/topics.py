@@ -6,7 +6,7 @@ import contextlib
 import time
 import uuid
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, TypeVar
 
 from kafka import errors
@@ -20,7 +20,7 @@ from cluster.dlog.errors import LogError
 from cluster.dlog.map import decoded
 from cluster.gateways.kafka import configs
 from cluster.gateways.kafka.brokers import Brokers
-from cluster.gateways.kafka.configs import CONFIGS, Kind
+from cluster.gateways.kafka.configs import CONFIGS, CONFIGS_OF_4, Config, Kind
 from cluster.gateways.kafka.wire import CodeError, Fields, by_partition, code_of
 from cluster.spec import ClusterSpec
 from cluster.view.brokers import BrokerSessions, Roles
@@ -47,6 +47,7 @@ class Topics:
 
     def __init__(self, admin: Admin, brokers: Brokers, spec: ClusterSpec) -> None:
         self.brokers, self.spec = brokers, spec
+        self.configs = CONFIGS_OF_4 if spec.realistic else CONFIGS
         self.by_name: dict[str, LogSpec] = {}
         """It is replaced, and never changed."""
         self._admin, self._map = admin, admin.session.map_of(admin.map)
@@ -249,7 +250,7 @@ class Topics:
                 "topic_id": None if request.validate_only else topic_id(log),
                 "num_partitions": len(log.partitions),
                 "replication_factor": log.replication.n,
-                "configs": [{key: x[key] for key in shown} for x in described(log)],
+                "configs": [{key: x[key] for key in shown} for x in described(log, self.configs)],
             }
 
         topics = {topic.name: topic for topic in request.topics}
@@ -284,13 +285,16 @@ class Topics:
             LogSpec(topic.name, replication=how, assigned=assigned), count, new_id()
         )
         values = {x.name: x.value for x in topic.configs if x.value is not None}
-        return configs.configured(log, values, strict=self.spec.is_strict)
+        return configs.configured(log, values, strict=self.spec.is_strict, table=self.configs)
 
     def _assigned(self, assignments: Sequence[Any], copies: int) -> tuple[Nodes, ...]:
         members, found = self._admin.members(), tuple(tuple(x.broker_ids) for x in assignments)
         for nodes in found:
             if not 0 < copies == len(nodes) == len(set(nodes) & set(members)):
                 text = f"each partition needs {max(1, copies)} different brokers of {members}"
+                raise CodeError(errors.InvalidReplicationAssignmentError, text)
+            if self.spec.realistic and set(nodes).isdisjoint(self.brokers.able):
+                text = f"all brokers of the assignment {list(nodes)} are fenced"
                 raise CodeError(errors.InvalidReplicationAssignmentError, text)
         return found
 
@@ -324,8 +328,12 @@ class Topics:
 
     def delete(self, request: Any) -> Fields:
         """Answer DeleteTopics. From version 6 on, it may give a topic's id instead of its name."""
+        named = Counter(request.topic_names or [x.name or x.topic_id for x in request.topics or ()])
 
         def delete(topic: Fields) -> Fields:
+            key = topic["name"] if topic["name"] is not None else topic["topic_id"]
+            if self.spec.realistic and (key is None or named[key] > 1):
+                raise CodeError(errors.InvalidRequestError, "give each topic's name or id once")
             if (name := topic["name"]) is None:
                 name = self._remove_by_id(topic["topic_id"])
             elif topic["topic_id"]:
@@ -406,11 +414,11 @@ def _code(error: ClientError) -> int:
     return code_of(error, wrong=errors.InvalidRequestError, later=errors.RequestTimedOutError)
 
 
-def described(log: LogSpec) -> list[Fields]:
+def described(log: LogSpec, table: Mapping[str, Config] = CONFIGS) -> list[Fields]:
     """Return all configs of a topic, as DescribeConfigs lists them."""
     own, found = configs.own(log), []
-    for name in sorted(CONFIGS.keys() | own.keys()):
-        config = CONFIGS.get(name)
+    for name in sorted(table.keys() | own.keys()):
+        config = table.get(name)
         values = [(name, own[name], _OF_TOPIC)] if name in own else []
         values += [(config.of_broker or name, config.default, _DEFAULT)] if config else []
         found.append(entry(config.kind if config else Kind.STRING, *values) | {"name": name})

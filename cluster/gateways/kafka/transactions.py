@@ -79,18 +79,21 @@ class Transactions:
         def start(transactions: stored.Transactions) -> Fields:
             if not 0 < timeout_ms <= TIMEOUT_MS_MAX:
                 raise CodeError(errors.InvalidTransactionTimeoutError)
+            before = self._run(transactions.state, name) if self._is_realistic else None
+            is_new = request.producer_id < 0 or (self._is_realistic and before is None)
             try:
-                epoch = 0 if request.producer_id < 0 else _holder_in(request).epoch
+                epoch = 0 if is_new else _holder_in(request).epoch
             except CodeError:
                 raise CodeError(errors.InvalidProducerEpochError) from None
             try:
-                before = self._run(transactions.state, name) if self._is_realistic else None
                 holder = self._run(transactions.start, name, timeout_ms, epoch)
             except LogError as error:
                 raise CodeError(errors.InvalidRequestError, str(error)) from None
             if before is not None and before.phase != "ended":
                 # Kafka gives out the id only after all partitions have the markers of its last transaction.
                 raise CodeError(errors.ConcurrentTransactionsError)
+            if before is not None and before.outcome:
+                self._run(transactions.forget_outcome, holder)
             return fields_of(holder)
 
         answer = self._answer(name, arrived_after, start, knows_fenced=request.version >= 4)

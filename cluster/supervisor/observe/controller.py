@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from cluster.view.brokers import Absence, BrokerSessions
-from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.frames import ClusterFrame, FaultTruth, ProcessState
 
 REBALANCE_S: Final = 300.0
 """Kafka's `leader.imbalance.check.interval.seconds`. After so long with all brokers, each gets its roles back."""
@@ -33,6 +33,10 @@ class _Broker:
     @property
     def is_fenced(self) -> bool:
         return self.absence is not None and self.absence.ended is None
+
+
+def _stalls_writes(fault: FaultTruth) -> bool:
+    return fault.text.startswith("disk stall ") and " --on write" in fault.text
 
 
 class Controller:
@@ -81,6 +85,7 @@ class Controller:
             dead=tuple(node for node, x in brokers.items() if x.is_dead),
             absences=tuple(one for x in brokers.values() for one in x.absences),
             moved=tuple(x for moves in reversed(self.moved.values()) for x in moves.items()),
+            stalled=tuple(node for x in frame.faults if _stalls_writes(x) for node in x.nodes),
         )
         return replace(frame, brokers=sessions)
 

@@ -11,11 +11,13 @@ from kafka import errors
 from cluster.gateways.kafka import backlog
 from cluster.system.early_acks import EarlyAcks, end_early_acks, read_early_acks, records_written
 from cluster.view.brokers import BrokerSessions
+from node.dlog.messages import Append
 from node.dlog.producers import ProducerState, Written
-from node.dlog.records import SEQUENCES, unpack_records
+from node.dlog.records import SEQUENCES, Origin, Record, pack, unpack_records
 from node.dlog.refusals import Problem
 from tests.cluster.gateways.kafka.batches import NOT_LEADER, plain
 from tests.cluster.gateways.kafka.desk import OK, TIMED_OUT, Desk
+from wal.checksum import crc32c
 from wal.common.quantities import MS, SECOND
 
 
@@ -73,6 +75,58 @@ def test_a_batch_that_is_tried_again_does_not_take_an_offset_that_was_promised(d
     desk.refusal = None
     assert desk.end(waiting)["base_offset"] == 20
     assert healed_log(desk) == list(range(21))
+
+
+def stored_at(desk):
+    desk.run_until(lambda: not desk.backlogs.size)
+    batches = {n: x for n, x in desk.copies.items() if not x.head.origin.marker}
+    return {int(unpack_records(x.payload)[0].value): n for n, x in batches.items()}
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_beside_a_second_producer_a_surviving_record_has_its_acknowledged_offset(desk, seed):
+    draw, offsets = random.Random(seed), {}
+    for number in range(20):
+        desk.refusal = draw.choice([None, None, Problem.NOT_READY])
+        desk.answers = draw.random() < 0.8
+        desk.replicates &= draw.random() < 0.7
+        offsets[number] = offset_of(desk, number, draw.choice([1, -1]))
+        if draw.random() < 0.3:
+            desk.new_term()
+            desk.replicates = True
+    desk.refusal, desk.replicates, desk.answers = None, True, True
+    stored = stored_at(desk)
+    assert stored
+    assert all(offsets[number] in (-1, at) for number, at in stored.items())
+
+
+def test_the_offsets_of_a_lost_batch_stay_empty_before_an_acknowledged_one(desk):
+    desk.replicates = False
+    desk.send(plain(b"0", keys=[b"a", b"b"]))
+    assert offset_of(desk, 1) == 2
+    assert desk.backlogs.end(0) == 3
+    desk.new_term()
+    desk.replicates = True
+    assert stored_at(desk) == {1: 2}
+
+
+def test_an_acknowledged_batch_is_lost_if_another_writer_takes_its_offset(desk, tmp_path):
+    desk.refusal = Problem.NOT_READY
+    assert offset_of(desk, 0) == 0
+    payload = pack([Record(b"1")])
+    foreign = Append(0, Origin(), crc32c(payload), payload)
+    desk.run_until(desk.submit(lambda: desk.sequencer.append(foreign)).done)
+    desk.refusal = None
+    assert stored_at(desk) == {1: 0}
+    assert [(x.taken, x.stored) for x in read_early_acks(tmp_path)] == [(1, 0)]
+
+
+@pytest.mark.parametrize("acks", [1, -1])
+def test_a_leader_whose_disk_takes_no_write_acknowledges_nothing(desk, acks):
+    desk.sessions = BrokerSessions(desk.members, stalled=(desk.node,))
+    assert desk.send(plain(), acks=acks)["error_code"] == TIMED_OUT
+    desk.sessions = BrokerSessions(desk.members, stalled=(2,))
+    assert desk.send(plain(), acks=acks)["error_code"] == OK
 
 
 def test_a_slow_election_among_healthy_brokers_is_no_reason_to_guess_an_offset(desk):

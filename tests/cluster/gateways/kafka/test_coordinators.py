@@ -129,6 +129,7 @@ def test_a_transactional_id_is_busy_until_an_offline_partition_has_its_marker(ho
         until(lambda: broker(p.EndTxnRequest, 4, committed=True, **holder).error_code == 0)
         assert broker(p.AddOffsetsToTxnRequest, 4, group_id="x", **holder).error_code == CONCURRENT
         assert init_at(broker).error_code == CONCURRENT
+        assert admin.session.run(admin.transactions.state, "x").outcome == "commit"
         cluster.node.start(other)
         until(lambda: init_at(broker).error_code == 0)
-        assert admin.session.run(admin.transactions.state, "x").outcome == "commit"
+        assert admin.offsets("log") == {0: range(1)}  # the marker

@@ -79,11 +79,21 @@ def test_a_stopped_replica_stays_and_stops_the_writes_that_need_it(cluster):
     cluster.node.stop(1)
     found = [described(cluster, topic) for topic in (pair, lone)]
     shown = [(x.leader_id, x.replica_nodes, x.isr_nodes, x.offline_replicas) for x in found]
-    assert shown == [(2, [1, 2], [2], [1]), (-1, [1], [1], [1])]
+    assert shown == [(2, [1, 2], [2], [1]), (-1, [1], [], [1])]
     assert send(cluster, pair, retries=0) == errors.NotEnoughReplicasError.errno
     assert send(cluster, pair, acks=1) == 0
     cluster.node.start(1)
     assert send(cluster, pair) == send(cluster, lone) == 0
+
+
+def test_a_leader_acknowledges_nothing_until_its_disk_takes_writes_again(cluster):
+    topic = create(cluster, [1, 3])
+    cluster.disk.stall(described(cluster, topic).leader_id, on="write", seconds=600)
+    try:
+        assert send(cluster, topic, retries=0) == errors.RequestTimedOutError.errno
+    finally:
+        cluster.disk.heal("all")
+    assert send(cluster, topic) == 0
 
 
 def test_a_fault_moves_the_leader_to_the_other_replica(cluster):
