@@ -1,0 +1,133 @@
+"""Kafka's episodes, and the differences that stay."""
+
+from contextlib import closing
+
+from cluster.faults.kafka_codes import ERRORS_OF, KAFKA_ERRORS
+from cluster.gateways.kafka.audit import codes_in
+from scripts._servers import KAFKA_VERSION
+from tests.cluster.gateways.comparison.frame import Episode, Known, System
+from tests.cluster.gateways.comparison.kafka import coordinators, faults, records
+from tests.cluster.gateways.comparison.kafka.answers import reduced
+from tests.cluster.gateways.comparison.kafka.client import Client, field
+from tests.support.pinned import kafka_home
+
+
+def _episode(*stories):
+    """The stories share a cluster. Each error of either side must be in the table of errors."""
+
+    def play(cluster, draw):
+        for story in stories:
+            with closing(Client(cluster, draw.getrandbits(32))) as client:
+                story(client)
+            for label, call, answer in client.answers:
+                listed = {0, *(KAFKA_ERRORS[x] for x in ERRORS_OF[call.kind])}
+                assert listed >= set(codes_in(answer)), f"not in ERRORS_OF: {label}, {answer}"
+                name = f"{story.__name__}: {label}: {call.kind} v{call.versions[0]}"
+                yield name, reduced(answer, field(call.fields, "fetch_offset"))
+
+    return Episode(play)
+
+
+EPISODES = {
+    "healthy": _episode(
+        records.topics,
+        records.configs,
+        records.bad_batches,
+        records.reads,
+        records.random_records,
+        coordinators.offsets,
+        coordinators.groups,
+        coordinators.transactions,
+        coordinators.random_transactions,
+    ),
+    "offline": _episode(coordinators.expired, faults.offline),
+    "lagging": _episode(faults.slow, faults.lagging),
+    "short-cut": _episode(faults.short_cut),
+    "long-cut": _episode(faults.long_cut),
+}
+
+_OK, _NOT_LEADER = "error_code': 0", "NOT_LEADER_OR_FOLLOWER"
+
+
+def _other(*row):
+    return Known(*row, passes_wrongly=False)
+
+
+KNOWN = [
+    Known(
+        "A leader that is cut off refuses requests once its session has ended. Kafka's goes on naming itself as the"
+        " leader, serves old records, and acknowledges `acks=1` records that it then loses.",
+        "long_cut: deposed",
+        "",
+        f"{_NOT_LEADER}|'leader_id': 1",
+    ),
+    Known(
+        "Consumers get new records while a missing follower would stop Kafka's high watermark.",
+        "lagging: pending: (Fetch|ListOffsets)",
+        "(high_watermark|'offset)': 1",
+    ),
+    Known(
+        "Records are visible when their transaction's commit returns, and the next one gets no CONCURRENT_TRANSACTIONS.",
+        "slow: (commit: ListOffsets|next transaction)",
+        "'offset': 1|CONCURRENT",
+        _OK,
+    ),
+    Known(
+        "A batch that timed out during a fault may be absent afterwards. Kafka stores it if the leader stays.",
+        r"(short_cut: (acks=1|retry|healed)|lagging: (pending|fenced|back))[^:]*: (Produce|Fetch|ListOffsets)",
+        r"offset': \d",
+        r"offset': \d",
+    ),
+    Known(
+        "`message.timestamp.type=LogAppendTime` leaves the producer's timestamps in place.",
+        "LogAppendTime",
+        "ms': True",
+        "ms': False",
+    ),
+    Known(
+        "Old versions of requests work, such as Produce 2. Kafka 4 closes the connection.",
+        "version of Kafka 0.10",
+        "closed",
+        _OK,
+    ),
+    _other(
+        "needs a majority of its replicas",
+        "one of two replicas",
+        _OK,
+        "NOT_ENOUGH_REPLICAS|TIMED_OUT",
+    ),
+    _other(
+        "gives a retriable error where Kafka would still serve a read or let `acks=all` time out",
+        "(_cut|lagging): (pending: [FL]|acknowledged offset|at once|(pending, )?acks=all)",
+        "",
+        f"{_NOT_LEADER}|NOT_ENOUGH_REPLICAS",
+    ),
+    _other(
+        "does not lead a new partition", "offline: new topic", "'leader_id': 3", "'leader_id': 1"
+    ),
+    _other("Followers serve no Fetch", "from a follower", _OK, _NOT_LEADER),
+    _other("the later commit wins", "overlapping transactions", "offset': 30", "offset': 20"),
+    _other(
+        "There are no internal topics",
+        "internal topic|DescribeTransactions",
+        "__consumer_offsets",
+        "UNKNOWN_TOPIC|Ongoing",
+    ),
+    _other("A group needs a name", "no name: OffsetCommit", _OK, "INVALID_GROUP_ID"),
+    _other("disappears with its last offset", "last offset deleted", "Empty", "Dead"),
+    _other("keeps its generation when the last member leaves", "after empty", "_id': 4", "_id': 3"),
+    _other(
+        "A plain batch inside a transaction",
+        "plain batch in",
+        "INVALID_TXN_STATE",
+        "INVALID_PRODUCER_EPOCH",
+    ),
+    _other(
+        "another source for the default of `min.insync.replicas`",
+        "min.insync.replicas: Describe",
+        "source': 3",
+        "source': 5",
+    ),
+]
+
+SYSTEM = System("kafka", KAFKA_VERSION, kafka_home, EPISODES, KNOWN)
