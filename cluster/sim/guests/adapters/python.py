@@ -290,7 +290,7 @@ def read_stdin(size: int) -> bytes:
 class Stdin(io.FileIO):
     """The file below `sys.stdin`."""
 
-    read, readall = io.RawIOBase.read, io.RawIOBase.readall
+    read, readall = io.RawIOBase.read, io.RawIOBase.readall  # type: ignore[assignment]  # they call readinto
 
     def readinto(self, buffer: Any) -> Any:
         """Wait for input on virtual time."""
