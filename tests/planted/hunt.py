@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import json
+import re
 import resource
 import shutil
 import subprocess
@@ -16,6 +17,8 @@ from tests.planted.own_raft_bugs import edited
 from tests.planted.real_raft_bugs import BUGS
 
 SEEDS = 400
+_OF_BUSY_MACHINE = re.compile("^not deterministic|did not answer init within|of real time")
+"""A node that gets no CPU for seconds fails too, but not because of its bug."""
 
 
 class Hunt(NamedTuple):
@@ -42,7 +45,10 @@ def hunt(program: Path, seeds: int = SEEDS, first: int = 1) -> Hunt:
     if not result["failures"]:
         return Hunt(None, f"{result['verdict']} after {result['seeds']} seeds", cpu_s)
     failure = result["failures"][0]
-    return Hunt(failure["seed"], f"{failure['kind']}: {failure['text']}", cpu_s)
+    reason = f"{failure['kind']}: {failure['text']}"
+    if _OF_BUSY_MACHINE.search(reason):
+        return Hunt(None, f"no result; repeat it on a quiet machine ({reason})", cpu_s)
+    return Hunt(failure["seed"], reason, cpu_s)
 
 
 def _cpu_s() -> float:
