@@ -88,14 +88,27 @@ func order(ctx context.Context, client *kgo.Client, number string) {
 	}
 }
 
+// create also waits for the leaders. Kafka's brokers learn of a new topic late, and a producer
+// gives up after a few answers that the topic is unknown.
+func create(ctx context.Context, admin *kadm.Client, topics ...string) {
+	created, err := admin.CreateTopics(ctx, partitions, 3, nil, topics...)
+	must(err)
+	must(created.Error())
+	for {
+		ends, err := admin.ListEndOffsets(ctx, topics...)
+		if err == nil && ends.Error() == nil && len(ends) == len(topics) {
+			return
+		}
+		time.Sleep(100 * time.Millisecond)
+	}
+}
+
 func main() {
 	ctx := context.Background()
 	client, err := kgo.NewClient(options(kgo.FetchIsolationLevel(isolation[os.Args[1]]))...)
 	must(err)
 	defer client.Close()
-	created, err := kadm.NewClient(client).CreateTopics(ctx, partitions, 3, nil, "orders", "invoices")
-	must(err)
-	must(created.Error())
+	create(ctx, kadm.NewClient(client), "orders", "invoices")
 	client.AddConsumeTopics("invoices")
 	go func() {
 		for {
