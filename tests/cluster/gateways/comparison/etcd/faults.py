@@ -1,17 +1,14 @@
 """Episodes with faults. Each waits until a state holds, and then asks a member what it does in that state."""
 
 import threading
-import time
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 
 from tests.cluster.gateways.comparison.etcd.client import received
 from tests.cluster.gateways.comparison.etcd.stage import DATA, NEEDS_LEADER, STALE, staged
-from tests.support.waiting import until
+from tests.support.waiting import until, wait_until
 
 SILENCE_S = 3
 """A member that could answer from its own state has done so after this time."""
-HEALTH_INTERVAL_S = 6
-"""etcd counts a member as connected after 5 s, and no request tells when they are over."""
 
 
 def events_up_to(responses, revision):
@@ -125,7 +122,7 @@ def pending(stage):
     until(lambda: stage.leader_of(stage.follower) is None)
     with ThreadPoolExecutor(6) as pool:
         calls = {(x, who): pool.submit(stage.ask, stage.follower, x, who) for x, who in (("put", "root"), ("put", "ann"), ("renew", "root"))}  # fmt: skip
-        time.sleep(0.5)  # nothing shows that a call has arrived
+        yield "calls that end without a leader", len(wait(calls.values(), timeout=0.5).done)
         leader.must("UserRevokeRole", name="ann", role="ann")
         stage.heal()
         for (probe, who), call in calls.items():
@@ -189,6 +186,16 @@ def failover(stage):
     yield "an expired lease", member.ask("LeaseKeepAlive", ID=2)
 
 
+def add_when_healthy(member, fields):
+    """A member that has returned counts as connected only after 5 s."""
+
+    def add():
+        answer = member("MemberAdd", **fields)
+        return "unhealthy cluster" not in str(answer) and answer
+
+    return wait_until(add, 30) or "unhealthy cluster"
+
+
 @staged
 def members(stage):
     """Five members lose one, add one, and hand the leadership over."""
@@ -202,17 +209,16 @@ def members(stage):
     leader = stage.members[stage.leader]
     stage.act("kill", stage.follower)
     stage.act("kill", stage.other)
-    time.sleep(HEALTH_INTERVAL_S)
+    yield "a dead member", stage.ask(stage.other, "status", timeout_s=SILENCE_S)
     yield "two are dead: add", leader.ask("MemberAdd", **new)
     yield "two are dead: remove a third", leader.ask("MemberRemove", ID=ids[stage.leader])
     stage.act("start", stage.other)
     stage.insist(stage.other, "Range", **DATA)
-    time.sleep(HEALTH_INTERVAL_S)
     for label, fields in (
         ("a voter", new),
         ("a learner", {"peerURLs": ["unix://learner:0"], "isLearner": True}),
     ):
-        answer = leader("MemberAdd", **fields)
+        answer = add_when_healthy(leader, fields)
         yield (
             f"one is dead: add {label}",
             answer if isinstance(answer, str) else len(answer.members),

@@ -12,6 +12,11 @@ from cluster.gateways.etcd.protos import ELECTION, LOCK
 WAIT_S = 60
 SERVICES = (*pb.DESCRIPTOR.services_by_name.values(), LOCK, ELECTION)
 METHODS = {method.name: method for service in SERVICES for method in service.methods}
+CLASSES = {
+    name: (GetMessageClass(method.input_type), GetMessageClass(method.output_type))
+    for name, method in METHODS.items()
+}
+"""Made once, so that no two threads create the same class."""
 
 
 class Caller(contextlib.AbstractContextManager):
@@ -26,7 +31,7 @@ class Caller(contextlib.AbstractContextManager):
     def stream(self, name, token=None, metadata=(), timeout_s=WAIT_S):
         """Yield a function that sends a request, and the responses. On the wire, every call is a stream."""
         method, requests = METHODS[name], queue.SimpleQueue()
-        request_type, response_type = map(GetMessageClass, (method.input_type, method.output_type))
+        request_type, response_type = CLASSES[name]
         path = f"/{method.containing_service.full_name}/{name}"
         start = self.channel.stream_stream(path, None, response_type.FromString)
         metadata = metadata if token is None else [*metadata, ("token", token)]
