@@ -294,7 +294,7 @@ def test_offset_fetch_answers_each_group_and_holds_back_pending_offsets(name, co
     assert insist(line, c.OffsetCommitRequest, 9, **offset_of(name, 1)) == 0
     assert (fetched(None), fetched(None, require_stable=True)) == ([(1, 0)], pending)
     assert insist(line, p.EndTxnRequest, 4, committed=True, **holder) == 0
-    assert fetched(named, require_stable=True) == [(2, 0)]
+    assert fetched(named, require_stable=True) == [(1, 0)]  # the plain commit came later
 
 
 def test_a_caller_without_a_generation_commits_only_if_it_claims_no_membership(name, coordinator):

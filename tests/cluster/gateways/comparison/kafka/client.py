@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import random
 import socket
-import time
 
 from kafka.protocol import admin, consumer, metadata, producer
 from kafka.record.memory_records import MemoryRecords
@@ -13,6 +12,7 @@ from cluster.faults.kafka_codes import KAFKA_ERRORS
 from cluster.gateways.kafka.audit import codes_in
 from cluster.gateways.kafka.wire import built
 from tests.cluster.gateways.comparison.kafka import calls as c
+from tests.support.waiting import wait_until
 
 NODES = 1, 2, 3
 WAIT_S = 60
@@ -83,15 +83,18 @@ class Client:
 
     def ask(self, node, call, until=_is_final):
         """Repeat a call until its answer is the awaited one, or the time is over. Return the last answer."""
-        deadline = time.monotonic() + WAIT_S
-        while True:
+        answer = None
+
+        def is_answered():
+            nonlocal answer
             try:
                 answer = self.begin(node, call)()
             except ConnectionError:
                 answer = {"connection": "closed"}
-            if until(answer) or time.monotonic() > deadline:
-                return answer
-            time.sleep(0.03)
+            return until(answer)
+
+        wait_until(is_answered, WAIT_S)
+        return answer
 
     def wait(self, node, call, until=succeeds):
         answer = self.ask(node, call, until)

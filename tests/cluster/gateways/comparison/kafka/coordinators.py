@@ -147,6 +147,12 @@ def transactions(k):
             c.produce(topic, by=holder, sequence=0).at(of_produce),
             c.stage(holder, c.Member(group), topic, 1).at(of_commit),
         )
+    _commit(k, holder, topic, group)
+    _take_over(k, holder, topic, group)
+
+
+def _commit(k, holder, topic, group):
+    name = holder.transactional_id
     k.compare("unknown topic", c.add_partitions(holder, topic, "none"))
     k.compare_all(
         "open",
@@ -170,6 +176,10 @@ def transactions(k):
     k.end("commit", holder)
     k.compare_all("committed", *visible(topic, group), c.end(holder), c.describe_transaction(name))
     k.compare("other outcome", c.end(holder, "abort"))
+
+
+def _take_over(k, holder, topic, group):
+    name = holder.transactional_id
     k.compare_all(
         "second", c.add_partitions(holder, topic), c.produce(topic, by=holder, sequence=1)
     )
