@@ -6,12 +6,20 @@ simulator cannot read every encoding, so it also looks at the circumstances in w
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
+from typing import Final
 
 from cluster.sim.guests.context import Run
 from cluster.sim.guests.outcome import Sent
 from cluster.sim.guests.plan import SETS
 from node.guest.wire import is_client
+
+_FIELD: Final = re.compile(rb'"([^"\\]*)"\s*:')
+_Shape = tuple[str, frozenset[bytes]]
+"""The type of a message and the names of its fields, at any depth. One type may be an envelope for many."""
+_Request = tuple[str, int]
+"""A client, and the number of its request."""
 
 
 class Forwarding:
@@ -20,10 +28,14 @@ class Forwarding:
     def __init__(self, run: Run, requests: set[str]) -> None:
         """The caller adds the types of the clients' requests to `requests`."""
         self._run, self._requests = run, requests
-        self._unanswered: defaultdict[str, set[tuple[str, int]]] = defaultdict(set)
-        """By node, the client and the number of each request that it may still forward."""
-        self._own_types: set[str] = set()
-        """Types that a node has sent while it had nothing to forward."""
+        self._unanswered: defaultdict[str, set[_Request]] = defaultdict(set)
+        """By node, the requests that it may still forward."""
+        self._relayed: defaultdict[tuple[str, str], set[_Request]] = defaultdict(set)
+        """By node and type, the unanswered requests that such messages may have brought it."""
+        self._own_shapes: set[_Shape] = set()
+        """Shapes that a node has sent while it had nothing to forward."""
+        self._own: set[int] = set()
+        """The ids of the messages that carry no request."""
         self._suspects: set[int] = set()
         """The ids of the messages that a request has directly caused."""
 
@@ -33,19 +45,28 @@ class Forwarding:
 
     def answered(self, client: str, number: int) -> None:
         """Note the reply to a request, from any node."""
-        for requests in self._unanswered.values():
+        for requests in (*self._unanswered.values(), *self._relayed.values()):
             requests.discard((client, number))
 
     def see(self, sent: Sent, cause: Sent | None) -> None:
         """Note a message between nodes, and the message that its sender was handling."""
-        if self._leads(sent.sender):
+        if self._run.plan.traffic.kind != "lin-kv" or self._leads(sent.sender):
             return
+        name, shape = (
+            self._run.name_of(sent.sender),
+            (sent.kind, frozenset(_FIELD.findall(sent.body))),
+        )
+        held = self._unanswered[name] | self._relayed[name, sent.kind]
         if cause and (
             is_client(cause.src) or (cause.id in self._suspects and cause.kind == sent.kind)
         ):
             self._suspects.add(sent.id)
-        elif not self._unanswered[self._run.name_of(sent.sender)]:
-            self._own_types.add(sent.kind)
+        # If all messages look alike, a shape says nothing.
+        elif not held or (shape in self._own_shapes and len(self._own_shapes) > 1):
+            self._own_shapes.add(shape)
+            self._own.add(sent.id)
+            return
+        self._relayed[sent.dest, sent.kind] |= held
 
     def may_duplicate(self, source: int, sent: Sent) -> bool:
         """Tell whether a correct program must tolerate a copy of this message."""
@@ -59,7 +80,7 @@ class Forwarding:
             return b'"key"' not in body
         if any(f'"{kind}"'.encode() in body for kind in self._requests):
             return False
-        return rule == "opaque" or (sent.kind in self._own_types and sent.id not in self._suspects)
+        return rule == "opaque" or sent.id in self._own
 
     def _leads(self, node: int) -> bool:
         claim = self._run.rules.latest.get(node)

@@ -201,6 +201,16 @@ def test_an_encoded_request_is_duplicated_only_on_request(mode, rule, copied):
     assert {sent.kind for sent in messages(outcome) if len(sent.arrivals) > 1} == copied
 
 
+@pytest.mark.parametrize("mode", ["relayed", "wrapped", "sealed"])
+def test_a_request_is_not_duplicated_in_a_relay_or_an_envelope(mode):
+    traffic = Traffic(kind="lin-kv", rate=6, concurrency=3)
+    plan = short(replace(TWICE, duration_ns=6 * SECOND), duplicates="own")
+    outcome = run(replace(plan, traffic=traffic, safety_ns=6 * SECOND), PRIMARY, mode)
+    copied = [sent.body for sent in messages(outcome) if len(sent.arrivals) > 1]
+    assert outcome.failure is None
+    assert {b"hello" in body for body in copied} == {True}
+
+
 def test_selective_noise_hits_only_some_types_and_its_copies_come_late(reference):
     outcome = run_guest(short(replace(TWICE, types=500)), reference, journal=True)
     copied = [sent for sent in messages(outcome) if len(sent.arrivals) > 1]

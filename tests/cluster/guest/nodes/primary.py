@@ -1,6 +1,14 @@
-"""A lin-kv store on virtual time, whose fixed primary n0 serves all requests: `primary.py plain|opaque|queued`.
+"""A lin-kv store on virtual time, whose fixed primary n0 serves all requests: `primary.py MODE`.
 
-The argument says how the other nodes forward a request: unchanged, encoded, or encoded at their next tick.
+The mode says how the other nodes forward a request:
+
+    plain     unchanged
+    opaque    encoded
+    queued    encoded, at their next tick
+    relayed   like `queued`, and through n1
+    wrapped   like `queued`, and all messages between nodes have one type
+    sealed    like `wrapped`, and they also have the same fields
+
 Unless it is `plain`, they also greet n0 at each tick, with a message that has a field named `key`.
 """
 
@@ -14,6 +22,8 @@ class Node:
         self.values, self.queue = {}, []
 
     def send(self, dest, **body):
+        if dest == "n0" and self.mode in ("wrapped", "sealed"):
+            body = {"type": "peer", "inner": body if self.mode == "wrapped" else json.dumps(body)}
         print(json.dumps({"src": self.name, "dest": dest, "body": body}))
 
     def tick(self):
@@ -22,8 +32,9 @@ class Node:
             self.send("n0", type="hello", key=1)
 
     def forward(self):
+        dest = "n1" if self.mode == "relayed" and self.name != "n1" else "n0"
         for request in self.queue:
-            self.send("n0", type="propose", data=json.dumps(request).encode().hex())
+            self.send(dest, type="propose", data=json.dumps(request).encode().hex())
         self.queue = []
 
     def request(self, body):
@@ -52,6 +63,8 @@ def main(mode):
     for line in sys.stdin:
         message = json.loads(line)
         body = message["body"]
+        if body["type"] == "peer":
+            body = body["inner"] if mode == "wrapped" else json.loads(body["inner"])
         if body["type"] == "init":
             node = Node(body["node_id"], mode)
             node.send(message["src"], type="init_ok", in_reply_to=body["msg_id"])
