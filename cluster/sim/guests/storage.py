@@ -39,6 +39,10 @@ class _Life:
         self._flushed = 0
         self._synced: int | None = None
 
+    @property
+    def is_empty(self) -> bool:
+        return self.entries.last < self.entries.first
+
     def append(self, records: Sequence[Record], context: object) -> None:
         self._records += records
         self.entries.completed(context)
@@ -74,6 +78,8 @@ class SimWal:
         strict: bool = False,
     ) -> None:
         self.has_stored = self.has_synced = False
+        self.was_emptied = self._had_durable_entries = False
+        """Whether this life has recovered no entry, although some were once durable."""
         self._heap, self._times, self._stream, self._reply = heap, times, stream, reply
         self._seed = stream.bits()
         self._disk = SimDisk()
@@ -85,6 +91,7 @@ class SimWal:
         if self._life is None:
             options = OpenOptions(_POLICY, draw_uid=self._stream.bits)
             self._life = _Life(*Log.open(self._disk, "/wal", _IDENTITY, options))
+            self.was_emptied = self._had_durable_entries and self._life.is_empty
         self.has_stored |= head.type == "append"
         self.has_synced |= head.type == "sync"
         if not self._life.entries.take(request, head):
@@ -96,7 +103,7 @@ class SimWal:
         """End with the process."""
         if self._life is not None:
             self._life.end()
-        self._life, self._is_syncing = None, False
+        self._life, self._is_syncing, self.was_emptied = None, False, False
         self._disk.kill()
 
     def power_cut(self, *, torn: bool) -> None:
@@ -122,4 +129,5 @@ class SimWal:
             if not self._is_strict:
                 life.entries.sync()
             life.make_durable()
+            self._had_durable_entries |= not life.is_empty
             self._heap.after(half_ns, self._answer, life)

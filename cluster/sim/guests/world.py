@@ -27,7 +27,7 @@ from cluster.sim.guests.plan import GuestPlan
 from cluster.sim.guests.post import Post
 from cluster.sim.guests.processes import Processes
 from node.guest.program import why_silent
-from node.guest.rules import Breach, Claim, lagging
+from node.guest.rules import ENTRIES_KEPT, Breach, Claim, lagging
 from node.guest.wire import LineReader, MistakeError
 from node.raft.types import NodeId
 from wal.common.quantities import MS, SECOND
@@ -46,6 +46,10 @@ _NEEDS_MORE: Final = (
 _MAJORITY_HINT: Final = (
     "hint: Any majority must elect a leader and commit without the other nodes,"
     " also if its members have different terms and logs."
+)
+_EMPTIED_HINT: Final = (
+    "hint: A crash can come between any two requests to wal."
+    " Append the new records first, and then drop the old ones."
 )
 
 
@@ -198,6 +202,18 @@ class GuestWorld:
             leaders = (node for node in self._faults.leaders() if node not in self._run.absent)
             self.clients.prefer([self._name(node) for node in leaders])
 
+    def _check_recovery(self, before: Claim, claim: Claim) -> None:
+        """Fail a Raft whose crash in the middle of a rewrite has left it with nothing.
+
+        The leader usually refills such a node before any client notices. `Rules` must excuse it, because
+        statuses alone do not tell it from a node that has not yet read its log.
+        """
+        run, node = self._run, self.nodes[NodeId(claim.node)]
+        is_erased = node.wal.was_emptied and not (claim.term or run.processes.has_files(node.node))
+        if is_erased and before.vote is not None and before.commit:
+            text = f"{node.name} had committed entry {before.commit}, and restarted in term 0 with an empty wal"
+            run.fail(ENTRIES_KEPT, f"{text}\n{_EMPTIED_HINT}")
+
     def _see(self, claim: Claim) -> None:
         """Check a status, and release the faults that wait for it."""
         before = self.rules.latest.get(claim.node)
@@ -205,6 +221,8 @@ class GuestWorld:
         for breach in self.rules.breaches.values():
             if breach.applies_to(self.plan.traffic.kind):
                 self._run.fail(breach.rule, str(breach))
+        if self._is_store and before and self._run.outcome.exercised.interrupted:
+            self._check_recovery(before, claim)
         if claim.role == "candidate" and (before is None or before.term != claim.term):
             self._run.outcome.elections += 1
         if before is None or before.role != claim.role:

@@ -129,6 +129,18 @@ def test_a_crash_interrupts_a_vote_after_any_operation_of_wal(reference, operati
 
 
 @slow
+@pytest.mark.parametrize(("operations", "kind"), [(1, "committed entries are kept"), (2, None)])
+def test_a_raft_fails_if_a_crash_leaves_its_wal_empty(tmp_path, operations, kind):
+    edits = {
+        old: new.replace("index <= self.last", "index == 4")
+        for old, new in MISTAKES["rewrite-in-two-operations"].items()
+    }
+    crash = GuestFault(0, 0, FaultKind.CRASH, "one", MS, after="repair", operations=operations)
+    outcome = run(short(crash), edited(edits, tmp_path))
+    assert (outcome.exercised.interrupted, outcome.failure and outcome.failure.kind) == (1, kind)
+
+
+@slow
 @pytest.mark.parametrize("moment", MOMENTS)
 def test_a_fault_waits_for_each_moment(reference, moment):
     plan = short(
