@@ -9,6 +9,9 @@ from aetcd.rpc import kv_pb2, rpc_pb2
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
 _HEADER: Final = "header:.etcdserverpb.ResponseHeader"
+_CLASSES: Final[dict[str, Any]] = {}
+"""Keeps every class alive, by its full name. protobuf's own cache is weak, and can give a thread a class that the
+garbage collector is already clearing. Its first use then crashes the process (seen with protobuf 7.37.1)."""
 
 
 def _declare(package: str, service: str, messages: Mapping[str, str], methods: str) -> Any:
@@ -32,7 +35,9 @@ def _declare(package: str, service: str, messages: Mapping[str, str], methods: s
         types = {"input_type": f"{stem}Request", "output_type": f"{stem}Response"}
         declared.method.add(name=name, server_streaming=bool(stream), **types)
     pool = descriptor_pool.Default()
-    return pool.AddSerializedFile(file.SerializeToString()).services_by_name[service]
+    added = pool.AddSerializedFile(file.SerializeToString())
+    _CLASSES.update(message_factory.GetMessageClassesForFiles([file.name], pool))
+    return added.services_by_name[service]
 
 
 LOCK: Final = _declare(

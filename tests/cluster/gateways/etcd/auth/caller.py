@@ -16,7 +16,6 @@ CLASSES = {
     name: (GetMessageClass(method.input_type), GetMessageClass(method.output_type))
     for name, method in METHODS.items()
 }
-"""Made once, so that no two threads create the same class."""
 
 
 class Caller(contextlib.AbstractContextManager):
