@@ -11,6 +11,7 @@ a change in a node's status, and then hit that node. A seed has one of these sty
     laggard      a node is away while the others change their leader, so it returns several terms behind
     diverged     the same with so many requests that a deposed leader's own entries fill more than one message
     restarts     many short crashes, often of all nodes and with slow disks
+    lease        only with clock drift: a leader is cut off while its clock is slow and the others are fast
 
 Half of the seeds are a *swarm* (Groce et al., "Swarm Testing", 2012). They have more requests, and add a random
 choice of further faults to their style: faults at a few of the `MOMENTS`, and noise for some types of messages.
@@ -204,22 +205,27 @@ def draw_guest_plan(
         rate = (100 if style == "diverged" else swarm.pick((4, 8, 16, 40))) / stretch
         clients = max(nodes, 10 if style == "diverged" else swarm.pick((0, 6)))
         burst_ns = swarm.pick((0, 100, 100, 400)) * MS
+    kinds = _kinds_for(name, nodes, nemesis)
+    drifts = list(_drifts(seed, nodes, clock_drift, safety_ns := 10 * SECOND * stretch))
+    if drifts and name == "lin-kv" and FaultKind.CUT in kinds and Stream(seed, "lease").chance(250):
+        style, is_swarm, rate, burst_ns = "lease", False, 40 / stretch, MS
     if isinstance(workload, str):
         # With more keys, a wrong value lives longer before a write hides it.
         count = max(keys, clients - nodes) if workload == "lin-kv" else None
         workload = Traffic(kind=workload, rate=rate, concurrency=clients, key_count=count)
-    kinds = _kinds_for(name, nodes, nemesis)
-    safety_ns = 10 * SECOND * stretch
-    faults = _faults(seed, style, kinds, safety_ns, stretch)
+    if style == "lease":
+        faults, drifts = list(_slow_leaders(seed, clock_drift, safety_ns, stretch)), []
+    else:
+        faults = _faults(seed, style, kinds, safety_ns, stretch)
     if is_swarm:
         faults += _swarm_faults(seed, style, kinds, safety_ns, stretch)
     faults.sort(key=lambda fault: fault.at_ns)
     ending = swarm.pick(("majority", "majority", "quiet") if is_swarm else ("majority", "plain"))
     if name == "lin-kv" and nodes >= 3:
         faults += _last_fault(seed, ending, kinds, safety_ns, stretch)
-    faults += _drifts(seed, nodes, clock_drift, safety_ns)
+    faults += drifts
     is_hasty = name == "lin-kv" and workload.timeout_s is None
-    is_hasty = is_hasty and (stream.chance(500) or style == "diverged")
+    is_hasty = is_hasty and (stream.chance(500) or style in ("diverged", "lease"))
     try:
         return GuestPlan(
             seed=seed,
@@ -434,6 +440,16 @@ def _last_fault(
     elif kind and ending == "quiet":
         duration_ns = stream.between(500, 2500) * MS * stretch
         yield GuestFault(0, until_ns - duration_ns, kind, victims, duration_ns)
+
+
+def _slow_leaders(seed: int, percent: int, until_ns: int, stretch: int) -> Iterator[GuestFault]:
+    """Yield the worst case for a lease. Random rates seldom give it, because a fast clock wins most elections."""
+    stream, most, at_ns = Stream(seed, "slow leaders"), percent * TRUE_RATE // 100, 0
+    span_ns = SECOND * stretch
+    while (at_ns := at_ns + span_ns + stream.between(span_ns // 2, span_ns)) < until_ns:
+        yield GuestFault(0, at_ns, FaultKind.CLOCK_RATE, "all", span_ns, TRUE_RATE + most)
+        yield GuestFault(0, at_ns, FaultKind.CLOCK_RATE, "leader", span_ns, TRUE_RATE - most)
+        yield GuestFault(0, at_ns, FaultKind.CUT, "leader", span_ns)
 
 
 def _drifts(seed: int, nodes: int, percent: int, until_ns: int) -> Iterator[GuestFault]:

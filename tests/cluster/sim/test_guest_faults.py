@@ -297,8 +297,11 @@ def failing_seed(program, fits, **options):
 @pytest.mark.timeout(900)
 def test_a_lease_fails_only_with_clock_drift(tmp_path):
     program = edited(LEASE, tmp_path)
-    assert (seed := failing_seed(program, lambda plan: plan.burst_ns, clock_drift=70))
-    assert run(draw_guest_plan(seed), program).failure is None
+    seed = failing_seed(program, lambda plan: plan.burst_ns, clock_drift=70)
+    assert seed
+    plan = draw_guest_plan(seed, clock_drift=70)
+    others = tuple(fault for fault in plan.faults if fault.kind is not FaultKind.CLOCK_RATE)
+    assert run(replace(plan, faults=others), program).failure is None
 
 
 @slow
