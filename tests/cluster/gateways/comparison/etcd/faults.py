@@ -52,7 +52,7 @@ def offline(stage):
     yield from stage.probe("one is absent", stage.follower)
     last, second = stage.rng.sample([stage.leader, stage.follower], 2)
     stage.act("kill", second)
-    until(lambda: stage.leader_of(last) is None)
+    stage.await_no_leader(last)
     yield from stage.probe("no leader", last)
     yield "no leader: snapshot", stage.members[last].ask("Snapshot")
     stage.act("kill", last)
@@ -119,7 +119,7 @@ def pending(stage):
     stage.add_users()
     member, leader = stage.members[stage.follower], stage.members[stage.leader]
     stage.cut("isolate", stage.follower)
-    until(lambda: stage.leader_of(stage.follower) is None)
+    stage.await_no_leader(stage.follower)
     with ThreadPoolExecutor(6) as pool:
         calls = {(x, who): pool.submit(stage.ask, stage.follower, x, who) for x, who in (("put", "root"), ("put", "ann"), ("renew", "root"))}  # fmt: skip
         yield "calls that end without a leader", len(wait(calls.values(), timeout=0.5).done)

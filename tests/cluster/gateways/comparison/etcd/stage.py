@@ -105,6 +105,11 @@ class Stage:
         until(lambda: self.leader_of(node) not in (None, other_than))
         self.insist(node, "Range", **DATA)
 
+    def await_no_leader(self, node):
+        """A port's Status can tell of the loss one frame before its other calls know of it."""
+        until(lambda: self.leader_of(node) is None)
+        until(lambda: "no leader" in self.ask(node, "stale get that requires a leader"))
+
     def act(self, verb, node):
         self.cluster.act(verb, f"n{node}")
 
