@@ -21,7 +21,11 @@ STREAMS_LEADERS = [
 RIGHT = [
     ("etcd", "go etcd lock", ["leader"] * 3),
     ("etcd", "go etcd election", ["leader"] * 3),
-    ("kafka", "go franz committed", ["leader:invoices/0", "coordinator:billing"]),
+    (
+        "kafka",
+        "go franz committed",
+        ["leader:invoices/0", "coordinator:billing", "coordinator:copier"],
+    ),
     ("kafka", "java Orders wait", ["leader:orders/0", "coordinator:billing"]),
     ("kafka", "java Counts", STREAMS_LEADERS),
 ]

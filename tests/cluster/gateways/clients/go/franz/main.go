@@ -50,7 +50,7 @@ func records(fetches kgo.Fetches) []*kgo.Record {
 // bill copies orders until an error occurs. It aborts every fifth transaction.
 func bill(ctx context.Context) error {
 	session, err := kgo.NewGroupTransactSession(options(
-		kgo.ConsumeTopics("orders"), kgo.ConsumerGroup("billing"), kgo.TransactionalID("billing"),
+		kgo.ConsumeTopics("orders"), kgo.ConsumerGroup("billing"), kgo.TransactionalID("copier"),
 	)...)
 	must(err)
 	defer session.Close()
