@@ -1,7 +1,7 @@
 """A write-ahead log: frames, segments and group commit. It knows nothing about Raft.
 
-Start with `Log.open`. The byte layouts are in `wal.frame` and `wal.segment`, writing in `wal.committer`,
-reading in `wal.recovery`.
+Start with `open_wal`, or with `Log.open` for many groups. The byte layouts are in `wal.frame` and `wal.segment`,
+writing in `wal.committer`, reading in `wal.recovery`.
 """
 
 from importlib import import_module

@@ -1,32 +1,73 @@
-"""Checks the indexes of a record before it is queued: do they fit the log of its group?
+"""Checks a record before it is queued: is it well formed, and does it fit the log of its group?
 
-A record that a recovery would refuse is a bug of the caller, so these are assertions.
+A record that a recovery would refuse raises TypeError or ValueError, and the log stays usable.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
-from wal.frame import Fields, Kind
+from wal.arguments import as_bytes, as_stable, wrong_type
+from wal.checksum import crc32c
+from wal.frame import HEADER_BYTES, Fields, Kind, Record, SharedRecord
+from wal.group_log import GroupLog
 
 _BATCH: Final = int(Kind.BATCH)
 _TRUNCATE: Final = int(Kind.TRUNCATE)
+_HARD_STATE: Final = int(Kind.HARD_STATE)
+_APPENDABLE: Final = frozenset(map(int, set(Kind) - {Kind.CHECKPOINT, Kind.SEAL}))
+_KIND_AT: Final = 5
+_VOTE_BYTES: Final = 8
+_RESIDUE: Final = 0x48674BC7
+"""The CRC-32C of any bytes that end in their own CRC-32C."""
 
 Bounds = Callable[[Fields, int, int], tuple[int, int]]
 """(released index, next index) of a group after a record, computed from those before it."""
 
 
+def checked_records(records: Iterable[Record]) -> list[Record]:
+    """Return well-formed records whose bytes cannot change while they wait for the disk."""
+    if type(records) is not list and not isinstance(records, Iterable):
+        raise wrong_type("records", "a list of results of batch_record", records)
+    checked: list[Record] = []
+    for record in records:
+        if type(record) is SharedRecord:
+            checked.append(record)
+            continue
+        if not isinstance(record, Record):
+            raise wrong_type("each of the records", "a result of batch_record", record)
+        header, stable = record.header, record
+        if type(header) is not bytes or type(record.body) is not bytes:
+            header = as_bytes("header", header)
+            stable = Record(header, as_stable("body", record.body))
+        if len(header) != HEADER_BYTES or crc32c(header) != _RESIDUE:
+            raise ValueError("a record has an invalid header; make records with batch_record")
+        if (kind := header[_KIND_AT]) not in _APPENDABLE:
+            raise ValueError(f"a record of kind {kind} cannot be appended")
+        if kind == _HARD_STATE and len(stable.body) < _VOTE_BYTES:
+            raise ValueError("a hard state has no vote; make it with hard_state_record")
+        checked.append(stable)
+    if not checked:
+        raise ValueError("records must not be empty; flush() waits for earlier appends")
+    return checked
+
+
 def bounds_after(fields: Fields, released: int, following: int) -> tuple[int, int]:
-    """Return (released index, next index) of a group after a record. An AssertionError is a bug."""
+    """Return (released index, next index) of a group after a record. ValueError if it does not fit."""
     kind, group, count, _, index, _ = fields
     if kind == _BATCH:
-        assert count, f"group {group}: a batch without entries"
-        assert index == following, f"group {group}: a batch at {index}, not at {following}"
+        if not count:
+            raise ValueError(f"group {group}: a batch without entries")
+        if index != following:
+            raise ValueError(
+                f"group {group}: a batch at {index}, not at {following}; continue at next_index({group})"
+            )
         return released, index + count
     if kind == _TRUNCATE:
-        expected = f"between {released + 1} and {following}"
-        assert released < index <= following, f"group {group}: a cut at {index}, not {expected}"
+        if not released < index <= following:
+            expected = f"between {released + 1} and {following}"
+            raise ValueError(f"group {group}: a cut at {index}, not {expected}")
         return released, index
     return max(released, index), max(following, index + 1)
 
@@ -34,6 +75,32 @@ def bounds_after(fields: Fields, released: int, following: int) -> tuple[int, in
 def bounds_of_copy(fields: Fields, released: int, following: int) -> tuple[int, int]:
     """Check that a record can be the copy of a live batch. A copy changes no index."""
     kind, group, count, _, index, _ = fields
-    assert kind == _BATCH, "only batches are appended again"
-    assert released < index < index + count <= following, f"group {group}: no copy of {index}"
+    if kind != _BATCH:
+        raise ValueError("only batches are appended again")
+    if not released < index < index + count <= following:
+        raise ValueError(f"group {group}: no copy of {index}, because that batch is not live")
     return released, following
+
+
+def check_whole_batches(
+    fields: Fields, live: range, queued: Sequence[Fields], log: GroupLog
+) -> None:
+    """Refuse a cut or release inside a batch, and a copy that differs from its original.
+
+    `live` are the group's indexes before this record. `queued` are its records that `log` has not seen.
+    """
+    kind, group, count, term, index, size = fields
+    border = index if kind in (_BATCH, _TRUNCATE) else index + 1
+    if border not in live:
+        return
+    covering = (x for x in reversed(queued) if x[0] == _BATCH and x[4] <= border < x[4] + x[2])
+    newest = next(covering, None)
+    if kind == _BATCH:
+        written = log.by_base.get(index, ())[:4]
+        if not (newest == fields if newest else written == (term, index, count, size)):
+            raise ValueError(f"group {group}: a batch at index {index} overwrites the log")
+    elif not (newest[4] == border if newest else log.begins_batch(border)):
+        what = "a cut at" if kind == _TRUNCATE else "a release up to"
+        raise ValueError(
+            f"group {group}: {what} index {index}, inside a batch; only whole batches can be removed"
+        )

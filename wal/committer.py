@@ -35,9 +35,10 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Sequence
 from enum import Enum
+from itertools import chain
 from typing import Final
 
-from wal.bounds import Bounds, bounds_after, bounds_of_copy
+from wal.bounds import Bounds, bounds_after, bounds_of_copy, check_whole_batches, checked_records
 from wal.errors import (
     ClosedLogError,
     DiskFullError,
@@ -116,6 +117,9 @@ class Committer:
         self.state = CommitterState.RUNNING
         self.head = head
         self.groups = groups
+        self.make_group: Callable[[], GroupLog] = GroupLog
+        self.remedy = "start the node again"
+        """What the error of a poisoned log advises."""
         self.pool = SparePool(policy)
         self.policy = policy
         self._was_buffered = False
@@ -175,9 +179,9 @@ class Committer:
         """Queue records to be written in order. The handle completes when all are durable.
 
         Raises RecordTooLargeError, DiskFullError (the queue is limited), PoisonedLogError,
-        ClosedLogError. Records that a recovery would refuse are a bug: AssertionError.
+        ClosedLogError. Records that a recovery would refuse raise TypeError or ValueError.
         """
-        handle = AppendHandle(records, context)
+        handle = AppendHandle(checked_records(records), context)
         if self.queued_bytes:
             self._check_room(handle.size)
         return self._accept(handle, bounds_after)
@@ -185,17 +189,46 @@ class Committer:
     def submit_again(self, records: Sequence[Record], context: object = None) -> AppendHandle:
         """Queue copies of live batches.
 
-        When a copy is durable, it replaces the original. Raises as `submit` does. It is a bug to copy a
+        When a copy is durable, it replaces the original. Raises as `submit` does, also for a
         batch that a queued record truncates or releases.
         """
-        handle = AppendHandle(records, context, again=True)
+        handle = AppendHandle(checked_records(records), context, again=True)
         if self.queued_bytes:
             self._check_room(handle.size)
         return self._accept(handle, bounds_of_copy)
 
     def insist(self, records: Sequence[Record], context: object) -> AppendHandle:
-        """Queue records even if the queue is full: the log's own records, which close it or free space."""
+        """Queue records even if the queue is full: only for records that this package has made."""
         return self._accept(AppendHandle(records, context), bounds_after)
+
+    def next_index(self, group: int) -> int:
+        """Return the index at which the next batch of a group must begin."""
+        return self._bounds.get(group, (0, 1))[1]
+
+    def withdraw(self, error: WalError) -> list[AppendHandle]:
+        """Fail the queued batches and flushes of a full log, and return their handles.
+
+        No byte of them was written. This is only for a log that appends each batch alone, and whose
+        other records concern written batches.
+        """
+        if self.state is not CommitterState.FULL:
+            return []
+        victims, queued = [], list(self._queue)
+        self._queue.clear()
+        for item in reversed(queued):
+            record, (kind, group, _, _, index, _), handle = item
+            if kind == _BATCH:
+                self._bounds[group] = self._bounds[group][0], index
+            elif record is _FLUSH:
+                self._urgent -= 1
+            else:
+                self._queue.appendleft(item)
+                continue
+            self.queued_bytes -= handle.size
+            self._unbuilt_bytes -= handle.size
+            handle.error = error
+            victims.append(handle)
+        return victims
 
     def _check_room(self, size: int) -> None:
         if self.queued_bytes + size > self.policy.queue_bytes_max:
@@ -231,7 +264,7 @@ class Committer:
         if (refusal := self._refusal_now()) is not None:
             raise refusal
         handle = AppendHandle((), context)
-        self._queue.append((_FLUSH, _NO_FIELDS, handle))
+        self._queue += [(_FLUSH, _NO_FIELDS, handle)]  # not a call: see `_enqueue`
         self._urgent += 1
         return handle
 
@@ -321,7 +354,7 @@ class Committer:
         return self._refuse(
             PoisonedLogError(
                 f"{segment_name(self.head.number)}: {reason}; nothing in flight is acknowledged;"
-                " check the disk, then start the node again"
+                f" check the disk, then {self.remedy}"
             )
         )
 
@@ -356,11 +389,15 @@ class Committer:
     def _enqueue(self, handle: AppendHandle, bounds_behind: Bounds) -> None:
         """Queue the records of a handle: all, or none if one is wrong."""
         bounds: dict[int, tuple[int, int]] = {}
-        taken = []
+        taken: list[tuple[Record, Fields, AppendHandle]] = []
+        queued: dict[int, list[Fields]] = {}
         again = handle.again
         for record in handle.records:
             fields = fields_of(record.header)
-            assert fields[5] == len(record.body), "the header counts its body's bytes"
+            if fields[5] != len(record.body):
+                raise ValueError(
+                    f"a header counts {fields[5]} bytes, but its body has {len(record.body)}"
+                )
             if again or fields[0] in _INDEXED:
                 group = fields[1]
                 released, following = bounds.get(group) or self._bounds.get(group, (0, 1))
@@ -368,9 +405,15 @@ class Committer:
                     bounds[group] = released, following + fields[2]  # as `bounds_after` says
                 else:
                     bounds[group] = bounds_behind(fields, released, following)
+                    if not again or group not in queued:  # a copy changes no batch
+                        earlier = chain(self._queue, taken)
+                        queued[group] = [x for _, x, h in earlier if x[1] == group and not h.again]
+                    live, log = range(released + 1, following), self.groups.get(group) or GroupLog()
+                    check_whole_batches(fields, live, queued[group], log)
             taken.append((record, fields, handle))
-        self._queue.extend(taken)
-        self._bounds.update(bounds)
+        # No calls from here on: CPython raises KeyboardInterrupt only at a call or in a loop.
+        self._queue += taken
+        self._bounds |= bounds
         self.queued_bytes += handle.size
         self._unbuilt_bytes += handle.size
 
@@ -499,10 +542,10 @@ class Committer:
         """
         log = self.groups.get(fields[1])
         if log is None:
-            log = self.groups[fields[1]] = GroupLog()
+            log = self.groups[fields[1]] = self.make_group()
         try:
             fresh = log.take(fields, record.body, position)
-        except FrameError as error:  # a recovery would refuse it, so this is a bug of the caller
+        except FrameError as error:  # `_enqueue` should have refused it
             raise AssertionError(f"group {fields[1]}: {error}") from error
         if handle.again:
             assert not fresh, "a copy is of a batch that lives"
@@ -555,7 +598,7 @@ class Committer:
         self._may_retire = True
         head.filled_to = spare.size if spare is not None else 0
         if spare is not None and self.pool.reserve_bytes:
-            self._segment_end = self.reserve.prepared_end()
+            self._segment_end = self.reserve.opening_end()
         recycled = spare is not None and spare.recycled
         self.segments_recycled += recycled
         if previous == 0:

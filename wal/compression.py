@@ -25,6 +25,7 @@ from importlib import import_module
 from struct import Struct
 from typing import Any, Final, NamedTuple
 
+from wal.arguments import as_bytes
 from wal.common.extras import install_hint
 from wal.errors import FrameError, OtherFormatError
 
@@ -93,6 +94,8 @@ def compress(codec: Codec, body: Buffer) -> bytes | None:
 
     Raises MissingCodecError. Cost per MiB: 1 to 3 ms for log lines, 0.02 ms for noise.
     """
+    if not isinstance(body, bytes | bytearray) and getattr(body, "strides", None) != (1,):
+        body = as_bytes("body", body)  # its `len` counts items, not bytes
     if codec is Codec.NONE or len(body) < BODY_BYTES_MIN:
         return None
     run = _functions(codec).compress

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Sequence
-from queue import Empty, SimpleQueue
 from typing import Final, Protocol
 
 from wal.committer import Committer
@@ -138,13 +137,14 @@ class InlineDriver:
 
     def _run(self) -> None:
         runner = self._runner
-        while (
-            job := runner.committer.next_job()
-        ) is not None:  # no clock, so no group gathers here
+        while True:
             try:
+                job = runner.committer.next_job()  # no clock, so no group gathers here
+                if job is None:
+                    return
                 handles = runner.finish(job, runner.perform(job))
             except BaseException as error:
-                # A bug. The job is not done, so nothing after it may count as durable.
+                # A bug, or Ctrl-C. The job is not done, so nothing after it may count as durable.
                 for handle in runner.committer.poison(f"a job failed: {error!r}"):
                     handle.wake_waiter()
                 raise
@@ -162,8 +162,9 @@ class ThreadDriver:
         self._runner = runner
         self._on_complete = on_complete
         self._lock = threading.Lock()
-        self._wakeups: SimpleQueue[None] = SimpleQueue()
-        """Takes the place of a `Condition`, which costs a dozen Python calls per job."""
+        self._wakeup = threading.Lock()
+        """Released to wake the thread. A `Condition` costs a dozen Python calls per job, and
+        `SimpleQueue.get` of Python 3.11 waits forever if its timeout passes before it sleeps."""
         self._sleeps = False
         self._closing = False
         self._thread = threading.Thread(target=self._work, name="wal", daemon=True)
@@ -217,8 +218,9 @@ class ThreadDriver:
     def _notify(self) -> None:
         """Wake the thread if it sleeps. The caller holds the lock."""
         if self._sleeps:
+            if self._wakeup.locked():
+                self._wakeup.release()
             self._sleeps = False
-            self._wakeups.put(None)
 
     def _await_job(self) -> Job | None:
         while True:
@@ -229,7 +231,4 @@ class ThreadDriver:
                     return job
                 self._sleeps = True
                 timeout_s = self._runner.patience_s(now_ns)
-            try:
-                self._wakeups.get(timeout=timeout_s)
-            except Empty:
-                continue  # a gathered group is due
+            self._wakeup.acquire(True, -1 if timeout_s is None else timeout_s)

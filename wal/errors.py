@@ -117,11 +117,11 @@ class ClosedLogError(WalError):
 
 
 class ReleasedError(WalError):
-    """The batch was released. Its segment is deleted or reused."""
+    """The record was released or trimmed. Its segment may be deleted or reused."""
 
 
 class DiskFullError(WalError):
-    """There is no space for the log. Nothing was written."""
+    """There is no space for the log. Nothing was written, unless the text says otherwise."""
 
 
 class RecordTooLargeError(WalError):

@@ -23,6 +23,7 @@ from wal.group_log import BatchRef, GroupLog
 from wal.job import AppendHandle, Job
 from wal.log import Log, LogStats, OpenOptions
 from wal.pipeline import PipelineDriver
+from wal.plain import PendingAppend, Wal, open_wal
 from wal.policy import SyncPolicy
 from wal.recovery import Recovered, TornTail, recover
 from wal.segment import LogIdentity
@@ -54,6 +55,7 @@ __all__ = [
     "OpenOptions",
     "OsFilesystem",
     "OtherFormatError",
+    "PendingAppend",
     "PipelineDriver",
     "PoisonedLogError",
     "Record",
@@ -66,8 +68,10 @@ __all__ = [
     "ThreadDriver",
     "TornTail",
     "TornTailError",
+    "Wal",
     "WalError",
     "batch_record",
     "hard_state_record",
+    "open_wal",
     "recover",
 ]

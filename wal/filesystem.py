@@ -271,12 +271,14 @@ class _OsFile:
 class _OsLock:
     """A `flock` held through an open descriptor. The kernel releases it when the process ends."""
 
-    __slots__ = ("_fd",)
+    __slots__ = ("_fd", "_pid")
 
     def __init__(self, descriptor: int) -> None:
-        self._fd = descriptor
+        self._fd, self._pid = descriptor, os.getpid()
 
     def release(self) -> None:
+        if os.getpid() == self._pid:  # a forked child may still have a copy of the descriptor
+            fcntl.flock(self._fd, fcntl.LOCK_UN)
         os.close(self._fd)
 
 
@@ -377,8 +379,9 @@ class OsFilesystem:
         except BlockingIOError:
             owner = os.pread(descriptor, 32, 0).decode("ascii", "replace").strip() or "unknown"
             os.close(descriptor)
+            advice = " (this one); close the log" if owner == str(os.getpid()) else "; stop it"
             raise LockedError(
-                f"{os.path.dirname(path)}: in use by process {owner}; stop it first, or use"
+                f"{os.path.dirname(path)}: in use by process {owner}{advice} first, or use"
                 " another directory"
             ) from None
         except OSError:

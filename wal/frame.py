@@ -22,14 +22,15 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from enum import IntEnum
-from struct import Struct
+from struct import Struct, error
 from typing import Final, NamedTuple
 
 import msgspec
 
+from wal.arguments import as_bytes, as_bytes_list, as_stable, as_unsigned, wrong_type
 from wal.checksum import Checksum, crc32c
 from wal.common.compat import was_dataclass
-from wal.errors import FrameError, OtherFormatError
+from wal.errors import FrameError, OtherFormatError, RecordTooLargeError
 
 Buffer = bytes | bytearray | memoryview
 
@@ -48,6 +49,10 @@ _HEAD: Final = Struct("<QQQIIIBBHIIQQQIIQII")
 _VOTE: Final = Struct("<Q")
 _FLAGS: Final = Struct("<H")
 _FLAGS_AT: Final = 6
+_FIELD_BITS: Final = {
+    "kind": 8, "flags": 16, "group": 32, "count": 32, "term": 64, "base_index": 64,
+    "leader_time_ms": 64, "payload_len": 32, "payload_crc": 32,
+}  # fmt: skip
 _PADDING: Final = (b"", b"\0" * 7, b"\0" * 6, b"\0" * 5, b"\0" * 4, b"\0" * 3, b"\0" * 2, b"\0")
 assert _HEADER.size + _CRC.size == HEADER_BYTES
 assert _PREFIX.size + _CRC.size == PREFIX_BYTES
@@ -86,21 +91,15 @@ class RecordHeader(msgspec.Struct, frozen=True):
 
     def pack(self) -> bytes:
         """Return the 64 bytes, with the CRC."""
-        head = _HEADER.pack(
-            MAGIC,
-            VERSION,
-            self.kind,
-            self.flags,
-            self.group,
-            self.count,
-            self.term,
-            self.base_index,
-            self.leader_time_ms,
-            self.payload_len,
-            self.payload_crc,
-            0,
-            0,
-        )
+        try:
+            head = _HEADER.pack(
+                MAGIC, VERSION, self.kind, self.flags, self.group, self.count, self.term,
+                self.base_index, self.leader_time_ms, self.payload_len, self.payload_crc, 0, 0,
+            )  # fmt: skip
+        except error:
+            for name, bits in _FIELD_BITS.items():
+                as_unsigned(name, getattr(self, name), bits)
+            raise
         return head + _CRC.pack(crc32c(head))
 
     @classmethod
@@ -146,10 +145,20 @@ def _foreign(magic: int, version: int, kind: int) -> FrameError | OtherFormatErr
 
 @was_dataclass
 class Record(msgspec.Struct, frozen=True):
-    """An encoded record: header bytes and body. It is written as it is."""
+    """An encoded record: header bytes and body. It is written as it is.
+
+    `batch_record` and similar functions make one. The log does not compute the CRC of the body again.
+    """
 
     header: bytes
     body: Buffer = b""
+
+
+class SharedRecord(Record, frozen=True):
+    """A record that its maker has checked, and whose body never changes, such as a received message.
+
+    The log neither checks nor copies it.
+    """
 
 
 Fields = tuple[int, int, int, int, int, int]
@@ -172,6 +181,9 @@ def flags_of(header: Buffer) -> int:
 
 def record_of(header: RecordHeader, body: Buffer = b"") -> Record:
     """Encode a record around `body`, with its length and CRC."""
+    if not isinstance(header, RecordHeader):
+        raise wrong_type("header", "a RecordHeader", header)
+    body = as_stable("body", body)
     complete = RecordHeader(
         header.kind,
         header.group,
@@ -188,14 +200,26 @@ def record_of(header: RecordHeader, body: Buffer = b"") -> Record:
 
 def batch_record(group: int, term: int, base_index: int, entries: Sequence[Buffer]) -> Record:
     """Encode entries as a batch: `count` u32 lengths, then the entries without gaps."""
-    lengths = Struct(f"<{len(entries)}I").pack(*map(len, entries))
-    header = RecordHeader(Kind.BATCH, group, len(entries), term, base_index)
-    return record_of(header, b"".join([lengths, *entries]))
+    return batch_of_bytes(group, term, base_index, as_bytes_list("entries", entries))
+
+
+def batch_of_bytes(group: int, term: int, base_index: int, entries: Sequence[bytes]) -> Record:
+    """As `batch_record`, for entries that are known to be `bytes`."""
+    try:
+        lengths = Struct(f"<{len(entries)}I").pack(*map(len, entries))
+    except error:
+        raise RecordTooLargeError("an entry of 4 GiB or more fits into no record") from None
+    body = b"".join([lengths, *entries])
+    header = RecordHeader(
+        Kind.BATCH, group, len(entries), term, base_index, 0, len(body), crc32c(body)
+    )
+    return Record(header.pack(), body)
 
 
 def hard_state_record(group: int, term: int, vote: int, config: bytes = b"") -> Record:
     """Encode term and vote of a group, with its configuration, which the log does not interpret."""
-    return record_of(RecordHeader(Kind.HARD_STATE, group, term=term), _VOTE.pack(vote) + config)
+    body = _VOTE.pack(as_unsigned("vote", vote)) + as_bytes("config", config)
+    return record_of(RecordHeader(Kind.HARD_STATE, group, term=term), body)
 
 
 def body_of_hard_state(body: Buffer) -> tuple[int, bytes]:
@@ -207,11 +231,13 @@ def body_of_hard_state(body: Buffer) -> tuple[int, bytes]:
 
 def truncate_record(group: int, index: int) -> Record:
     """Encode the truncation of a group's log: all entries from `index` on are removed."""
+    index = as_unsigned("index", index)
     return record_of(RecordHeader(Kind.TRUNCATE, group, base_index=index))
 
 
 def release_record(group: int, index: int, term: int) -> Record:
     """Encode that a group no longer needs entries up to `index` (its compaction point)."""
+    index = as_unsigned("index", index)
     return record_of(RecordHeader(Kind.RELEASE, group, term=term, base_index=index))
 
 

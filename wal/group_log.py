@@ -82,6 +82,10 @@ class GroupLog:
         """The live batches, by index."""
         return IndexedValues(self.by_base)
 
+    def begins_batch(self, index: int) -> bool:
+        """Tell whether a live entry is the first of its batch."""
+        return index in self.by_base
+
     def copy(self) -> GroupLog:
         """Return an independent copy."""
         assert not self.copied, "a recovery that has not ended"

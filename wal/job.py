@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from threading import Lock
 from typing import Final
 
+from wal.arguments import as_timeout
 from wal.errors import WalError
 from wal.frame import FRAME_BYTES_MIN, Buffer, Record, frame_head, frame_size, padding_for
 from wal.operations import Operation
@@ -75,13 +76,20 @@ class AppendHandle:
 
         Raises the log's error, or TimeoutError. While a log waits for space, this waits too.
         """
-        assert self._waiting is not None, "handles with a context complete through on_complete"
-        if not self._woken:
-            if not self._waiting.acquire(timeout=-1 if timeout_s is None else timeout_s):
-                raise TimeoutError(f"not durable after {timeout_s} s")
-            self._waiting.release()  # for other waiting threads
+        if self._waiting is None:
+            raise ValueError("an append with a context completes through on_complete, not wait()")
+        if not self._woken and not self.ends_within(
+            -1 if timeout_s in (None, -1) else as_timeout(timeout_s)
+        ):
+            raise TimeoutError(f"not durable after {timeout_s} s")
         if self.error is not None:
             raise self.error
+
+    def ends_within(self, seconds: float) -> bool:
+        """Wait at most this long, and tell whether the handle has completed or failed."""
+        if not self._woken and self._waiting is not None and self._waiting.acquire(True, seconds):
+            self._waiting.release()  # for other waiting threads
+        return self._woken
 
     def wake_waiter(self) -> None:
         """Wake a waiting thread. The driver calls this when `complete` or `error` is set."""

@@ -1,9 +1,10 @@
-"""A write-ahead log: open, append, read back, release, stop. The package's front door.
+"""A write-ahead log: open, append, read back, release, stop. `wal.plain` is a simpler face of it.
 
 In short:
 
     log, found = Log.open(OsFilesystem(), "/data/n1/wal", LogIdentity(cluster_id, 1))
-    handle = log.append([batch_record(0, term, index, entries)])
+    index = log.next_index(0)
+    handle = log.append([batch_record(0, term, index, [entry])])
     handle.wait()                       # durable
     log.release(0, index, term)         # nothing up to index is needed any more
     log.seal_and_close()
@@ -11,16 +12,19 @@ In short:
 
 from __future__ import annotations
 
+import os
 import secrets
 from collections import OrderedDict
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
+from numbers import Integral
 from typing import Final
 
 import msgspec
 
+from wal.arguments import as_number, as_path, as_unsigned, check_filesystem, wrong_type
 from wal.checksum import crc32c
 from wal.committer import Committer, CommitterState
 from wal.common.compat import old_open_arguments, was_dataclass
@@ -45,11 +49,12 @@ from wal.frame import (
     record_of,
     release_record,
 )
-from wal.group_log import BatchRef
+from wal.group_log import BatchRef, GroupLog
 from wal.job import OWN_RECORD, AppendHandle, Head
 from wal.pipeline import PipelineDriver
 from wal.policy import (
     CAPABILITIES,
+    RECOVERY_MODES,
     Capability,
     DriverName,
     Missing,
@@ -108,6 +113,20 @@ class OpenOptions:
     recovery: RecoveryMode = "default"
     known_end: int = 0
     """The owner knows the log to be durable up to this position. A log that ends before it is refused."""
+    make_group: Callable[[], GroupLog] = field(default=GroupLog, kw_only=True)
+    """Creates the index that is kept in memory for each group."""
+
+    def __post_init__(self) -> None:
+        """Refuse options that would fail later, or be ignored."""
+        if not isinstance(self.policy, SyncPolicy):
+            raise wrong_type("policy", "a SyncPolicy", self.policy)
+        if self.recovery not in (*RECOVERY_MODES, None):
+            raise ValueError(f"recovery: {self.recovery!r} is not one of {RECOVERY_MODES}")
+        as_number("known_end", self.known_end)
+        for name in ("make_driver", "draw_uid", "clock", "make_group"):
+            value = getattr(self, name)
+            if not callable(value) and (name, value) != ("make_driver", None):
+                raise wrong_type(name, "a function", value)
 
 
 @was_dataclass
@@ -165,7 +184,7 @@ class Log:
     def open(
         cls,
         fs: Filesystem,
-        directory: str,
+        directory: str | os.PathLike[str],
         identity: LogIdentity,
         options: OpenOptions | None = None,
     ) -> tuple[Log, Recovered]:
@@ -177,13 +196,13 @@ class Log:
         asked for and the file system cannot do.
         """
         options = options or OpenOptions()
-        if options.policy.gather_us and options.clock is _no_clock:
-            raise ValueError("a policy with gather_us needs OpenOptions.clock")
+        _check_opening(fs, identity, options)
+        directory = as_path("directory", directory)
         fs.mkdirs(directory)
         with ExitStack() as undo:
             lock = fs.lock(f"{directory}/{LOCK_NAME}")
             undo.callback(lock.release)
-            found = recover(fs, directory, identity)
+            found = recover(fs, directory, identity, make_group=options.make_group)
             refuse_lost(found, options.known_end)
             if options.recovery == "strict":
                 refuse_torn(found)
@@ -209,10 +228,14 @@ class Log:
         In a buffered log it says when the operating system has them (`wal.policy.Commit`). A handle with
         a `context` completes through `on_complete`, others by `wait`. Raises PoisonedLogError,
         DiskFullError (too much is queued), RecordTooLargeError, ClosedLogError. The batches of a group
-        must be consecutive.
+        must be consecutive. A wrong record raises TypeError or ValueError, and nothing is queued.
         """
         assert self._driver is not None
         return self._driver.submit(partial(self._committer.submit, records, context))
+
+    def next_index(self, group: int) -> int:
+        """Return the index at which the next batch of a group must begin."""
+        return self._committer.next_index(as_unsigned("group", group, 32))
 
     def append_as_one(self, records: Sequence[Record], context: object = None) -> AppendHandle:
         """As `append`, but the policy counts the records as one write. A crash may still keep only the first."""
@@ -236,6 +259,8 @@ class Log:
         Raises ValueError for a change outside `wal.policy.LIVE_FIELDS`, and what `append` raises.
         """
         assert self._driver is not None
+        if not isinstance(policy, SyncPolicy):
+            raise wrong_type("policy", "a SyncPolicy", policy)
         present = set(CAPABILITIES) - {each.capability for each in self._missing}
         policy, _ = with_fallbacks(policy, present)
         if fixed := fixed_changes(self.policy, policy):
@@ -266,7 +291,7 @@ class Log:
         """Record that `group` no longer needs entries up to `index`.
 
         When this is durable, it frees segments. It is accepted even if the queue is full, because it
-        frees space.
+        frees space. Raises ValueError if `index` is inside a batch.
         """
         self._close_released()
         assert self._driver is not None
@@ -278,11 +303,18 @@ class Log:
 
         Raises CorruptLogError, ReleasedError, ClosedLogError. It never returns damaged bytes.
         """
+        as_unsigned("group", group, 32)
+        if not isinstance(ref, BatchRef):
+            raise wrong_type("ref", "a BatchRef", ref)
         try:
             return self._read(group, ref)
         except (FrameError, FileNotFoundError) as error:
             # The thread may have released the segment meanwhile.
             self._check_readable(ref)
+            groups = self._committer.groups.copy()
+            owners = [n for n, log in groups.items() if log.by_base.get(ref.base_index) == ref]
+            if owners and group not in owners:
+                raise ValueError(f"that batch belongs to group {owners[0]}, not {group}") from None
             raise CorruptLogError(
                 self.directory,
                 ref.position,
@@ -495,6 +527,18 @@ class Log:
         return file
 
 
+def _check_opening(fs: Filesystem, identity: LogIdentity, options: OpenOptions) -> None:
+    check_filesystem(fs)
+    if not isinstance(identity, LogIdentity):
+        raise wrong_type("the log's identity", "a LogIdentity", identity)
+    if not isinstance(options, OpenOptions):
+        raise wrong_type("options", "OpenOptions", options)
+    if options.policy.gather_us and options.clock is _no_clock:
+        raise ValueError("a policy with gather_us needs OpenOptions.clock")
+    if not isinstance(now := options.clock(), Integral):
+        raise wrong_type("the result of clock", "an integer, as from time.monotonic_ns", now)
+
+
 def _trimmed(buckets: Sequence[int]) -> tuple[int, ...]:
     """Return the buckets up to the last one that is not empty."""
     used = len(buckets)
@@ -533,7 +577,7 @@ def _committer_at(
         head.durable = found.end
         head.oldest = min(found.segments)
     committer = Committer(options.policy, identity, head, groups, options.draw_uid)
-    committer.segment_sizes = sizes
+    committer.segment_sizes, committer.make_group = sizes, options.make_group
     _find_spares(fs, found.directory, committer)
     return committer
 
@@ -545,5 +589,6 @@ def _find_spares(fs: Filesystem, directory: str, committer: Committer) -> None:
             continue
         with closing(fs.open_read(f"{directory}/{name}")) as file:
             spare = Spare(name, file.size())
-        if not committer.pool.add(spare):
+        # A spare whose preparation found no space must not count as the reserve.
+        if 2 * spare.size < committer.pool.reserve_bytes or not committer.pool.add(spare):
             fs.unlink(f"{directory}/{name}")

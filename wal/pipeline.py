@@ -40,7 +40,8 @@ class PipelineDriver:
         """Start both threads. `on_complete` is called on the syncing one, and rarely on the other."""
         self._runner = runner
         self._on_complete = on_complete
-        self._condition = threading.Condition(threading.Lock())
+        self._lock = threading.Lock()
+        self._condition = threading.Condition(self._lock)
         self._written: deque[tuple[Job, Sync | None, int]] = deque()
         """Jobs that wait for a sync, and when each began (ns). At most `JOBS_MAX`."""
         self._closing = False
@@ -55,7 +56,7 @@ class PipelineDriver:
 
     def submit(self, submit: Callable[[], AppendHandle]) -> AppendHandle:
         """See `wal.driver.Driver.submit`; returns at once."""
-        with self._condition:
+        with self._lock:  # Ctrl-C inside `Condition.__enter__` would leave it locked
             handle = submit()
             self._condition.notify_all()
         return handle

@@ -14,6 +14,7 @@ from typing import Final, Literal, get_args
 
 import msgspec
 
+from wal.arguments import as_count, wrong_type
 from wal.common.compat import old_policy_arguments
 from wal.common.quantities import read_whole, unit_in_name
 
@@ -111,6 +112,7 @@ class SyncPolicy:
         for name, choices in _CHOICES.items():
             if (value := getattr(self, name)) not in choices:
                 raise ValueError(f"{name}: {value!r} is not one of {choices}")
+        self._check_numbers()
         if not _ALIGNMENT * 4 <= self.segment_bytes <= _SEGMENT_MAX:
             raise ValueError(f"segment_bytes: {self.segment_bytes} is out of range")
         if self.segment_bytes % _ALIGNMENT or self.fill_step_bytes % _ALIGNMENT:
@@ -128,6 +130,11 @@ class SyncPolicy:
         if self.commit == "buffered" and self.sync == "o_dsync":
             raise ValueError("commit 'buffered' does not sync its writes; 'o_dsync' syncs each")
         self._check_gathering()
+
+    def _check_numbers(self) -> None:
+        """Turn floats such as 1e6 into integers, because they would fail on the log's thread."""
+        for name in (field.name for field in fields(SyncPolicy) if field.name not in _CHOICES):
+            object.__setattr__(self, name, as_count(name, getattr(self, name)))
 
     def _check_gathering(self) -> None:
         """Refuse groups that would never be written, or that nothing can gather."""
@@ -229,6 +236,8 @@ def policy_of_text(text: str, base: SyncPolicy | None = None) -> SyncPolicy:
 
     ValueError names what is wrong and what is possible.
     """
+    if not isinstance(text, str):
+        raise wrong_type("text", "a str", text)
     base = base or SyncPolicy()
     changes: dict[str, int | str] = {}
     for word in filter(None, (part.strip() for part in text.split(","))):
@@ -241,6 +250,10 @@ def policy_of_text(text: str, base: SyncPolicy | None = None) -> SyncPolicy:
             raise ValueError(
                 f"no log policy {name!r}; named ones are {', '.join(PRESETS)}; or FIELD=VALUE"
             )
+    if "segment_bytes" in changes:
+        changes.setdefault(
+            "fill_step_bytes", min(base.fill_step_bytes, int(changes["segment_bytes"]))
+        )
     return replace(base, **changes)  # type: ignore[arg-type]  # _value_of gives each field its type
 
 

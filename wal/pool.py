@@ -107,7 +107,7 @@ class SparePool:
         self.bytes += size - self._spares[0].size
         self._spares[0] = msgspec.structs.replace(self._spares[0], size=size)
 
-    def excess(self, needed_bytes: int) -> Unlink | Truncate | None:
+    def excess(self, needed_bytes: int = 0) -> Unlink | Truncate | None:
         """Give up a spare for which the disk has no room, or cut the last one to the reserve.
 
         It keeps the `needed_bytes` of the next record.

@@ -105,6 +105,8 @@ def read_frames(
             # is read again.
             wanted = max(chunk_bytes // room * room, FRAME_BYTES_MIN)
             chunk, base = memoryview(file.pread(wanted, offset)), offset
+            if len(chunk) < FRAME_BYTES_MIN:
+                break  # the writer has released and shortened the file
         place = offset - base
         try:
             own, number_of, durable, length, payload_crc, fields = decode_head(chunk, place, crc)
@@ -126,7 +128,7 @@ def read_frames(
             if room != length and any(chunk[place + length : place + room]):
                 raise FrameError("padding is not zero")
         except FrameError as error:
-            stop.cause = error
+            stop.cause = error.with_traceback(None)  # a cycle through it would keep the chunk
             stop.ours = int.from_bytes(chunk[place : place + 8], "little") == uid
             break
         uid, sequence = own, number_of + 1

@@ -29,13 +29,14 @@ durable sees these too (`refuse_lost`).
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import closing
 from dataclasses import dataclass, field
 from typing import Final
 
 import msgspec
 
+from wal.arguments import as_path, check_filesystem, wrong_type
 from wal.common.compat import was_dataclass
 from wal.errors import (
     CorruptLogError,
@@ -115,14 +116,23 @@ def segment_numbers(fs: ReadFilesystem, directory: str) -> list[int]:
     return sorted(number for number in numbers if number is not None)
 
 
-def recover(fs: ReadFilesystem, directory: str, identity: LogIdentity | None = None) -> Recovered:
+def recover(
+    fs: ReadFilesystem,
+    directory: str,
+    identity: LogIdentity | None = None,
+    *,
+    make_group: Callable[[], GroupLog] = GroupLog,
+) -> Recovered:
     """Read a whole log without changing anything.
 
     Raises CorruptLogError, IdentityMismatchError (`identity`, or else the first segment's owner, must
     own all segments), OtherFormatError, OSError. Memory: one chunk of 1 MiB or the largest record, plus
-    one `BatchRef` per live batch.
+    one `BatchRef` per live batch, unless `make_group` makes a sparse index.
     """
-    return _Recovery(fs, directory, identity).run()
+    check_filesystem(fs)
+    if not isinstance(identity, LogIdentity | None):
+        raise wrong_type("identity", "a LogIdentity", identity)
+    return _Recovery(fs, as_path("directory", directory), identity, make_group).run()
 
 
 def refuse_torn(found: Recovered) -> None:
@@ -186,7 +196,14 @@ class _Trace:
 class _Recovery:
     """One pass over a directory."""
 
-    def __init__(self, fs: ReadFilesystem, directory: str, identity: LogIdentity | None) -> None:
+    def __init__(
+        self,
+        fs: ReadFilesystem,
+        directory: str,
+        identity: LogIdentity | None,
+        make_group: Callable[[], GroupLog],
+    ) -> None:
+        self._make_group = make_group
         self._fs = fs
         self._directory = directory
         self._groups: dict[int, GroupLog] = {}
@@ -280,7 +297,7 @@ class _Recovery:
                 elif kind not in _OWN:
                     log = groups.get(group)
                     if log is None:
-                        log = groups[group] = GroupLog()
+                        log = groups[group] = self._make_group()
                     try:
                         log.take(fields, frame.body, frame.position)
                     except FrameError as error:
@@ -299,7 +316,7 @@ class _Recovery:
             raise self._corrupt(frame.position, "a checkpoint inside a segment")
         if not found.end:
             for group in checkpoint.groups:
-                self._groups.setdefault(group.group, GroupLog()).begin(group)
+                self._groups.setdefault(group.group, self._make_group()).begin(group)
             return
         if frame.sequence != found.sequence:
             raise self._corrupt(frame.position, "the sequence of frames does not continue")

@@ -10,6 +10,8 @@ segment or in the next spare file. The owner of the log then accepts only what f
 
 The reserve is real space on the disk, and not a number: what other programs write cannot use it.
 
+The write that begins a segment leaves half the reserve free, because the disk may fill before the next job.
+
 Two rules let a log free its own space. A release overtakes records that wait for space. And without room, a long
 segment ends early, because the current segment is never released; its successor is prepared in time.
 """
@@ -33,6 +35,9 @@ LONG_BYTES: Final = 4 << 20
 """A segment's file above this size, and above twice the reserve, is worth ending early."""
 _RELEASES_SHARE: Final = 512
 """Batches leave this part of the reserve: 4 KiB, for about 40 releases and votes."""
+_RELEASES_BYTES_MIN: Final = 512
+_CRAMPED_SHARE: Final = 32
+"""In a cramped log, a batch that begins a segment leaves this part of the reserve, instead of half."""
 
 Queue = deque[tuple[Record, Fields, AppendHandle]]
 
@@ -85,8 +90,15 @@ class Reserve:
         if self.cramped and self._overflows:  # only the next record, without the batches behind it
             return min(self._head.filled_to, self._head.offset + self._next_bytes())
         if self.cramped and not self._pool and self._is_batch_next():
-            return self._head.filled_to - self._pool.reserve_bytes // _RELEASES_SHARE
+            kept = max(_RELEASES_BYTES_MIN, self._pool.reserve_bytes // _RELEASES_SHARE)
+            return self._head.filled_to - kept
         return self._head.filled_to
+
+    def opening_end(self) -> int:
+        """Return the offset up to which the first job of a segment may write."""
+        if self.cramped or self._pool:
+            return self.prepared_end()
+        return self._head.filled_to - self._pool.reserve_bytes // 2
 
     def admit(self, queued_bytes: int) -> bool:
         """Tell whether a cramped log can write its next record. If not, try to put a release first.
@@ -101,7 +113,7 @@ class Reserve:
     def _takes_next(self) -> bool:
         """A record may use half of what is left. The rest is for terms and votes after the next start."""
         size = self._next_bytes()
-        fits = self._head.offset + size <= self.prepared_end() or self._fits_spare()
+        fits = self._head.offset + size <= self.prepared_end() or self._fits_spare(_CRAMPED_SHARE)
         return fits and 2 * size <= self.ahead
 
     def _advance_release(self) -> bool:
@@ -126,14 +138,16 @@ class Reserve:
     def _next_bytes(self) -> int:
         return frame_size(self._queue[0][1][5]) if self._queue else 0
 
-    def opening_bytes(self) -> int:
-        """Return the size of a segment with only the next record."""
+    def opening_bytes(self, share: int = 2) -> int:
+        """Return the size of a segment with only the next record, and 1/`share` of the reserve behind a batch."""
         configs = sum(len(log.config) for log in self._groups.values())
-        return frame_size(checkpoint_bytes(len(self._groups), configs)) + self._next_bytes()
+        checkpoint = frame_size(checkpoint_bytes(len(self._groups), configs))
+        margin = self._pool.reserve_bytes // share if self._queue and self._is_batch_next() else 0
+        return checkpoint + self._next_bytes() + margin
 
-    def _fits_spare(self) -> bool:
+    def _fits_spare(self, share: int = 2) -> bool:
         spare = self._pool.first
-        return spare is not None and spare.size >= self.opening_bytes()
+        return spare is not None and spare.size >= self.opening_bytes(share)
 
     def is_short(self, queued_bytes: int) -> bool:
         """Tell whether to call `grow` before the next `queued_bytes` are written."""

@@ -19,6 +19,7 @@ from typing import Final
 
 import msgspec
 
+from wal.arguments import as_bytes, as_unsigned
 from wal.common.compat import was_dataclass
 from wal.errors import FrameError, OtherFormatError
 from wal.frame import Buffer, Kind, Record, RecordHeader, record_of
@@ -80,7 +81,9 @@ class LogIdentity(msgspec.Struct, frozen=True):
     node: int
 
     def __post_init__(self) -> None:
-        """Refuse an id with a wrong length."""
+        """Refuse what a checkpoint cannot store."""
+        msgspec.structs.force_setattr(self, "cluster_id", as_bytes("cluster_id", self.cluster_id))
+        as_unsigned("node", self.node, 32)
         if len(self.cluster_id) != 16:
             raise ValueError(f"a cluster id has 16 bytes, not {len(self.cluster_id)}")
 

@@ -175,7 +175,7 @@ def test_what_is_not_live_is_not_appended_again(
         log.append(QUIET)
         if before:
             log.append(before)
-        with pytest.raises(AssertionError, match=reason):
+        with pytest.raises(ValueError, match=reason):
             log.append_again(copy)
         log.append([batch(1, group=8)])
 
@@ -183,14 +183,14 @@ def test_what_is_not_live_is_not_appended_again(
 def test_two_batches_in_one_are_no_copy_of_either() -> None:
     with opened(MemoryDisk()) as log:
         log.append(QUIET)
-        with pytest.raises(AssertionError, match="group 7: a batch at index 2 overwrites the log"):
+        with pytest.raises(ValueError, match="group 7: a batch at index 2 overwrites the log"):
             log.append_again([batch(2, 2, group=7, term=3)])
 
 
 def test_a_batch_that_lies_in_the_log_already_is_no_append() -> None:
     with opened(MemoryDisk()) as log:
         log.append(QUIET)
-        with pytest.raises(AssertionError, match="a batch at 1, not at 6"):
+        with pytest.raises(ValueError, match="a batch at 1, not at 6"):
             log.append(QUIET[:1])
 
 

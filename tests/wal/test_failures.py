@@ -466,10 +466,10 @@ def test_records_that_no_recovery_would_accept_are_refused_at_once() -> None:
         [Record(header, b"short")],
     ]
     for records in wrong:
-        with pytest.raises(AssertionError):
+        with pytest.raises(ValueError, match=r"group|header"):
             log.append(records)
     log.append([release_record(0, 3, 1)])
-    with pytest.raises(AssertionError):
+    with pytest.raises(ValueError, match=r"group|header"):
         log.append([truncate_record(0, 3)])
     assert log.append([truncate_record(0, 4), batch(4), batch(5)]).durable
 
@@ -496,7 +496,7 @@ def test_a_record_moves_the_bounds_that_the_next_one_must_keep(
     """Behind index 2 as released and 6 as the last. The committer has the batch's case inline."""
     fields = fields_of(record.header)
     if behind is None:
-        with pytest.raises(AssertionError, match=r"group 0: a (batch|cut) at"):
+        with pytest.raises(ValueError, match=r"group 0: a (batch|cut) at"):
             bounds_after(fields, 2, 7)
     else:
         assert bounds_after(fields, 2, 7) == behind

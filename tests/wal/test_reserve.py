@@ -195,3 +195,43 @@ def test_a_large_record_does_not_leave_an_idle_log_without_its_reserve(size: int
     for index in range(1, 10):
         log.append([batch(index, size=size)])
         assert log.prepared_bytes >= SMALL.reserve // 2
+
+
+@pytest.mark.parametrize(
+    "sizes",
+    [[100_000], [1] * 1_000, [SMALL.segment_bytes - 5_000, SMALL.reserve - 400]],
+    ids=["its own segment", "many in one write", "as large as the spare"],
+)
+def test_batches_that_begin_a_segment_leave_space_for_deletes_and_a_release(sizes):
+    fs = MemoryDisk()
+    log, _ = open_log(fs)
+    log.append([batch(1)])
+    fs.before = lambda operation, _: operation == "rename" and fill(fs)
+    log.append([batch(index, size=size) for index, size in enumerate(sizes, 2)])
+    assert log.disk_full
+    assert log.prepared_bytes > SMALL.reserve // 4
+    release = log.release(0, 1, 1)
+    log.retry()
+    assert release.durable
+
+
+def test_a_spare_that_got_no_space_is_no_reserve_after_a_restart():
+    fs = MemoryDisk()
+    fs.capacity = SMALL.segment_bytes
+    log, _ = open_log(fs)
+    while not log.disk_full:
+        log.append([batch(log.next_index(0), size=1_000)])
+    assert fs.read(f"{DIRECTORY}/{spare_name(0)}") == b""
+    fs.kill()
+    assert open_log(fs)[0].disk_full
+
+
+def test_batches_leave_space_for_a_release_in_a_small_reserve():
+    fs = MemoryDisk()
+    log, _ = open_log(fs)
+    index = use_up(fs, log, 1)
+    # The first batch is small enough to be admitted, and the second shares its write.
+    log.append([batch(index, size=100), batch(index + 1, size=log.prepared_bytes - 340)])
+    release = log.release(0, 1, 1)
+    log.retry()
+    assert release.durable

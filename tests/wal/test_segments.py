@@ -175,7 +175,7 @@ def test_an_oversized_record_gets_a_segment_of_its_own_which_is_not_kept_as_a_sp
     with opened(fs) as log:
         log.append([batch(1)])
         log.append([batch(2, size=300_000)])
-        log.append([batch(3)])
+        log.append([batch(3, size=9_000)])  # more than the reserve behind the large one
         assert log.stats().head >> 32 == 3
         log.release(0, 3, 1)
     assert wal_names(fs) == ["00000003.wal", "spare-00000001.free"]
@@ -280,7 +280,7 @@ def test_a_batch_is_read_back_with_its_checksums_or_not_at_all() -> None:
             log.read(0, first)
         assert caught.value.position == first.position
         fs.flip(path(1), offset & 0xFFFF_FFFF)
-    with pytest.raises(CorruptLogError, match="another record stands here"):
+    with pytest.raises(ValueError, match="belongs to group 0, not 1"):
         log.read(1, first)
     assert log.read(0, second) == batch(2)
 

@@ -110,9 +110,11 @@ def install_hint(extra: str, command: Sequence[str] = ()) -> str:
 
     The default command names the extra's dependencies, not raftdeck, which is on no package index. So it
     works whether raftdeck came from a checkout, from git, or from a wheel that has since been deleted.
+    uvx, `uv tool` and `pipx run` build their environments anew, so they get their own command.
     """
     import shlex
 
+    command = command or _tool_command(extra)
     packages = [each.requirement for each in declared().get(extra, ())] or [f"{_CHECKOUT}[{extra}]"]
     return (
         f"install raftdeck's {_title(extra)}: {shlex.join(command or [*_installer(), *packages])}"
@@ -190,6 +192,33 @@ def _install(extra: str, needed: Sequence[Dependency]) -> None:
     if done.returncode != 0:
         cause = done.stderr.rpartition("raftdeck: error: ")[2].strip()
         raise ExtraError(f"raftdeck needs its {_title(extra)}: {cause}")
+
+
+def _tool_command(extra: str) -> list[str]:
+    """Return the command for an environment that uv or `pipx run` owns; empty for any other."""
+    home = os.path.basename(os.path.dirname(sys.prefix))
+    if os.path.exists(os.path.join(sys.prefix, "uv-receipt.toml")):
+        return ["uv", "tool", "install", _requirement(extra)]
+    if re.search(r"/(archive|environments)-v\d+(/[^/]+){1,2}$", sys.prefix):  # uv's cache
+        return ["uvx", "--from", _requirement(extra), "raftdeck"]
+    if home != "venvs" and os.path.exists(os.path.join(sys.prefix, "pipx_metadata.json")):
+        return ["pipx", "run", "--spec", _requirement(extra), "raftdeck"]
+    return []
+
+
+def _requirement(extra: str) -> str:
+    """Name raftdeck with this extra, those that it has already, and where it came from (PEP 610)."""
+    import json
+    from importlib.metadata import distributions
+
+    extras = {x for x, needed in declared().items() if None not in _versions(needed).values()}
+    name = f"raftdeck[{','.join(sorted({*extras, extra} - {CORE}))}]".removesuffix("[]")
+    texts = (x.read_text("direct_url.json") for x in distributions(name="raftdeck"))
+    origin = json.loads(next(texts, None) or "{}")
+    if vcs := origin.get("vcs_info"):
+        revision = f"@{vcs['requested_revision']}" if "requested_revision" in vcs else ""
+        return f"{name} @ {vcs['vcs']}+{origin['url']}{revision}"
+    return f"{name} @ {origin['url']}" if origin else name
 
 
 def _installer() -> list[str]:

@@ -8,6 +8,7 @@ imported before somebody asks for it.
 from __future__ import annotations
 
 import sys
+from functools import wraps
 from importlib import import_module
 from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from importlib.util import find_spec
@@ -31,7 +32,7 @@ class Redirects:
         self._roots = {old.partition(":")[0].partition(".")[0] for old in table}
         self._names: dict[str, dict[str, str]] = {}
         """By present module: its old attributes, and where each is. "*" stands for all others."""
-        self._parents: set[str] = set()
+        parents: set[str] = set()
         for old, new in table.items():
             module, _, name = old.partition(":")
             target = f"{new}:{name}" if name and ":" not in new else new
@@ -39,9 +40,9 @@ class Redirects:
                 name = "*"
             elif not name:
                 module, _, name = old.rpartition(".")
-                self._parents.add(module)
+                parents.add(module)
             self._names.setdefault(self.resolve(module), {})[name] = target
-        for parent in self._parents:  # a package that has only lost its modules
+        for parent in parents:  # a package that has only lost its modules
             above, _, name = parent.rpartition(".")
             self._names.setdefault(self.resolve(above), {}).setdefault(name, parent)
 
@@ -72,7 +73,7 @@ class Redirects:
         spec = PathFinder.find_spec(name, path, target)
         if spec is not None and spec.origin is not None:
             spec.loader = _WithOldNames(name, spec.origin, self)
-        elif name in self._parents:
+        else:
             return ModuleSpec(name, _Emptied(self), is_package=True)  # type: ignore[arg-type]  # importlib.abc is slow to import
         return spec
 
@@ -82,8 +83,11 @@ class Redirects:
         own = vars(module).get("__getattr__")
         if not names:
             return
-        for old, new in names.items():
-            if "." in old:
+        for old, new in sorted(names.items(), key=lambda row: "(" not in row[0]):
+            if "(" in old:
+                function, _, keyword = old[:-1].partition("(")
+                _rename_keyword(module, function, keyword, new[:-1].partition("(")[2])
+            elif "." in old:
                 owner, _, member = old.partition(".")
                 _rename(getattr(module, owner), member, new.rpartition(".")[2])
 
@@ -103,11 +107,35 @@ class Redirects:
             raise AttributeError(f"module {module.__name__!r} has no attribute {name!r}")
 
         vars(module)["__getattr__"] = find
+        if "__file__" not in vars(module):  # it has only old names; this is for `import *`
+            vars(module)["__all__"] = [old for old, new in names.items() if ":" in new]
 
 
 def _rename(cls: type, old: str, new: str) -> None:
-    method = getattr(cls, new, None)
-    setattr(cls, old, method if callable(method) else property(attrgetter(new)))
+    member = getattr(cls, new, None)
+    if callable(member) or isinstance(member, cls):
+        # Taken from the dictionary, a static method stays static.
+        member = next((vars(base)[new] for base in cls.__mro__ if new in vars(base)), member)
+    else:
+        member = property(attrgetter(new), lambda self, value: setattr(self, new, value))
+    setattr(cls, old, member)
+
+
+def _rename_keyword(module: ModuleType, path: str, old: str, new: str) -> None:
+    """Wrap a function, a method or a constructor, so that it also takes a keyword by its old name."""
+    if isinstance(found := attrgetter(path)(module), type):
+        path += ".__new__" if issubclass(found, tuple) else ".__init__"
+    function = attrgetter(path)(module)
+
+    @wraps(function)
+    def either(*given: Any, **named: Any) -> Any:
+        if old in named and new not in named:
+            named[new] = named.pop(old)
+        return function(*given, **named)
+
+    vars(either)["_old_keywords"] = {**getattr(function, "_old_keywords", {}), old: new}
+    owner, _, name = path.rpartition(".")
+    setattr(getattr(module, owner) if owner else module, name, either)
 
 
 def _is_in(path: str, package: str) -> bool:
@@ -153,7 +181,7 @@ class _WithOldNames(SourceFileLoader):
 
 
 class _Emptied:
-    """Loads a package that no longer exists, because all its modules have moved."""
+    """Loads a module or a package that no longer exists, because its contents have moved."""
 
     def __init__(self, redirects: Redirects) -> None:
         self._redirects = redirects

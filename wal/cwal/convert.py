@@ -21,6 +21,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, Literal
 
+from wal.arguments import as_path, as_paths
 from wal.compression import codec_of, decompress
 from wal.cwal.format import CwalEntry, CwalError, CwalStop, LeftoverError, entry_size
 from wal.cwal.reader import MirrorReader, read_file
@@ -141,6 +142,7 @@ def to_cwal(fs: Filesystem, directory: str, target: str, group: int | None = Non
     The log may be in use meanwhile. Raises CwalError if `target` exists, if there is nothing to convert,
     or if reading back gives something else; CorruptLogError, OSError.
     """
+    directory, target = as_path("directory", directory), as_path("target", target)
     _check_free(fs, target)
     found = recovered(fs, directory)
     if found.identity is None:
@@ -208,6 +210,7 @@ def from_cwal(
     A damaged or incomplete file is refused (CwalError). With `salvage`, everything before the damage is
     used. `progress` gets the number of bytes read so far. Raises OSError.
     """
+    paths, target = as_paths(paths), as_path("target", target)
     _check_free(fs, target)
     stop, tally = CwalStop(), _Tally()
     with _Source(fs, paths, progress) as source:
@@ -223,7 +226,10 @@ def from_cwal(
         if identity is None:
             write_log(fs, partial, FOREIGN_OWNER, _batches(datas))
         else:
-            write_log(fs, partial, identity, _records(datas, salvage=salvage))
+            try:
+                write_log(fs, partial, identity, _records(datas, salvage=salvage))
+            except ValueError as error:
+                raise CwalError(f"{paths[0]}: its records do not form a log: {error}") from None
         damaged = source.copies_damaged
     if not (salvage and shape == "records"):
         _check_log(fs, partial, shape, tally)

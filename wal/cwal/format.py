@@ -31,6 +31,7 @@ from dataclasses import dataclass
 from struct import Struct
 from typing import Final, Literal, NamedTuple
 
+from wal.arguments import as_stable
 from wal.errors import WalError
 from wal.filesystem import Buffer, ReadFile
 
@@ -90,7 +91,8 @@ def checksum(data: Buffer) -> int:
 
 
 def encode_entry(data: Buffer) -> tuple[bytes, Buffer, bytes]:
-    """Return the three pieces of an entry as they are in the file. The data is not copied."""
+    """Return the three pieces of an entry as they are in the file. `bytes` are not copied."""
+    data = data if type(data) is bytes else as_stable("data", data)
     return _LENGTH.pack(len(data)), data, _CRC.pack(zlib.crc32(data))
 
 

@@ -19,6 +19,7 @@ from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass
 from typing import Final
 
+from wal.arguments import as_paths, as_unsigned
 from wal.cwal.format import (
     BLANK,
     OVERHEAD_BYTES,
@@ -69,7 +70,7 @@ class MappedReader:
 
     def entry(self, offset: int) -> memoryview:
         """Return the data of the entry at `offset`. CwalError if none begins there."""
-        found = entry_at(self._view, offset)
+        found = entry_at(self._view, as_unsigned("offset", offset))
         if isinstance(found, str):
             raise CwalError(f"byte {offset}: {found}")
         return found
@@ -122,7 +123,7 @@ class MirrorReader:
         """The first entry, if any, that is valid in two copies but different."""
         self._files: dict[str, ReadFile] = {}
         with ExitStack() as undo:
-            for path in paths:
+            for path in as_paths(paths):
                 try:
                     self._files[path] = file = fs.open_read(path)
                 except OSError as error:

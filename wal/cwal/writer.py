@@ -21,6 +21,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import Final, Literal
 
+from wal.arguments import as_bytes, as_bytes_list, as_count, as_paths, check_filesystem, wrong_type
 from wal.cwal.format import CwalError, CwalStop, Empties, encode_entry, entry_size
 from wal.cwal.reader import MirrorReader
 from wal.errors import ClosedLogError, DiskFullError, PoisonedLogError, WalError, is_no_space
@@ -48,6 +49,12 @@ class CwalOptions:
 
     def __post_init__(self) -> None:
         """Refuse contradictory options."""
+        for name in ("sync_every", "overwrite_every"):
+            object.__setattr__(self, name, as_count(name, getattr(self, name)))
+        if self.behind_damage not in ("refuse", "cut"):
+            raise ValueError(f"behind_damage is 'refuse' or 'cut', not {self.behind_damage!r}")
+        if self.empties not in ("entries", "damage"):
+            raise ValueError(f"empties is 'entries' or 'damage', not {self.empties!r}")
         if self.sync_every < 0 or self.overwrite_every < 0:
             raise ValueError("sync_every and overwrite_every are 0 or more")
 
@@ -72,6 +79,10 @@ class CwalWriter:
         off (`cut_bytes` says how much). Raises CwalError if the copies hold different logs, or if valid
         entries follow damage; then nothing is changed. Raises OSError.
         """
+        check_filesystem(fs)
+        paths = as_paths(paths)
+        if not isinstance(options, CwalOptions | None):
+            raise wrong_type("options", "CwalOptions", options)
         if not paths or len(set(paths)) != len(paths):
             raise ValueError("one path or more, each once")
         self.lost: list[LostCopy] = []
@@ -102,13 +113,14 @@ class CwalWriter:
 
         Raises CwalError for empty data (see `wal.cwal.format`), PoisonedLogError, DiskFullError.
         """
-        return self.append_all([data])
+        return self.append_all([as_bytes("data", data)])
 
     def append_all(self, batch: Sequence[Buffer]) -> int:
         """Write entries with as few writes as possible; return the offset of the first.
 
         Raises as `append` does. Then some entries may have been written, and must be ignored.
         """
+        batch = as_bytes_list("entries", batch)
         if self._options.empties == "damage" and not all(len(data) for data in batch):
             raise CwalError(
                 "an empty entry is twelve zero bytes, as a hole in a file is; not written"
@@ -298,7 +310,8 @@ class AsyncCwalWriter:
         Raises CwalError for empty data, DiskFullError if too much is waiting, ClosedLogError, and the
         writer's error. Then nothing is queued.
         """
-        if not len(data):
+        data = as_bytes("data", data)
+        if not data:
             raise CwalError(
                 "an empty entry is twelve zero bytes, as a hole in a file is; not written"
             )

@@ -14,16 +14,19 @@ from __future__ import annotations
 
 import errno
 import os
+import signal
 import threading
 import time
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Final, Literal
+from typing import Final, Literal, get_args
 
 import msgspec
 
+from wal.arguments import as_number, wrong_type
 from wal.common.quantities import MS
+from wal.common.system.clock import monotonic_ns
 from wal.faults.draws import Stream
 from wal.faults.points import OPERATIONS as OPERATIONS  # noqa: PLC0414 - users import it from here
 from wal.faults.points import POINTS as POINTS  # noqa: PLC0414 - users import it from here
@@ -66,6 +69,16 @@ class DiskFault:
     """Its number among all faults of a cluster; 0: it has none."""
     writes: str = "growing"
     """full: with "all", overwrites need space too, as on a copy-on-write file system."""
+
+    def __post_init__(self) -> None:
+        """Refuse a fault that would never take effect, or would end the log's thread."""
+        if self.kind not in get_args(FaultKind):
+            raise ValueError(f"kind: {self.kind!r} is not one of {get_args(FaultKind)}")
+        if self.kind in ("slow", "stall", "fail") and self.on not in OPERATIONS:
+            raise ValueError(f"on: {self.on!r} is not one of {OPERATIONS}")
+        own = {"slow": ["delay_ms"], "full": ["quota"]}.get(self.kind, [])
+        for name in ("for_ms", "times", "odds", *own):
+            as_number(name, getattr(self, name))
 
     def __str__(self) -> str:
         """Return one readable line."""
@@ -131,8 +144,8 @@ class FaultBoard:
 
     def __init__(
         self,
-        clock: Callable[[], int],
-        end: Callable[[str], None],
+        clock: Callable[[], int] = monotonic_ns,
+        end: Callable[[str], None] = lambda _: signal.raise_signal(signal.SIGKILL),
         tell: Callable[[str], None] = lambda _: None,
     ) -> None:
         """Take a monotonic clock (ns), what kills the process, and what is told the first strike of a fault."""
@@ -157,6 +170,8 @@ class FaultBoard:
 
     def set(self, fault: DiskFault) -> None:
         """Activate a fault. ValueError if there are too many already."""
+        if not isinstance(fault, DiskFault):
+            raise wrong_type("fault", "a DiskFault", fault)
         with self._changed:
             self._sweep()
             if len(self._standing) >= FAULTS_MAX:

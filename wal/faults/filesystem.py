@@ -15,6 +15,7 @@ from contextlib import closing
 
 import msgspec
 
+from wal.arguments import wrong_type
 from wal.faults.faults import FaultBoard
 from wal.faults.power_loss import WriteBackFile
 from wal.filesystem import (
@@ -161,6 +162,8 @@ class FaultFilesystem:
 
     def __init__(self, inner: TunableFilesystem, board: FaultBoard) -> None:
         """Wrap `inner`. `board` holds the faults."""
+        if not hasattr(board, "armed"):
+            raise wrong_type("board", "a FaultBoard", board)
         self.board = board
         self._inner = inner
 

@@ -89,10 +89,11 @@ def write_log(
     Raises what `Log.open` and `Log.append` raise; OSError if the disk does not take everything.
     """
     log, found = Log.open(fs, directory, identity, options or OpenOptions(make_driver=InlineDriver))
-    assert not found.frames, "the directory is a new one"
     count = size = 0
     part: list[Record] = []
     try:
+        if found.frames:
+            raise ValueError(f"{directory} holds a log already; name a new directory")
         for record in records:
             part.append(record)
             size += len(record.body)

@@ -26,7 +26,7 @@ FILES = {
     "bench/__init__": "",
     "bench/run": "from house.bench import rows\nRAN = __name__",
     "bench/rows": "",
-    "spec": "STAYS = 1",
+    "spec": "class Door:\n    def __init__(self, width): self.width = width\ndef twice(n): return 2 * n",
 }
 TABLE = {
     "house.files": "house.paths",
@@ -39,6 +39,10 @@ TABLE = {
     "house.paths:Latch": "house.paths:Lock",
     "house.paths:Lock.grab": "house.paths:Lock.take",
     "house.paths:Lock.taken": "house.paths:Lock.held",
+    "house.spec:Door(size)": "house.spec:Door(width)",
+    "house.spec:Door.size": "house.spec:Door.width",
+    "house.spec:twice(count)": "house.spec:twice(n)",
+    "house.split:Lock": "house.paths",
 }
 MODULES = {
     "house.files": "house.system.paths",
@@ -97,6 +101,21 @@ def test_single_names_move(house):
     assert (lock().grab(), lock().taken) == (2, 1)
 
 
+def test_an_argument_has_both_names(house):
+    spec = import_module("house.spec")
+    assert spec.twice(count=1) == spec.twice(n=1) == spec.twice(1) == 2
+    door = spec.Door(size=3)
+    door.size += 1
+    assert door.width == 4
+    with pytest.raises(TypeError, match="count"):
+        spec.twice(count=1, n=2)
+
+
+def test_a_module_without_a_file_exports_its_old_names(house):
+    exec("from house.split import *", names := {})
+    assert names["Lock"] is house.paths.Lock
+
+
 def test_what_never_existed_is_still_an_error(house):
     with pytest.raises(ModuleNotFoundError, match=r"house\.etcd\.nothing"):
         import_module("house.etcd.nothing")
@@ -114,7 +133,7 @@ def test_every_row_of_the_table_leads_somewhere():
         module, _, name = old.partition(":")
         assert find_spec(module) is not None, old
         if name:
-            reduce(getattr, name.split("."), import_module(module))
+            reduce(getattr, name.partition("(")[0].split("."), import_module(module))
         else:
             assert find_spec(new) is not None, new
 

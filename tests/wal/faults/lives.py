@@ -26,6 +26,7 @@ from wal import (
 from wal.driver import OnComplete
 from wal.faults.memory_disk import MemoryDisk
 from wal.faults.power_cut import PowerCut
+from wal.frame import Kind, fields_of
 from wal.operations import Sync
 from wal.pipeline import split_sync
 from wal.policy import Prepare, policy_of_text
@@ -101,6 +102,16 @@ class LifeDriver:
             handle.wake_waiter()
         if handles:
             self._on_complete(handles)
+
+
+def with_overtaking_releases(handles):
+    """Return the order of the log: a lone release overtakes records that wait for space (`wal.reserve`)."""
+    written, waiting = [], []
+    for handle, records in handles:
+        is_release = [fields_of(record.header)[0] for record in records] == [Kind.RELEASE]
+        is_ahead = handle.complete and (is_release or not waiting)
+        (written if is_ahead else waiting).append((handle, records))
+    return written + waiting
 
 
 class LostError(AssertionError):
@@ -258,6 +269,8 @@ class Lives:
         A buffered log has synced its full segments, what was flushed, and all at a clean stop. What it
         only wrote must be found if the process dies, unless a sync failed.
         """
+        if self.happened["space"]:
+            handles = with_overtaking_releases(handles)
         complete = [handle.complete for handle, _ in handles]
         assert complete == sorted(complete, reverse=True), "handles complete in order"
         durable = written = sum(complete)

@@ -41,6 +41,12 @@ def empty_log_directory(place: Path) -> None:
     (place / "wal").mkdir(parents=True)
 
 
+def cluster_directory(place: Path) -> None:
+    place.mkdir()
+    (place / "CLUSTER.json").touch()
+    (place / "LOCK").touch()
+
+
 def foreign_directory(place: Path) -> None:
     place.mkdir()
     (place / "notes.txt").write_text("hello")
@@ -66,6 +72,7 @@ def pipe(place: Path) -> None:
         (empty, "no log here; name a node's data directory"),
         (empty_log_directory, "no log here; name a node's data directory"),
         (foreign_directory, "no log here; name a node's data directory"),
+        (cluster_directory, "no log here; name a node's data directory"),
         (text_file, "a file, and no node's data directory; for a CWal file there is: raftdeck wal"),
         (pipe, "a file, and no node's data directory"),
         (dangling_link, "No such file or directory"),

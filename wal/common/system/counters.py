@@ -67,6 +67,11 @@ def written_bytes(pid: int) -> int:
     return int(process.io_counters().write_chars) if hasattr(process, "io_counters") else 0
 
 
+def dirtied_bytes(pid: int) -> int:
+    """Return the size of the pages that a process has made dirty. A page counts again after each sync."""
+    return int(_fields(f"/proc/{pid}/io")["write_bytes"])
+
+
 def unshared_bytes(pid: int) -> int:
     """Return the resident memory of a process without mapped files, which are page cache."""
     import psutil

@@ -127,16 +127,17 @@ class GroupGuard:
         self._watchdog = None if kernel_ends_orphans() else Watchdog()
         self._pairs: dict[int, tuple[int, int]] = {}
 
-    def guard(self, groups: Set[int]) -> None:
-        """Replace the list. Leave a group out only when it has ended."""
+    def guard(self, groups: Set[int], pids: Set[int] = frozenset()) -> None:
+        """Replace the groups and the single processes. Leave one out only when it has ended. Raises OSError."""
+        groups = groups | {-pid for pid in pids}
         if self._watchdog is not None:
             self._watchdog.guard({-group for group in groups})
             return
-        for group in groups - self._pairs.keys():
-            self._pairs[group] = kill_at_exit(group)
         for group in self._pairs.keys() - groups:
             for end in self._pairs.pop(group):
                 os.close(end)
+        for group in groups - self._pairs.keys():
+            self._pairs[group] = kill_at_exit(group)
 
     def close(self) -> None:
         """Kill the listed groups now."""
@@ -146,7 +147,10 @@ class GroupGuard:
 
 
 def kill_at_exit(group: int) -> tuple[int, int]:
-    """Return a pair of sockets. When one of them closes, Linux sends SIGKILL to a process group."""
+    """Return a pair of sockets. When one of them closes, Linux sends SIGKILL to a process group.
+
+    A number below zero is a single process.
+    """
     first, second = (end.detach() for end in socket.socketpair())
     if sys.platform == "linux":
         with contextlib.suppress(ProcessLookupError):  # the group has ended already

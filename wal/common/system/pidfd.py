@@ -12,6 +12,8 @@ import os
 import sys
 from typing import Final
 
+from wal.common.system import libc
+
 # The same numbers on x86, ARM, RISC-V, POWER and s390.
 _SYS_PIDFD_SEND_SIGNAL: Final = 424
 _SYS_PIDFD_OPEN: Final = 434
@@ -28,9 +30,10 @@ def pidfd_send_signal(pidfd: int, number: int) -> None:
 
 
 def _call(*numbers: int) -> int:
-    if sys.platform != "linux":
+    syscall = libc.find("syscall")
+    if sys.platform != "linux" or syscall is None:
         raise OSError(errno.ENOSYS, "only Linux has pidfds")
-    result: int = ctypes.CDLL(None, use_errno=True).syscall(*map(ctypes.c_long, numbers))
+    result = syscall(*map(ctypes.c_long, numbers))
     if result < 0:
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
     return result

@@ -8,11 +8,12 @@ import math
 import os
 import resource
 import sys
-import time
 from collections.abc import Sequence
 from typing import Final
 
 import psutil
+
+from wal.common.system.clock import monotonic
 
 _ZOMBIE_CHECK_S_MIN: Final = 0.005
 _ZOMBIE_CHECK_S_MAX: Final = 1.0
@@ -57,9 +58,9 @@ class Process:
         psutil sleeps in the kernel where it can. But it would also wait for another parent to reap the
         process, so the wait has steps.
         """
-        began = time.monotonic()
+        began = monotonic()
         while not self.has_ended():
-            if (waited_s := time.monotonic() - began) >= timeout_s:
+            if (waited_s := monotonic() - began) >= timeout_s:
                 return False
             step_s = min(max(_ZOMBIE_CHECK_S_MIN, waited_s / 10), _ZOMBIE_CHECK_S_MAX)
             with contextlib.suppress(psutil.TimeoutExpired):

@@ -1,0 +1,110 @@
+"""Checks the arguments of the log's public functions, before anything is queued or written."""
+
+from __future__ import annotations
+
+import math
+import operator
+import os
+import sys
+from collections.abc import Iterable
+from threading import TIMEOUT_MAX
+from typing import Any, SupportsFloat, SupportsIndex
+
+
+def wrong_type(name: str, wanted: str, value: object) -> TypeError:
+    """Return the error for an argument of the wrong type."""
+    hint = "; call its encode()" if wanted == "bytes" and isinstance(value, str) else ""
+    return TypeError(f"{name} must be {wanted}, not {type(value).__name__}{hint}")
+
+
+def as_bytes(name: str, value: Any) -> bytes:
+    """Return the bytes of any buffer.
+
+    Other buffers than `bytes` are copied: their `len` may count items, and their owner may change them.
+    """
+    if isinstance(value, bytes):
+        return value
+    try:
+        view = memoryview(value)
+    except TypeError:
+        raise wrong_type(name, "bytes", value) from None
+    if view.format == "O":
+        raise TypeError(f"{name} must be bytes, not an array of Python objects")
+    return view.tobytes()
+
+
+def as_stable(name: str, value: Any) -> bytes | memoryview:
+    """As `as_bytes`, but a plain slice of `bytes` is not copied."""
+    is_view = type(value) is memoryview and type(value.obj) is bytes
+    if is_view and value.strides == (1,):
+        view: memoryview = value
+        return view[:]  # the caller may release its own view
+    return as_bytes(name, value)
+
+
+def as_bytes_list(name: str, values: Any) -> list[bytes]:
+    """Return the bytes of each buffer of an iterable."""
+    if type(values) is not list and (
+        isinstance(values, str | bytes | bytearray | memoryview)
+        or not (isinstance(values, Iterable) or hasattr(values, "__getitem__"))
+    ):
+        raise wrong_type(name, "a list of bytes", values)
+    return [x if type(x) is bytes else as_bytes(f"each of the {name}", x) for x in values]
+
+
+def as_unsigned(name: str, value: Any, bits: int = 64) -> int:
+    """Return an integer that fits an unsigned field."""
+    try:
+        number = operator.index(value)
+    except TypeError:
+        raise wrong_type(name, "an integer", value) from None
+    if not 0 <= number < 1 << bits:
+        raise ValueError(f"{name} must be between 0 and 2**{bits} - 1, not {number}") from None
+    return number
+
+
+def as_number(name: str, value: object) -> float:
+    """Return a number of any type, such as NumPy's, as an int or float."""
+    if isinstance(value, int | float):
+        return value
+    if not isinstance(value, SupportsFloat | SupportsIndex):
+        raise wrong_type(name, "a number", value)
+    return float(value)
+
+
+def as_count(name: str, value: object) -> int:
+    """Return a setting as an integer. It may be written as 1e6, or as infinity."""
+    if isinstance(value, float) and value >= 0:
+        return math.ceil(min(value, sys.maxsize))
+    return value if isinstance(value, int) else as_unsigned(name, value)
+
+
+def as_path(name: str, value: object) -> str:
+    """Return a path as text."""
+    if not isinstance(value, str | os.PathLike):
+        raise wrong_type(name, "a str or a Path", value)
+    if not (path := os.fsdecode(value)):
+        raise ValueError(f"{name} must not be empty")
+    return path
+
+
+def as_paths(paths: object) -> list[str]:
+    """Return several paths as text. A single text would be read as one path per letter."""
+    if isinstance(paths, str | bytes) or not isinstance(paths, Iterable):
+        raise wrong_type("paths", "a list of paths", paths)
+    return [as_path("each of the paths", path) for path in paths]
+
+
+def as_timeout(timeout_s: object) -> float:
+    """Return seconds that a lock accepts. None means no limit."""
+    if timeout_s is None:
+        return TIMEOUT_MAX
+    if not (seconds := as_number("timeout_s", timeout_s)) >= 0:
+        raise ValueError(f"timeout_s must be 0 or more, not {timeout_s}")
+    return min(seconds, TIMEOUT_MAX)
+
+
+def check_filesystem(fs: object) -> None:
+    """Refuse what is obviously no file system, such as a path or the class itself."""
+    if isinstance(fs, type) or not hasattr(fs, "open_read"):
+        raise wrong_type("fs", "a file system such as OsFilesystem()", fs)
