@@ -131,6 +131,7 @@ class NodeSettings:
     )
     append_batches: int = _setting(APPEND_BATCHES_MAX, "Most batches in one Append.", "N")
     wal: SyncPolicy = field(default_factory=SyncPolicy)
+    """How each node writes and syncs its log."""
     compression: str = _setting(
         "none", "Compression of new batches. Old batches stay as they are.",
         choices=tuple(CODECS),

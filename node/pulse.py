@@ -36,6 +36,8 @@ _LAST_WORDS_NS: Final = 50_000_000
 """For so long after the end of a process, its last messages may still arrive. They are no sign of life."""
 _LAG_SAMPLES_MIN: Final = 128
 """With fewer samples, the 99th percentile is the maximum, and one sleep would raise the timeouts."""
+_STALLS_MIN: Final = 8
+"""So many stalls are enough too. On an overloaded machine, 128 turns can take 20 s, in which no election succeeds."""
 
 
 @dataclass(slots=True)
@@ -235,7 +237,7 @@ class Pulse:
         if now < self._look_at:
             return None
         self._look_at = now + _LAG_LOOK_NS
-        if len(self._lag) < _LAG_SAMPLES_MIN:
+        if len(self._lag) < _LAG_SAMPLES_MIN and self.stalls.count < _STALLS_MIN:
             return None
         self.stalls.lag_p99_ns = self._lag.quantile(0.99)
         timeouts = timeouts_in_force(self._config, self.stalls.lag_p99_ns)

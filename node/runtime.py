@@ -270,6 +270,7 @@ class GroupRuntime:
 
     def tick_waits(self, now: int) -> None:
         """Call this in every turn, also for a quiescent group."""
+        self.machine.state.history.tick(now)
         self.waits.tick(now)
         if self.waits.ended:
             self.attention[self._group] = self

@@ -1,4 +1,4 @@
-"""Sends and receives the parts of a ZeroMQ message, without ever blocking.
+"""Sends and receives the parts of a ZeroMQ message without blocking, and waits until that is possible.
 
 pyzmq's `send_multipart` and `recv_multipart` compute with enums for each part. That takes 2 to 6 µs, which
 is more than the part itself takes. These functions use plain numbers.
@@ -7,9 +7,12 @@ is more than the part itself takes. These functions use plain numbers.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, cast
 
 import zmq
+
+from wal.common.system.clock import monotonic
+from wal.common.system.waiting import readable
 
 if TYPE_CHECKING:
     Socket = zmq.Socket[bytes]
@@ -33,6 +36,20 @@ def has_room(socket: Socket) -> bool:
     """Tell whether a send would succeed now."""
     events: Any = socket.get(_EVENTS)
     return bool(events & _POLLOUT)
+
+
+def wait_for_event(socket: Socket, timeout_ms: int, event: int = _POLLIN) -> bool:
+    """Do what `socket.poll` does, for code in the user's process. A negative timeout has no end.
+
+    pyzmq's own method keeps `time.monotonic()` in a C int, which overflows if freezegun shows a date after 2038.
+    """
+    deadline = monotonic() + timeout_ms / 1000
+    while not cast("int", socket.get(_EVENTS)) & event:  # this also resets the descriptor
+        left_s = None if timeout_ms < 0 else deadline - monotonic()
+        if left_s is not None and left_s <= 0:
+            return False
+        readable([socket.fileno()], left_s)
+    return True
 
 
 def receive_parts(socket: Socket) -> list[memoryview]:

@@ -10,7 +10,7 @@ from urllib.parse import unquote
 
 import msgspec
 
-from node.dlog.status import GroupSnapshot
+from node.dlog.status import ConsumerGroupSnapshot
 from node.kv.model import Item
 from node.kv.state import State
 from wal.common.quantities import SECOND
@@ -31,7 +31,7 @@ class GroupWatch:
     """Remembers the last reading."""
 
     def __init__(self) -> None:
-        self.groups: tuple[GroupSnapshot, ...] = ()
+        self.groups: tuple[ConsumerGroupSnapshot, ...] = ()
         self.has_more = False
         """Whether there are more than `KEYS_MAX` keys."""
         self._revision, self._read_at = -1, -SECOND
@@ -48,11 +48,11 @@ class GroupWatch:
             for name, own in groupby(items, lambda x: bytes(x.key).split(b"/")[3])
         ]
         if self.has_more:
-            found[-1] = GroupSnapshot(found[-1].name)  # only some of its keys were read
+            found[-1] = ConsumerGroupSnapshot(found[-1].name)  # only some of its keys were read
         self.groups = tuple(x for x in found if x.members != 0 or x.offsets)
 
 
-def _group(name: str, items: Iterable[Item]) -> GroupSnapshot:
+def _group(name: str, items: Iterable[Item]) -> ConsumerGroupSnapshot:
     generation, number, members, offsets = _Generation(), 0, [], []
     for item in items:
         with contextlib.suppress(ValueError, TypeError, IndexError, OverflowError, RecursionError):
@@ -70,4 +70,4 @@ def _group(name: str, items: Iterable[Item]) -> GroupSnapshot:
                         offsets.append(pair)
     is_kafka = KAFKA.encode() in members
     count = len(generation.members if is_kafka else members)
-    return GroupSnapshot(name, count, is_kafka, number, tuple(offsets))
+    return ConsumerGroupSnapshot(name, count, is_kafka, number, tuple(offsets))

@@ -100,7 +100,7 @@ class EndEpoch(Request, frozen=True):
 
 
 class Inspect(Request, frozen=True):
-    """Ask for a `Report`. The sequencer gives it in any phase."""
+    """Ask for a `PartitionReport`. The sequencer gives it in any phase."""
 
 
 class ListProducers(Request, frozen=True):
@@ -260,7 +260,7 @@ class Batches(Reply, frozen=True):
     payload: Any = None
 
 
-class Report(Reply, frozen=True):
+class PartitionReport(Reply, frozen=True, tag="Report"):
     """A partition, as its sequencer sees it."""
 
     now: PartitionSnapshot
@@ -284,7 +284,9 @@ ClientRequest = (
     | Read
     | Compact
 )
-_Replies = Done | Numbered | Failed | Place | Ends | ProducerList | Heads | Batches | Report
+_Replies = (
+    Done | Numbered | Failed | Place | Ends | ProducerList | Heads | Batches | PartitionReport
+)
 _WITH_PAYLOAD: Final = (Append, Store, Batches)
 _DECODER: Final = msgspec.msgpack.Decoder(tuple[int, ClientRequest | Store | Seal | _Replies])
 

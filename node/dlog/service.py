@@ -467,7 +467,7 @@ class Dlog:
             return m.Done(known.state.start)
         cause = self._raft.groups[self._group_of(request.partition)].core.cause
         began = {"electing": cause.at} | sequencer.began_ns
-        return m.Report(self._row(known), known.state.epochs, self.members, began)
+        return m.PartitionReport(self._row(known), known.state.epochs, self.members, began)
 
     # ---- status ---------------------------------------------------------------------------
 

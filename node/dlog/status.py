@@ -71,7 +71,7 @@ def _placement(row: PartitionSnapshot | NodeSet) -> Placement:
 
 
 @dataclass(frozen=True, slots=True)
-class GroupSnapshot:
+class ConsumerGroupSnapshot:
     """One consumer group."""
 
     name: str
@@ -115,7 +115,7 @@ class DlogSnapshot:
     """The nodes that may have the only copy of a record that is `missing`, or in a `blocked` partition."""
     node_sets: tuple[NodeSet, ...] = field(default=(), kw_only=True)
     """The distinct node sets of all partitions, whoever leads them. A change of the members depends on them."""
-    groups: tuple[GroupSnapshot, ...] = field(default=(), kw_only=True)
+    groups: tuple[ConsumerGroupSnapshot, ...] = field(default=(), kw_only=True)
     """The consumer groups, if it leads group 0 or knows no leader of it."""
     has_more_groups: bool = field(default=False, kw_only=True)
     repairing: int = field(default=0, kw_only=True)

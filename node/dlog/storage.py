@@ -28,9 +28,9 @@ from node.dlog.records import Batch, Head, Nodes, pack, unpack_head
 from node.dlog.refusals import Problem, RefusalError
 from node.limits import MIB
 from node.ports import LogStore
-from wal import AppendHandle, BatchRef, Kind, Log, Record, RecordHeader, Recovered
+from wal import AppendHandle, BatchRef, Kind, Log, RecordHeader, Recovered
 from wal.common.quantities import MS
-from wal.frame import hard_state_record, record_of
+from wal.frame import SharedRecord, hard_state_record, record_of
 from wal.segment import number_of_position
 
 QUEUED_BYTES_MAX: Final = 64 * MIB
@@ -149,7 +149,7 @@ class Storage:
         header = RecordHeader(Kind.BATCH, _BATCHES, 1, head.epoch, index, 0, head.size, head.crc)
         last = record_of(RecordHeader(Kind.BATCH, _BATCHES, 1, 0, index + 1), pack(head))
         context = partial(self._written, head, index, durable)
-        self.log.append_as_one([Record(header.pack(), batch.payload), last], context)
+        self.log.append_as_one([SharedRecord(header.pack(), batch.payload), last], context)
         return durable
 
     def _written(self, head: Head, index: int, durable: Later[None], handle: AppendHandle) -> None:

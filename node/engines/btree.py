@@ -14,13 +14,16 @@ from typing import Final
 
 import lmdb
 
+from node.engines.arguments import byte_changes
 from node.engines.protocol import Change, Engine, EngineError, EngineStats, Row
+from wal.arguments import as_bytes
 from wal.common.system.machine import written_by_this_thread
 
 MAP_BYTES: Final = 1 << 39
 """The largest state: 512 GiB. This takes addresses, and neither memory nor space on the disk."""
 _SHORT_MAX: Final = 511 - 32
 _LENGTH_BYTES: Final = 2
+_KEY_MAX: Final = 256**_LENGTH_BYTES - 1
 
 
 class LmdbEngine(Engine[bytes]):
@@ -46,6 +49,7 @@ class LmdbEngine(Engine[bytes]):
 
     def get(self, key: bytes) -> bytes | None:
         """See `Engine.get`."""
+        key = as_bytes("key", key)
         try:
             if len(key) <= _SHORT_MAX:
                 return self._reader.get(key)
@@ -56,6 +60,9 @@ class LmdbEngine(Engine[bytes]):
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """See `Engine.scan`."""
+        return self._between(as_bytes("start", start), as_bytes("end", end))
+
+    def _between(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         for item in self._items(self._reader, start[:_SHORT_MAX]):
             if item[0] >= end:
                 return
@@ -64,10 +71,13 @@ class LmdbEngine(Engine[bytes]):
 
     def batch(self, changes: Iterable[Change[bytes]], time_ms: int = 0) -> None:
         """See `Engine.batch`."""
+        changes = byte_changes(changes)
         before, size = written_by_this_thread(), 0  # LMDB does not count what it writes
         try:
             with self._writer() as writer:
                 for key, value in changes:
+                    if not key or (len(key) > _KEY_MAX and value is not None):
+                        raise ValueError(f"a key of lmdb has 1 to {_KEY_MAX} bytes, not {len(key)}")
                     size += len(key) + len(value or b"")
                     if value is None:
                         writer.delete(key if len(key) <= _SHORT_MAX else _shortened(key))

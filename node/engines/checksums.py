@@ -21,8 +21,10 @@ from pathlib import Path
 from struct import Struct
 from typing import Final
 
+from node.engines.arguments import byte_changes
 from node.engines.memory import MemoryEngine
 from node.engines.protocol import Change, Engine, EngineError, EngineStats, Row
+from wal.arguments import as_bytes
 from wal.checksum import crc32c
 from wal.common.system.sync import datasync
 
@@ -49,6 +51,7 @@ class ChecksummedEngine(Engine[bytes]):
 
     def get(self, key: bytes) -> bytes | None:
         """See `Engine.get`."""
+        key = as_bytes("key", key)
         crc = self._crcs.get(key)
         if crc is None:
             return None
@@ -59,21 +62,27 @@ class ChecksummedEngine(Engine[bytes]):
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """See `Engine.scan`."""
-        for known, row in zip_longest(self._crcs.scan(start, end), self._inner.scan(start, end)):
+        start, end = as_bytes("start", start), as_bytes("end", end)
+        return self._verified(self._crcs.scan(start, end), self._inner.scan(start, end))
+
+    def _verified(
+        self, crcs: Iterator[tuple[bytes, int]], rows: Iterator[tuple[bytes, bytes]]
+    ) -> Iterator[tuple[bytes, bytes]]:
+        for known, row in zip_longest(crcs, rows):
             if known is None or row is None or _crc_of(*row) != known[1]:
                 raise self._mismatch()
             yield row
 
     def batch(self, changes: Iterable[Change[bytes]], time_ms: int = 0) -> None:
         """See `Engine.batch`."""
-        batch = list(changes)
+        batch = byte_changes(changes)
         crcs = {key: None if value is None else _crc_of(key, value) for key, value in batch}
         replaced = map(self._crcs.get, crcs)
         after = self._sum + sum(filter(None, crcs.values())) - sum(filter(None, replaced))
         self._write_sums(*((_NO_SUM, _NO_SUM) if self._ended_in_write else (self._sum, after)))
         try:
             self._inner.batch(batch, time_ms)
-        except EngineError:
+        except (EngineError, ValueError):
             self._write_sums(self._sum, self._sum)
             raise
         self._crcs.batch(crcs.items())

@@ -35,6 +35,7 @@ from node.engines.overflow import OverflowEngine, has_space, is_disk_full
 from node.engines.protocol import FORMAT, Engine, EngineError
 from node.formats import FORMAT_FILE, has_known_format, mark_format
 from node.identity import write_atomically
+from wal.arguments import as_path
 from wal.common.system.machine import boot_id
 from wal.common.system.sync import sync
 
@@ -52,15 +53,18 @@ _CLOSED: Final = "closed\n"
 
 def engine_class(name: str) -> Callable[..., Engine[bytes]]:
     """Import one of `DISK_ENGINES`."""
+    if name not in DISK_ENGINES:
+        raise ValueError(f"no disk engine {name!r}; there are {', '.join(DISK_ENGINES)}")
     module, kind, _ = DISK_ENGINES[name]
     found: Callable[..., Engine[bytes]] = getattr(import_module(f"node.engines.{module}"), kind)
     return found
 
 
-def open_engine(name: str, directory: Path) -> Engine[bytes]:
+def open_engine(name: str, directory: Path | str) -> Engine[bytes]:
     """Open or create one of `DISK_ENGINES`. Raises `EngineError`, OSError."""
+    make, directory = engine_class(name), Path(as_path("directory", directory))
     directory.mkdir(parents=True, exist_ok=True)
-    engine = engine_class(name)(directory)
+    engine = make(directory)
     return engine if engine.has_checksums else ChecksummedEngine(engine, directory)
 
 

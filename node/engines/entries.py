@@ -31,7 +31,7 @@ _ALL_BITS: Final = 0xFFFF_FFFF
 _BUFFER_BYTES: Final = 1 << 18
 
 
-class Entry(msgspec.Struct, frozen=True, gc=False):
+class LedgerEntry(msgspec.Struct, frozen=True, gc=False):
     """One change. `data` is None in a tombstone."""
 
     id: int
@@ -53,7 +53,7 @@ def pack_prefix(size: int, *, is_last: bool = False) -> bytes:
     return PREFIX.pack(word, word ^ _ALL_BITS)
 
 
-def unpack_entry(stored: bytes) -> Entry | None:
+def unpack_entry(stored: bytes) -> LedgerEntry | None:
     """Decode a leaf and its hash; None if they do not match."""
     from node.engines.merkle import leaf_hash  # it loads OpenSSL, which most clients do not need
 
@@ -63,10 +63,12 @@ def unpack_entry(stored: bytes) -> Entry | None:
     number, timestamp, key_bytes, is_tombstone, link = FIELDS.unpack_from(leaf)
     data_at = FIELDS.size + key_bytes
     data = None if is_tombstone else leaf[data_at:]
-    return Entry(number, leaf[FIELDS.size : data_at], data, timestamp, hashed, link)
+    return LedgerEntry(number, leaf[FIELDS.size : data_at], data, timestamp, hashed, link)
 
 
-def read_entries(path: Path, offset: int = 0, first: int = 0) -> Iterator[tuple[Entry, int, int]]:
+def read_entries(
+    path: Path, offset: int = 0, first: int = 0
+) -> Iterator[tuple[LedgerEntry, int, int]]:
     """Yield the entries from number `first` on, which begins at `offset`. Stop at a torn tail.
 
     Each comes with its size (without the prefix), and 1 if it ends a batch. Raises `EngineError`, which

@@ -18,11 +18,12 @@ from typing import Final
 
 import msgspec
 
+from node.engines.arguments import byte_changes
 from node.engines.entries import (
     HASH_BYTES,
     NO_LINK,
     PREFIX,
-    Entry,
+    LedgerEntry,
     pack_leaf,
     pack_prefix,
     read_entries,
@@ -35,6 +36,7 @@ from node.engines.proofs import Proof, SignedHead
 from node.engines.protocol import FORMAT, Change, Engine, EngineError, EngineStats, Row
 from node.formats import FORMAT_FILE, has_known_format
 from node.identity import write_atomically
+from wal.arguments import as_bytes, as_unsigned
 from wal.common.system.sync import datasync, sync
 
 ENTRIES_FILE: Final = "entries"
@@ -98,7 +100,7 @@ class CheckedLedger:
     def _read_block(self, block: int) -> list[bytes]:
         return [entry.hash for entry in self._entries(block, BLOCK_LEAVES)]
 
-    def _entries(self, block: int, count: int) -> Iterator[Entry]:
+    def _entries(self, block: int, count: int) -> Iterator[LedgerEntry]:
         offset, found = self._block_offsets[block] if block else 0, 0
         for entry, _, _ in islice(read_entries(self._path, offset, block * BLOCK_LEAVES), count):
             found += 1
@@ -114,7 +116,7 @@ class LedgerEngine(CheckedLedger, Engine[bytes]):
         has_known_format(directory, FORMAT)  # a newer ledger is refused before anything is written
         (directory / ENTRIES_FILE).touch(0o600)
         self._secret = _secret_in(directory.with_suffix(".key"))
-        self._unwritten: dict[int, Entry] = {}
+        self._unwritten: dict[int, LedgerEntry] = {}
         """The entries of the backlog, by their place, in order."""
         super().__init__(directory)
         self._descriptor = os.open(self._path, os.O_RDWR | os.O_APPEND)
@@ -132,20 +134,22 @@ class LedgerEngine(CheckedLedger, Engine[bytes]):
 
     def get(self, key: bytes) -> bytes | None:
         """See `Engine.get`."""
+        key = as_bytes("key", key)
         place = self._places.get(key)
         return None if place is None else self._entry_at(place).data
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """See `Engine.scan`."""
-        for key, place in self._places.scan(start, end):
-            yield key, self._entry_at(place).data or b""
+        places = self._places.scan(as_bytes("start", start), as_bytes("end", end))
+        return ((key, self._entry_at(place).data or b"") for key, place in places)
 
     def batch(self, changes: Iterable[Change[bytes]], time_ms: int = 0) -> None:
         """See `Engine.batch`."""
+        as_unsigned("time_ms", time_ms)
         pieces: list[bytes] = []
         batch: list[_Noted] = []
         link, size = self._link, 0
-        for number, (key, value) in enumerate(changes, self.tree.size):
+        for number, (key, value) in enumerate(byte_changes(changes), self.tree.size):
             leaf = pack_leaf(number, key, value, time_ms, link)
             link, size = leaf_hash(leaf), len(leaf) + HASH_BYTES
             pieces += (pack_prefix(size), leaf, link)
@@ -163,6 +167,8 @@ class LedgerEngine(CheckedLedger, Engine[bytes]):
         self._note(batch)
 
     def _append(self, pieces: list[bytes]) -> None:
+        if self._descriptor < 0:
+            raise EngineError(f"{self._path}: the engine is closed")
         whole = b"".join(pieces)
         rest = memoryview(whole)
         try:
@@ -176,7 +182,7 @@ class LedgerEngine(CheckedLedger, Engine[bytes]):
                 self._unwritten.pop(place, None)
         self._written_end += len(whole)
 
-    def _entries(self, block: int, count: int) -> Iterator[Entry]:
+    def _entries(self, block: int, count: int) -> Iterator[LedgerEntry]:
         first, written = block * BLOCK_LEAVES, self.tree.size - len(self._unwritten)
         wanted = max(0, first - written), max(0, first + count - written)
         unwritten = list(islice(self._unwritten.values(), *wanted))
@@ -211,13 +217,18 @@ class LedgerEngine(CheckedLedger, Engine[bytes]):
 
     def close(self) -> None:
         """Close the file, and write the signed head if the file has all its entries."""
-        os.close(self._descriptor)
-        if self.is_behind:
+        if self._descriptor < 0:
             return
-        head = msgspec.json.encode(self.prove().head).decode()
+        try:
+            if self.is_behind:
+                return
+            head = msgspec.json.encode(self.prove().head).decode()
+        finally:
+            os.close(self._descriptor)
+            self._descriptor = -1  # its number may soon belong to another file
         write_atomically(self._path.with_name(HEAD_FILE), head)
 
-    def _entry_at(self, place: int) -> Entry:
+    def _entry_at(self, place: int) -> LedgerEntry:
         if place in self._unwritten:
             return self._unwritten[place]
         try:
@@ -230,7 +241,7 @@ class LedgerEngine(CheckedLedger, Engine[bytes]):
         return entry
 
 
-def _placed(pieces: list[bytes], offset: int) -> Iterator[tuple[int, Entry]]:
+def _placed(pieces: list[bytes], offset: int) -> Iterator[tuple[int, LedgerEntry]]:
     """Yield the place and entry of each prefix, leaf and hash in a batch that begins at `offset`."""
     for leaf, link in zip(pieces[1::3], pieces[2::3], strict=True):
         entry, size = unpack_entry(leaf + link), len(leaf) + HASH_BYTES

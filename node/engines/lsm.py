@@ -16,8 +16,10 @@ from typing import Final
 
 import rocksdict
 
+from node.engines.arguments import byte_changes
 from node.engines.protocol import Change, Engine, EngineError, EngineStats, Row
 from node.limits import MIB
+from wal.arguments import as_bytes
 
 MEMTABLE_BYTES: Final = 16 * MIB
 """A quarter of RocksDB's default, because up to 15 nodes share the machine."""
@@ -66,6 +68,7 @@ class RocksEngine(Engine[bytes]):
 
     def get(self, key: bytes) -> bytes | None:
         """See `Engine.get`."""
+        key = as_bytes("key", key)
         try:
             value: bytes | None = self._db.get(key)
         except Exception as error:
@@ -74,6 +77,7 @@ class RocksEngine(Engine[bytes]):
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """See `Engine.scan`."""
+        start, end = as_bytes("start", start), as_bytes("end", end)
         bounded = rocksdict.ReadOptions()
         bounded.set_iterate_upper_bound(end)  # or RocksDB would visit every tombstone behind it
         return self._items(start, bounded)
@@ -81,7 +85,7 @@ class RocksEngine(Engine[bytes]):
     def batch(self, changes: Iterable[Change[bytes]], time_ms: int = 0) -> None:
         """See `Engine.batch`."""
         batch, size = rocksdict.WriteBatch(raw_mode=True), 0
-        for key, value in changes:
+        for key, value in byte_changes(changes):
             size += len(key) + len(value or b"")
             if value is None:
                 batch.delete(key)

@@ -19,6 +19,7 @@ from operator import itemgetter
 from pathlib import Path
 from typing import Final, Generic, TypeVar
 
+from node.engines.arguments import byte_changes
 from node.engines.memory import MemoryEngine
 from node.engines.protocol import Change, Engine, EngineError, EngineStats, Row
 from node.limits import MIB
@@ -125,7 +126,7 @@ class OverflowEngine(Engine[bytes]):
 
     def batch(self, changes: Iterable[Change[bytes]], time_ms: int = 0) -> None:
         """See `Engine.batch`."""
-        batch, was_behind = list(changes), self.is_behind
+        batch, was_behind = byte_changes(changes), self.is_behind
         self._backlog.add(batch, sum(len(key) + len(value or b"") for key, value in batch))
         if self.is_behind:
             self._newest.batch((key, (value,)) for key, value in batch)

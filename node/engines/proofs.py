@@ -10,7 +10,7 @@ from typing import Annotated
 
 import msgspec
 
-from node.engines.entries import Entry, pack_leaf
+from node.engines.entries import LedgerEntry, pack_leaf
 
 
 class SignedHead(msgspec.Struct, frozen=True):
@@ -50,7 +50,7 @@ class Proof(msgspec.Struct, frozen=True):
     """A head, the entry of a key with its path, and the path from an earlier head."""
 
     head: SignedHead
-    entry: Entry | None
+    entry: LedgerEntry | None
     inclusion: list[bytes]
     consistency: list[bytes]
 

@@ -35,7 +35,11 @@ class EngineStats(msgspec.Struct, frozen=True):
 
 
 class Engine(ABC, Generic[V]):
-    """An ordered map. Keys are not empty. For one thread. Every method may raise `EngineError`."""
+    """An ordered map. Keys are not empty. For one thread. Every method may raise `EngineError`.
+
+    On a disk, any buffer counts as its bytes, and a wrong argument raises TypeError or ValueError before
+    anything changes.
+    """
 
     has_checksums: ClassVar[bool] = True
     """If not, `node.engines.checksums` adds them."""

@@ -128,7 +128,7 @@ def check_operations(operations: Sequence[Operation]) -> None:
     for operation in operations:
         if not isinstance(operation, Operation):
             raise TypeError(
-                f"{reprlib.repr(operation)} is not an operation; make one with put, delete, cas or batch of node.kv.commands"
+                f"{reprlib.repr(operation)} is not an operation; make one with put, delete, cas or batch of raftdeck"
             )
 
 

@@ -1,6 +1,9 @@
 """The recent changes of the map. Watches read them forwards, and reads of the past undo them (docs/contributing/adr/0020).
 
 The history is limited in bytes, so it always fits into memory. The engine has a copy for the next start.
+
+Every replica trims it alike, by the time in the log. A node that catches up passes through that time in an instant,
+so it also keeps compacted pages by its own clock. These *lingering* pages serve only watches, and are not stored.
 """
 
 from __future__ import annotations
@@ -12,8 +15,9 @@ from itertools import islice
 from operator import attrgetter
 from typing import Final
 
-from node.kv.model import Event
+from node.kv.model import KeyEvent
 from node.kv.records import Head, Page
+from wal.common.quantities import MS
 
 EVENT_BYTES: Final = 256
 """Approximate memory of an event, without its keys and values."""
@@ -26,7 +30,7 @@ _revision_of_page: Final = attrgetter("revision")
 _revision_of_event: Final = attrgetter("item.mod_revision")
 
 
-def event_bytes(event: Event) -> int:
+def event_bytes(event: KeyEvent) -> int:
     """Return the bytes that an event counts for."""
     item, previous = event.item, event.previous
     return (
@@ -46,6 +50,26 @@ class History:
         self.bytes_max = head.history_bytes_max
         self._pages = deque(pages)
         self.size = sum(page.size for page in self._pages)
+        self._lingering: deque[Page] = deque()
+        self._lingering_bytes = 0
+        self._noticed: tuple[int, int] | None = None
+        """The last compaction's time in the log (ms), and when this node applied it (ns)."""
+
+    @property
+    def watched_from(self) -> int:
+        """The first revision that a watch in progress can still get."""
+        return self._lingering[0].events[0].item.mod_revision if self._lingering else self.kept_from
+
+    def tick(self, now: int) -> None:
+        """Take the node's own time, in ns. Without it, no page lingers."""
+        if self._noticed is None or self._noticed[0] != self.compacted_ms:
+            self._noticed = self.compacted_ms, now
+        elif self._lingering and abs(now - self._noticed[1]) >= GRACE_MS * MS:
+            self._shed(self._lingering_bytes - DROPPED_BYTES_MAX)
+
+    def _shed(self, bytes_max: int) -> None:
+        while self._lingering and self._lingering_bytes > bytes_max:
+            self._lingering_bytes -= self._lingering.popleft().size
 
     def add(self, page: Page) -> None:
         """Append a page."""
@@ -57,6 +81,10 @@ class History:
 
     def lose(self, revision: int) -> None:
         """Note that events up to a revision are gone."""
+        self._shed(0)
+        self._begin_after(revision)
+
+    def _begin_after(self, revision: int) -> None:
         self.kept_from = max(self.kept_from, revision + 1)
         self.oldest = max(self.oldest, self.kept_from)
 
@@ -71,14 +99,22 @@ class History:
             page = pages.popleft()
             self.size -= page.size
             removed.append(page.revision)
-            self.lose(removed[-1])
+            if self._noticed and self.kept_from <= page.revision < needed:
+                self._lingering.append(page)
+                self._lingering_bytes += page.size
+                self._begin_after(page.revision)
+            else:
+                self.lose(page.revision)
+        self._shed(self.bytes_max - self.size)
         assert pages or not self.size, "`size` is the sum over all pages"
         assert self.kept_from <= self.oldest, "what may be watched is kept"
         return removed
 
-    def since(self, revision: int, skip: int = 0) -> Iterator[Event]:
+    def since(self, revision: int, skip: int = 0) -> Iterator[KeyEvent]:
         """Yield the events from a revision on, without its first `skip` ones."""
         pages = self._pages
+        if self._lingering and revision < self.kept_from:
+            pages = self._lingering + pages
         if not pages or revision > pages[-1].revision:
             return
         count = len(pages) - bisect_left(pages, revision, key=_revision_of_page)

@@ -42,7 +42,15 @@ from node.kv.commands import (
     unpack_prefix,
     unpack_stamp,
 )
-from node.kv.model import TO_THE_END, ReadEvents, ReadPage, Result, pack, unpack_read, unpack_write
+from node.kv.model import (
+    TO_THE_END,
+    ReadEvents,
+    ReadPage,
+    StoreResult,
+    pack,
+    unpack_read,
+    unpack_write,
+)
 from node.kv.outcomes import Outcome, Outcomes
 from node.kv.reads import Watchers, answer_read, read_page
 from node.kv.records import ACCESS, HEAD, ITEMS, LEASES, SESSIONS, Encoded, numbered, whole_table
@@ -342,7 +350,9 @@ class KeyValueMachine:
         room = max(RESULT_BYTES_MIN, min(RESULT_BYTES_MAX, self._result_room))
         result = yield from apply_write(self.state, request, new_lease, room, scope)
         self._result_room -= len(result)
-        return Outcome(_OK, self.revision, b"" if result == pack(Result(self.revision)) else result)
+        return Outcome(
+            _OK, self.revision, b"" if result == pack(StoreResult(self.revision)) else result
+        )
 
     def _apply_conditional(self, command: Command) -> tuple[int, bytes]:
         """Apply a delete or a CAS. Return the outcome code and its detail."""

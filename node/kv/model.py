@@ -93,7 +93,7 @@ class Item(Value, KeyValue, frozen=True, tag=1):
     lease: int = 0
 
 
-class Event(Value, frozen=True):
+class KeyEvent(Value, frozen=True):
     """A change of one key."""
 
     item: Item
@@ -285,7 +285,7 @@ class ReadUserPage(ReadPage, frozen=True, tag=6):
 Read = ReadPage | ReadUserPage | ReadEvents | ReadSummary | ReadProof | ReadAccess
 
 
-class Result(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
+class StoreResult(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     """The answer to any request. Only the fields that belong to the request are set."""
 
     revision: int
@@ -296,12 +296,12 @@ class Result(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     """How many keys the range has, or how many were deleted."""
     more: bool = False
     succeeded: bool = False
-    results: Sequence[Result] = ()
+    results: Sequence[StoreResult] = ()
     """One for each step of a transaction."""
     lease: int = 0
     ttl_s: int = 0
     left_s: int = 0
-    events: Sequence[Event] = ()
+    events: Sequence[KeyEvent] = ()
     next_key: bytes = b""
     """Where the next `ReadPage` begins; empty after the last one."""
     next_event: tuple[int, int] = (0, 0)
@@ -314,7 +314,7 @@ class Result(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     refused: Why | None = None
     access: Access | None = None
 
-    def accepted(self) -> Result:
+    def accepted(self) -> StoreResult:
         """Return this result. Raises `RefusedError` if it is a refusal."""
         if self.refused is not None:
             raise RefusedError(self.refused, self.oldest)
@@ -324,7 +324,7 @@ class Result(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
 pack: Final = msgspec.msgpack.encode
 _WRITES: Final[msgspec.msgpack.Decoder[Write]] = msgspec.msgpack.Decoder(Write)
 _READS: Final[msgspec.msgpack.Decoder[Read]] = msgspec.msgpack.Decoder(Read)
-unpack_result: Final = msgspec.msgpack.Decoder(Result).decode
+unpack_result: Final = msgspec.msgpack.Decoder(StoreResult).decode
 
 
 def unpack_write(packed: bytes) -> Write:
@@ -359,9 +359,13 @@ def waiting_query(packed: bytes) -> ReadEvents | None:
     return query if isinstance(query, ReadEvents) and query.wait_ms else None
 
 
-def result_of(outcome: Outcome) -> Result:
+def result_of(outcome: Outcome) -> StoreResult:
     """Return the result of a write. Without a detail, it has only a revision. Raises `RefusedError`."""
-    return unpack_result(outcome.detail).accepted() if outcome.detail else Result(outcome.revision)
+    return (
+        unpack_result(outcome.detail).accepted()
+        if outcome.detail
+        else StoreResult(outcome.revision)
+    )
 
 
 def upper_bound(key: bytes, end: bytes) -> bytes:

@@ -18,8 +18,11 @@ class Outcome(msgspec.Struct, frozen=True, gc=False):
     """The state machine's answer to one entry (codes: docs/reference/formats.md)."""
 
     code: int
+    """A value of `OutcomeCode`. Only OK means that something has changed."""
     revision: int
+    """The revision of the key's group after the write."""
     detail: bytes = b""
+    """With CONFLICT: the current value, or its beginning if it is long."""
 
 
 class OkRun(msgspec.Struct, frozen=True):

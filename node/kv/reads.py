@@ -7,8 +7,8 @@ from typing import Final
 from node.engines.ledger import LedgerEngine
 from node.kv.history import event_bytes
 from node.kv.model import (
-    Event,
     Item,
+    KeyEvent,
     Read,
     ReadAccess,
     ReadEvents,
@@ -17,7 +17,7 @@ from node.kv.model import (
     ReadSummary,
     ReadUserPage,
     RefusedError,
-    Result,
+    StoreResult,
     Why,
     upper_bound,
     without_value,
@@ -54,7 +54,7 @@ class Watchers:
         return sum((self._earlier | self._recent).values())
 
 
-def answer_read(state: State, query: Read) -> Result:
+def answer_read(state: State, query: Read) -> StoreResult:
     """Answer a query, or refuse it."""
     try:
         match query:
@@ -66,13 +66,15 @@ def answer_read(state: State, query: Read) -> Result:
                 return _proof(state, query)
             case ReadAccess(known):
                 is_newer = state.access.version > known
-                return Result(state.revision, access=state.access if is_newer else None)
+                return StoreResult(state.revision, access=state.access if is_newer else None)
             case ReadSummary():
                 leases = sorted(state.leases) if query.leases else []
                 oldest = state.history.oldest
-                return Result(state.revision, oldest=oldest, leases=leases, alarms=state.alarms)
+                return StoreResult(
+                    state.revision, oldest=oldest, leases=leases, alarms=state.alarms
+                )
     except RefusedError as error:
-        return Result(state.revision, refused=error.why, oldest=error.oldest)
+        return StoreResult(state.revision, refused=error.why, oldest=error.oldest)
 
 
 def read_page(rows: Rows, rows_max: int) -> tuple[list[Item], bytes]:
@@ -92,7 +94,7 @@ def read_page(rows: Rows, rows_max: int) -> tuple[list[Item], bytes]:
     return items, b""
 
 
-def _page(state: State, query: ReadPage) -> Result:
+def _page(state: State, query: ReadPage) -> StoreResult:
     state.require(query.revision, state.history.oldest if query.is_first else 0)
     rows = state.rows(query.key, query.end, query.revision)
     if isinstance(query, ReadUserPage):
@@ -101,31 +103,31 @@ def _page(state: State, query: ReadPage) -> Result:
     items = found[: max(0, query.wanted)]
     if query.keys_only:
         items = list(map(without_value, items))
-    return Result(state.revision, items, len(found), next_key=next_key)
+    return StoreResult(state.revision, items, len(found), next_key=next_key)
 
 
-def _events(state: State, query: ReadEvents) -> Result:
-    if query.revision < state.history.kept_from:
+def _events(state: State, query: ReadEvents) -> StoreResult:
+    if query.revision < state.history.watched_from:
         raise RefusedError(Why.COMPACTED, state.history.oldest)
     revision, skip, size = query.revision, query.skip, 0
     if revision > state.revision:
-        return Result(state.revision, next_event=(revision, skip))
-    events: list[Event] = []
+        return StoreResult(state.revision, next_event=(revision, skip))
+    events: list[KeyEvent] = []
     bound = upper_bound(query.key, query.end)
     for count, event in enumerate(state.history.since(revision, skip)):
         if event.item.mod_revision != revision:
             revision, skip = event.item.mod_revision, 0
         if count == LOOKED_AT_MAX or size > RANGE_REPLY_BYTES_MAX:
-            return Result(state.revision, events=events, next_event=(revision, skip))
+            return StoreResult(state.revision, events=events, next_event=(revision, skip))
         skip += 1
         if query.key <= event.item.key < bound:
             events.append(event)
             size += event_bytes(event)
-    return Result(state.revision, events=events, next_event=(state.revision + 1, 0))
+    return StoreResult(state.revision, events=events, next_event=(state.revision + 1, 0))
 
 
-def _proof(state: State, query: ReadProof) -> Result:
+def _proof(state: State, query: ReadProof) -> StoreResult:
     ledger = state.engine.inner if isinstance(state.engine, Encoded) else None
     if not isinstance(ledger, LedgerEngine):
         raise RefusedError(Why.NO_LEDGER)
-    return Result(state.revision, proof=ledger.prove(ITEMS + query.key, query.earlier))
+    return StoreResult(state.revision, proof=ledger.prove(ITEMS + query.key, query.earlier))

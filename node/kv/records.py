@@ -21,7 +21,7 @@ from typing import Any, Final
 import msgspec
 
 from node.engines.protocol import Change, Engine, EngineError, EngineStats, Row, V
-from node.kv.model import Access, Alarm, Event, Item, Value, pack
+from node.kv.model import Access, Alarm, Item, KeyEvent, Value, pack
 
 ITEMS: Final = b"k"
 PAGES: Final = b"h"
@@ -35,7 +35,7 @@ HEAD: Final = b"z"
 class Page(Value, frozen=True, tag=2):
     """The events of one batch, in order, and the bytes that they count for."""
 
-    events: list[Event]
+    events: list[KeyEvent]
     size: int
 
     @property

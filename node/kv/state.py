@@ -21,7 +21,7 @@ import msgspec
 from node.engines.memory import MemoryEngine
 from node.engines.protocol import Engine
 from node.kv.history import EVENT_BYTES, History
-from node.kv.model import TO_THE_END, Access, Event, Item, RefusedError, Why, upper_bound
+from node.kv.model import TO_THE_END, Access, Item, KeyEvent, RefusedError, Why, upper_bound
 from node.kv.records import (
     ACCESS,
     ATTACHED,
@@ -93,7 +93,7 @@ class State:
         """Whether a batch has begun and is not completely in the engine."""
         self.work = 0
         """Since the last pause: see STEP_WORK."""
-        self._events: list[Event] = []
+        self._events: list[KeyEvent] = []
         self._event_bytes = 0
         """If this is above the limit of the history, the events are not kept: they might fill the memory."""
         self._deadlines: list[tuple[int, int]] = []
@@ -240,7 +240,7 @@ class State:
                 pending[numbered(ATTACHED, lease) + key] = _ATTACHED
             pending[name] = item
             if old_bytes < room:
-                note(Event(item, old))
+                note(KeyEvent(item, old))
         key_bytes, new_bytes = sum(map(len, keys)), sum(map(len, values))
         self.revision = revisions[-1]
         self.item_bytes += new_bytes - old_bytes
@@ -260,7 +260,7 @@ class State:
         self.item_bytes -= len(key) + len(old.value)
         self._event_bytes += EVENT_BYTES + 2 * len(key) + len(old.value)
         if self._event_bytes <= self.history.bytes_max:
-            self._events.append(Event(Item(key, b"", 0, revision, 0), old))
+            self._events.append(KeyEvent(Item(key, b"", 0, revision, 0), old))
 
     def find_removal(self, rows: Rows) -> Steps[Removal]:
         """Note the keys in some rows for `remove_all`. This changes nothing, and keeps no value."""

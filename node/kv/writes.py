@@ -20,10 +20,10 @@ from node.kv.model import (
     KeepAlive,
     Put,
     RefusedError,
-    Result,
     Revoke,
     Select,
     Step,
+    StoreResult,
     TimeToLive,
     Txn,
     Why,
@@ -60,7 +60,7 @@ _MISSING: Final = Item(b"", b"", 0, 0, 0)
 def apply_write(
     state: State, request: Write, new_lease: int, bytes_max: int, scope: Scope = Scope.PLAIN
 ) -> Steps[bytes]:
-    """Apply a request. Return its encoded `Result`, which may have `bytes_max` bytes.
+    """Apply a request. Return its encoded `StoreResult`, which may have `bytes_max` bytes.
 
     `new_lease` is the id for a `Grant` that names none.
     """
@@ -74,13 +74,13 @@ def apply_write(
             packed = pack((yield from _time_to_live(state, request, bytes_max)))
         elif isinstance(request, Revoke):
             yield from state.revoke(state.lease(request.lease).id)
-            return pack(Result(state.revision))
+            return pack(StoreResult(state.revision))
         else:
             return pack(_administer(state, request, new_lease))
         if len(packed) > bytes_max:
             raise RefusedError(Why.RESULT_TOO_LARGE)
     except RefusedError as error:
-        return pack(Result(state.revision, refused=error.why, oldest=error.oldest))
+        return pack(StoreResult(state.revision, refused=error.why, oldest=error.oldest))
     yield from transaction.commit()
     return packed
 
@@ -93,7 +93,7 @@ def _allowance(request: Write) -> int:
 
 def _administer(
     state: State, request: Compact | Grant | KeepAlive | Alarm | Access, new_lease: int
-) -> Result:
+) -> StoreResult:
     match request:
         case Grant():
             return _grant(state, request, new_lease)
@@ -109,17 +109,17 @@ def _administer(
             history.oldest, history.compacted_ms = revision, state.time_ms
         case Access(version) if version == state.access.version + 1:
             state.access = state.pending[ACCESS] = request
-            return Result(state.revision, succeeded=True)
+            return StoreResult(state.revision, succeeded=True)
         case Alarm():
             alarm = replace(request, raised=True)
             others = [one for one in state.alarms if one != alarm]
             is_named = request.raised or alarm in state.alarms
             state.alarms = [*others, alarm][-ALARMS_MAX:] if request.raised else others
-            return Result(state.revision, alarms=[alarm] if is_named else ())
-    return Result(state.revision)
+            return StoreResult(state.revision, alarms=[alarm] if is_named else ())
+    return StoreResult(state.revision)
 
 
-def _grant(state: State, request: Grant, new_lease: int) -> Result:
+def _grant(state: State, request: Grant, new_lease: int) -> StoreResult:
     if request.ttl_s > TTL_S_MAX:
         raise RefusedError(Why.TTL_TOO_LARGE)
     if request.lease in state.leases:
@@ -133,7 +133,7 @@ def _grant(state: State, request: Grant, new_lease: int) -> Result:
     return _describe(state, number, [])
 
 
-def _time_to_live(state: State, request: TimeToLive, bytes_max: int) -> Steps[Result]:
+def _time_to_live(state: State, request: TimeToLive, bytes_max: int) -> Steps[StoreResult]:
     lease = state.lease(request.lease)
     keys = (yield from state.keys_of(lease.id)) if request.keys else []
     if sum(map(len, keys)) > bytes_max:
@@ -149,10 +149,10 @@ def _time_to_live(state: State, request: TimeToLive, bytes_max: int) -> Steps[Re
     return _describe(state, lease.id, items)
 
 
-def _describe(state: State, number: int, items: list[Item]) -> Result:
+def _describe(state: State, number: int, items: list[Item]) -> StoreResult:
     lease = state.lease(number)
     left_s = (lease.deadline_ms - state.time_ms) // 1000
-    return Result(state.revision, items, lease=lease.id, ttl_s=lease.ttl_s, left_s=left_s)
+    return StoreResult(state.revision, items, lease=lease.id, ttl_s=lease.ttl_s, left_s=left_s)
 
 
 class _Transaction:
@@ -175,7 +175,7 @@ class _Transaction:
         """The first `_merged` writes by name. Only a later step that reads needs them."""
         self._merged = 0
 
-    def run(self, step: Step) -> Steps[Result]:
+    def run(self, step: Step) -> Steps[StoreResult]:
         """Run one step. Raises `RefusedError`."""
         self._charge(_STEP_WORK)
         if self._state.must_pause(1):
@@ -193,7 +193,7 @@ class _Transaction:
                     succeeded = succeeded and (yield from self._holds(compare))
                 for inner in then if succeeded else otherwise:
                     results.append((yield from self.run(inner)))
-                return Result(self._revision, succeeded=succeeded, results=results)
+                return StoreResult(self._revision, succeeded=succeeded, results=results)
 
     def commit(self) -> Steps[None]:
         """Make all changes, at one revision."""
@@ -209,7 +209,7 @@ class _Transaction:
     def _revision(self) -> int:
         return self._state.revision + bool(self._writes)
 
-    def _put(self, step: Put) -> Result:
+    def _put(self, step: Put) -> StoreResult:
         old, revision = self._state.get(step.key), self._state.revision + 1
         is_covered = self._deleted_from and step.key >= self._deleted_from
         if is_covered and not (self._spares_reserved and is_reserved(step.key)):
@@ -230,9 +230,9 @@ class _Transaction:
             base.lease if step.keep_lease else step.lease,
         )
         self._writes.append(item)
-        return Result(revision, [old] if old and step.previous else ())
+        return StoreResult(revision, [old] if old and step.previous else ())
 
-    def _delete(self, step: Delete) -> Steps[Result]:
+    def _delete(self, step: Delete) -> Steps[StoreResult]:
         """A delete may remove any number of keys. Without `previous`, it keeps none of their values."""
         items = (yield from self._read(self._deletable(step))) if step.previous else ()
         removal = yield from self._state.find_removal(self._deletable(step))
@@ -240,7 +240,7 @@ class _Transaction:
             self._writes.append(removal)
         if step.end == TO_THE_END:
             self._deleted_from = min(step.key, self._deleted_from or step.key)
-        return Result(self._revision, items, len(removal.names))
+        return StoreResult(self._revision, items, len(removal.names))
 
     def _deletable(self, step: Delete) -> Rows:
         rows = self._rows(step.key, step.end)
@@ -251,13 +251,13 @@ class _Transaction:
     def _visible(self, rows: Rows, step: Select | Delete | Compare) -> Rows:
         return without_reserved(rows, step.key, step.end) if self._hides_reserved else rows
 
-    def _select(self, step: Select) -> Steps[Result]:
+    def _select(self, step: Select) -> Steps[StoreResult]:
         rows = self._rows(step.key, step.end, step.revision)
         found = yield from self._read(self._visible(rows, step))
         if step.sort_by == "value":  # views have no order
             found = [replace(item, value=bytes(item.value)) for item in found]
         items, more = arranged(step, found)
-        return Result(self._revision, items, len(found), more)
+        return StoreResult(self._revision, items, len(found), more)
 
     def _rows(self, key: bytes, end: bytes, revision: int = 0) -> Rows:
         state = self._state

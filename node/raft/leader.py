@@ -1,426 +1,191 @@
-"""The leader's side of replication: decides what each follower gets, and when.
+"""The rules for leaders (Raft figure 2, "Leaders").
 
-`Leadership.replicate` sends new entries, and also old ones to a follower that lacks them.
-`Progress` (see `progress`) knows how far each follower is. A `Leadership` exists for one term only,
-so its state cannot leak into another term. The leader counts its own disk like that of any follower
-(thesis §10.2.1).
+* Upon election, append an empty entry, which commits those of earlier terms (§8): `become_leader`.
+* Append the clients' commands to the log (§5.3): `propose`.
+* Send each follower what it lacks, and go back after a refusal (§5.3): `leadership.Leadership`.
+* Commit an entry of this term that a majority has stored (§5.3, §5.4.2): `advance_commit`.
+* Send heartbeats (§5.2), and step down if no majority answers (thesis §6.2): `tick`.
+* Answer a read after a majority has confirmed that we still lead (thesis §6.4): `start_read_round`.
+* Change the voters through a joint membership (§6): `change_voters`.
 """
 
 from __future__ import annotations
 
-from collections import deque
-from collections.abc import Iterable
-from operator import attrgetter
-
+from node.raft import handover
+from node.raft.all_roles import (
+    change_role,
+    commit_up_to,
+    heard_peers,
+    heard_voters,
+    is_idle,
+    lose_leader,
+    remark,
+    take_membership,
+)
 from node.raft.cause import Reason
-from node.raft.election import Deadline
-from node.raft.log_view import LogView
-from node.raft.messages import (
-    Append,
-    AppendReply,
-    Heartbeat,
-    HeartbeatReply,
-    ReadIndex,
-    ReadIndexReply,
-    SnapshotOffer,
-    TimeoutNow,
-)
-from node.raft.progress import Progress, ProgressState, releasable
-from node.raft.quiescence import QuiescenceOffer
-from node.raft.quorum import is_quorum, quorum_reached
-from node.raft.reads import PendingReads
-from node.raft.ready import Outbox, ReadGrant
-from node.raft.transfer import Transfer, may_take_over
-from node.raft.types import (
-    NO_NODE,
-    Batch,
-    BatchMeta,
-    CoreConfig,
-    GroupId,
-    Index,
-    Membership,
-    NodeId,
-    Term,
-)
-
-_PHASES = 16
-"""Nodes send heartbeats at different times, so that they do not all wake up at once."""
-_FETCH_FACTOR = 4
-"""While a follower fetches a snapshot, four times as much log is kept: 1 GiB. Fetching 1 GiB takes about 10 s,
-and the log may grow by 50 MiB/s meanwhile. With less, the follower might need a snapshot again.
-"""
-_PROMOTED_LAG_BYTES = 64 << 10
-"""A learner that lacks no more of the committed log may vote. That takes less than a second at 100 kB/s."""
-_size_of = attrgetter("size")
+from node.raft.leadership import Leadership
+from node.raft.membership import first_step, next_step
+from node.raft.messages import AppendReply, HeartbeatReply, Message, ReadIndex
+from node.raft.roles import Event
+from node.raft.state import State
+from node.raft.transfer import successor
+from node.raft.types import NO_NODE, Batch, Index, Membership, NodeId
 
 
-class Leadership:
-    """The leadership of one term. All times are in ns of one clock.
+def step(state: State, leadership: Leadership, message: Message, now: int) -> None:
+    """Handle a message of our term as the leader."""
+    match message:
+        case AppendReply():
+            if leadership.take_append_reply(message):
+                advance_commit(state, leadership)
+        case HeartbeatReply():
+            leadership.take_heartbeat_reply(message, state.commit, now)
+        case ReadIndex():
+            leadership.take_read_index(message, state.commit)
 
-    It has no commit index of its own. `Core` passes it in.
+
+def become_leader(state: State, now: int) -> None:
+    """Begin to lead the term whose election we have won."""
+    assert state.hard_state_is_durable(), "the own vote is durable first"
+    assert state.vote == state.config.node, "a leader has voted for itself"
+    assert state.log.last_term < state.term, "a term has one leader, and that one leads it once"
+    change_role(state, Event.VOTE_WON, now, state.config.node)
+    remark(state, "elected", term=state.term)
+    state.leadership = Leadership(
+        state.config,
+        state.term,
+        state.log,
+        state.outbox,
+        membership=state.membership,
+        commit=state.commit,
+        now=now,
+    )
+    state.leadership.quorum_check.arm(now + state.timeouts.high)
+    _propose_own(state, None)
+
+
+def step_down(state: State, reason: Reason, now: int, after_ns: int) -> None:
+    """Give the leadership up without a successor."""
+    lose_leader(state, reason, now, after_ns)
+    change_role(state, Event.STEP_DOWN, now)
+
+
+# ---- entries (§5.3, §5.4.2) ------------------------------------------------------------------
+
+
+def propose(state: State, batch: Batch) -> None:
+    """Append a batch to our log. The next `Ready` stores and sends it."""
+    assert state.leadership is not None, "only a leader appends"
+    assert batch.meta.term == state.term, "a leader appends only entries of its own term"
+    assert not state.quiescent, "the caller wakes the group first"
+    assert not state.hands_over, "the caller waits until the transfer has ended"
+    state.leadership.propose(batch)
+    if batch.membership is not None:
+        take_membership(state, batch)
+        state.leadership.set_membership(batch.membership, batch.meta.base_index)
+
+
+def _propose_own(state: State, membership: Membership | None) -> None:
+    """Append a membership, or (None) the empty batch of a new leader."""
+    propose(state, state.build(state.term, Index(state.log.last_index + 1), membership))
+
+
+def advance_commit(state: State, leadership: Leadership) -> None:
+    """Commit what a quorum has stored, if it is of this term (Raft §5.4.2)."""
+    if not leadership.uncommitted_bytes:
+        return
+    index = leadership.quorum_match(state.durable_index)
+    if index > state.commit and state.log.term_at(index) == state.term:
+        commit_up_to(state, index)
+        if state.config.announces_commit and index == state.log.last_index:
+            leadership.announce(index)
+
+
+# ---- heartbeats (§5.2, thesis §6.2) ----------------------------------------------------------
+
+
+def tick(state: State, leadership: Leadership, now: int) -> None:
+    """Check the quorum and send heartbeats, each when it is due."""
+    if now >= leadership.quorum_check.at:
+        if not leadership.may_go_on():
+            reason = Reason.NO_PROGRESS if leadership.hears_quorum else Reason.NO_QUORUM
+            step_down(state, reason, now, state.timeouts.high)
+            if leadership.hears_quorum:  # it would elect us again, so the others campaign first
+                state.reset_election_timer(now + state.timeouts.high)
+            return
+        leadership.quorum_check.arm(now + state.timeouts.high)
+    if now >= leadership.heartbeat_at:
+        on_heartbeat_timeout(state, leadership, now)
+
+
+def on_heartbeat_timeout(state: State, leadership: Leadership, now: int) -> None:
+    """Go on with transfers and changes of voters. Then send heartbeats, or become quiescent."""
+    failed = leadership.end_late_transfer(now)
+    if handover.gives_up_for_disk(state, leadership, failed, now):
+        step_down(state, Reason.DISK, now, state.timeouts.high)
+        return
+    heir = leadership.take_heir_with_space(now, state.timeouts.high, full=state.disk_full)
+    if heir != NO_NODE:
+        handover.begin(state, heir, Reason.DISK_FULL, now)
+    _step_membership(state, leadership, now)
+    idle = is_idle(state) and not (leadership.reads or state.hands_over or state.disk_full)
+    if (
+        idle
+        and leadership.all_quiescent(heard_peers(state, now))
+        and not handover.prefers(state, now)
+    ):
+        state.quiescent = True
+    else:
+        quiesce = leadership.offer.renew(leadership.reads, idle=idle)
+        _send_heartbeats(state, leadership, now, quiesce=quiesce)
+
+
+def _send_heartbeats(
+    state: State, leadership: Leadership, now: int, *, quiesce: bool = False
+) -> None:
+    limit = leadership.releasable(min(state.commit, state.durable_index))
+    state.release_limit = max(state.release_limit, limit)
+    leadership.send_heartbeats(state.commit, state.release_limit, now, quiesce=quiesce)
+
+
+# ---- reads (thesis §6.4) ---------------------------------------------------------------------
+
+
+def start_read_round(state: State, leadership: Leadership, now: int) -> None:
+    """Send heartbeats for the reads of this turn, once an entry of this term is committed."""
+    if not leadership.reads or state.log.term_at(state.commit) != state.term:
+        return
+    leadership.grant_reads(leadership.reads.take_proven(now, state.commit))
+    if leadership.reads.register(state.commit, now):
+        leadership.offer.withdraw()
+        _send_heartbeats(state, leadership, now)
+        leadership.confirm_reads()
+
+
+# ---- changes of the voters (§6) --------------------------------------------------------------
+
+
+def change_voters(state: State, voters: tuple[NodeId, ...]) -> None:
+    """Append the first step towards `voters`, unless a change or a transfer is under way."""
+    assert voters
+    if state.hands_over or not state.is_settled:
+        return
+    first = first_step(state.membership, voters)
+    if first is not None:
+        _propose_own(state, first)
+
+
+def _step_membership(state: State, leadership: Leadership, now: int) -> None:
+    """Take the next step of a change of the voters.
+
+    A leader that is removed leads until its removal is committed. Then it hands over. Only now may the
+    others elect a new one without it.
     """
-
-    def __init__(
-        self,
-        config: CoreConfig,
-        term: Term,
-        log: LogView,
-        outbox: Outbox,
-        *,
-        membership: Membership,
-        commit: Index,
-        now: int,
-    ) -> None:
-        """Become the leader of `term` at `now`. Nothing is known about the followers yet."""
-        self._config = config
-        self._term = term
-        self._log = log
-        self._outbox = outbox
-        self.since = now
-        self._membership = membership
-        self.progress: dict[NodeId, Progress] = {}
-        """Every other member, also learners."""
-        self.reads = PendingReads(life=config.life)
-        self.set_membership(membership, Index(log.last_index + 1))
-        self.uncommitted_bytes = log.bytes_after(commit)
-        self.window_entries = 0
-        """The most entries in flight to a follower whose log syncs only a few at a time; 0: no limit."""
-        self.offer = QuiescenceOffer()
-        self.transfer: Transfer | None = None
-        """The running transfer of this leadership to another node."""
-        self.offered = False
-        """Whether `TimeoutNow` was ever sent. It may arrive late, and then the voters heed no lease."""
-        self.heartbeat_at = self._next_beat(now)
-        self.quorum_check = Deadline()
-        self.hears_quorum = True
-        """Whether a quorum answered before the latest failed check, so that only Appends were missing."""
-        self._level_at = now
-        """When our disk was last seen to be no slower than a quorum of the others."""
-        self._last_heir = NO_NODE
-        self._only_full_at: int | None = None
-        """Since when our disk is full while a quorum of the others has space."""
-        self._unsynced: deque[tuple[Index, int]] = deque()
-        """For each pending write of our own disk: the last index, and when it was requested."""
-
-    def set_membership(self, membership: Membership, next_index: Index) -> None:
-        """Send to the members of `membership` from now on; to new ones first what is at `next_index`."""
-        known = self.progress
-        self.progress = {
-            peer: known.get(peer) or Progress(next_index)
-            for peer in membership.members
-            if peer != self._config.node
-        }
-        self._membership = membership
-        self._recent_end = self._log.last_index
-        """Where the log ended at the latest quorum check or change of the members."""
-        self.reads.end_lease()  # new voters have promised nothing
-
-    def caught_up(self) -> list[NodeId]:
-        """Return the live peers that have been sent the whole log; at most a window is under way."""
-        last = self._log.last_index
-        return [
-            peer
-            for peer, progress in self.progress.items()
-            if progress.state is ProgressState.REPLICATE
-            and progress.next > last
-            and progress.match >= self._log.start.index
-        ]
-
-    def promotable(self) -> list[NodeId]:
-        """Return the peers that would not delay commits as voters (thesis §4.2.1).
-
-        On a narrow link, the window of a peer that is `caught_up` may be under way for minutes.
-        """
-        allowed = self.uncommitted_bytes + _PROMOTED_LAG_BYTES
-        peers = ((peer, self.progress[peer]) for peer in self.caught_up())
-        return [
-            peer
-            for peer, its in peers
-            if its.received >= self._recent_end or its.inflight_bytes <= allowed
-        ]
-
-    def propose(self, batch: Batch) -> None:
-        """Append a batch to the log; `ready` sends it."""
-        self.offer.withdraw()
-        self._log.append(batch.meta)
-        self._outbox.append.append(batch)
-        self.uncommitted_bytes += batch.meta.size
-
-    # ---- which nodes are alive, and which disks work --------------------------------------
-
-    def has_quorum(self) -> bool:
-        """Tell whether a majority was alive since the last check (thesis §6.2).
-
-        A follower is alive if it answers and if entries reach it (`Progress.is_alive`).
-        """
-        alive = {peer for peer, progress in self.progress.items() if progress.is_alive()}
-        return is_quorum(self._membership, alive | {self._config.node})
-
-    def may_go_on(self) -> bool:
-        """Do the quorum check. If it fails, the leader must step down."""
-        heard = {peer for peer, its in self.progress.items() if its.active}
-        self._recent_end = self._log.last_index
-        if self.has_quorum():
-            return True
-        self.hears_quorum = is_quorum(self._membership, {*heard, self._config.node})
-        return False
-
-    def appends_are_crossing(self, peer: NodeId, now: int) -> None:
-        """Note, before a peer's heartbeat reply, that a narrow link is still delivering our Appends to it."""
-        if peer in self.progress:
-            self.progress[peer].crossing(now)
-
-    def all_quiescent(self, heard: set[NodeId]) -> bool:
-        """Tell whether all live peers agreed to be quiescent. With us they must be a quorum.
-
-        A peer that is not heard wakes the group when it returns. One that agrees must also have
-        acknowledged the whole log: if that reply was lost, only a repeated Append gets another.
-        """
-        enough = is_quorum(self._membership, heard | {self._config.node})
-        if not (enough and self.offer.is_accepted_by(heard)):
-            return False
-        last = self._log.last_index
-        return all(its.match == last for peer, its in self.progress.items() if peer in heard)
-
-    def synced(self, index: Index) -> None:
-        """Note that our own disk has stored everything up to `index`."""
-        while self._unsynced and self._unsynced[0][0] <= index:
-            self._unsynced.popleft()
-
-    def stalled_at(self, since: int) -> Index | None:
-        """Return the index that our disk was asked to store at `since` or before, and has not stored yet."""
-        if not self._unsynced or self._unsynced[0][1] > since:
-            return None
-        return self._unsynced[0][0]
-
-    def behind_others_ns(self, now: int) -> int:
-        """Return for how long a quorum of other disks has had entries that our disk lacks; else 0.
-
-        The core calls this with every heartbeat, so it is exact to one interval.
-        """
-        oldest = self._unsynced[0][0] if self._unsynced else self._log.last_index + 1
-        holders = [peer for peer, progress in self.progress.items() if progress.match >= oldest]
-        if not is_quorum(self._membership, holders):
-            self._level_at = now
-        return now - self._level_at
-
-    def take_heir_with_space(self, now: int, wait_ns: int, *, full: bool) -> NodeId:
-        """Return the node to hand over to, if our disk is `full` and a quorum has space; else NO_NODE.
-
-        That must hold for `wait_ns`, because nodes that share one disk do not notice at the same moment
-        that it is full. After a failed transfer we wait again, and then ask the next node.
-        """
-        roomy = [
-            peer
-            for peer, progress in (self.progress.items() if full else ())
-            if progress.was_alive and not progress.full and peer in self._membership.voters
-        ]
-        if not roomy or self.transfer is not None or not is_quorum(self._membership, roomy):
-            self._only_full_at = None
-            return NO_NODE
-        if self._only_full_at is None:
-            self._only_full_at = now
-        if now - self._only_full_at < wait_ns:
-            return NO_NODE
-        self._last_heir = min(roomy, key=lambda peer: (peer <= self._last_heir, peer))
-        return self._last_heir
-
-    def quorum_match(self, durable_index: Index) -> Index:
-        """Return the highest index that a quorum has stored. Our own disk counts up to `durable_index`."""
-        stored = {self._config.node: durable_index}
-        for peer, progress in self.progress.items():
-            stored[peer] = progress.match
-        return Index(quorum_reached(self._membership, stored))
-
-    def end_late_transfer(self, now: int) -> Reason | None:
-        """Give up a transfer that takes too long. Return its reason if that happened now."""
-        transfer = self.transfer
-        if transfer is None or now < transfer.deadline:
-            return None
-        self.transfer = None
-        return transfer.reason
-
-    # ---- answers -------------------------------------------------------------------------
-
-    def take_append_reply(self, message: AppendReply) -> bool:
-        """Process a reply. Return whether more entries may be committed now."""
-        progress = self.progress.get(message.sender)
-        if progress is None:
-            return False  # it was removed
-        progress.active = progress.answered = True
-        if message.ok:
-            return message.index <= self._log.last_index and progress.acknowledged(message.index)
-        below = min(message.hint_index, message.index - 1)
-        resume, _ = self._log.hint_for(below, message.hint_term)
-        if progress.refused(message.index, Index(resume + 1)):
-            behind = message.hint_index < self._log.start.index
-            if behind and progress.next - 1 <= self._log.start.index:
-                progress.compacted()
-        return False
-
-    def take_heartbeat_reply(self, message: HeartbeatReply, commit: Index, now: int) -> None:
-        """Note that a follower is alive, confirm reads, and repeat an Append that may have been lost."""
-        progress = self.progress.get(message.sender)
-        if progress is None:
-            return
-        progress.active = True
-        progress.received = max(progress.received, message.received)
-        progress.restarted = message.received < progress.match
-        progress.full, progress.commit = message.full, message.commit
-        self.offer.take_answer(message)
-        if progress.round < message.round <= self.reads.round:
-            progress.round = message.round
-            self.confirm_reads()
-        # Half an interval, because replies do not arrive at exactly regular times.
-        if not progress.may_repeat(now, self._config.heartbeat_ns // 2):
-            return
-        if self._is_compacted(progress):
-            self._offer_snapshot(message.sender, progress)
-            return
-        progress.paused = False
-        if progress.state is ProgressState.REPLICATE:
-            lags = message.commit < min(progress.match, commit)
-            if progress.stalled() or lags:
-                self._send_append(message.sender, Index(progress.next - 1), (), commit)
-
-    def take_read_index(self, asked: ReadIndex, commit: Index) -> None:
-        """Answer a follower at once if the two of us are a quorum, else after the next round (see `reads`)."""
-        progress = self.progress.get(asked.sender)
-        if (
-            progress is not None
-            and progress.commit == commit  # else it needs the round's heartbeat to apply the index
-            and self._log.term_at(commit) == asked.term
-            and is_quorum(self._membership, {self._config.node, asked.sender})
-        ):
-            self.offer.withdraw()
-            self.grant_reads([ReadGrant(asked, commit, True)])
-        else:
-            self.reads.add(asked)
-
-    def confirm_reads(self) -> None:
-        """Grant the reads whose heartbeat round a quorum has answered."""
-        rounds = {peer: progress.round for peer, progress in self.progress.items()}
-        rounds[self._config.node] = self.reads.round
-        self.grant_reads(self.reads.confirmed(quorum_reached(self._membership, rounds)))
-
-    def grant_reads(self, grants: Iterable[ReadGrant]) -> None:
-        """Pass on the answers to our own reads, and answer the followers that asked for theirs.
-
-        A follower is not told of a refusal: it asks the next leader.
-        """
-        for grant in grants:
-            asked = grant.context
-            if not isinstance(asked, ReadIndex):
-                self._outbox.reads.append(grant)
-            elif grant.ok:
-                reply = ReadIndexReply(*self._head(asked.sender), asked.round, grant.index)
-                self._outbox.send_now.append(reply)
-
-    # ---- sending -------------------------------------------------------------------------
-
-    @property
-    def has_work(self) -> bool:
-        """Whether there may be something to send: for reads, a transfer, or a follower that lacks entries."""
-        if self.transfer is not None or self.reads:
-            return True
-        return not self.has_sent(self._log.last_index)
-
-    def has_sent(self, index: Index) -> bool:
-        """Tell whether every follower was sent the entries up to `index`."""
-        for progress in self.progress.values():  # noqa: SIM110  # `all` takes three times as long
-            if progress.next <= index:
-                return False
-        return True
-
-    def replicate(self, commit: Index, now: int, *, is_busy: bool = False) -> None:
-        """Send every follower the entries that it lacks, as its window allows. Called once per `Ready`."""
-        last = self._log.last_index
-        for peer, progress in self.progress.items():
-            assert progress.match < progress.next <= last + 1, "progress within the log"
-            if progress.next <= last:
-                self._replicate_to(peer, progress, commit)
-        if self._outbox.append:
-            self._unsynced.append((last, now))
-        transfer = self.transfer
-        if transfer is not None and not (transfer.asked or (is_busy and now < transfer.wait_until)):
-            transfer.asked = may_take_over(self.progress[transfer.target], last, commit)
-            if transfer.asked:
-                self.offered = True
-                head = self._head(transfer.target)
-                self._outbox.send_now.append(TimeoutNow(*head, int(transfer.reason)))
-
-    def announce(self, commit: Index) -> None:
-        """Send the commit index in an empty Append. A heartbeat has its own lane, and may overtake entries."""
-        for peer in self.caught_up():
-            self._send_append(peer, self._log.last_index, (), commit)
-
-    def _replicate_to(self, peer: NodeId, progress: Progress, commit: Index) -> None:
-        config, log = self._config, self._log
-        while progress.next <= log.last_index:
-            has_room = progress.may_send(config.window_messages_max, config.window_bytes_max)
-            if not has_room or self._is_compacted(progress):
-                return
-            batches = log.batches_from(
-                progress.next, config.message_bytes_max, config.message_batches_max
-            )
-            if self.window_entries:
-                start = progress.match if progress.inflight else progress.next - 1
-                batches = tuple(x for x in batches if x.base_index <= start + self.window_entries)
-                if not batches:
-                    return
-            self._send_append(peer, Index(progress.next - 1), batches, commit)
-            progress.sent(batches[-1].last_index, sum(map(_size_of, batches)))
-
-    def _is_compacted(self, progress: Progress) -> bool:
-        """Tell whether a follower needs entries that are no longer in the log, and mark it so."""
-        if progress.next <= self._log.start.index:
-            progress.compacted()
-        return progress.state is ProgressState.COMPACTED
-
-    def _offer_snapshot(self, peer: NodeId, progress: Progress) -> None:
-        """Offer our newest snapshot to a follower that needs older entries than the log has.
-
-        It may still be fetching one that we offered before. So the log is kept from the first on.
-        """
-        place, start = self._log.snapshot, self._log.start.index
-        if place.index >= start:  # else it was deleted, and is being written again
-            if progress.offered < start:
-                progress.offered = place.index
-            self._outbox.send_now.append(SnapshotOffer(*self._head(peer), place.index, place.term))
-
-    def _send_append(
-        self, peer: NodeId, prev_index: Index, batches: tuple[BatchMeta, ...], commit: Index
-    ) -> None:
-        prev_term = self._log.term_at(prev_index)
-        assert prev_term is not None, "a probe never reaches behind the compaction point"
-        head = self._head(peer)
-        self._outbox.send_now.append(Append(*head, prev_index, prev_term, commit, batches))
-
-    def releasable(self, own: Index) -> Index:
-        """Return the index up to which no voter needs the log. `own` is committed and stored by us."""
-        # Our own disk counts too: a leader may commit entries that only the others have stored.
-        needed = [own]
-        hold_bytes = self._config.hold_bytes_max
-        for progress in self.progress.values():
-            needed.append(max(progress.match, progress.offered))
-            if progress.offered and progress.was_alive:
-                hold_bytes = _FETCH_FACTOR * self._config.hold_bytes_max
-        return releasable(self._log, needed, hold_bytes)
-
-    def send_heartbeats(self, commit: Index, release: Index, now: int, *, quiesce: bool) -> None:
-        """Send every follower a heartbeat. With `quiesce`, it offers to become quiescent."""
-        self.heartbeat_at = self._next_beat(now)
-        lease = self.reads.wants_lease
-        for peer in self.progress:
-            beat = Heartbeat(*self._head(peer), commit, self.reads.round, release, quiesce, lease)
-            self._outbox.send_now.append(beat)
-
-    def _next_beat(self, now: int) -> int:
-        """Return the time of the next heartbeat. All groups of a node share it, and so share a frame."""
-        interval = self._config.heartbeat_ns
-        phase = interval * self._config.node // _PHASES
-        return ((now - phase) // interval + 1) * interval + phase
-
-    def _head(self, to: NodeId) -> tuple[GroupId, NodeId, NodeId, Term]:
-        """Return the fields that every message starts with."""
-        return self._config.group, self._config.node, to, self._term
+    if state.memberships.last_index > state.commit or state.hands_over:
+        return
+    following = next_step(state.membership, leadership.promotable())
+    if following is not None:
+        _propose_own(state, following)
+    elif not state.membership.may_vote(state.config.node):
+        voters = heard_voters(state, now) or state.membership.voters
+        handover.begin(state, successor(leadership.progress, voters), Reason.REMOVAL, now)

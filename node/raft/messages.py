@@ -98,7 +98,7 @@ class Heartbeat(msgspec.Struct, frozen=True):
     `round` numbers read rounds (ReadIndex, thesis §6.4). `release`: as far as the leader knows, no
     voter needs entries up to this index, so nodes may compact their logs that far. `quiesce` offers
     quiescence (see `node.raft.quiescence`). `lease`: the leader will base a lease on the answer, so the
-    follower promises to elect nobody else for an election timeout (`Voter.promise`).
+    follower promises to elect nobody else for an election timeout (`Core.promise`).
     """
 
     group: GroupId

@@ -25,7 +25,7 @@ class _Request:
 
 
 class PieceWindow:
-    """The pieces of one file that are under way."""
+    """The pieces of one file that are under way. `now` is ignored; programs of 0.2.0 pass it."""
 
     def __init__(self, piece_bytes: int) -> None:
         """Begin at the start of the file."""
@@ -36,7 +36,7 @@ class PieceWindow:
         """By offset."""
         self._piece_bytes = piece_bytes
 
-    def requests(self, size: int) -> list[tuple[int, int]]:
+    def requests(self, size: int, now: int = 0) -> list[tuple[int, int]]:
         """Return offset and length of the pieces to request now. `size` is the file's; 0 if unknown."""
         new = []
         while len(self._requests) < PIECES_UNDER_WAY and self._asked < (size or 1):
@@ -50,7 +50,7 @@ class PieceWindow:
         """Return offset and length of the request that follows a silence."""
         return self.got, PROBE_BYTES
 
-    def take(self, offset: int, content: bytes) -> list[bytes]:
+    def take(self, offset: int, content: bytes, now: int = 0) -> list[bytes]:
         """Take an answer. Return the pieces that continue the file now."""
         request = self._requests.get(offset)
         if request is None or request.length != len(content):

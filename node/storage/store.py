@@ -40,7 +40,7 @@ from node.raft.types import (
 )
 from wal import AppendHandle, BatchRef, Log, Record, Recovered
 from wal.filesystem import Space
-from wal.frame import RecordHeader, hard_state_record, release_record, truncate_record
+from wal.frame import RecordHeader, SharedRecord, hard_state_record, release_record, truncate_record
 from wal.segment import number_of_position
 
 SLOT_BYTES: Final = 512
@@ -343,7 +343,7 @@ class WalStore:
                 records.append(record_of_hard_state(write.group, write.hard_state))
                 slots.append(None)
             for batch in write.append:
-                records.append(Record(batch.header, batch.body))
+                records.append(SharedRecord(batch.header, batch.body))
                 slot = _Slot(batch, None, batch.meta.size)
                 slots.append((group, slot))
                 by_base[batch.meta.base_index] = slot
@@ -404,7 +404,7 @@ class WalStore:
             if slot.batch is None:
                 slot.batch = batch
                 borrowed.append(slot)
-            records.append(Record(batch.header, batch.body))
+            records.append(SharedRecord(batch.header, batch.body))
             taken.append(slot)
         if taken:
             self._copies = _Copies(slots, tuple(taken), tuple(borrowed))

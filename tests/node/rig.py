@@ -22,6 +22,7 @@ from node.lanes.client_wire import (
     decode_reply,
 )
 from node.lanes.codec import Sender, build_batch, decode_peer_frame, encode_bulk, encode_control
+from node.raft import all_roles
 from node.raft.messages import Append, Message, SnapshotPart
 from node.raft.roles import Event
 from node.raft.types import HOLD_BYTES_MAX, Batch, Buffer, GroupId, Index, NodeId, Role, Term
@@ -282,7 +283,7 @@ class Cluster:
             other.clock.now = now
             for group in other.multi.groups.values():
                 if other is not node:
-                    group.core._change_role(Event.LATER_TERM, now)
+                    all_roles.change_role(group.core, Event.LATER_TERM, now)
         node.turn()
         self.settle()
         assert node.core.role is Role.LEADER, f"{number} was not elected"

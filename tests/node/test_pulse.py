@@ -226,6 +226,14 @@ def test_one_sleep_does_not_stretch_the_timeouts(rig):
     assert rig.turn([0] * 200) == []
 
 
+def test_a_node_that_starts_on_an_overloaded_machine_adapts_within_a_few_turns(rig):
+    changes = []
+    for _ in range(8):
+        rig.now += LOOK
+        changes += rig.turn([LOOK])
+    assert changes == [(1000 * MS, 2000 * MS)]
+
+
 def test_a_loop_that_lags_stretches_the_timeouts_and_a_quiet_one_restores_them(rig):
     changes = []
     for lag in (30 * MS, 0):

@@ -7,7 +7,8 @@ import pytest
 from cluster.client.core import ClientCore
 from cluster.client.types import LOCAL, Get, ModelQuery
 from node.kv import commands
-from node.kv.model import ReadEvents, pack, unpack_result
+from node.kv.history import GRACE_MS
+from node.kv.model import Compact, ReadEvents, pack, unpack_result
 from node.lanes import waits
 from node.lanes.client_wire import decode_request
 from tests.node.rig import CLUSTER, MS, Node
@@ -124,3 +125,44 @@ def test_a_node_parks_only_so_many_reads(desk, monkeypatch):
     desk.run(200)
     assert "busy" in str(desk.done[last])
     assert len(desk.node.runtime.waits.parked) == 2
+
+
+def catch_up_past_a_compaction(desk):
+    """Apply three puts, a compaction, and a put that the leader made long after it, all in an instant."""
+    revision = [desk.put(b"k", b"%d" % n) for n in range(3)][-1]
+    desk.core.submit_write(commands.request(Compact(revision)), desk.now, desk.now + 100 * MS)
+    desk.run()
+    state = desk.node.runtime.machine.state
+    state.time_ms += 2 * GRACE_MS
+    desk.put(b"k", b"3")
+    assert state.history.kept_from == revision
+    return state.history
+
+
+def test_a_node_that_catches_up_gives_its_watches_the_whole_grace_time(desk):
+    catch_up_past_a_compaction(desk)
+    desk.run(GRACE_MS - 100)
+    for revision, skip, values in [(2, 0, b"0123"), (3, 1, b"23"), (4, 0, b"23")]:
+        events = desk.result(desk.wait(b"k", revision, skip=skip)).events
+        assert b"".join(x.item.value for x in events) == values
+    desk.run(2_000)
+    with pytest.raises(ValueError, match="compacted"):
+        desk.result(desk.wait(b"k"))
+
+
+@pytest.mark.parametrize("size", [1_000, 5_000])
+def test_compacted_events_give_way_when_the_history_is_full(desk, size):
+    catch_up_past_a_compaction(desk).bytes_max = 2_000
+    desk.put(b"large", bytes(size))
+    with pytest.raises(ValueError, match="compacted"):
+        desk.result(desk.wait(b"k"))
+
+
+def test_compacted_events_before_a_hole_in_the_history_are_not_served(desk):
+    state = desk.node.runtime.machine.state
+    state.history.bytes_max = 2_000
+    desk.put(b"k", b"before")
+    desk.put(b"large", bytes(5_000))
+    desk.put(b"k", b"after")
+    with pytest.raises(ValueError, match="compacted"):
+        desk.result(desk.wait(b"k"))

@@ -15,8 +15,9 @@ from node.kv import reads
 from node.kv.history import History
 from node.kv.writes import _Transaction
 from node.main import main
+from node.raft import all_roles, candidate, voter
 from node.raft.core import Core
-from node.raft.leader import Leadership
+from node.raft.leadership import Leadership
 from node.raft.membership import Memberships
 from node.raft.ready import ReadGrant
 from node.raft.roles import TRANSITIONS, Event
@@ -32,11 +33,11 @@ def no_pre_vote() -> Iterator[None]:
     timeout = Event.ELECTION_TIMEOUT
 
     def planted(self: Core, now: int) -> None:
-        self._become_candidate(timeout, now)
+        candidate._become_candidate(self, timeout, now)
 
     with (
         patch.dict(TRANSITIONS, {timeout: TRANSITIONS[timeout]._replace(after=Role.CANDIDATE)}),
-        patch.object(Core, "_become_pre_candidate", planted),
+        patch.object(candidate, "_become_pre_candidate", planted),
     ):
         yield
 
@@ -49,7 +50,7 @@ def leader_reads_without_a_quorum() -> AbstractContextManager[object]:
         if self.leadership is None:
             original(self, context, max_age_ns)
         else:
-            self._outbox.reads.append(ReadGrant(context, self.commit, True))
+            self.outbox.reads.append(ReadGrant(context, self.commit, True))
 
     return patch.object(Core, "read", planted)
 
@@ -61,19 +62,19 @@ def no_quorum_check() -> AbstractContextManager[object]:
 
 def candidates_refuse_pre_votes() -> AbstractContextManager[object]:
     """A node that campaigns, or has campaigned in vain, supports nobody else (like etcd #8243)."""
-    original = Core._sticky
+    original = voter.is_sticky
 
     def planted(self: Core, now: int) -> bool:
         return original(self, now) or self.elections_started > 3
 
-    return patch.object(Core, "_sticky", planted)
+    return patch.object(voter, "is_sticky", planted)
 
 
 def vote_outlives_its_term() -> AbstractContextManager[object]:
     """A new term is stored with the vote of the old one (like hashicorp/raft #661)."""
-    original = Core._enter_term
+    original = all_roles.enter_term
     return patch.object(
-        Core, "_enter_term", lambda self, term, vote: original(self, term, vote or self.vote)
+        all_roles, "enter_term", lambda self, term, vote: original(self, term, vote or self.vote)
     )
 
 

@@ -1,7 +1,7 @@
 """Runs each scenario on real nodes that have a planted bug, and prints what fails.
 
 python -m tests.planted.chaos_table [SCENARIO...]
-python -m tests.planted.chaos_table --write       puts the table into docs/how-to/chaos.md
+python -m tests.planted.chaos_table --write       puts the table into docs/reference/chaos-tests.md
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from cluster.chaos.evidence import new_directory
-from cluster.chaos.judges import Result
+from cluster.chaos.judges import RunResult
 from cluster.chaos.run import run_scenario
 from cluster.chaos.scenario import Scenario, load
 from cluster.supervisor.children.processes import NodeProgram
@@ -23,12 +23,12 @@ from cluster.system.exits import CommandError
 from tests.planted.chaos_bugs import BUGS
 
 ROOT = Path(__file__).resolve().parents[2]
-DOCUMENT = ROOT / "docs" / "how-to" / "chaos.md"
+DOCUMENT = ROOT / "docs" / "reference" / "chaos-tests.md"
 BEGIN, END = "<!-- planted bugs: begin -->", "<!-- planted bugs: end -->"
 SEEDS = 4
 
 
-def run_with_bug(scenario: Scenario, seed: int, out: Path) -> Result:
+def run_with_bug(scenario: Scenario, seed: int, out: Path) -> RunResult:
     program = NodeProgram("tests.planted.chaos_bugs", (str(ROOT),), {"scenario": scenario.name})
     return run_scenario(scenario, seed, new_directory(out, scenario.name, seed), program=program)
 

@@ -87,8 +87,8 @@ def identity_not_checked() -> AbstractContextManager[object]:
     original = recovery_module.recover
     check = SnapshotStore._check_owner
 
-    def planted(fs: Any, directory: str, own: object = None) -> Any:
-        return original(fs, directory)
+    def planted(fs: Any, directory: str, own: object = None, **options: Any) -> Any:
+        return original(fs, directory, **options)
 
     def unchecked(self: SnapshotStore, header: Any, path: str, group: Any, owner: Any) -> None:
         check(self, header, path, group, None)

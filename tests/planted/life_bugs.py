@@ -45,7 +45,7 @@ def broken_connection_ends_the_promise():
     original = Core.forget_leader
 
     def planted(self, now, spread_ns):
-        self._promised_until = NEVER
+        self.promised_until = NEVER
         original(self, now, spread_ns)
 
     return patch.object(Core, "forget_leader", planted)

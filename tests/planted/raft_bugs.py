@@ -13,16 +13,14 @@ from unittest.mock import patch
 
 from msgspec import structs
 
-import node.raft.core as core_module
-import node.raft.follower as follower_module
-import node.raft.leader as leader_module
+import node.raft.leadership as leadership_module
 import node.raft.quorum as quorum_module
-import node.raft.voter as voter_module
 from node.kv.outcomes import Outcome
 from node.kv.sessions import Session, SessionTable
+from node.raft import all_roles, follower, leader, voter
 from node.raft.core import Core
-from node.raft.follower import Accepted, Refused, judge_append
-from node.raft.leader import Leadership
+from node.raft.leadership import Leadership
+from node.raft.log_matching import Accepted, Refused, judge_append
 from node.raft.log_view import LogView
 from node.raft.membership import Memberships
 from node.raft.messages import Append, AppendReply, Heartbeat, Message, Vote
@@ -39,14 +37,14 @@ Planted = Callable[[], AbstractContextManager[object]]
 
 def vote_not_persisted() -> AbstractContextManager[object]:
     """A granted vote is only in memory: after a restart the node votes again."""
-    original = Core._on_vote
+    original = voter.on_vote
 
     def planted(self: Core, message: Vote, now: int) -> None:
-        dirty = self._outbox.new_hard_state
+        dirty = self.outbox.new_hard_state
         original(self, message, now)
-        self._outbox.new_hard_state = dirty
+        self.outbox.new_hard_state = dirty
 
-    return patch.object(Core, "_on_vote", planted)
+    return patch.object(voter, "on_vote", planted)
 
 
 def ack_before_fsync() -> AbstractContextManager[object]:
@@ -65,9 +63,9 @@ def commit_of_an_older_term() -> AbstractContextManager[object]:
     """Entries of older terms are committed by counting replicas (Raft figure 8)."""
 
     def planted(self: Core, leadership: Leadership) -> None:
-        self._commit_up_to(leadership.quorum_match(self.durable_index))
+        all_roles.commit_up_to(self, leadership.quorum_match(self.durable_index))
 
-    return patch.object(Core, "_advance_commit", planted)
+    return patch.object(leader, "advance_commit", planted)
 
 
 def unconditional_truncation() -> AbstractContextManager[object]:
@@ -85,18 +83,18 @@ def unconditional_truncation() -> AbstractContextManager[object]:
         first = Index(max(message.prev_index, commit) + 1)
         return Accepted(outcome.verified, first if first <= log.last_index else None, new)
 
-    return patch.object(follower_module, "judge_append", planted)
+    return patch.object(follower, "judge_append", planted)
 
 
 def commit_beyond_the_verified_prefix() -> AbstractContextManager[object]:
     """A heartbeat commits up to the follower's own last index, matching or not."""
-    original = Core._on_heartbeat
+    original = follower._on_heartbeat
 
     def planted(self: Core, message: Heartbeat, now: int) -> None:
-        self._verified = self.log.last_index
+        self.verified = self.log.last_index
         original(self, message, now)
 
-    return patch.object(Core, "_on_heartbeat", planted)
+    return patch.object(follower, "_on_heartbeat", planted)
 
 
 def read_without_a_round() -> AbstractContextManager[object]:
@@ -104,7 +102,7 @@ def read_without_a_round() -> AbstractContextManager[object]:
 
     def planted(self: Core, context: ReadContext, max_age_ns: int = 0) -> None:
         ok = self.role is Role.LEADER and self.log.term_at(self.commit) == self.term
-        self._outbox.reads.append(ReadGrant(context, self.commit, ok))
+        self.outbox.reads.append(ReadGrant(context, self.commit, ok))
 
     return patch.object(Core, "read", planted)
 
@@ -114,10 +112,10 @@ def read_before_the_term_commits() -> AbstractContextManager[object]:
 
     def planted(self: Core, leadership: Leadership, now: int) -> None:
         if leadership.reads.register(self.commit, now):
-            self._send_heartbeats(leadership, now)
+            leader._send_heartbeats(self, leadership, now)
             leadership.confirm_reads()
 
-    return patch.object(Core, "_start_read_round", planted)
+    return patch.object(leader, "start_read_round", planted)
 
 
 def duplicate_apply() -> AbstractContextManager[object]:
@@ -139,7 +137,7 @@ def late_completion_accepted() -> AbstractContextManager[object]:
     original = Core.persisted
 
     def planted(self: Core, token: PersistToken, now: int) -> None:
-        original(self, structs.replace(token, epoch=self._outbox.epoch), now)
+        original(self, structs.replace(token, epoch=self.outbox.epoch), now)
 
     return patch.object(Core, "persisted", planted)
 
@@ -150,9 +148,9 @@ def leader_counts_its_last_index() -> AbstractContextManager[object]:
     def planted(self: Core, leadership: Leadership) -> None:
         index = leadership.quorum_match(self.log.last_index)
         if index > self.commit and self.log.term_at(index) == self.term:
-            self._commit_up_to(index)
+            all_roles.commit_up_to(self, index)
 
-    return patch.object(Core, "_advance_commit", planted)
+    return patch.object(leader, "advance_commit", planted)
 
 
 def vote_for_an_older_log() -> AbstractContextManager[object]:
@@ -161,7 +159,7 @@ def vote_for_an_older_log() -> AbstractContextManager[object]:
     def planted(log: LogView, last_index: Index, last_term: int) -> bool:
         return True
 
-    return patch.object(voter_module, "is_up_to_date", planted)
+    return patch.object(voter, "is_up_to_date", planted)
 
 
 def votes_compared_by_index() -> AbstractContextManager[object]:
@@ -170,7 +168,7 @@ def votes_compared_by_index() -> AbstractContextManager[object]:
     def planted(log: LogView, last_index: Index, last_term: int) -> bool:
         return last_index >= log.last_index
 
-    return patch.object(voter_module, "is_up_to_date", planted)
+    return patch.object(voter, "is_up_to_date", planted)
 
 
 def half_is_a_majority() -> AbstractContextManager[object]:
@@ -188,7 +186,7 @@ def old_voters_do_not_count() -> AbstractContextManager[object]:
     def planted(membership: Membership, values: Mapping[NodeId, int]) -> int:
         return quorum_module.quorum_reached(Membership(membership.voters), values)
 
-    return patch.object(leader_module, "quorum_reached", planted)
+    return patch.object(leadership_module, "quorum_reached", planted)
 
 
 def fsync_skipped() -> AbstractContextManager[object]:
@@ -326,9 +324,9 @@ def snapshot_keeps_what_contradicts_it() -> AbstractContextManager[object]:
         if place.index <= self.commit or self.log.matches(place.index, place.term):
             return False
         rest = [meta for meta in self.log.batches if meta.base_index > place.index]
-        self._outbox.restart(place)
+        self.outbox.restart(place)
         self.log = LogView(place, rest)
-        self.commit = self._verified = place.index
+        self.commit = self.verified = place.index
         self.durable_index = self.log.last_index
         return True
 
@@ -341,7 +339,7 @@ def voters_change_in_one_step() -> AbstractContextManager[object]:
     def planted(now: Membership, voters: tuple[NodeId, ...]) -> Membership | None:
         return None if now.voters == voters else Membership(voters)
 
-    return patch.object(core_module, "first_step", planted)
+    return patch.object(leader, "first_step", planted)
 
 
 def removed_leader_gives_up() -> AbstractContextManager[object]:

@@ -58,4 +58,54 @@ BUGS = {
             "                self.log = Log(index, term, [])"
         },
     ),
+    # A voter whose whole log was compacted took 0 as its last term, so an outdated candidate got its vote.
+    "nuraft-668": Bug(
+        "https://github.com/eBay/NuRaft/pull/668",
+        {
+            "ours = self.log.term(self.log.last), self.log.last": (
+                "ours = self.log.term(self.log.last) if self.log.entries else 0, self.log.last"
+            )
+        },
+        escapes="an outdated candidate must ask between a snapshot's installation and the next append",
+    ),
+    # A campaigning node that stepped down for a leader of its own term cleared its vote.
+    "ccf-8094": Bug(
+        "https://github.com/microsoft/CCF/pull/8094",
+        {
+            'self.become("follower", peer)': 'if self.role != "follower":\n'
+            "                self.save_vote(term, None)\n"
+            '            self.become("follower", peer)'
+        },
+    ),
+    # An append from index 1 was not checked, so a compacted log got those entries again (the first item).
+    "redislabs-49": Bug(
+        "https://github.com/RedisLabs/raft/issues/49",
+        {
+            "if prev < self.commit:": "if prev == 0 < self.log.base:\n"
+            '            for entry in body["entries"]:\n'
+            "                self.save_entry(self.log.last + 1, entry)\n"
+            '            self.commit_until(min(body["commit"], self.log.last))\n'
+            '            self.accept(peer, len(body["entries"]))\n'
+            "        elif prev < self.commit:"
+        },
+    ),
+    # The round that confirms a read carried the leader's commit index, even to a follower with another log.
+    "scylladb-10578": Bug(
+        "https://github.com/scylladb/scylladb/issues/10578",
+        {
+            "def send_heartbeats(self)": "def send_heartbeats(self, is_read: bool = False)",
+            "self.send_heartbeats()\n        reply =": "self.send_heartbeats(True)\n        reply =",
+            "commit = min(self.commit, self": "commit = self.commit if is_read else min(self.commit, self",
+            'self.commit_until(body["commit"])': 'self.commit_until(min(body["commit"], self.log.last))',
+        },
+    ),
+    # A follower confirmed an append without new entries at once, although the earlier ones were not durable.
+    "yugabyte-32875": Bug(
+        "https://github.com/yugabyte/yugabyte-db/issues/32875",
+        {
+            'prev = body["prev_index"]': 'prev, needed = body["prev_index"], self.disk.needed',
+            "self.accept(peer, matched)": "send = self.send if self.disk.needed == needed else self.reply\n"
+            '            send(peer, {"type": "accepted", "index": matched})',
+        },
+    ),
 }

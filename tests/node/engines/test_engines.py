@@ -122,3 +122,43 @@ def test_the_garbage_collector_does_not_visit_the_keys_of_a_large_snapshot(
     next(rows := engine.snapshot())
     keys = inspect.getgeneratorlocals(rows)["keys"]
     assert any(each is keys for each in gc.get_objects()) is visited
+
+
+@pytest.mark.parametrize("name", first_by_default(list(DISK_ENGINES)))
+def test_buffers_are_copied_as_bytes_and_a_wrong_batch_changes_nothing(name, tmp_path):
+    wide, value = memoryview(b"8 bytes!").cast("d"), bytearray(b"value")
+    stored = [(b"8 bytes!", b"value"), (b"value", b"8 bytes!")]
+    wrong = [("text", b""), (1, b""), b"k", (b"k", 0), (b"k", "")]
+    with opened(name, tmp_path) as engine:
+        engine.batch([(wide, value), (value, wide)])
+        value[0] = 0
+        for each in wrong:
+            with pytest.raises(TypeError, match="must be"):
+                engine.batch([(b"first", b""), each])
+        for call in (engine.get, engine.delete, lambda start: engine.scan(start, END)):
+            with pytest.raises(TypeError, match="must be bytes, not str"):
+                call("text")
+        assert engine.get(wide) == b"value"
+        assert list(engine.scan(b"", END)) == stored
+    with opened(name, tmp_path) as engine:
+        assert list(engine.scan(b"", END)) == stored
+
+
+def test_the_memory_engine_keeps_any_ordered_key_and_the_value_itself(tmp_path):
+    with opened("memory", tmp_path) as engine:
+        engine.put("text", value := bytearray())
+        assert engine.get("text") is value
+
+
+def test_a_ledger_with_an_empty_key_closes_and_opens(tmp_path):
+    with opened("ledger", tmp_path) as engine:
+        engine.put(b"", b"value")
+    with opened("ledger", tmp_path) as engine:
+        assert engine.get(b"") == b"value"
+
+
+@pytest.mark.parametrize("name", first_by_default(ENGINES))
+def test_a_change_may_be_any_iterable_of_two(name, tmp_path):
+    with opened(name, tmp_path) as engine:
+        engine.batch(map(str.encode, line.split("=")) for line in ("a=1", "b=2"))
+        assert list(engine.scan(b"", END)) == [(b"a", b"1"), (b"b", b"2")]

@@ -101,12 +101,15 @@ def test_every_scenario_passes_on_every_engine(name, engine, tmp_path):
 
 @pytest.mark.long("scale")
 def test_the_bench_of_the_engines_reproduces_a_known_3_and_fills_two_tables_per_round(home, capsys):
-    main(["bench", "engines", "--scale=16384", "--rounds=1", "--json", f"--html={home}/page"])
+    main(["bench", "engines", "--quick", "--scale=16384", "--json", f"--html={home}/page"])
     test, *rows = json.loads(capsys.readouterr().out)["rows"]
     assert test["kernel"] == 3
     assert {row["kernel"] for row in rows if row["engine"] == "ledger"} == {
         round((1024 + 93) / 1024, 3)
     }
+    singles = [row["single_kernel"] for row in rows if row["engine"] == "ledger"]
+    assert singles == 6 * [(500 + 93) / 500]
+    assert all(row["single_pages"] > 4096 / 500 for row in rows if row["engine"] == "ledger")
     page = (home / "page").read_text()
     assert page.count("as claimed; HERE") == 2
     assert "Tables 5 and 6 are identical, and so are 11 and 12" in page

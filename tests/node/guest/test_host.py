@@ -49,6 +49,12 @@ def test_a_missing_file_or_run_bit_is_named(tmp_path):
         NodeProgram.of_guest([tmp_path / "node.py"])
 
 
+def test_go_source_is_answered_with_the_command_that_builds_it(tmp_path):
+    (tmp_path / "my_raft.go").touch()
+    with pytest.raises(UsageError, match="go build"):
+        NodeProgram.of_guest([tmp_path / "my_raft.go"])
+
+
 def test_a_data_directory_of_guests_needs_its_program_again(tmp_path):
     spec = prepare_data_dir(ClusterSpec("g", tmp_path, 25, guests=True))
     with pytest.raises(UsageError, match="--bin"):

@@ -94,7 +94,7 @@ def test_no_step_touches_many_rows(requests, lease, left, monkeypatch):
 def test_a_watch_gets_all_deletes_at_one_revision_or_is_told_that_they_are_lost():
     roomy, tight = filled(history_bytes=1 << 20), filled()
     done = roomy.do(Delete(*PREFIX))
-    assert tight.do(Delete(*PREFIX)) == done == model.Result(done.revision, count=KEYS)
+    assert tight.do(Delete(*PREFIX)) == done == model.StoreResult(done.revision, count=KEYS)
     events = roomy.read(ReadEvents(*ALL, done.revision)).events
     assert [event.item.mod_revision for event in events] == [done.revision] * KEYS
     with pytest.raises(model.RefusedError, match="compacted"):

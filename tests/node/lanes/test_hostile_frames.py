@@ -19,7 +19,7 @@ import psutil
 import pytest
 import zmq
 
-from cluster.chaos.demo.judges import verify
+from cluster.chaos.built_in.audit import verify
 from cluster.client.api import Client
 from cluster.client.connections import Endpoints
 from cluster.load.demo import Acknowledged

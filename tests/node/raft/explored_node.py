@@ -26,15 +26,15 @@ TIMEOUT = 10**12 * MS
 
 WITHOUT_EFFECT = frozenset(
     (
-        *("config", "_config", "_build", "epoch", "_draws", "elections_started", "cause"),
+        *("config", "_config", "build", "epoch", "draws", "elections_started", "cause"),
         *(
             "timeouts",
-            "_election",
+            "election_timer",
             "quorum_check",
             "since",
             "_level_at",
-            "_heard_at",
-            "_promised_until",
+            "heard_at",
+            "promised_until",
         ),  # of timers
         *("active", "answered", "_received_before", "_expected"),  # only a quorum check reads them
         *("remarks", "elected_by"),  # they are only shown

@@ -18,7 +18,7 @@ from dataclasses import dataclass, field, replace
 from msgspec import structs
 
 from node.raft.core import Core
-from node.raft.leader import Leadership
+from node.raft.leadership import Leadership
 from node.raft.log_view import LogView
 from node.raft.messages import (
     Append,

@@ -187,7 +187,7 @@ def run(lone: Lone, until: int) -> None:
     core = lone.core
     while core.role is Role.LEADER and core.next_deadline <= until:
         lone.now = core.next_deadline
-        for peer in core._peers:
+        for peer in core.peers:
             core.step(heartbeat_reply((peer, 1), 1, 0, 1, received=core.log.last_index), lone.now)
         core.tick(lone.now)
         lone.turn()

@@ -114,7 +114,7 @@ BUGS = {
         "terms never fall",
     ),
     "voters change in one step": (bugs.voters_change_in_one_step, SHRINKING, "could be elected"),
-    "late completion accepted": (bugs.late_completion_accepted, BEHIND, r"token\.last_index"),
+    "late completion accepted": (bugs.late_completion_accepted, BEHIND, "the stored entry is ours"),
     "vote for an older log": (bugs.vote_for_an_older_log, BEHIND, "leads without a committed"),
     "votes compared by index": (bugs.votes_compared_by_index, BEHIND, "leads without a committed"),
 }

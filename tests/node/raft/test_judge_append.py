@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec import structs
 
-from node.raft.follower import Accepted, Refused, judge_append
+from node.raft.log_matching import Accepted, Refused, judge_append
 from node.raft.log_view import LogView
 from node.raft.messages import Append
 from node.raft.types import Batch, BatchMeta, Index, LogStart, Term

@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 from msgspec import structs
 
+from node.raft import all_roles, voter
 from node.raft.cause import Reason
 from node.raft.messages import Heartbeat, Message, ReadIndex, ReadIndexReply, TimeoutNow
 from node.raft.types import Index, NodeId, ReadContext, Role
@@ -309,7 +310,7 @@ def test_a_voter_that_learns_a_later_term_keeps_its_promise():
     core = cluster.core(2)
     lease_read(cluster, 1)
     cluster.settle()
-    core._on_later_term(type(core.term)(core.term + 1), cluster.now)
-    assert core._sticky(cluster.now + core.config.election_ns_min - 60 * MS)
-    assert not core._sticky(cluster.now + core.config.election_ns_min)
+    all_roles.on_later_term(core, type(core.term)(core.term + 1), cluster.now)
+    assert voter.is_sticky(core, cluster.now + core.config.election_ns_min - 60 * MS)
+    assert not voter.is_sticky(core, cluster.now + core.config.election_ns_min)
     assert core.commit >= Index(1)

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 import node.raft
+from node.raft import all_roles, candidate, core, leader
 from node.raft.roles import TRANSITIONS, Event
 from node.raft.types import NO_NODE, Role
-from node.raft.voter import Voter
 from tests.node.raft.kit import Cluster
 from tests.node.raft.transcript_files import PAGE, SCENARIOS, perform
 
@@ -31,7 +31,7 @@ def test_the_page_on_raft_shows_the_table():
     ]
 
 
-def test_only_one_method_changes_the_role():
+def test_only_one_function_changes_the_role():
     setters = [
         f"{path.stem}.{function.name}"
         for path in Path(node.raft.__file__).parent.glob("*.py")
@@ -41,18 +41,19 @@ def test_only_one_method_changes_the_role():
         if isinstance(each, ast.Attribute) and each.attr == "role"
         if isinstance(each.ctx, ast.Store)
     ]
-    assert setters == ["voter.__init__", "voter._change_role"]
+    assert sorted(setters) == ["all_roles.change_role", "state.__init__"]
 
 
 def test_the_scenarios_take_every_transition_of_the_table_and_no_other(monkeypatch):
-    taken, change_role = set(), Voter._change_role
+    taken, change_role = set(), all_roles.change_role
 
     def recording(self, event, now, leader=NO_NODE):
         before = self.role
         change_role(self, event, now, leader)
         taken.add((before, event, self.role))
 
-    monkeypatch.setattr(Voter, "_change_role", recording)
+    for rules in (all_roles, candidate, core, leader):
+        monkeypatch.setattr(rules, "change_role", recording)
     for path in SCENARIOS:
         if path.stem not in ("clients", "disk"):
             perform(path.read_text(encoding="utf-8"))
@@ -63,5 +64,5 @@ def test_a_leader_that_hears_another_leader_of_its_term_fails_an_assertion():
     cluster = Cluster(3)
     cluster.elect(1)
     with pytest.raises(AssertionError, match="a leader has no transition for this: it hears"):
-        cluster.core(1)._change_role(Event.LEADER_HEARD, cluster.now, 2)
+        all_roles.change_role(cluster.core(1), Event.LEADER_HEARD, cluster.now, 2)
     assert cluster.core(1).role is Role.LEADER

@@ -1,0 +1,24 @@
+"""Checks the arguments of an engine before it changes anything, so that a wrong batch has no effect."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from node.engines.protocol import Change
+from wal.arguments import as_bytes, wrong_type
+
+
+def byte_changes(changes: Iterable[Change[bytes]]) -> list[Change[bytes]]:
+    """Return changes whose keys and values are `bytes`. Other buffers are copied."""
+    if type(changes) is not list and isinstance(changes, Mapping):
+        raise wrong_type("changes", "(key, value) pairs, as from items()", changes)
+    batch = []
+    for change in changes:
+        try:
+            key, value = change
+        except (TypeError, ValueError):
+            raise wrong_type("each change", "a (key, value) pair", change) from None
+        if type(value) is not bytes and value is not None:
+            value = as_bytes("value", value)
+        batch.append((key if type(key) is bytes else as_bytes("key", key), value))
+    return batch

@@ -1,0 +1,204 @@
+"""The rules for all roles (Raft figure 2, "All Servers"), and the invariants of the state.
+
+* A message of a later term makes the node a follower in that term (§5.1): `on_later_term`.
+* A request of an earlier term is refused (§5.1): `answer_stale`.
+* What is committed is applied (§5.3): `commit_up_to`, after which the next `Ready` reports it.
+* The latest membership in the log is in force, committed or not (§6): `take_membership`.
+"""
+
+from __future__ import annotations
+
+from node.raft.cause import Cause, Reason
+from node.raft.messages import Append, AppendReply, Heartbeat, Message, Vote, VoteReply
+from node.raft.quorum import Tally
+from node.raft.remarks import Explanation, Remark
+from node.raft.roles import TRANSITIONS, Event
+from node.raft.state import State
+from node.raft.types import (
+    NEVER,
+    NO_INDEX,
+    NO_NODE,
+    NO_TERM,
+    Batch,
+    GroupId,
+    Index,
+    NodeId,
+    Role,
+    Term,
+)
+
+# For `change_role`, which runs for every message of a leader: looking up a member of an enum is slow.
+_FOLLOWER, _LEADER = Role.FOLLOWER, Role.LEADER
+
+
+def assert_invariants(state: State) -> None:
+    """Check the state on which every write and message of a `Ready` is based."""
+    log, last_index = state.log, state.log.last_index
+    assert log.start.index <= state.commit <= last_index, "the commit index is within the log"
+    assert state.durable_index <= last_index, "only entries of the log count as durable"
+    assert state.release_limit <= state.commit, "only committed entries may be released"
+    assert log.last_term <= state.term, "no entry is of a later term than the node"
+    assert state.durable_hard_state.term <= state.term, "the disk is never ahead of the node"
+    leads = state.leadership is not None
+    assert leads == (state.role is _LEADER), "only a leader has the leader's state"
+    assert leads == (state.leader == state.config.node), "a leader follows no other"
+    assert (state.tally is None) == (leads or state.role is _FOLLOWER), (
+        "only candidates count votes"
+    )
+
+
+# ---- terms and roles (§5.1) ------------------------------------------------------------------
+
+
+def on_later_term(state: State, term: Term, now: int) -> None:
+    """Enter a later term, whose leader is not known yet."""
+    enter_term(state, term, NO_NODE)
+    change_role(state, Event.LATER_TERM, now)
+
+
+def answer_stale(state: State, message: Message) -> None:
+    """Tell an old leader or candidate our term. Ignore old replies."""
+    why = f"your term {message.term} is over, I am in term {state.term}"
+    if isinstance(message, Append | Heartbeat):
+        refusal = AppendReply(*head(state, message.sender), False, NO_INDEX, NO_INDEX, NO_TERM)
+        state.outbox.send_after_sync.append(explained(state, refusal, why))
+    elif isinstance(message, Vote):
+        state.outbox.send_after_sync.append(
+            explained(state, VoteReply(*head(state, message.sender), False), why)
+        )
+
+
+def enter_term(state: State, term: Term, vote: NodeId) -> None:
+    """Set the term and the vote together. The log is not yet checked against the leader of that term."""
+    assert term > state.term, "terms never fall"
+    state.term = term
+    state.vote = vote
+    state.verified = NO_INDEX
+    state.outbox.new_hard_state = True
+
+
+def change_role(state: State, event: Event, now: int, leader: NodeId = NO_NODE) -> None:
+    """Take the role that `TRANSITIONS` gives for `event`. No other code changes the role."""
+    before, role = TRANSITIONS[event]
+    assert state.role in before, f"a {state.role.value} has no transition for this: {event}"
+    if state.leadership is not None:
+        state.leadership.grant_reads(state.leadership.reads.abort())
+        state.leadership = None
+        state.verified = NO_INDEX  # as the leader, we did not check our log against another one
+    if leader == NO_NODE:
+        lose_leader(state, Reason.LATER_TERM, now)  # unless the caller has noted a better reason
+    elif leader != state.leader:
+        state.leaders_seen += 1
+    state.role = role
+    state.leader = leader
+    state.quiescent = False
+    state.elected_by = state.votes if role is _LEADER else ()
+    state.tally = None
+    if role is _LEADER:
+        return
+    if role is not _FOLLOWER:
+        assert leader == NO_NODE, "a candidate has no leader"
+        state.tally = Tally(state.membership)
+    state.heard_at = now
+    state.reset_election_timer(now)
+
+
+def lose_leader(state: State, reason: Reason, now: int, after_ns: int | None = None) -> None:
+    """Forget the leader, if there is one, and note why. By default, `after_ns` is its silence."""
+    if state.leader == NO_NODE:
+        return
+    if after_ns is None:
+        heard_at = heard_of(state, state.leader) if state.quiescent else state.heard_at
+        after_ns = 0 if heard_at == NEVER else now - heard_at
+    state.cause = Cause(reason, state.leader, now, after_ns)
+    state.leader = NO_NODE
+
+
+# ---- the log (§5.3, §6) ----------------------------------------------------------------------
+
+
+def commit_up_to(state: State, index: int) -> None:
+    """Raise the commit index to `index`. It never falls."""
+    if index <= state.commit:
+        return
+    assert index <= state.log.last_index, "only entries of the log are committed"
+    if state.leadership is not None:
+        state.leadership.uncommitted_bytes -= state.log.bytes_between(state.commit, index)
+        assert state.leadership.uncommitted_bytes >= 0, "an entry is committed once"
+    if state.outbox.remarks.watched:
+        fields = {"index": index, "entries": index - state.commit}
+        state.outbox.remarks.add(Remark(state.config.group, "commit", fields))
+    state.commit = Index(index)
+    state.outbox.new_hard_state |= state.memberships.forget_before(state.commit)
+
+
+def take_membership(state: State, batch: Batch) -> None:
+    """Use a membership from the moment when its entry is in the log."""
+    if batch.membership is None:
+        return
+    state.memberships.append(batch.meta.base_index, batch.meta.term, batch.membership)
+    state.outbox.new_hard_state = True
+
+
+# ---- idle groups: see `quiescence` -----------------------------------------------------------
+
+
+def is_idle(state: State) -> bool:
+    """Tell whether our whole log is committed and durable, and the group may become quiescent."""
+    return (
+        state.contacts is not None
+        and not state.membership.is_changing
+        and state.commit == state.durable_index == state.log.last_index
+        and state.hard_state_is_durable()
+        and not (state.asks or state.is_held or state.config.timers_only)
+    )
+
+
+def wake(state: State, now: int) -> None:
+    """End a quiescence. A follower's timer is set as if it had run since the leader's node was last heard."""
+    if not state.quiescent:
+        return
+    state.quiescent = False
+    if (leadership := state.leadership) is not None:
+        leadership.offer.withdraw()
+        leadership.heartbeat_at = now
+        leadership.quorum_check.arm(now + state.timeouts.high)
+    else:
+        state.heard_at = heard_of(state, state.leader)
+        state.reset_election_timer(state.heard_at)
+        state.election_timer.at = max(now, state.election_timer.at)
+
+
+def heard_of(state: State, node: NodeId) -> int:
+    """Return when `node` was last heard in any group."""
+    return NEVER if state.contacts is None else state.contacts.get(node, NEVER)
+
+
+def heard_peers(state: State, now: int) -> set[NodeId]:
+    """Return the peers whose node was heard within the maximum election timeout."""
+    since = now - state.timeouts.high
+    return {peer for peer in state.peers if heard_of(state, peer) >= since}
+
+
+def heard_voters(state: State, now: int) -> set[NodeId]:
+    """Return the voters among `heard_peers`."""
+    return heard_peers(state, now) & set(state.membership.voters)
+
+
+# ---- what leaves the core --------------------------------------------------------------------
+
+
+def head(state: State, to: NodeId) -> tuple[GroupId, NodeId, NodeId, Term]:
+    """Return the fields that every message starts with."""
+    return state.config.group, state.config.node, to, state.term
+
+
+def explained(state: State, reply: Message, reason: str) -> Message:
+    """Return `reply`, and note its reason for the dashboard."""
+    state.outbox.remarks.add(Explanation(reply, reason))
+    return reply
+
+
+def remark(state: State, kind: str, reason: str = "", **fields: int) -> None:
+    """Note an event for the dashboard."""
+    state.outbox.remarks.add(Remark(state.config.group, kind, fields, reason))

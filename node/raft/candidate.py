@@ -1,0 +1,106 @@
+"""The rules for candidates (Raft figure 2, §5.2), and for pre-candidates (thesis §9.6).
+
+* When the election timer expires, ask whether a majority would vote for us: `on_election_timeout`.
+* If so, begin a new term, vote for ourselves, and request votes: `_become_candidate`.
+* With the votes of a majority, become the leader: `_count_vote`.
+* On a message of this term's leader, become a follower: `Core.step` does that before `step` is reached.
+"""
+
+from __future__ import annotations
+
+from node.raft import leader
+from node.raft.all_roles import (
+    change_role,
+    enter_term,
+    head,
+    lose_leader,
+    remark,
+)
+from node.raft.cause import Reason
+from node.raft.messages import Message, PreVote, PreVoteReply, Vote, VoteReply
+from node.raft.quorum import VoteResult
+from node.raft.roles import Event
+from node.raft.state import State
+from node.raft.types import NodeId, Role, Term
+
+
+def step(state: State, message: Message, now: int) -> None:
+    """Handle a message of our term as a candidate or pre-candidate."""
+    match message:
+        case VoteReply() if state.role is Role.CANDIDATE:
+            _count_vote(state, message.sender, now, granted=message.granted)
+        case PreVoteReply() if state.role is Role.PRE_CANDIDATE:
+            _count_vote(state, message.sender, now, granted=False)
+
+
+def on_pre_vote_granted(state: State, message: PreVoteReply, now: int) -> None:
+    """Count a granted pre-vote. It carries the term that we want to begin, not ours."""
+    if state.role is Role.PRE_CANDIDATE and message.term == state.term + 1:
+        _count_vote(state, message.sender, now, granted=True)
+
+
+def on_own_vote_durable(state: State, now: int) -> None:
+    """Count our own vote. The vote requests leave only now, so the timer begins again."""
+    state.reset_election_timer(now)
+    _count_vote(state, state.config.node, now, granted=True)
+
+
+def on_election_timeout(state: State, now: int) -> None:
+    """Begin a campaign, as a follower or after a campaign without a result."""
+    if state.role is Role.CANDIDATE and not state.hard_state_is_durable():
+        # Our own vote is not durable yet, so no vote request has left: keep this campaign.
+        state.reset_election_timer(now)
+    else:
+        _become_pre_candidate(state, now)
+
+
+def take_over(state: State, reason: Reason, now: int) -> None:
+    """Campaign at the leader's wish, if we are a voter. This needs no PreVote (thesis §3.10)."""
+    if state.membership.may_vote(state.config.node):
+        state.elections_started += 1
+        lose_leader(state, reason, now)
+        _become_candidate(state, Event.TAKE_OVER, now)
+
+
+def _become_pre_candidate(state: State, now: int) -> None:
+    if not state.memberships.may_campaign(state.config.node):
+        state.reset_election_timer(now)  # a learner, or removed: it waits to be told more
+        return
+    assert now >= state.promised_until, "a node does not campaign against a lease"
+    state.elections_started += 1
+    remark(state, "timeout", term=state.term)
+    lose_leader(state, Reason.SILENCE, now)
+    change_role(state, Event.ELECTION_TIMEOUT, now)
+    if not state.config.pre_vote:
+        _become_candidate(state, Event.PRE_VOTE_WON, now)
+        return
+    _count_vote(state, state.config.node, now, granted=True)
+    if state.role is not Role.PRE_CANDIDATE:
+        return  # there are no other voters, so we have already won
+    log = state.log
+    for peer in state.peers:
+        fields = (state.config.group, state.config.node, peer, Term(state.term + 1))
+        state.outbox.send_now.append(PreVote(*fields, log.last_index, log.last_term))
+
+
+def _become_candidate(state: State, event: Event, now: int) -> None:
+    """Enter a new term. Our own vote counts when it is durable (`on_own_vote_durable`)."""
+    enter_term(state, Term(state.term + 1), state.config.node)
+    change_role(state, event, now)
+    log, transfer = state.log, event is Event.TAKE_OVER
+    for peer in state.peers:
+        vote = Vote(*head(state, peer), log.last_index, log.last_term, transfer)
+        state.outbox.send_after_sync.append(vote)
+
+
+def _count_vote(state: State, voter: NodeId, now: int, *, granted: bool) -> None:
+    """Count an answer to our campaign, and act if it decides the campaign."""
+    assert state.tally is not None, "only a campaign has votes"
+    result = state.tally.record(voter, granted=granted)
+    if result is VoteResult.LOST:
+        change_role(state, Event.CAMPAIGN_LOST, now)
+    elif result is VoteResult.WON and state.role is Role.PRE_CANDIDATE:
+        if now >= state.asks_all_until or set(state.membership.voters) <= set(state.votes):
+            _become_candidate(state, Event.PRE_VOTE_WON, now)
+    elif result is VoteResult.WON and state.hard_state_is_durable():
+        leader.become_leader(state, now)

@@ -1,0 +1,220 @@
+"""The one state that the rules of all roles share (Raft figure 2, "State").
+
+currentTerm, votedFor, log[]    `term`, `vote`, `log`
+commitIndex                     `commit`
+nextIndex[], matchIndex[]       `leadership.progress`
+lastApplied                     kept by the caller, which applies what a `Ready` reports as committed
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from node.raft.cause import started
+from node.raft.election import Deadline, election_timeout_ns, timeouts_in_force
+from node.raft.leadership import Leadership
+from node.raft.log_view import LogView
+from node.raft.membership import Memberships
+from node.raft.quorum import Tally
+from node.raft.reads import PendingReads
+from node.raft.ready import Outbox
+from node.raft.types import (
+    NEVER,
+    NO_INDEX,
+    NO_NODE,
+    BatchBuilder,
+    CoreConfig,
+    HardState,
+    Index,
+    Membership,
+    NodeId,
+    Role,
+)
+
+
+class State:
+    """The Raft state of one group on one node. Single-threaded. All times are in ns of one clock.
+
+    Only the rules change the state, except for the fields that the caller sets.
+    """
+
+    def __init__(
+        self,
+        config: CoreConfig,
+        hard_state: HardState,
+        log: LogView,
+        build: BatchBuilder,
+        now: int,
+        *,
+        contacts: Mapping[NodeId, int] | None = None,
+    ) -> None:
+        """Start as a follower in the stored term. Everything in `log` is durable.
+
+        `contacts` says when each node was last heard in any group (ns); the caller keeps it up to
+        date. Without it, this group never becomes quiescent.
+        """
+        self.config, self.build, self.contacts = config, build, contacts
+
+        # Persistent state. A torn write may have kept an entry but lost the record of its term. Nothing
+        # depended on that record yet, so the node takes the term from the log and has no vote in it.
+        self.term = max(hard_state.term, log.last_term)
+        self.vote = hard_state.vote if hard_state.term == self.term else NO_NODE
+        self.log = log
+        self.memberships = Memberships(Membership(config.voters), hard_state.changes, log)
+        self.durable_hard_state = hard_state
+        self.durable_index = log.last_index
+
+        # Volatile state of all roles.
+        self.role = Role.FOLLOWER
+        self.leader = NO_NODE
+        self.commit = log.start.index
+        self.release_limit = log.start.index
+        """No node may compact its log beyond this index: a voter may still need later entries."""
+        self.quiescent = False
+        """Whether the group is idle: no timer runs, and nothing is sent (see `quiescence`)."""
+        self.election_timer = Deadline()
+        self.draws = 0
+        """How many election timeouts were drawn."""
+        self.outbox = Outbox()
+        self.outbox.new_hard_state = hard_state != self.hard_state()
+
+        # Volatile state of a follower.
+        self.verified = NO_INDEX
+        """Up to here, our log is known to match that of this term's leader."""
+        self.heard_at = NEVER
+        """When `leader` was last heard. Not valid without a leader."""
+        self.promised_until = NEVER
+        """Until then we neither campaign nor vote for another node: see `promise`."""
+        self.asks = PendingReads(life=config.life)
+        """Reads for which we ask the leader. A leader has its own: `Leadership.reads`."""
+
+        # Volatile state of a candidate.
+        self.tally: Tally | None = None
+        """The votes in our campaign; None in every other role."""
+
+        # Volatile state of a leader.
+        self.leadership: Leadership | None = None
+        """Each follower's next and match index, and all else that ends with the role; None in other roles."""
+        self.preferred_at = NEVER
+        """The earliest time for another transfer to the preferred node, in any term."""
+
+        self._init_controls()
+        self._init_statistics(now)
+        self.reset_election_timer(now)
+
+    def _init_controls(self) -> None:
+        """Create the fields that the caller sets."""
+        self.timeouts = timeouts_in_force(self.config, 0)
+        """The current election timeouts. The caller raises them if its loop is slow."""
+        self.asks_all_until = NEVER
+        """Until then we campaign only with the pre-votes of all voters, so that the longest log wins.
+
+        The caller sets it if we may have lost acknowledged entries, because then a majority proves nothing.
+        """
+        self.disk_full = False
+        """Whether our disk has no space for clients' writes (`Core.note_disk`)."""
+        self.stays = False
+        """While true, an idle leader does not hand over to the preferred node."""
+        self.is_busy = False
+        """While true, the leader has work outside Raft. It stays too, and a planned transfer waits for a while."""
+        self.is_held = False
+        """While true, no timer expires, and the caller calls `postpone` as time passes."""
+
+    def _init_statistics(self, now: int) -> None:
+        """Create the fields that are only reported."""
+        self.cause = started(now)
+        """Why we lost the last leader that we followed, or were."""
+        self.elections_started = 0
+        self.leaders_seen = 0
+        """How often we learned of a new leader, or became one."""
+        self.elected_by: tuple[NodeId, ...] = ()
+        """While we lead: the votes that we had when we won."""
+        self.shared_stalls = 0
+        """How often our disk stalled as leader while the others' disks stalled too; we stay leader."""
+        self.stall_counted = NO_INDEX
+
+    def reset_election_timer(self, start: int) -> None:
+        """Draw a new election timeout, which runs from `start` (§5.2)."""
+        self.draws += 1
+        self.election_timer.arm(start + election_timeout_ns(self.config, self.timeouts, self.draws))
+
+    def promise(self, now: int) -> None:
+        """Vote for no other node during an election timeout, because our leader's lease relies on it.
+
+        A node promises this when it answers a heartbeat that asks for a lease. The caller also lets it
+        promise this when it starts again: it may have answered one just before it stopped. The node does
+        not campaign in this time either. Only the leader itself can end a promise early.
+        """
+        self.promised_until = now + self.config.election_ns_min
+
+    def is_bound(self, now: int) -> bool:
+        """Tell whether a promise forbids `time_out`."""
+        return self.leadership is None and now < self.promised_until
+
+    # ---- questions ---------------------------------------------------------------------------
+
+    @property
+    def membership(self) -> Membership:
+        """The membership in force: the latest one in the log, committed or not (Raft §6)."""
+        return self.memberships.current
+
+    @property
+    def peers(self) -> tuple[NodeId, ...]:
+        """The other members, also learners."""
+        return tuple(node for node in self.membership.members if node != self.config.node)
+
+    @property
+    def votes(self) -> tuple[NodeId, ...]:
+        """The nodes that have voted for us in the current campaign."""
+        return () if self.tally is None else self.tally.granted
+
+    @property
+    def uncommitted_bytes(self) -> int:
+        """Size of the leader's uncommitted entries; 0 in every other role."""
+        return 0 if self.leadership is None else self.leadership.uncommitted_bytes
+
+    @property
+    def hands_over(self) -> bool:
+        """Whether a transfer of our leadership is running. Then nothing may be proposed."""
+        return self.leadership is not None and self.leadership.transfer is not None
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether we lead, and no later leader of our voters can have another membership in its log.
+
+        An entry of our own term must be committed. Else an older leader may have left a membership that is
+        not committed (thesis §4.1).
+        """
+        committed = self.memberships.last_index <= self.commit
+        return (
+            self.leadership is not None and committed and self.log.term_at(self.commit) == self.term
+        )
+
+    @property
+    def lease_ns(self) -> int:
+        """How long after the start of a confirmed lease round no other node can have been elected (ns).
+
+        Its voters keep to this leader for an election timeout (`promise`). A tenth is left for
+        clocks that run at different rates. After an offer of the leadership, this may be wrong: 0.
+        """
+        if self.leadership is None or self.leadership.offered:
+            return 0
+        return self.config.election_ns_min * 9 // 10
+
+    def accepts(self, size: int) -> bool:
+        """Tell whether a leader has room for `size` more uncommitted bytes."""
+        if self.leadership is None:
+            return False
+        return self.leadership.uncommitted_bytes + size <= self.config.uncommitted_bytes_max
+
+    def is_verified(self, index: Index) -> bool:
+        """Tell whether our log is known to match the current leader's log up to `index`."""
+        return index <= self.verified
+
+    def hard_state(self) -> HardState:
+        """Return what must be stored beside the log."""
+        return HardState(self.term, self.vote, self.memberships.changes)
+
+    def hard_state_is_durable(self) -> bool:
+        """Tell whether the current term and vote are on the disk."""
+        return self.durable_hard_state == self.hard_state()
