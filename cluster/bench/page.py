@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import html
-import math
 import re
 import textwrap
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -11,9 +10,9 @@ from dataclasses import dataclass
 from itertools import takewhile
 from typing import Any, Final
 
+from cluster.bench.charts import VIEW_BOX, Chart, draw_curves, figure
 from cluster.bench.report import BenchReport, spread_percent
-from cluster.view.page import Element, element, render
-from cluster.view.signs import UNKNOWN
+from cluster.view.page import render
 from cluster.view.tables import aligned
 
 TEXT_COLUMNS: Final = 100
@@ -23,49 +22,11 @@ KEY_COLUMNS: Final = (
 """At the start of a table, these columns identify a row. Each part of a wide table repeats them."""
 BAR_CELLS: Final = 24
 BAR: Final = re.compile("(█+)")
-_LEFT, _RIGHT, _HEIGHT = 58, 345, 150
-_COLOURS: Final = ("#2b7bd6", "#e07b1f", "#1f9e89", "#a050c8", "#8a9097", "#d0455a")
+_CELL: Final = 8.4
+"""The width of a character in the SVG."""
 
 Columns = Mapping[str, str | Callable[[Mapping[str, Any]], str | float | None]]
 """By heading: the field of a row that a column shows ("ours.p50_ms"), or a function of the row."""
-Curve = Mapping[int, float]
-"""Values by their place on the horizontal axis."""
-
-
-@dataclass(frozen=True, slots=True)
-class Chart:
-    """Curves over `axis`, by name. The scale of their values is logarithmic."""
-
-    title: str
-    curves: Mapping[str, Curve]
-    axis: str = "nodes"
-
-    @property
-    def places(self) -> list[int]:
-        """The numbers on the horizontal axis. They are drawn at equal distances."""
-        return sorted({place for curve in self.curves.values() for place in curve})
-
-    @property
-    def colours(self) -> dict[str, str]:
-        """The colour of each curve."""
-        return dict(zip(self.curves, _COLOURS, strict=False))
-
-    @property
-    def has_zero(self) -> bool:
-        """Whether a value is 0. Then the lowest line stands for 0."""
-        return any(0 in curve.values() for curve in self.curves.values())
-
-    @property
-    def decades(self) -> range:
-        """The powers of ten that enclose all values: at least two."""
-        values = [y for curve in self.curves.values() for y in curve.values() if y > 0] or [1]
-        low = math.floor(math.log10(min(values))) - self.has_zero
-        return range(low, max(low + 1, math.ceil(math.log10(max(values)))) + 1)
-
-    def share(self, value: float) -> float:
-        """Return the height of a value, from 0 to 1."""
-        decades = self.decades
-        return (math.log10(value) - decades[0]) / (len(decades) - 1) if value > 0 else 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,24 +71,12 @@ def bar(share: float) -> str:
     return "█" * max(1, round(BAR_CELLS * min(1, share)))
 
 
-def figure(value: str | float | None) -> str:
-    """Return a cell as text. A number below 100 gets three digits."""
-    if value is None or isinstance(value, str):
-        return UNKNOWN if value is None else value
-    if isinstance(value, int) or not 0 < abs(value) < 100:
-        return f"{value:,.0f}"
-    return f"{value:.{min(4, 2 - math.floor(math.log10(abs(value))))}f}"
-
-
-def decade_text(power: int) -> str:
-    """Return a power of ten for an axis: 0.1, 1, 10, 100, 1k and so on."""
-    return f"{10.0**power:g}" if power < 3 else f"{10 ** (power % 3)}{' kMGT'[power // 3]}"
-
-
 def as_text(sections: Sequence[Section], width: int = 200) -> str:
     """Return the sections for a terminal. A table that is wider than it comes in parts."""
     parts = []
     for section in sections:
+        if section.charts and not section.paragraphs and not section.rows:
+            continue
         lines = [
             textwrap.fill(text, min(width, TEXT_COLUMNS))
             for text in (section.title, *section.paragraphs)
@@ -157,13 +106,22 @@ def _text_tables(section: Section, width: int) -> Iterator[str]:
 def as_svg(sections: Sequence[Section]) -> str:
     """Return the text of the sections as a picture that needs no other file."""
     lines = as_text(sections).splitlines()
-    size = f"{9 * max(map(len, lines)) + 20} {18 * len(lines) + 20}"
-    texts = (f'<text x="10" y="{18 * n}">{html.escape(x)}</text>' for n, x in enumerate(lines, 1))
-    body = BAR.sub(r'<tspan fill="green">\1</tspan>', "\n".join(texts))
+    size = f"{_CELL * max(map(len, lines)) + 20:.0f} {18 * len(lines) + 20}"
+    body = "\n".join(part for n, line in enumerate(lines, 1) for part in _svg_line(line, 18 * n))
     return (
-        f'<svg xmlns="http://www.w3.org/2000/svg" xml:space="preserve" viewBox="0 0 {size}"'
+        f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {size}"'
         f' font-family="monospace" font-size="14"><rect width="100%" height="100%" fill="#fff"/>\n{body}\n</svg>\n'
     )
+
+
+def _svg_line(line: str, y: int) -> Iterator[str]:
+    """Give each cell its own position, because browsers collapse runs of spaces."""
+    for cell in re.finditer(r"█+|[^ █]+(?: [^ █]+)*", line):
+        x, width = f"{10 + _CELL * cell.start():.1f}", f"{_CELL * len(cell[0]):.1f}"
+        if BAR.match(cell[0]):
+            yield f'<rect x="{x}" y="{y - 12}" width="{width}" height="14" fill="green"/>'
+        else:
+            yield f'<text x="{x}" y="{y}" textLength="{width}">{html.escape(cell[0])}</text>'
 
 
 def as_html(report: BenchReport, sections: Sequence[Section]) -> str:
@@ -185,29 +143,6 @@ def as_html(report: BenchReport, sections: Sequence[Section]) -> str:
         title=f"raftdeck bench {report.bench}",
         sections=ordered,
         figure=figure,
-        draw=_draw,
-        view_box=f"0 -10 {_RIGHT + 5} {_HEIGHT + 36}",
+        draw=draw_curves,
+        view_box=VIEW_BOX,
     )
-
-
-def _draw(chart: Chart) -> Iterator[Element]:
-    step = (_RIGHT - _LEFT) / len(chart.places)
-    x = {place: round(_LEFT + (n + 0.5) * step) for n, place in enumerate(chart.places)}
-
-    def y(value: float) -> float:
-        return round(_HEIGHT * (1 - chart.share(value)), 1)
-
-    yield element("text", "soft end", chart.axis, x=_LEFT - 6, y=_HEIGHT + 20)
-    for place, left in x.items():
-        yield element("text", "soft middle", str(place), x=left, y=_HEIGHT + 20)
-    for power in chart.decades:
-        text = "0" if chart.has_zero and power == chart.decades[0] else decade_text(power)
-        yield element("path", "lane", d=f"M{_LEFT} {y(10**power)}H{_RIGHT}")
-        yield element("text", "soft end", text, x=_LEFT - 6, y=y(10**power) + 4)
-    for name, colour in chart.colours.items():
-        curve = sorted(chart.curves[name].items())
-        points = " ".join(f"{x[place]},{y(value)}" for place, value in curve)
-        yield element("polyline", stroke=colour, points=points)
-        for place, value in curve:
-            tooltip = f"{name}: {figure(value)}"
-            yield element("circle", tooltip=tooltip, fill=colour, cx=x[place], cy=y(value), r=3)

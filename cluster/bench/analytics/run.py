@@ -9,20 +9,21 @@ from typing import Any, Final
 
 from cluster.bench.analytics import living
 from cluster.bench.analytics.cluster_tables import tables
-from cluster.bench.analytics.files import QUERIES, Files, queries, storage
+from cluster.bench.analytics.files import QUERIES, Files, formats, queries, storage
 from cluster.bench.harness import Bench, Needs, Results, Say
-from cluster.bench.page import Columns, Section, table
+from cluster.bench.page import Columns, Section, spread_of, table
 from cluster.bench.report import BenchReport, Ratio, judge, limit, quotient
 from node.limits import MIB
 
-PARTS: Final = ("queries", "storage", "neighbour", "freshness", "views", "tables")
-_ON_FILES: Final = PARTS[:3]
+PARTS: Final = ("queries", "formats", "storage", "neighbour", "freshness", "views", "tables")
+_ON_FILES: Final = PARTS[:4]
 _CLAIMED: Final = {
     "write, 5 nodes, copyset per record": (7_600_000, None),
     "write, 10 nodes, copyset per record": (15_200_000, 12),
     "write, 10 nodes, copyset per partition": (12_800_000, 8),
     "read": (45_200_000, 3),
     "transactions": (4_200_000, 28),
+    "Percolator transactions": (4_200_000, 28),
 }
 """The rate and p99 in tables 8.2 to 8.4 and 8.6."""
 _IMPOSSIBLE: Final = (
@@ -34,7 +35,7 @@ _IMPOSSIBLE: Final = (
 
 @dataclass(frozen=True, slots=True)
 class AnalyticsBench(Bench):
-    """`seconds` is for the part `freshness`; each of the `tables` takes a tenth of it."""
+    """`seconds` is for the part `freshness`; a turn of the `tables` takes a fifteenth of it."""
 
     name = "analytics"
     directory: Path
@@ -42,22 +43,26 @@ class AnalyticsBench(Bench):
     records: int = 10_000_000
     rounds: int = 5
     seconds: float = 30.0
+    native_only: bool = False
 
     def needs(self) -> Needs:
         """See `Bench`."""
-        return Needs(8_000 * MIB)
+        # Two logs of the `tables` grow in each round, by three copies of up to 100 MiB a second.
+        logs_mib = 600 * (self.rounds + 1) * self.seconds / 15 if "tables" in self.parts else 0
+        return Needs(max(8_000, 2_000 + round(logs_mib)) * MIB)
 
     def measure(self, say: Say) -> Results:
         """Run the parts."""
         directory, rounds = self.directory, self.rounds
         files = Files(directory, self.records)
         parts: dict[str, Callable[[], Iterator[dict[str, Any]]]] = {
-            "queries": lambda: queries(files, rounds, say),
+            "queries": lambda: queries(files, rounds, say, native_only=self.native_only),
+            "formats": lambda: formats(files, rounds, say),
             "storage": lambda: storage(files, rounds),
             "neighbour": lambda: living.neighbour(files, rounds, say),
             "freshness": lambda: living.freshness(directory, self.seconds),
             "views": lambda: living.views(directory, self.records // 10, rounds),
-            "tables": lambda: tables(directory, self.seconds / 10, say),
+            "tables": lambda: tables(directory, self.seconds / 15, say, rounds),
         }
         rows = []
         if not set(self.parts).isdisjoint(_ON_FILES):
@@ -82,11 +87,14 @@ def sections(report: BenchReport) -> Iterator[Section]:
     part = report.section
     records = report.machine["records"]
     text = (
-        "Medians in ms. The engines read the same segments; the Python rows are in memory. The document claims"
-        " 2.3, 3.8, 5.1 and 8.2 s for a billion records on 320 cores, and 10 to 100 times the speed of rows."
+        "Medians in ms. The engines read the same segments. MergeTree is ClickHouse's own format, and the Python"
+        " rows are in memory. The document claims 2.3, 3.8, 5.1 and 8.2 s for a billion records on 320 cores."
     )
     columns: Columns = {name.upper(): name for name in ("who", *QUERIES)}
     yield from table(f"Table 8.5, on {records:,} records", part("queries"), columns, text)
+    text = "Medians in ms, in memory, on one thread. The document claims 10 to 100 times the speed of rows."
+    columns = {**columns, "RECORDS": "records"}
+    yield from table("Columns in DataFusion, and rows in SQLite", part("formats"), columns, text)
     columns = {"WHO": "who", "CLAIMED": "claimed", "MEASURED": "measured"}
     yield from table("The claims of §7", part("storage"), columns)
     text = "The query has one thread, at low priority."
@@ -106,6 +114,7 @@ def sections(report: BenchReport) -> Iterator[Section]:
     columns = {
         "WHO": "who",
         "PER s": "per_s",
+        "± %": spread_of("per_s_rounds"),
         "CLAIMED": lambda row: _CLAIMED[row["who"]][0],
         "P99 ms": "p99_ms",
         "CLAIMED P99": lambda row: _CLAIMED[row["who"]][1],

@@ -1,6 +1,6 @@
 """The table of claims: what the source documents say, and the verdicts that follow from measurements.
 
-claims.toml has the claims, the commands that measure them, and a rule for each. claims.json has what these
+documents/ has the claims, the commands that measure them, and a rule for each. claims.json has what these
 commands printed in one run. No file stores a verdict: `judge` computes it from the two.
 """
 
@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import functools
 import statistics
+import string
 from collections.abc import Iterable, Mapping, Sequence
 from enum import StrEnum
 from itertools import pairwise
@@ -16,17 +17,19 @@ from typing import Any, Final, Literal
 
 import msgspec
 
+from cluster.bench.charts import figure
 from cluster.bench.engines.tables import CLAIMED
-from cluster.bench.page import figure
 from cluster.system.exits import UsageError
 from cluster.system.text import TextError, read_json
 
 SHIPPED: Final = Path(__file__).with_suffix(".json")
 """The results that come with raftdeck."""
+EDITION: Final = 2
+"""Of the benches' output. It rises when a rule needs a run or a field that the last release did not have."""
 
 
-class Verdict(StrEnum):
-    """The three verdicts, and the word for a row that has none."""
+class ClaimVerdict(StrEnum):
+    """The two verdicts, and the words for a row without one: after its run (see `Undecided`), and without it."""
 
     REPRODUCED = "reproduced"
     REFUTED = "refuted"
@@ -34,17 +37,27 @@ class Verdict(StrEnum):
     NOT_MEASURED = "not measured"
 
 
+class Undecided(StrEnum):
+    """Why a claim is out of reach."""
+
+    HARDWARE = "needs other hardware"
+    NOT_BUILT = "not built"
+    INCONCLUSIVE = "inconclusive"
+    UNTESTABLE = "no testable claim"
+
+
 class Run(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A command that serves some claims. The head of claims.toml explains the fields."""
+    """A command that serves some claims. documents/README.md explains the fields."""
 
     command: str
     quick: str = ""
     optional: str = ""
     peers: str = ""
+    since: int = 1
 
 
 class Claim(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """One row. The head of claims.toml explains the fields."""
+    """One row. documents/README.md explains the fields."""
 
     name: str
     source: str
@@ -57,10 +70,11 @@ class Claim(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     refuted: str = ""
     beyond: str = "The figure lies between the two rules, so this run decides nothing."
     why: str = ""
+    undecided: Undecided = Undecided.INCONCLUSIVE
 
 
 class Table(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The content of claims.toml."""
+    """The content of one file of documents/, or of all."""
 
     run: dict[str, Run]
     claim: list[Claim]
@@ -76,29 +90,46 @@ class Measurement(msgspec.Struct, frozen=True):
     load: tuple[float, float | None]
     machine: dict[str, Any]
     rows: list[dict[str, Any]]
+    edition: int = 1
+
+    @property
+    def is_quick(self) -> bool:
+        """Whether `--quick` shortened it."""
+        return bool(self.machine.get("quick")) or "--quick" in self.command.split()
 
 
 class Results(msgspec.Struct, frozen=True):
-    """A file of results. `runs` has the names of claims.toml and of scripts/performance.toml."""
+    """A file of results. `runs` has the names of documents/ and of scripts/performance.toml."""
 
     schema: Literal["raftdeck.claim-results/1"]
     runs: dict[str, Measurement]
 
 
-class Finding(msgspec.Struct, frozen=True):
+class ClaimFinding(msgspec.Struct, frozen=True):
     """The verdict on a claim. `measurement` is None if no run is behind it."""
 
     claim: Claim
-    verdict: Verdict
+    verdict: ClaimVerdict
     figure: str
     reason: str
     measurement: Measurement | None = None
+    undecided: Undecided | None = None
+    """It is set if, and only if, the claim is out of reach."""
+
+    @property
+    def outcome(self) -> str:
+        """The verdict, or why there is none."""
+        return self.undecided or self.verdict
 
 
 @functools.cache
 def table() -> Table:
-    """Return claims.toml."""
-    return msgspec.toml.decode(Path(__file__).with_suffix(".toml").read_bytes(), type=Table)
+    """Return the runs and claims of all documents."""
+    paths = sorted(Path(__file__).with_name("documents").glob("*.toml"))
+    parts = [msgspec.toml.decode(path.read_bytes(), type=Table) for path in paths]
+    runs = {name: run for part in parts for name, run in part.run.items()}
+    assert len(runs) == sum(len(part.run) for part in parts), "two documents define the same run"
+    return Table(runs, [claim for part in parts for claim in part.claim])
 
 
 def read_results(path: Path) -> dict[str, Measurement]:
@@ -128,34 +159,65 @@ def rows_of(document: dict[str, Any]) -> list[dict[str, Any]]:
     return [*document["rows"], *document["ratios"], {"section": "machine", **document["machine"]}]
 
 
-def judge(claim: Claim, measurement: Measurement | None, failure: str = "") -> Finding:
+def judge(claim: Claim, measurement: Measurement | None, failure: str = "") -> ClaimFinding:
     """Apply the rule of a claim. `failure` tells why there is no measurement."""
     if claim.run and measurement is None:
         reason = failure or "The results have no run for it. Measure it: raftdeck claims --run"
-        return Finding(claim, Verdict.NOT_MEASURED, "", reason)
-    names = _vocabulary(measurement.rows if measurement else ())
+        return ClaimFinding(claim, ClaimVerdict.NOT_MEASURED, "", reason)
     try:
-        for name, expression in claim.let.items():
-            names[name] = _evaluate(expression, names)
+        names = values_of(claim.let, measurement.rows if measurement else ())
         is_reproduced = _evaluate(claim.reproduced or "False", names)
         is_refuted = _evaluate(claim.refuted or "False", names)
     except (_MissingError, ZeroDivisionError, TypeError) as error:
         reason = f"The run gave no figure: {error}. {table().run[claim.run].peers}"
-        return Finding(claim, Verdict.NOT_MEASURED, "", reason.strip(), measurement)
+        return ClaimFinding(claim, ClaimVerdict.NOT_MEASURED, "", reason.strip(), measurement)
     assert not (is_reproduced and is_refuted), f"both rules of {claim.name} hold"
-    text = claim.figure.format_map({name: _text(names[name]) for name in claim.let})
+    text = filled(claim.figure, names)
     if is_reproduced or is_refuted:
-        verdict = Verdict.REPRODUCED if is_reproduced else Verdict.REFUTED
-        return Finding(claim, verdict, text, claim.why, measurement)
-    reason = f"{claim.beyond} {claim.why}".strip()
-    return Finding(claim, Verdict.OUT_OF_REACH, text, reason, measurement)
+        verdict = ClaimVerdict.REPRODUCED if is_reproduced else ClaimVerdict.REFUTED
+        if not (measurement and measurement.is_quick and claim.run):
+            return ClaimFinding(claim, verdict, text, claim.why, measurement)
+        undecided = Undecided.INCONCLUSIVE
+        beyond = f"A quick run gives no verdict. In a full run, this figure would mean: {verdict}."
+    else:
+        undecided, beyond = claim.undecided, claim.beyond
+    reason = f"{beyond} {claim.why}".strip()
+    return ClaimFinding(claim, ClaimVerdict.OUT_OF_REACH, text, reason, measurement, undecided)
+
+
+def values_of(let: Mapping[str, str], rows: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
+    """Compute named expressions on the rows of a run. The result also has the names that they may use."""
+    names = _vocabulary(rows)
+    for name, expression in let.items():
+        names[name] = _evaluate(expression, names)
+    return names
+
+
+def filled(text: str, values: Mapping[str, Any]) -> str:
+    """Replace each name in braces with its value."""
+    names = [name for _, name, _, _ in string.Formatter().parse(text) if name]
+    return text.format_map({name: _text(values[name]) for name in names})
 
 
 def findings(
     claims: Iterable[Claim], runs: Mapping[str, Measurement], failures: Mapping[str, str]
-) -> list[Finding]:
+) -> list[ClaimFinding]:
     """Judge some claims. `failures` has the reason for each run that failed."""
-    return [judge(claim, runs.get(claim.run), failures.get(claim.run, "")) for claim in claims]
+    oldest = min((run.edition for run in runs.values()), default=EDITION)
+    found = [judge(claim, runs.get(claim.run), failures.get(claim.run, "")) for claim in claims]
+    return [_excused(x, oldest) if x.verdict is ClaimVerdict.NOT_MEASURED else x for x in found]
+
+
+def _excused(finding: ClaimFinding, oldest: int) -> ClaimFinding:
+    """A figure does not count as missing from results that may be older than its rule."""
+    claim, measured = finding.claim, finding.measurement
+    is_older = measured.edition < EDITION if measured else oldest < table().run[claim.run].since
+    if not is_older:
+        return finding
+    reason = "These results of an earlier release lack the figure for this rule. Measure it: raftdeck claims --run"
+    return ClaimFinding(
+        claim, ClaimVerdict.OUT_OF_REACH, "", reason, measured, Undecided.INCONCLUSIVE
+    )
 
 
 class _MissingError(Exception):
@@ -188,7 +250,7 @@ def _vocabulary(rows: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
 
 
 def _evaluate(expression: str, names: dict[str, Any]) -> Any:
-    return eval(expression, names)  # noqa: S307 - only claims.toml has expressions, and it is our code
+    return eval(expression, names)  # noqa: S307 - the expressions are our own code
 
 
 def _text(value: Any) -> str:

@@ -11,7 +11,16 @@ from typing import Any, Final
 
 import msgspec
 
-from cluster.bench.claims.claims import Claim, Finding, Measurement, Verdict, judge, rows_of, table
+from cluster.bench.claims.claims import (
+    Claim,
+    ClaimFinding,
+    ClaimVerdict,
+    Measurement,
+    Undecided,
+    judge,
+    rows_of,
+    table,
+)
 from cluster.bench.engines.tables import Tables
 from cluster.bench.page import Section
 from cluster.bench.report import BenchReport
@@ -19,8 +28,8 @@ from cluster.bench.report import BenchReport
 _INTRODUCTION: Final = """\
 # The claims of the source documents
 
-raftdeck was built from [five documents](sources.md). This page gives a verdict on each of their claims, tables and
-graphs. `raftdeck claims` writes it, so do not edit it.
+raftdeck was built from [five documents](../explanation/documents.md); that page shows their main results. This one
+judges each of their claims, tables and graphs. `raftdeck claims` writes it, so do not edit it.
 
     raftdeck claims dlog    # the verdicts that come with raftdeck, on one document
 
@@ -28,36 +37,45 @@ graphs. `raftdeck claims` writes it, so do not edit it.
 |---|---|
 | reproduced | The figure meets the row's rule for "reproduced". |
 | refuted | The figure meets the row's rule for "refuted". |
-| out of reach here | Neither rule holds, or the row has none. It tells why: other hardware, a missing system, or noise. |
-| not measured | This is no verdict. A command failed, or a peer is not installed. The exit code is then 3. |
+| needs other hardware | No verdict: the claim depends on hosts, disks or a network that this machine lacks. |
+| not built | No verdict: raftdeck has no system or bench that could test the claim. |
+| inconclusive | No verdict: the figure lies between the two rules, the comparison is not like with like, or the results are older than the rule. |
+| no testable claim | No verdict: it is a description, an opinion or a plan. |
+| not measured | A command failed, or a peer is not installed. The exit code is then 3. |
 
-Nobody types a figure or a verdict. A rule in `cluster/bench/claims/claims.toml` computes both from the JSON output of a
+In JSON, the four kinds without a verdict have `"verdict": "out of reach here"`, and their kind in `undecided`.
+
+Nobody types a figure or a verdict. A rule in `cluster/bench/claims/documents/` computes both from the JSON output of a
 command. A row without a command calculates with the numbers of its document. The rules for speed leave a gap between
 the two verdicts, so that a noisy figure decides nothing. A slow result of Python on one machine does not refute a result
 of ten large hosts. Text in “quotation marks” is the document's own.
 
 ## Measure again
 
-    raftdeck claims --run --quick --out mine.json    # not tested: it takes minutes
-    raftdeck claims --results mine.json              # not tested: it needs the line above
+    raftdeck claims --run --out mine.json    # not tested: it takes most of an hour
+    raftdeck claims --results mine.json      # not tested: it needs the line above
 
-`--run` needs the extras `engines` and `analytics`, and 30 GB of free disk space. The row on ClickHouse needs the extra
-`peers`. Five rows on BadgerDB need Debian's packages `golang-go`, `golang-github-dgraph-io-badger-dev` and
-`golang-github-coreos-bbolt-dev`. Without `--quick`, the stores and tables are larger, and there are more rounds.
+`--run` needs the extras `engines`, `analytics`, `etcd` and `kafka`, and 30 GB of free disk space. Some rows need the extra
+`peers`, [a real Kafka](../how-to/real-servers.md) or [kube-apiserver](../how-to/kubernetes.md).
+The rows on BadgerDB need Debian's packages `golang-go`, `golang-github-dgraph-io-badger-dev` and
+`golang-github-coreos-bbolt-dev`. With `--quick`, the benches have less data and fewer rounds. They then show their
+figures, but give no verdict.
 
 `--out` saves after each command. It keeps an earlier result, and says so, if the new run fails or fills fewer rows.
-In a checkout, the first command below renews the results that come with raftdeck. The second one writes this page
-and [the performance page](performance.md) from them; after a change to a rule, it is enough.
-
-    raftdeck claims --run --quick --out cluster/bench/claims/claims.json    # not tested: it takes minutes
-    .venv/bin/python -m scripts.performance                          # not tested: it changes the checkout
+[The performance page](performance.md#renewing-this-page) tells how to renew the results that come with raftdeck.
 """
+_OUTCOMES: Final = (
+    ClaimVerdict.REPRODUCED,
+    ClaimVerdict.REFUTED,
+    *Undecided,
+    ClaimVerdict.NOT_MEASURED,
+)
 
 
-def tally(found: Sequence[Finding]) -> str:
+def tally(found: Sequence[ClaimFinding]) -> str:
     """Return the number of rows with each verdict."""
-    counts = Counter(finding.verdict for finding in found)
-    return ", ".join(f"{counts[verdict]} {verdict}" for verdict in Verdict if counts[verdict])
+    counts = Counter(finding.outcome for finding in found)
+    return ", ".join(f"{counts[verdict]} {verdict}" for verdict in _OUTCOMES if counts[verdict])
 
 
 def as_section(run: str, report: BenchReport, needs: str) -> Section:
@@ -65,16 +83,18 @@ def as_section(run: str, report: BenchReport, needs: str) -> Section:
 
     Some claims need no run, because the document's own numbers decide them. These are judged too.
     """
-    measurement = Measurement("", "", None, 0, (0, 0), {}, rows_of(report.document()))
+    measurement = Measurement(
+        "", "", None, 0, (0, 0), dict(report.machine), rows_of(report.document())
+    )
     sources = {claim.source for claim in table().claim if claim.run == run}
     found = [
         judge(claim, measurement)
         for claim in table().claim
         if claim.run == run or (claim.source in sources and claim.refuted and not claim.run)
     ]
-    judged = [one for one in found if one.verdict is not Verdict.NOT_MEASURED]
+    judged = [one for one in found if one.verdict is not ClaimVerdict.NOT_MEASURED]
     texts = [
-        f"{x.verdict.upper()}: {x.claim.sentence} {x.figure} {x.reason}".strip() for x in judged
+        f"{x.outcome.upper()}: {x.claim.sentence} {x.figure} {x.reason}".strip() for x in judged
     ]
     if len(judged) < len(found):
         texts.append(f"This run cannot judge {len(found) - len(judged)} further claims. {needs}")
@@ -97,15 +117,15 @@ def paper_sections(report: BenchReport) -> list[Section]:
     return [*sections(report), as_section("smr-vs-wal", judged, needs)]
 
 
-def as_text(found: Sequence[Finding], width: int) -> str:
+def as_text(found: Sequence[ClaimFinding], width: int) -> str:
     """Return the findings for a terminal."""
-    lines, indent = [], " " * 21
+    lines, indent = [], " " * 24
     for source, own in _by_source(found):
         lines += [f"From {source}", ""]
         for finding in own:
             claim, measurement = finding.claim, finding.measurement
             texts = (f"{claim.place}: {claim.sentence}", _figure(finding), finding.reason)
-            heads = (f"  {finding.verdict:<19}", indent, indent)
+            heads = (f"  {finding.outcome:<22}", indent, indent)
             for head, text in zip(heads, texts, strict=True):
                 lines += textwrap.wrap(text, width, initial_indent=head, subsequent_indent=indent)
             lines += [f"{indent}$ {measurement.command}", ""] if measurement else [""]
@@ -120,13 +140,20 @@ def as_text(found: Sequence[Finding], width: int) -> str:
     return "\n".join([*lines, f"{len(found)} claims: {tally(found)}."])
 
 
-def as_markdown(found: Sequence[Finding]) -> str:
-    """Return docs/reference/claims.md."""
-    lines = [_INTRODUCTION, "## Summary", "", *_head("document", *Verdict)]
+def summary(found: Sequence[ClaimFinding], page: str = "") -> list[str]:
+    """Return the lines of a table that counts the verdicts. Its links lead to `page`."""
+    shown = [one for one in _OUTCOMES if any(x.outcome is one for x in found)]
+    lines = _head("document", *shown)
     for source, own in _by_source(found):
-        counts = Counter(finding.verdict for finding in own)
-        link = f"[{source}](#from-{source.lower().replace(' ', '-')})"
-        lines.append(_line(link, *(str(counts[verdict]) for verdict in Verdict)))
+        counts = Counter(finding.outcome for finding in own)
+        link = f"[{source}]({page}#from-{source.lower().replace(' ', '-')})"
+        lines.append(_line(link, *(str(counts[verdict]) for verdict in shown)))
+    return lines
+
+
+def as_markdown(found: Sequence[ClaimFinding]) -> str:
+    """Return docs/reference/claims.md."""
+    lines = [_INTRODUCTION, "## Summary", "", *summary(found)]
     for source, own in _by_source(found):
         lines += ["", f"## From {source}", "", *_head("claim", "verdict", "figure and reason", "rule and run")]  # fmt: skip
         lines += map(_row, own)
@@ -139,27 +166,27 @@ def as_markdown(found: Sequence[Finding]) -> str:
     return "\n".join(lines) + "\n"
 
 
-def as_document(found: Sequence[Finding]) -> dict[str, Any]:
+def as_document(found: Sequence[ClaimFinding]) -> dict[str, Any]:
     """Return the JSON document. A row without a run has null as its command, machine, commit and date."""
     facts = ("command", "machine", "commit", "date", "load")
     claims = [
         {name: getattr(x.claim, name) for name in ("name", "source", "place", "sentence")}
         | {"verdict": x.verdict.value, "figure": x.figure, "reason": x.reason}
-        | {"rule": _rules(x.claim)}
+        | {"undecided": x.undecided and x.undecided.value, "rule": _rules(x.claim)}
         | {name: msgspec.to_builtins(getattr(x.measurement, name, None)) for name in facts}
         for x in found
     ]
     return {"schema": "raftdeck.claims/2", "claims": claims}
 
 
-def _row(finding: Finding) -> str:
+def _row(finding: ClaimFinding) -> str:
     claim, run = finding.claim, finding.measurement
     proof = [f"{verdict} if `{rule}`" for verdict, rule in _rules(claim).items()]
     if run:
         proof.append(f"`{run.command}` ([{run.date}, {commit_text(run)}](#the-runs))")
     return _line(
         f"**{claim.place}**<br>{claim.sentence}",
-        f"**{finding.verdict}**",
+        f"**{finding.outcome}**",
         "<br>".join(filter(None, (_figure(finding), finding.reason))),
         "<br>".join(proof),
     )
@@ -170,16 +197,16 @@ def _rules(claim: Claim) -> dict[str, str]:
     return {verdict: rule for verdict, rule in both.items() if rule}
 
 
-def _figure(finding: Finding) -> str:
+def _figure(finding: ClaimFinding) -> str:
     label = "Measured" if finding.measurement else "From its own numbers"
     return finding.figure and f"{label}: {finding.figure}"
 
 
-def _by_source(found: Sequence[Finding]) -> Iterator[tuple[str, list[Finding]]]:
+def _by_source(found: Sequence[ClaimFinding]) -> Iterator[tuple[str, list[ClaimFinding]]]:
     return ((source, list(own)) for source, own in groupby(found, lambda x: x.claim.source))
 
 
-def _runs(found: Sequence[Finding]) -> dict[str, Measurement]:
+def _runs(found: Sequence[ClaimFinding]) -> dict[str, Measurement]:
     return {x.claim.run: x.measurement for x in found if x.measurement}
 
 

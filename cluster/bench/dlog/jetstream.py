@@ -9,19 +9,23 @@ import shutil
 import subprocess
 import time
 from functools import partial
-from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
 from cluster.bench.children import ChildError, free_ports
 from cluster.bench.dlog.stage import TIMEOUT_S, VALUE
+from wal.common.extras import ExtraError, require
 from wal.common.system.orphans import die_with_parent
 
 
 def program() -> str | None:
     """Return the path of the server, if it and its client are installed."""
     found = shutil.which("nats-server", path=f"{os.environ.get('PATH', '')}:/usr/sbin")
-    return found if find_spec("nats") else None
+    try:
+        require("peers", "nats", install=found is not None)
+    except ExtraError:
+        return None
+    return found
 
 
 def failover_ms(directory: Path, outstanding: int) -> float:

@@ -1,4 +1,4 @@
-"""`bench dlog`: speed, failover, the load of a sequencer, and quorums."""
+"""`bench dlog`: speed, failover, the load of a sequencer, quorums, and splits."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from cluster.bench.dlog import jetstream
+from cluster.bench.dlog.split import split_and_merge
 from cluster.bench.dlog.stage import TIMEOUT_S, VALUE, staged
 from cluster.bench.harness import (
     LEAST_S,
@@ -57,7 +58,7 @@ class DlogBench(Bench):
 
     name = "dlog"
     directory: Path
-    parts: Sequence[str] = ("speed", "failover", "leader", "quorums")
+    parts: Sequence[str] = ("speed", "failover", "leader", "quorums", "split")
     rounds: int = 5
     seconds: float = 2.0
     on: str = ""
@@ -72,7 +73,13 @@ class DlogBench(Bench):
 
     def measure(self, say: Say) -> Results:
         """Run the parts."""
-        parts = {"speed": _speed, "failover": _failover, "leader": _leader, "quorums": _quorums}
+        parts = {
+            "speed": _speed,
+            "failover": _failover,
+            "leader": _leader,
+            "quorums": _quorums,
+            "split": _split,
+        }
         rows = [{"section": x, **row} for x in self.parts for row in parts[x](self, say)]
         found, ratios = {(row["section"], row["who"]): row for row in rows}, []
         if "speed" in self.parts:
@@ -223,6 +230,12 @@ def _quorums(bench: DlogBench, say: Say) -> list[Row]:
     return list(rows.values())
 
 
+def _split(bench: DlogBench, say: Say) -> list[Row]:
+    say("split and merge")
+    with staged(bench.directory, 3, bench.on) as (_, admin):
+        return [split_and_merge(admin, bench.rounds, bench.seconds / 4)]
+
+
 def _write_one(admin: Admin, name: str) -> bool:
     with contextlib.suppress(ClientError), Producer(admin.endpoints, name, timeout=1.5) as producer:
         return producer.send(VALUE).result().offset >= 0
@@ -272,6 +285,11 @@ def sections(report: BenchReport) -> Iterator[Section]:
     tried = {name: partial(_tried, n) for n, name in enumerate(("WRITES", "READS", "FAILOVER"))}
     columns = {"CASE": "who", "DISKS": lambda row: row["promised"][0], **tried}
     yield from table("What (N, W, R) promises", report.section("quorums"), columns, text)
+    columns = {
+        **{x.upper(): x for x in ("changes", "records", "lost", "duplicated", "reordered")},
+        "SLOWEST WRITE ms": "max_ms",
+    }
+    yield from table("Split and merge under load", report.section("split"), columns)
 
 
 def _tried(place: int, row: Mapping[str, Any]) -> str:

@@ -20,9 +20,10 @@ from pathlib import Path
 from random import Random
 from typing import Final
 
+from cluster.bench.charts import Chart
 from cluster.bench.dlog.stage import staged
 from cluster.bench.harness import Bench, Needs, Results, Row, Say
-from cluster.bench.page import Chart, Section
+from cluster.bench.page import Section
 from cluster.bench.report import BenchReport, limit, required
 from cluster.dlog.errors import AbortedError
 from cluster.dlog.map import Map

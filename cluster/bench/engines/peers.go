@@ -1,4 +1,4 @@
-// The load of worker.py for the real BadgerDB and bbolt: peers badger|bbolt DIRECTORY.
+// The load of worker.py for the stores in Go: peers badger|bbolt|ledger-go DIRECTORY.
 package main
 
 import (
@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand"
 	"os"
+	"runtime"
 	"sort"
 	"time"
 
@@ -83,46 +84,83 @@ func pairOf(number int) pair {
 	return pair{[]byte(fmt.Sprintf("%016x", uint64(number)*0x9E3779B97F4A7C15)), noise[start : start+valueBytes]}
 }
 
-func medianMs(count, keys int, work func(pair) error) float64 {
-	times := make([]float64, count)
-	for i := range times {
-		one := pairOf(rand.Intn(keys))
+// medianMs repeats some work at least `count` times, and for at least `seconds`.
+func medianMs(count int, seconds float64, next func() pair, work func(pair) error) float64 {
+	var times []float64
+	for first := time.Now(); len(times) < count || time.Since(first).Seconds() < seconds; {
+		one := next()
 		began := time.Now()
 		must(work(one))
-		times[i] = 1e3 * time.Since(began).Seconds()
+		times = append(times, 1e3*time.Since(began).Seconds())
 	}
 	sort.Float64s(times)
-	return times[count/2]
+	return times[len(times)/2]
+}
+
+type worker struct {
+	store
+	keys, singles int
+}
+
+func (w *worker) oldPair() pair { return pairOf(rand.Intn(w.keys)) }
+
+func (w *worker) put(one pair) error { return w.write([]pair{one}) }
+
+func (w *worker) grow(keys int) {
+	puts, seconds := 0, 0.0
+	for w.keys < keys {
+		pairs := make([]pair, batch)
+		for i := range pairs {
+			if puts++; puts%5 == 0 {
+				pairs[i] = w.oldPair()
+			} else {
+				pairs[i] = pairOf(w.keys)
+				w.keys++
+			}
+		}
+		began := time.Now()
+		must(w.write(pairs))
+		seconds += time.Since(began).Seconds()
+	}
+	fmt.Printf("{\"puts\": %d, \"seconds\": %g}\n", puts, seconds)
+}
+
+func (w *worker) insert(count, putBytes int) {
+	next := func() pair {
+		w.singles++
+		one := pairOf(-w.singles)
+		return pair{one.key, one.value[:putBytes-len(one.key)]}
+	}
+	fmt.Printf("{\"single_ms\": %g}\n", medianMs(count, 0, next, w.put))
+}
+
+// probe also reports MemStats.Alloc, as the paper does, but collects the garbage first.
+func (w *worker) probe(seconds float64) {
+	read := medianMs(reads, seconds, w.oldPair, func(one pair) error { return w.read(one.key) })
+	write := medianMs(writes, 0, w.oldPair, w.put)
+	var memory runtime.MemStats
+	runtime.GC()
+	runtime.ReadMemStats(&memory)
+	fmt.Printf("{\"read_ms\": %g, \"write_ms\": %g, \"heap_mb\": %g}\n", read, write, float64(memory.Alloc)/1e6)
 }
 
 func main() {
 	rand.Read(noise)
-	db := map[string]func(string) store{"badger": openBadger, "bbolt": openBolt}[os.Args[1]](os.Args[2])
+	open := map[string]func(string) store{"badger": openBadger, "bbolt": openBolt, "ledger-go": openLedger}
+	w := &worker{store: open[os.Args[1]](os.Args[2])}
 	fmt.Println("{}")
-	keys := 0
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
-		verb, wanted, puts, seconds := "", 0, 0, 0.0
-		fmt.Sscan(lines.Text(), &verb, &wanted)
-		if verb == "probe" {
-			read := medianMs(reads, keys, func(one pair) error { return db.read(one.key) })
-			write := medianMs(writes, keys, func(one pair) error { return db.write([]pair{one}) })
-			fmt.Printf("{\"read_ms\": %g, \"write_ms\": %g}\n", read, write)
-			continue
+		verb, amount, putBytes := "", 0.0, 0
+		fmt.Sscan(lines.Text(), &verb, &amount, &putBytes)
+		switch verb {
+		case "grow":
+			w.grow(int(amount))
+		case "insert":
+			w.insert(int(amount), putBytes)
+		case "probe":
+			w.probe(amount)
+		default:
+			must(fmt.Errorf("unknown request %q", verb))
 		}
-		for keys < wanted {
-			pairs := make([]pair, batch)
-			for i := range pairs {
-				if puts++; puts%5 == 0 {
-					pairs[i] = pairOf(rand.Intn(keys))
-				} else {
-					pairs[i] = pairOf(keys)
-					keys++
-				}
-			}
-			began := time.Now()
-			must(db.write(pairs))
-			seconds += time.Since(began).Seconds()
-		}
-		fmt.Printf("{\"puts\": %d, \"seconds\": %g}\n", puts, seconds)
 	}
 }

@@ -2,7 +2,11 @@
 
 Write amplification has three layers: the user's bytes, the bytes that the process gave to the kernel (`wchar`),
 and the sectors that the device wrote between two `sync`s. The device also counts all other programs. The
-`write_bytes` of proc(5) are not used: they count dirty pages of the cache, for LMDB many times too many.
+`write_bytes` of proc(5) count dirty pages of the cache, for LMDB many times too many, so batches do not use them.
+
+The paper makes single puts. A store grows in batches, which is much faster, and takes single synced puts at
+each size. Each sync writes whole pages, which `wchar` does not show. These stores only append, so here
+`write_bytes` is usable: `single_pages` has the store's own pages, and `single_device` adds the file system's.
 """
 
 from __future__ import annotations
@@ -29,10 +33,21 @@ from cluster.bench.report import Ratio, judge, limit, median, quotient, required
 from cluster.spec import require_extra
 from cluster.system.exits import UnfitEnvironmentError
 from node.config import DISK_ENGINES, ENGINES
-from wal.common.system.counters import device_written_bytes, unshared_bytes, written_bytes
+from wal.common.system.counters import (
+    device_written_bytes,
+    dirtied_bytes,
+    unshared_bytes,
+    written_bytes,
+)
 
 SIZES_GB: Final = (16, 24, 32, 40, 48, 64)
-PEERS: Final = ("badger", "bbolt")
+PEERS: Final = ("badger", "bbolt", "ledger-go")
+PAPER_STORES: Final = ("ledger", "ledger-go", "badger", "rocksdb-blob")
+"""The paper's two stores and their stand-ins. Only these take single puts."""
+SINGLE_BYTES: Final = 500
+"""A single put, with its key. The paper's tables name no size."""
+OTHER_SINGLE_BYTES: Final = (16, 1_024)
+"""They show how much the size matters: that of the paper's example program, and that of the batched puts."""
 PUT_BYTES: Final = KEY_BYTES + VALUE_BYTES
 SELF_TEST_KEYS: Final = 50_000
 SETTLED_S: Final = 0.1
@@ -44,13 +59,18 @@ _PACKAGES: Final = "golang-go golang-github-dgraph-io-badger-dev golang-github-c
 
 @dataclass(frozen=True, slots=True)
 class EnginesBench(Bench):
-    """The stores have 1/`scale` of the paper's sizes. The paper has six samples of each."""
+    """The stores have 1/`scale` of the paper's sizes. The paper has six samples of each.
+
+    At each size, a store serves reads for `read_s` seconds, and takes `single_puts` synced puts.
+    """
 
     name = "engines"
     directory: Path
     scale: int = 256
     rounds: int = 6
     names: Sequence[str] = ENGINES
+    single_puts: int = 1_000
+    read_s: float = 0.2
 
     def needs(self) -> Needs:
         """See `Bench`."""
@@ -66,7 +86,7 @@ class EnginesBench(Bench):
     def measure(self, say: Say) -> Results:
         """Measure a store that writes everything three times, and then the engines."""
         if set(PEERS) & set(self.names):
-            say("building BadgerDB and bbolt")
+            say("building the stores in Go")
             _build_peers(self.directory)
         with _store(SELF_TEST, self.directory) as store:
             rows = [{"section": SELF_TEST, **store.grow(SELF_TEST_KEYS)}]
@@ -82,11 +102,21 @@ def _grown(name: str, bench: EnginesBench, say: Say) -> list[Row]:
     with _store(name, bench.directory) as store:
         for size_gb in SIZES_GB:
             row = store.grow(size_gb * 10**9 // bench.scale // PUT_BYTES)
-            row |= store.child.ask("probe") | {"engine": name, "paper_gb": size_gb}
+            row |= store.child.ask(f"probe {bench.read_s}") | {"engine": name, "paper_gb": size_gb}
             rows.append(row | {"memory_mb": unshared_bytes(store.child.pid) / 1e6})
+            if name in PAPER_STORES:
+                rows[-1] |= _single_puts(store, bench.single_puts, size_gb)
         if name not in PEERS:
             rows[-1] |= store.child.ask("verify", GROW_S_MAX)
     return rows
+
+
+def _single_puts(store: _Store, count: int, size_gb: int) -> Row:
+    row = store.insert(count, SINGLE_BYTES)
+    for put_bytes in OTHER_SINGLE_BYTES if size_gb == SIZES_GB[-1] else ():
+        other = store.insert(count, put_bytes)
+        row |= {f"{name}_{put_bytes}": other[name] for name in ("single_pages", "single_device")}
+    return row
 
 
 class _Store:
@@ -96,6 +126,7 @@ class _Store:
         self.child = child
         self._directory = directory
         self._sums: Counter[str] = Counter()
+        self._inserted_bytes = 0
 
     def grow(self, keys: int) -> dict[str, Any]:
         sums = self._sums
@@ -108,10 +139,19 @@ class _Store:
             "user_mb": user_bytes / 1e6,
             "kernel": round(sums["kernel"] / user_bytes, 3),
             "device": round(sums["device"] / user_bytes, 3) if "device" in sums else None,
-            "space": stored / (keys * PUT_BYTES),
+            "space": stored / (keys * PUT_BYTES + self._inserted_bytes),
             "puts_per_s": quotient(sums["puts"], sums["seconds"]),
             "unsynced_puts_per_s": quotient(sums["puts"], sums["unsynced_s"]),
         }
+
+    def insert(self, count: int, put_bytes: int) -> dict[str, Any]:
+        """Measure single synced puts. They do not count in the sums of `grow`."""
+        before, user_bytes = self._written(), count * put_bytes
+        row = {"single_device": None, **self.child.ask(f"insert {count} {put_bytes}", GROW_S_MAX)}
+        for layer, after in self._written().items():
+            row[f"single_{layer}"] = round((after - before[layer]) / user_bytes, 3)
+        self._inserted_bytes += user_bytes
+        return row
 
     def _written(self) -> dict[str, int]:
         kernel = -1
@@ -119,7 +159,8 @@ class _Store:
             time.sleep(SETTLED_S)
         os.sync()
         device = device_written_bytes(self._directory)
-        return {"kernel": kernel} if device is None else {"kernel": kernel, "device": device}
+        own = {"kernel": kernel, "pages": dirtied_bytes(self.child.pid)}
+        return own if device is None else own | {"device": device}
 
 
 @contextlib.contextmanager
@@ -140,7 +181,7 @@ def _build_peers(directory: Path) -> None:
             "build",
             "-o",
             str(directory / "peers"),
-            str(Path(__file__).with_name("peers.go")),
+            *(str(Path(__file__).with_name(name)) for name in ("peers.go", "ledger.go")),
         ]
         environment = os.environ | {"GO111MODULE": "off", "GOPATH": "/usr/share/gocode"}
         done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)

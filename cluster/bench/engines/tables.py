@@ -6,15 +6,16 @@ import tomllib
 from pathlib import Path
 from typing import Final
 
-from cluster.bench.engines.run import SIZES_GB
-from cluster.bench.page import Chart, Section, figure
+from cluster.bench.charts import Chart, figure
+from cluster.bench.engines.run import OTHER_SINGLE_BYTES, PAPER_STORES, SINGLE_BYTES, SIZES_GB
+from cluster.bench.page import Section
 from cluster.bench.report import BenchReport, median
 
 CLAIMED: Final[list[list[list[float]]]] = tomllib.loads(
     Path(__file__).with_name("claimed.toml").read_text(encoding="utf-8")
 )["tables"]
 SAMPLES: Final = 6
-_PAPER: Final = {"read_ms": "read ms", "write_ms": "write ms", "kernel": "write amplification (kernel)", "memory_mb": "memory MB"}  # fmt: skip
+_PAPER: Final = {"read_ms": "read ms", "write_ms": "write ms", "single_pages": "write amplification of single puts", "memory_mb": "memory MB"}  # fmt: skip
 _COLUMNS: Final = {
     "read_ms": "READ ms", "write_ms": "WRITE ms", "kernel": "WA KERNEL", "device": "WA DEVICE",
     "space": "SPACE", "memory_mb": "MEMORY MB", "puts_per_s": "PUTS/s", "verify_s": "VERIFY s",
@@ -29,12 +30,13 @@ class Tables:
         self._rows = report.section("store")
         self._names = list(dict.fromkeys(row["engine"] for row in self._rows))
         self._badger = "badger" if "badger" in self._names else "rocksdb-blob"
+        self._ledger = "ledger-go" if "ledger-go" in self._names else "ledger"
 
     def sections(self) -> list[Section]:
         """Return all of them. Each round fills two of the twelve tables."""
         rounds = max(row["sample"] for row in self._rows)
         tables = [self._table(n) for n in range(len(CLAIMED)) if n % SAMPLES < rounds]
-        return [self._overview(), self._graphs(), *tables]
+        return [self._overview(), self._single_puts(), self._graphs(), *tables]
 
     def _value(
         self, name: str, field: str, size: int = SIZES_GB[-1], sample: int = 0
@@ -74,9 +76,12 @@ class Tables:
         on_disk = [
             name
             for name in dict.fromkeys(["ledger", self._badger, *self._names])
-            if name != "memory"
+            if name not in ("memory", "ledger-go")
         ]
-        titles = _PAPER | {"space": "space amplification", "puts_per_s": "puts/s"}
+        titles = {
+            "read_ms": "read ms", "write_ms": "write ms", "kernel": "write amplification of batches (kernel)",
+            "memory_mb": "memory MB", "space": "space amplification", "puts_per_s": "puts/s",
+        }  # fmt: skip
         charts = [
             Chart(title, {name: self._curve(name, field) for name in on_disk}, "paper GB")
             for field, title in titles.items()
@@ -88,6 +93,23 @@ class Tables:
             rows,
             charts,
         )
+
+    def _single_puts(self) -> Section:
+        fields = {size: f"single_pages_{size}" for size in OTHER_SINGLE_BYTES}
+        fields[SINGLE_BYTES] = "single_pages"
+        columns = {f"{size:,} B": fields[size] for size in sorted(fields)}
+        columns |= {f"DEVICE, {SINGLE_BYTES} B": "single_device", "DEVICE, BATCHES": "device"}
+        rows: list[list[str | float | None]] = [
+            [name, *(self._value(name, field) for field in columns.values())]
+            for name in self._names
+            if name in PAPER_STORES
+        ]
+        text = (
+            "The paper makes single puts, and its tables name no size. This table has the bytes that a store"
+            " writes for each byte of a synced put, at its largest size. A sync writes whole pages, so small"
+            f" puts amplify most. DEVICE adds the file system's blocks. The tables below use {SINGLE_BYTES} bytes."
+        )
+        return Section("Write amplification of single puts", [text], ("WHO", *columns), rows)
 
     def _graphs(self) -> Section:
         charts = []
@@ -103,14 +125,17 @@ class Tables:
                 )
             }
             measured = {
-                f"{name}, measured": self._curve(name, field) for name in ("ledger", self._badger)
+                f"{name}, measured": self._curve(name, field)
+                for name in (self._ledger, self._badger)
             }
             charts.append(Chart(title, measured | curves, "paper GB"))
         text = "Its 36 graphs show four quantities, once for each sample. The charts have their medians, on log scales."
         return Section("The paper's graphs", [text], charts=charts)
 
     def _table(self, number: int) -> Section:
-        theirs, ours = ("LedgerDB", "ledger") if number < SAMPLES else ("BadgerDB", self._badger)
+        theirs, ours = (
+            ("LedgerDB", self._ledger) if number < SAMPLES else ("BadgerDB", self._badger)
+        )
         sample = number % SAMPLES + 1
         rows: list[list[str | float | None]] = []
         for size, claimed in zip(SIZES_GB, CLAIMED[number], strict=True):

@@ -1,10 +1,11 @@
 """The process that loads one engine: `python -m cluster.bench.engines.worker ENGINE DIRECTORY`.
 
-It answers each line with JSON. `peers.go` does the same for BadgerDB and bbolt.
+It answers each line with JSON. `peers.go` does the same for the stores in Go.
 
-    grow N    put until there are N keys, in synced batches of 100; each fifth put replaces an older key
-    probe     the median ms of a single read, and of a single synced write
-    verify    read everything, with all checks that the engine has
+    grow N      put until there are N keys, in synced batches of 100; each fifth put replaces an older key
+    insert N B  put N new keys, and sync after each; a key and its value have B bytes, at most 1,024
+    probe S     the median ms of a single read during S seconds, and of a single synced write
+    verify      read everything, with all checks that the engine has
 """
 
 from __future__ import annotations
@@ -58,7 +59,7 @@ class Worker:
         self._directory = directory
         self._random = Random(1)
         self._noise = os.urandom(1 << 20)
-        self._keys = self._puts = 0
+        self._keys = self._puts = self._singles = 0
 
     def grow(self, keys: str) -> dict[str, float]:
         """Return the number of puts, and the time that the engine took for them and for its syncs."""
@@ -69,14 +70,22 @@ class Worker:
             flush_s += _seconds(self._engine.flush)
         return {"puts": self._puts - before, "seconds": batch_s + flush_s, "unsynced_s": batch_s}
 
-    def probe(self) -> dict[str, float]:
+    def insert(self, count: str, put_bytes: str) -> dict[str, float]:
+        """Return the latency. The keys have negative numbers, so that `grow` and `probe` never use them."""
+        times = []
+        for _ in range(int(count)):
+            self._singles += 1
+            value = self._value()[: int(put_bytes) - KEY_BYTES]
+            times.append(self._synced_put_s(key_of(-self._singles), value))
+        return {"single_ms": 1e3 * statistics.median(times)}
+
+    def probe(self, seconds: str = "0") -> dict[str, float]:
         """Return the latencies."""
-        engine = self._engine
+        engine, end = self._engine, time.monotonic() + float(seconds)
         reads = [_seconds(engine.get, self._old_key()) for _ in range(READS)]
-        writes = [
-            _seconds(engine.put, self._old_key(), self._value()) + _seconds(engine.flush)
-            for _ in range(WRITES)
-        ]
+        while time.monotonic() < end:
+            reads.append(_seconds(engine.get, self._old_key()))
+        writes = [self._synced_put_s(self._old_key(), self._value()) for _ in range(WRITES)]
         return {
             "read_ms": 1e3 * statistics.median(reads),
             "write_ms": 1e3 * statistics.median(writes),
@@ -95,6 +104,9 @@ class Worker:
             "proof_ms": 1e3 * statistics.median(proving),
             "proof_bytes": len(pack((proof.head, proof.inclusion))),
         }
+
+    def _synced_put_s(self, key: bytes, value: bytes) -> float:
+        return _seconds(self._engine.put, key, value) + _seconds(self._engine.flush)
 
     def _next_put(self) -> tuple[bytes, bytes]:
         self._puts += 1

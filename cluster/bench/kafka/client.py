@@ -18,7 +18,8 @@ _POLL_RECORDS: Final = 1_000
 
 
 @contextlib.contextmanager
-def _reported() -> Iterator[None]:
+def reported() -> Iterator[None]:
+    """Turn an error of the client into a `ChildError`."""
     try:
         yield
     except confluent.KafkaException as error:
@@ -28,7 +29,7 @@ def _reported() -> Iterator[None]:
 @contextlib.contextmanager
 def _consumer(servers: str, **settings: Any) -> Iterator[Any]:
     settings |= {"bootstrap.servers": servers, "group.id": secrets.token_hex(4)}
-    with _reported(), contextlib.closing(confluent.Consumer(settings)) as consumer:
+    with reported(), contextlib.closing(confluent.Consumer(settings)) as consumer:
         yield consumer
 
 
@@ -38,7 +39,7 @@ def produce(servers: str, lines: Path, topic: str) -> float:
     The producer is not idempotent. With idempotence, librdkafka needs several times as much CPU time while its
     queue is long, and takes that from the nodes.
     """
-    with _reported(), lines.open("rb", 1 << 20) as file:
+    with reported(), lines.open("rb", 1 << 20) as file:
         producer = confluent.Producer({"bootstrap.servers": servers})
         producer.list_topics(topic, TIMEOUT_S)
         began = time.monotonic()
@@ -61,9 +62,9 @@ def consume(servers: str, count: int, topic: str) -> tuple[int, int, float]:
     with _consumer(
         servers, **{"fetch.queue.backoff.ms": 10, "enable.auto.commit": False}
     ) as consumer:
-        consumer.list_topics(topic, TIMEOUT_S)
+        partitions = consumer.list_topics(topic, TIMEOUT_S).topics[topic].partitions
         began = time.monotonic()
-        consumer.assign([confluent.TopicPartition(topic, 0, 0)])
+        consumer.assign([confluent.TopicPartition(topic, number, 0) for number in partitions])
         while found < count:
             if not (messages := consumer.consume(min(_POLL_RECORDS, count - found), TIMEOUT_S)):
                 break
@@ -84,7 +85,7 @@ def waiting(servers: str, topic: str) -> Iterator[None]:
 
 def metadata(servers: str) -> tuple[int, float]:
     """Return the number of partitions that have a leader, and the seconds of a new client for Metadata."""
-    with _reported():
+    with reported():
         client, began = confluent.Producer({"bootstrap.servers": servers}), time.monotonic()
         topics = client.list_topics(timeout=TIMEOUT_S).topics.values()
         seconds = time.monotonic() - began

@@ -1,4 +1,4 @@
-"""The parts of the bench: `records`, `idle` and `metadata`. The client is confluent-kafka with its defaults."""
+"""The parts of the bench: `records`, `idle`, `metadata` and `real`. The client is confluent-kafka."""
 
 from __future__ import annotations
 
@@ -31,6 +31,7 @@ from cluster.bench.report import BenchReport, judge, quotient
 from cluster.dlog.admin import Admin
 from cluster.dlog.consumer import Consumer
 from cluster.local import LocalCluster
+from cluster.servers.find import find_server
 from cluster.spec import require_extra
 from cluster.system.exits import CommandError, Exit
 from cluster.view import dlog as view
@@ -38,13 +39,15 @@ from node.limits import KIB
 
 KAFKA, NATIVE = "confluent-kafka", "raftdeck dlog"
 TOPICS: Final = 10
-"""They share the partitions of the part `metadata`."""
+"""They share the partitions of the part `metadata`. A topic of the part `real` has the size of one of them."""
+_REAL_BYTES_PER_S: Final = 3 * 300_000 * KIB
+"""Three copies of what one Python producer can send."""
 _SETTLE_S: Final = 1.0
 
 
 @dataclass(frozen=True, slots=True)
 class KafkaBench(Bench):
-    """`records` and `seconds` are one turn of the parts `records` and `idle`."""
+    """`records` is one turn of the part `records`, and `seconds` one of `idle` and `real`."""
 
     name = "kafka"
     directory: Path
@@ -59,7 +62,14 @@ class KafkaBench(Bench):
         """See `Bench`."""
         require_extra("kafka", "kafka")
         require_extra("peers", "confluent_kafka")
-        return Needs(12 * KIB * self.records)
+        disk_bytes = 12 * KIB * self.records
+        if "real" in self.parts:
+            from cluster.bench.kafka.real import WARM_UP_TURNS
+
+            find_server("kafka")
+            writing_s = (WARM_UP_TURNS + self.rounds) * self.seconds
+            disk_bytes = max(disk_bytes, int(writing_s * _REAL_BYTES_PER_S))
+        return Needs(disk_bytes)
 
     def measure(self, say: Say) -> Results:
         """Raises `CommandError` with `Exit.FAILED` for a wrong answer. No figure has a goal."""
@@ -67,6 +77,9 @@ class KafkaBench(Bench):
         rows: list[Row] = []
         for part in dict.fromkeys(self.parts):
             say(part)
+            if part == "real":
+                rows += _real(self, say)
+                continue
             with staged(self.directory, 3, kafka=True, kafka_port=0) as (cluster, admin):
                 taken = by_turns(parts[part](cluster, admin, self), self.rounds, say)
             rows += ({"section": part, "who": who, **medians_of(own)} for who, own in taken.items())
@@ -94,6 +107,28 @@ def sections(report: BenchReport) -> Iterator[Section]:
     yield from table("An idle cluster", report.section("idle"), columns, text)
     columns = {"WHO": "who", "PARTITIONS": "partitions", "ms": "ms"}
     yield from table("Metadata of all topics", report.section("metadata"), columns)
+    text = (
+        "Three nodes, three copies, and records of 1 KiB; SMALL ones have 100 bytes. raftdeck syncs every"
+        " write, and Kafka only those under SYNCED. Transactions have two writes, and run only on Kafka."
+        " Kafka runs without the fault proxy."
+        " After kill -9 it waits for the broker's session to end, while raftdeck reacts to the closed"
+        " connection. The Python client shares the cores with the nodes."
+    )
+    rates = ("write", "synced", "small", "read", "transactions")
+    columns = {
+        "WHO": "who",
+        **{f"{name.upper()}/s": f"{name}_per_s" for name in rates},
+        "FAILOVER ms": "failover_ms",
+    }
+    yield from table("Beside a real Kafka", report.section("real"), columns, text)
+
+
+def _real(bench: KafkaBench, say: Say) -> list[Row]:
+    from cluster.bench.kafka.real import Comparison
+
+    partitions = max(2, bench.partitions // TOPICS)
+    rows = Comparison(bench.directory, partitions, bench.rounds, bench.seconds, say).rows()
+    return [{"section": "real", "partitions": partitions, **row} for row in rows]
 
 
 def _check(what: str, found: object, expected: object) -> None:

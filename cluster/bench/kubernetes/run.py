@@ -5,12 +5,14 @@ object at a higher rate.
 
 `written` counts the bytes that one member gives to the kernel (`wchar`), as `bench engines` does, so it covers
 Raft's log and the engine. That counter also includes writes to sockets. The measured member is therefore a
-follower without clients, which sends only short acknowledgements.
+follower without clients, which sends only short acknowledgements. It also counts what the device writes, which
+is the paper's definition, and divides that among the members. The device counts all other programs too.
 """
 
 from __future__ import annotations
 
 import contextlib
+import os
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
@@ -31,7 +33,7 @@ from cluster.spec import require_extra
 from cluster.system.exits import UnfitEnvironmentError
 from node.config import DISK_ENGINES, ENGINES
 from wal import SyncPolicy
-from wal.common.system.counters import written_bytes
+from wal.common.system.counters import device_written_bytes, written_bytes
 
 ETCD: Final = "etcd"
 WRITES_PER_S: Final = 50
@@ -97,8 +99,16 @@ def sections(report: BenchReport) -> Iterator[Section]:
     tables = {
         "written": (
             "Write amplification under Kubernetes",
-            "AMPLIFICATION: the bytes that a follower writes, its log included, per byte of their data.",
-            {"writes": "OBJECTS", "writes_per_s": "OBJECTS/s", "amplification": "AMPLIFICATION"},
+            (
+                "AMPLIFICATION: the bytes that a follower writes, its log included, per byte of their data."
+                " DEVICE: the same for the bytes that reach the disk, as the mean of all members."
+            ),
+            {
+                "writes": "OBJECTS",
+                "writes_per_s": "OBJECTS/s",
+                "amplification": "AMPLIFICATION",
+                "device": "DEVICE",
+            },
         ),
         "frozen": (
             f"Kubernetes while a follower is frozen for {FROZEN_S} s",
@@ -113,13 +123,14 @@ def sections(report: BenchReport) -> Iterator[Section]:
 
 
 def _median(rows: Sequence[Any], part: str, who: str, field: str) -> float | None:
-    return median(row[field] for row in rows if (row["section"], row["who"]) == (part, who))
+    return median(row.get(field) for row in rows if (row["section"], row["who"]) == (part, who))
 
 
 def _written(members: _Members, bench: KubernetesBench) -> Row:
     follower = members.pid_of(members.follower)
     assert follower is not None
     with ApiServer([members.endpoints[members.leader]], bench.directory / "turn/api") as server:
+        device_before = _device_bytes(bench.directory)
         before, began = written_bytes(follower), time.monotonic()
         with Traffic(server, WRITES_PER_S) as traffic:
             traffic.await_writes(bench.objects)
@@ -127,12 +138,20 @@ def _written(members: _Members, bench: KubernetesBench) -> Row:
             traffic.finish()
             stored = traffic.listed()
         written = written_bytes(follower) - before
+        device = (_device_bytes(bench.directory) - device_before) / len(members.endpoints)
     return {
         "writes": len(traffic.acknowledged),
         "writes_per_s": round(rate, 1),
         "amplification": round(written / (len(stored) * DATA_BYTES), 2),
+        "device": round(device / (len(stored) * DATA_BYTES), 2) or None,
         "flaws": flaws(traffic.acknowledged, traffic.seen, stored),
     }
+
+
+def _device_bytes(directory: Path) -> int:
+    """Flush the page cache, because a node never syncs its engine. Return 0 if the device has no counter."""
+    os.sync()
+    return device_written_bytes(directory) or 0
 
 
 def _frozen(members: _Members, bench: KubernetesBench) -> Row:

@@ -1,6 +1,7 @@
 """The paper's two Go programs, step by step in Python, with their mistakes.
 
-Neither syncs a file, and neither uses a network. As printed, neither is valid Go: the first returns outside of
+Neither syncs a file, and neither uses a network. We sync after their clock has stopped, to see what they left out.
+As printed, neither is valid Go: the first returns outside of
 its function, and the second takes three results from functions that have two.
 """
 
@@ -14,7 +15,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from cluster.bench.harness import timed
 from node.limits import MIB
+from wal.common.system.sync import sync
 
 MESSAGES: Final = (
     "Initial Configuration",
@@ -37,6 +40,8 @@ class Printed:
     printed: float
     size: int
     seconds: float
+    sync_seconds: float = 0.0
+    """How much longer it took until the bytes were on the disk."""
 
 
 def smr(directory: Path) -> Iterator[Printed]:
@@ -49,10 +54,10 @@ def smr(directory: Path) -> Iterator[Printed]:
             thread.start()
         for thread in threads:
             thread.join()
-        size, seconds = _written(
+        size, seconds, sync_seconds = _written(
             directory / "testfile.txt", (b"Line %d\n" % n for n in range(LINES))
         )
-        yield Printed("SMR", message, LINES / seconds, size, seconds)
+        yield Printed("SMR", message, LINES / seconds, size, seconds, sync_seconds)
 
 
 def wal(directory: Path) -> Iterator[Printed]:
@@ -62,10 +67,11 @@ def wal(directory: Path) -> Iterator[Printed]:
         for n in range(FILES)
     ]
     size, seconds = sum(file[0] for file in files), sum(file[1] for file in files)
-    yield Printed("WAL", f"{FILES} files", size / seconds / MIB, size, seconds)
+    sync_seconds = sum(file[2] for file in files)
+    yield Printed("WAL", f"{FILES} files", size / seconds / MIB, size, seconds, sync_seconds)
     sizes = (random.randrange(64, 1_024) for _ in range(WRITES))
-    size, seconds = _written(directory / "random_wal.log", _entries(sizes))
-    yield Printed("WAL", "random sizes", size / seconds / MIB, size, seconds)
+    size, seconds, sync_seconds = _written(directory / "random_wal.log", _entries(sizes))
+    yield Printed("WAL", "random sizes", size / seconds / MIB, size, seconds, sync_seconds)
 
 
 def _entries(sizes: Iterable[int]) -> Iterator[bytes]:
@@ -73,11 +79,15 @@ def _entries(sizes: Iterable[int]) -> Iterator[bytes]:
         yield b"LogEntryID-%d-Timestamp-%d-Data-%s\n" % (number, time.time_ns(), bytes(size))
 
 
-def _written(path: Path, lines: Iterable[bytes]) -> tuple[int, float]:
-    """Write each line with a system call of its own, as Go's `os.File` does. Return bytes and seconds."""
+def _written(path: Path, lines: Iterable[bytes]) -> tuple[int, float, float]:
+    """Write each line with a system call of its own, as Go's `os.File` does.
+
+    Return the bytes, their seconds, and the seconds of a sync after them.
+    """
     began = time.monotonic()
     with path.open("wb", buffering=0) as file:
         size = sum(map(file.write, lines))
         seconds = time.monotonic() - began
+        sync_seconds, _ = timed(sync, file.fileno())
     path.unlink()
-    return size, seconds
+    return size, seconds, sync_seconds

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
-from cluster.bench.page import Chart, Section
+from cluster.bench.charts import Chart
+from cluster.bench.page import Section
 from cluster.bench.replication.contestants import size_text
 from cluster.bench.replication.page import Rows, notes_of
 from cluster.bench.report import BenchReport, Ratio, judge, quotient
@@ -81,8 +82,8 @@ def sections(report: BenchReport) -> list[Section]:
     """Return the tables and the programs."""
     rows = report.section("measured")
     sets = [(place, *each) for place, each in enumerate(_by_size(rows).items())]
-    charts = [_chart(*each) for each in sets]
-    found = [Section("SMR and WAL", [_REASON, *notes_of(rows)], charts=charts)] if rows else []
+    found = [Section("SMR and WAL", [_REASON, *notes_of(rows)])] if rows else []
+    found += [_charts(*each) for each in sets]
     found += [
         table for kind in zip(*(_tables(*each) for each in sets), strict=True) for table in kind
     ]
@@ -97,11 +98,16 @@ def sections(report: BenchReport) -> list[Section]:
     return found
 
 
-def _chart(place: int, size: str, rows: Rows) -> Chart:
-    curves = {
-        name: {x["nodes"]: _speed(x, system) for x in rows} for system, name in SYSTEMS.items()
-    }
-    return Chart(f"Entries of {size}: MB/s", curves | claimed(place))
+def _charts(place: int, size: str, rows: Rows) -> Section:
+    """Give each system a linear scale of its own: they lie so far apart that a common one would hide the trends."""
+    wal, smr = claimed(place).values()
+    charts = [Chart("The paper, MB/s", {"WAL": wal, "SMR": smr}, linear=True)]
+    for system, name in SYSTEMS.items():
+        curve = {row["nodes"]: _speed(row, system) for row in rows}
+        # The order of the curves decides their colours, which must match the one legend.
+        curves = {"WAL": curve} if system == LOGS else {"WAL": {}, "SMR": curve}
+        charts.append(Chart(f"Here: {name}, MB/s", curves, linear=True))
+    return Section(f"Graph {7 + place}, measured with entries of {size}", charts=charts)
 
 
 def _tables(place: int, size: str, rows: Rows) -> Iterator[Section]:
@@ -136,8 +142,15 @@ def _programs(rows: Rows) -> Section:
         " program has no nodes. Neither syncs, so both measure the page cache. They run in Python here."
     )
     cells = [
-        (x["program"], x["step"], x["printed"], x["size"], x["size"] / x["seconds"] / 1e6)
+        (
+            x["program"],
+            x["step"],
+            x["printed"],
+            x["size"],
+            x["size"] / x["seconds"] / 1e6,
+            x.get("sync_seconds"),
+        )
         for x in rows
     ]
-    columns = ("PROGRAM", "STEP", 'PRINTS "MB/S"', "BYTES", "TRUE MB/S")
+    columns = ("PROGRAM", "STEP", 'PRINTS "MB/S"', "BYTES", "TRUE MB/S", "A SYNC ADDS, S")
     return Section("The paper's two programs", [text], columns, cells)

@@ -25,7 +25,7 @@ from cluster.bench.report import BenchReport, limit, required
 from cluster.chaos.etcd_client import Gateway
 from cluster.chaos.evidence import REAL, Evidence, new_directory
 from cluster.chaos.inspector import TICK_S
-from cluster.chaos.judges import Result
+from cluster.chaos.judges import RunResult
 from cluster.chaos.report import conclude
 from cluster.chaos.run import Run, run_scenario, spec_of
 from cluster.chaos.scenario import Scenario, ScenarioCluster, Traffic, load
@@ -65,7 +65,7 @@ class PeersBench(Bench):
     def measure(self, say: Say) -> Results:
         """Run each scenario on each product."""
         etcd = require_peers()
-        runs: dict[str, Callable[[Scenario, int, Path], Result]] = {
+        runs: dict[str, Callable[[Scenario, int, Path], RunResult]] = {
             REAL: run_scenario,
             "etcd": partial(run_on, "etcd", Product(etcd)),
             "PySyncObj": partial(run_on, "PySyncObj", PYSYNCOBJ),
@@ -96,7 +96,9 @@ def for_all_products(scenario: Scenario) -> Scenario:
     return replace(scenario, step=tuple(steps), workload=workload, cluster=shape).lasting(SECONDS)
 
 
-def run_on(name: str, product: Product, scenario: Scenario, seed: int, directory: Path) -> Result:
+def run_on(
+    name: str, product: Product, scenario: Scenario, seed: int, directory: Path
+) -> RunResult:
     """Do what `run_scenario` does. That would refuse PySyncObj, which has only a part of etcd's API."""
     scenario = replace(scenario, cluster=replace(scenario.cluster, server=product.recipe.stem))
     evidence, spec = Evidence(scenario, seed), spec_of(scenario, seed, directory)
@@ -125,7 +127,7 @@ def sections(report: BenchReport) -> list[Section]:
     return [Section("The same faults on each system", (), columns, rows)]
 
 
-def _row(result: Result) -> dict[str, Any]:
+def _row(result: RunResult) -> dict[str, Any]:
     document = result.document()
     kept = ("scenario", "seed", "verdict", "availability", "longest_gap_s", "operations", "report")
     system = result.evidence.system

@@ -6,7 +6,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, Final
 
-from cluster.bench.page import Chart, Columns, Section, spread_of, table
+from cluster.bench.charts import Chart
+from cluster.bench.page import Columns, Section, spread_of, table
 from cluster.bench.replication.run import BARE, OURS, READS
 from cluster.bench.report import BenchReport, quotient, spread_percent
 

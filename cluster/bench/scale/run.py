@@ -13,8 +13,9 @@ from typing import Annotated, Any, Final, Literal
 
 import msgspec
 
+from cluster.bench.charts import Chart
 from cluster.bench.harness import Row, Say
-from cluster.bench.page import Chart, Columns, Section, table
+from cluster.bench.page import Columns, Section, table
 from cluster.bench.replication.contestants import size_text
 from cluster.bench.report import BenchReport, judge, median
 from cluster.bench.scale.model import COSTS, TERMS, LoadCase, cost_of, fit

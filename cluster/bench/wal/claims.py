@@ -7,9 +7,10 @@ they were measured. So only ratios can be compared, not absolute figures.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Final
 
+from cluster.bench.wal.stream import Stream
 from cluster.bench.wal.variants import Variant
 from wal.cwal.writer import CwalOptions
 
@@ -34,6 +35,8 @@ class ArticleCase:
     """With `variant`: how `bench wal` runs it on our log."""
     writer: tuple[str, CwalOptions] | None = None
     """Its name in `bench cwal`, and how that runs it on a CWal file."""
+    stream: Stream = field(default_factory=Stream)
+    """How CWal itself runs it."""
 
 
 ARTICLE: Final[tuple[ArticleCase, ...]] = (
@@ -42,19 +45,24 @@ ARTICLE: Final[tuple[ArticleCase, ...]] = (
         Variant("", "naive,commit=buffered,driver=thread,gather_bytes=8192,gather_us=1000"), 1_000,
         ("no sync", CwalOptions(0)),
     ),
-    ArticleCase("flush, no sync", 3_556, Variant("", "naive,commit=buffered"), 1),
-    ArticleCase("sync, period 1", 107_601, Variant("", "naive"), 1, ("sync per entry", CwalOptions(1))),
+    ArticleCase(
+        "flush, no sync", 3_556, Variant("", "naive,commit=buffered"), 1, None, Stream(flush_every=1),
+    ),
+    ArticleCase(
+        "sync, period 1", 107_601, Variant("", "naive"), 1,
+        ("sync per entry", CwalOptions(1)), Stream(sync_every=1),
+    ),
     ArticleCase(
         "sync, period 10", 63_919, Variant("", "naive,commit=buffered", "periods"), 10,
-        ("sync per 10", CwalOptions(10)),
+        ("sync per 10", CwalOptions(10)), Stream(sync_every=10),
     ),
     ArticleCase(
         "overwriting batches of 31", 98_265, Variant("", "naive,prepare=recycle"), 1,
-        ("overwrite 31, sync per entry", CwalOptions(1, 31)),
+        ("overwrite 31, sync per entry", CwalOptions(1, 31)), Stream(sync_every=1, overwrite_every=31),
     ),
     ArticleCase(
         "overwriting batches of 10", 101_750, Variant("", "naive,prepare=recycle"), 1,
-        ("overwrite 10, sync per entry", CwalOptions(1, 10)),
+        ("overwrite 10, sync per entry", CwalOptions(1, 10)), Stream(sync_every=1, overwrite_every=10),
     ),
 )  # fmt: skip
 """CWal's stream has its own buffer, so without a flush it writes every 8 KiB. Its batched mode still syncs

@@ -7,7 +7,7 @@ The variants take turns in every round.
 
 The report shows the figures of CWal's article beside ours. Its program counts microseconds but prints them as
 "ms". In our writer each write is a call to the kernel; what the article calls a flush is part of every
-variant.
+variant. So the rows `stream: …` repeat the article's six benchmarks by its own method (`stream`).
 """
 
 from __future__ import annotations
@@ -66,9 +66,12 @@ VARIANTS: Final[Mapping[str, tuple[int, Callable[..., int]]]] = {
     "asynchronous": (1, _append_in_background),
     "two copies, sync per entry": (2, partial(_append, CwalOptions(1))),
     "two copies, asynchronous": (2, _append_in_background),
+    **{f"stream: {x.name}": (1, x.stream.write) for x in ARTICLE},
 }
 """By name: the number of copies, and a function that writes them and returns its syncs."""
-_CLAIMED_US: Final = {x.writer[0]: x.ms / ENTRIES for x in ARTICLE if x.writer}
+_CLAIMED_US: Final = {x.writer[0]: x.ms / ENTRIES for x in ARTICLE if x.writer} | {
+    f"stream: {x.name}": x.ms / ENTRIES for x in ARTICLE
+}
 
 
 @dataclass(frozen=True, slots=True)

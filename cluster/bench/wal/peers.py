@@ -9,7 +9,7 @@ from __future__ import annotations
 import sqlite3
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from functools import partial
 from importlib import import_module
 from importlib.util import find_spec
@@ -18,6 +18,7 @@ from typing import Any, Final
 
 from cluster.bench.harness import Say, Turns, by_turns, mean_seconds, temporary, with_rounds
 from cluster.bench.wal.variants import WriteCase
+from wal.common.extras import ExtraError, install_hint, require
 
 Peer = Callable[[Path, Sequence[bytes], int], float]
 """Write records into a new directory, with this many per commit. Return the seconds of the writing."""
@@ -86,6 +87,9 @@ def peers(
 
     They take turns, with one record and with a batch at a time.
     """
+    for module, _ in PEERS.values():
+        with suppress(ExtraError):  # the missing ones are named below
+            require("engines", module)
     installed = {name: run for name, (module, run) in PEERS.items() if find_spec(module)}
     payloads, rows = shape.payloads(), []
     runs: dict[str, Peer] = {"ours": ours, **installed}
@@ -105,13 +109,9 @@ def peers(
                 }
             )  # fmt: skip
             say(f"peers, {batch} per commit: {name} {rate['ops_per_s']:,.0f}/s")
-    absent = [
-        f"{name} (pip install {module})"
-        for name, (module, _) in PEERS.items()
-        if name not in installed
-    ]
+    absent = [name for name in PEERS if name not in installed]
     if absent:
-        say(f"peers that are not installed: {', '.join(absent)}")
+        say(f"peers that are not installed: {', '.join(absent)}; {install_hint('engines')}")
     return rows
 
 

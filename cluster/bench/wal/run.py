@@ -6,7 +6,7 @@ of the BookKeeper workshop: 1,000 records of 1 KiB in batches of 100.
 
 Each part gives rows with a `section`: `workshop` and `policies` (the naive log, each optimisation alone, all
 together), `shapes` (record and batch sizes), `raw`, `prepare` and `recovery` (`raw`), `cwal`
-(`claims`), `cost`, `strace`, `scan`, `peers`.
+(`claims`), `method` and `tuning` (`workshop`), `fragments`, `library`, `cost`, `strace`, `scan`, `peers`.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ from cluster.bench.harness import (
 )
 from cluster.bench.report import Ratio, judge, limit, median, quotient, required, rounded
 from cluster.bench.wal import bare as wal_bare
-from cluster.bench.wal import raw
+from cluster.bench.wal import fragments, library, raw, workshop
 from cluster.bench.wal.claims import ARTICLE, article_rows, workshop_rows
 from cluster.bench.wal.peers import peers
 from cluster.bench.wal.strace import cross_check
@@ -54,6 +54,7 @@ from cluster.bench.wal.variants import (
 NODE: Final = "as a node does"
 BARE_NAIVE: Final = "bare loop, naive"
 BARE_GROUPED: Final = "bare loop, grouped"
+FEW_ROUNDS: Final = 3
 SPREAD_MAX: Final = 1.5
 """If the slowest round of a bare loop takes this many times its fastest, other programs used the disk or
 the processors. Then a missed goal proves nothing (`holds` is null)."""
@@ -74,7 +75,9 @@ class WalBench(Bench):
     """Additional policies to measure, as on the command line."""
     with_peers: bool = False
     core: bool = False
-    """Leave out `shapes`, `strace` and `scan`, which neither the performance page nor a claim shows."""
+    """Leave out `shapes`, `library`, `strace` and `scan`, which neither the performance page nor a claim shows."""
+    library: bool = False
+    """Only compare `open_wal` with `Log`."""
 
     @property
     def least_s(self) -> float:
@@ -84,6 +87,11 @@ class WalBench(Bench):
     def turns(self, seconds: float) -> Turns:
         """Return the rounds of one part. With `quick`, no round begins after `seconds`."""
         return Turns(self.rounds, seconds) if self.quick else Turns(self.rounds, least_s=LEAST_S)
+
+    def few_turns(self, seconds: float) -> Turns:
+        """As `turns`, for a part that the performance page does not show. `core` gives it fewer rounds."""
+        turns = self.turns(seconds)
+        return replace(turns, rounds=min(turns.rounds, FEW_ROUNDS)) if self.core else turns
 
     @property
     def shapes(self) -> tuple[WriteCase, ...]:
@@ -105,14 +113,33 @@ class WalBench(Bench):
 
     def needs(self) -> Needs:
         """See `Bench`."""
-        largest = max(self.recovered_bytes, self.scanned_bytes, 8 * raw.SEGMENT_BYTES)
+        largest = (
+            0
+            if self.library
+            else max(self.recovered_bytes, self.scanned_bytes, 8 * raw.SEGMENT_BYTES)
+        )
         return Needs(largest + (1 << 28), linux=True)
 
     def measure(self, say: Say) -> Results:
         """Run the parts."""
-        directory, company = self.directory, Company()
+        company = Company()
+        rows = [] if self.library else self._rows_of_log(say)
+        if self.library or not self.core:
+            rows += library.compare(self.directory, self.turns(1), say)
+        others = company.cores()
+        if is_busy := others > OTHERS_MAX:
+            say(f"{others} cores were busy with other things: a goal that is missed proves nothing")
+        found = [] if self.library else ratios(rows, is_busy=is_busy)
+        found += _library_ratios(rows, is_busy=is_busy)
+        return Results(rows, found, {"others_of_one_core": others})
+
+    def _rows_of_log(self, say: Say) -> list[dict[str, Any]]:
+        directory = self.directory
         rows = _workshop(self, say)
         rows += _policies(self, say)
+        rows += _workshop_loads(self, say)
+        say("files with and without pre-allocation")
+        rows += fragments.compare(directory, self.few_turns(2))
         rows += () if self.core else _shapes(self, say)
         rows += raw.raw_limit(directory, self.turns(4), 8 << 20 if self.quick else 64 << 20, say)
         rows += raw.preparations(directory, self.turns(4), 200 if self.quick else 1_000, say)
@@ -125,11 +152,7 @@ class WalBench(Bench):
         if self.with_peers:
             shape = WriteCase(200, CASE.record_bytes, CASE.batch) if self.quick else CASE
             rows += peers(directory, self.turns(4), shape, _as_peer, say)
-        others = company.cores()
-        if others > OTHERS_MAX:
-            say(f"{others} cores were busy with other things: a goal that is missed proves nothing")
-        found = ratios(rows, is_busy=others > OTHERS_MAX)
-        return Results(rows, found, {"others_of_one_core": others})
+        return rows
 
 
 class Company:
@@ -192,6 +215,16 @@ def _policies(bench: WalBench, say: Say) -> list[Row]:
     return [row | {"vs_naive": rounded(_speedup(rows[0], row), 2)} for row in rows]
 
 
+def _workshop_loads(bench: WalBench, say: Say) -> Iterator[Row]:
+    for section, cases in workshop.PARTS.items():
+        say(f"the workshop's {section}")
+        sides: dict[str, Callable[[], Sample]] = {}
+        for name, (variant, shape) in cases.items():
+            sides |= _sides(bench, [replace(variant, name=name)], shape)
+        for name, taken in by_turns(sides, bench.few_turns(2), say).items():
+            yield _row(section, name, cases[name][1], taken)
+
+
 def _shapes(bench: WalBench, say: Say) -> Iterator[Row]:
     """Measure the naive log, a node's log and all optimisations, for several sizes of records and batches."""
     variants = [BY_NAME[name] for name in (NAIVE, NODE, ALL_TOGETHER)]
@@ -208,7 +241,7 @@ def _article(bench: WalBench, say: Say) -> list[Row]:
     for case in ARTICLE:
         shape = WriteCase(records, 1_000, min(case.batch, records))
         sides |= _sides(bench, [replace(case.variant, name=case.name)], shape)
-    taken = by_turns(sides, bench.turns(6), say).values()
+    taken = by_turns(sides, bench.few_turns(6), say).values()
     return article_rows([median(1e6 / sample.per_s for sample in own) or 0.0 for own in taken])
 
 
@@ -301,6 +334,14 @@ def ratios(rows: Sequence[Mapping[str, Any]], *, is_busy: bool = False) -> list[
             ours = found["peers", "ours"]["ops_per_s"]
             ratios.append(judge(f"vs_{row['case']}", quotient(ours, row["ops_per_s"]), None))
     return ratios
+
+
+def _library_ratios(rows: Sequence[Mapping[str, Any]], *, is_busy: bool) -> Iterator[Ratio]:
+    for row in rows:
+        if row["section"] == "library":
+            value = quotient(row["ours_per_s"], row["bare_per_s"])
+            disturbed = is_busy or row["spread"] > SPREAD_MAX
+            yield judge(f"open_wal_vs_log, {row['case']}", value, library.GOAL, disturbed=disturbed)
 
 
 def _speedup(slow: Mapping[str, Any], fast: Mapping[str, Any]) -> float | None:

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from cluster.bench.page import Chart, Columns, Section, bar, spread_of, table
+from cluster.bench.charts import Chart
+from cluster.bench.page import Columns, Section, bar, spread_of, table
 from cluster.bench.report import BenchReport, quotient
 from cluster.bench.wal.raw import PREPARATIONS
 
@@ -22,6 +23,19 @@ def sections(report: BenchReport) -> Iterator[Section]:
         for name in ("naive", "optimised", "ratio")
     }
     yield from table("The workshop's table: claimed, and measured here", part("workshop"), columns)
+    for disk in ("this disk", "slow syncs"):
+        pair = [row for row in part("method") if row["case"].endswith(disk)]
+        yield from _speeds(f"The workshop's own method, single appends: {disk}", pair)
+    for load in sorted({row["batch"] for row in part("tuning")}):
+        presets = [row for row in part("tuning") if row["batch"] == load]
+        yield from _speeds(f"The workshop's presets, {load:,} outstanding", presets)
+    columns = {
+        "CASE": "case",
+        "EXTENTS": "extents",
+        "WAIT P50 µs": "wait_p50_us",
+        "P99 µs": "wait_p99_us",
+    }
+    yield from table("Fragmentation of files that grow side by side", part("fragments"), columns)
     yield from _speeds("Each optimisation alone, and together", part("policies"))
     yield from _speeds("Record and batch sizes", part("shapes"))
     yield from _beside_bare("Beside the raw disk: blocks, each synced", part("raw"), "per_s")
@@ -54,6 +68,7 @@ def sections(report: BenchReport) -> Iterator[Section]:
         **_bars(part("cwal"), "measured_ms"),
     }
     yield from table(title, part("cwal"), columns, text)
+    yield from _beside_bare("open_wal beside the bare Log, records/s", part("library"), "per_s")
     yield from _beside_bare("Recovery, MB/s", part("recovery"), "mb_per_s")
     ours = {row["batch"]: row["ops_per_s"] for row in part("peers") if row["case"] == "ours"}
     columns = {

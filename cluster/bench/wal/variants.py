@@ -18,6 +18,8 @@ from typing import Final, Literal
 from cluster.bench.harness import mean_seconds, timed
 from wal import Log, LogIdentity, OpenOptions, OsFilesystem, batch_record
 from wal.common.quantiles import quantile
+from wal.faults.faults import FaultBoard
+from wal.faults.filesystem import FaultFilesystem
 from wal.frame import frame_size
 from wal.policy import SyncPolicy, policy_of_text
 
@@ -58,6 +60,8 @@ class Variant:
     name: str
     policy: str
     giving: Giving = "each"
+    sync_delay_us: int = 0
+    """Every sync takes so much longer, as on a slower disk."""
 
     def policy_for(self, shape: WriteCase) -> SyncPolicy:
         """Return the policy for a shape."""
@@ -81,7 +85,7 @@ VARIANTS: Final[tuple[Variant, ...]] = (
     Variant("o_dsync", "naive,sync=o_dsync"),
     Variant("o_direct", "naive,io=direct"),
     Variant("thread", "naive,driver=thread"),
-    Variant("pipeline", "naive,driver=pipeline"),
+    Variant("pipeline", "naive,commit=group,driver=pipeline,job_records_max=2"),
     Variant("page cache dropped", "naive,page_cache=drop"),
     Variant("as a node does", "natural"),
     Variant("balanced", "balanced"),
@@ -124,13 +128,16 @@ class Sample:
 
 
 @contextmanager
-def fresh_log(directory: Path, policy: SyncPolicy) -> Iterator[tuple[Log, OsFilesystem, int]]:
+def fresh_log(
+    directory: Path, policy: SyncPolicy, sync_delay_us: int = 0
+) -> Iterator[tuple[Log, OsFilesystem, int]]:
     """Give a new log after its warm-up, and the next index. Its directory is removed afterwards.
 
     With "recycle", its current segment is a reused file.
     """
-    fs = OsFilesystem()
-    log, _ = Log.open(fs, str(directory), IDENTITY, OpenOptions(policy, clock=time.monotonic_ns))
+    fs, board = OsFilesystem(), FaultBoard()
+    disk = FaultFilesystem(fs, board) if sync_delay_us else fs
+    log, _ = Log.open(disk, str(directory), IDENTITY, OpenOptions(policy, clock=time.monotonic_ns))
     try:
         index = 1
         log.append([batch_record(0, 1, index, [b"warm"])])
@@ -141,6 +148,7 @@ def fresh_log(directory: Path, policy: SyncPolicy) -> Iterator[tuple[Log, OsFile
             log.release(0, index - 1, 1)
         for _ in range(SETTLING_FLUSHES):
             log.flush().wait(_TIMEOUT_S)
+        board.delay_syncs(sync_delay_us)
         yield log, fs, index + 1
     finally:
         log.abort()
@@ -190,7 +198,7 @@ def run(
         counts.append(calls())
         return seconds
 
-    with fresh_log(directory, variant.policy_for(shape)) as (log, fs, index):
+    with fresh_log(directory, variant.policy_for(shape), variant.sync_delay_us) as (log, fs, index):
         counts = [calls()]
         seconds = sustained(log, index, shape, write, least_s)
         missing = tuple(each.capability for each in log.stats().missing)

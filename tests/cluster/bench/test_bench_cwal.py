@@ -1,10 +1,14 @@
 """`raftdeck bench cwal`: the rows, and what they must agree with."""
 
 import json
+import os
+
+import pytest
 
 from cluster.bench.harness import run_bench
 from cluster.bench.page import as_text
 from cluster.bench.wal.cwal import VARIANTS, CwalBench, sections
+from cluster.bench.wal.stream import Stream
 from dashboard.cli.measure.bench import cwal_command
 
 ENTRIES = 60
@@ -28,6 +32,25 @@ def test_every_variant_is_measured_and_nothing_is_left_behind(tmp_path, monkeypa
     assert "CLAIMED" in as_text(sections(report))
     names = {ratio.name: ratio.value for ratio in report.ratios}
     assert names["sync_cost_claimed"] == 36.7114, "not 35 %: 3,571 % more"
+
+
+@pytest.mark.parametrize(
+    ("stream", "sizes"),
+    [
+        (Stream(sync_every=1), [0, 0, 0, 0]),
+        (Stream(flush_every=1, sync_every=2), [200, 400]),
+        (Stream(sync_every=1, overwrite_every=1), [0, 100, 100, 100]),
+    ],
+)
+def test_a_sync_by_cwals_method_covers_only_what_left_the_stream(
+    stream, sizes, tmp_path, monkeypatch
+):
+    seen = []
+    monkeypatch.setattr(
+        "cluster.bench.wal.stream.sync_path", lambda x: seen.append(os.path.getsize(x))
+    )
+    assert stream.write([str(tmp_path / "log")], [bytes(88)] * 4) == len(sizes)
+    assert seen == sizes
 
 
 def test_the_help_has_an_example():

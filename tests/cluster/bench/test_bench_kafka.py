@@ -31,3 +31,21 @@ def test_a_lost_record_fails_the_bench(home, tmp_path, monkeypatch):
     with pytest.raises(CommandError, match="a wrong result") as caught:
         run_bench(KafkaBench(tmp_path, parts=["records"], records=10), print)
     assert caught.value.exit_code is Exit.FAILED
+
+
+def test_the_real_part_is_refused_without_a_kafka(tmp_path, monkeypatch):
+    monkeypatch.delenv("KAFKA_HOME", raising=False)
+    with pytest.raises(CommandError, match="KAFKA_HOME is not set") as caught:
+        run_bench(KafkaBench(tmp_path, parts=["real"]), print)
+    assert caught.value.exit_code is Exit.UNFIT
+
+
+def test_a_real_kafka_and_our_brokers_both_get_figures(pinned_kafka, home, tmp_path):
+    bench = KafkaBench(tmp_path, parts=["real"], rounds=1, seconds=0.1, partitions=20)
+    report = run_bench(bench, print)
+    assert [row["who"] for row in report.rows] == ["Kafka", "raftdeck"]
+    assert report.rows[0]["transactions_per_s"] > 0
+    for row in report.rows:
+        assert all(row[f"{x}_per_s"] > 0 for x in ("write", "small", "read"))
+        assert row["failover_ms"] > 0
+    assert len(list(sections(report))) == 1

@@ -12,7 +12,7 @@ from cluster.bench.paper.run import CASES, Point
 from cluster.bench.replication.contestants import Sample, take_turns
 from cluster.bench.replication.run import head_of
 from cluster.bench.report import BenchReport
-from dashboard.presenter.paper import paper_rows
+from dashboard.presenter.pages.paper import paper_rows
 from dashboard.presenter.text import plain, width_of
 from dashboard.presenter.view import Size
 from dashboard.screen.app import Look
@@ -36,9 +36,10 @@ def rows_with(sums):
     ("sums", "held"),
     [
         ((300, 500, 700, 900, 1100), [True, True, True, True]),
-        (tables.WAL_CLAIMED[0], [True, False, True, True]),
-        ((800, 1200, 900, 950, 1000), [True, False, True, False]),
-        ((800, 801, 802, 803, 804), [False, False, False, False]),
+        (tables.WAL_CLAIMED[0], [True, True, True, True]),
+        ((800, 1200, 900, 950, 1000), [True, True, True, False]),
+        ((800, 801, 802, 803, 804), [False, True, False, False]),
+        ((800, 700, 600, 500, 400), [False, False, False, False]),
     ],
 )
 def test_the_verdicts_follow_the_measurement(sums, held):
@@ -51,6 +52,7 @@ def test_the_verdicts_follow_the_measurement(sums, held):
     )
     found = [next(text for text in texts if sentence in text) for sentence in sentences]
     assert [text.startswith("REPRODUCED") for text in found] == held
+    assert not any(text.startswith("REFUTED") for text in found), "one disk cannot refute scaling"
 
 
 def test_a_report_judges_what_follows_from_the_numbers_of_its_own_paper_only():
@@ -74,6 +76,7 @@ def test_the_first_program_prints_lines_per_second_and_the_second_bytes(tmp_path
     second = next(programs.wal(tmp_path))
     assert second.printed * second.seconds * 2**20 == pytest.approx(second.size)
     assert second.size > 5 * 10_000 * 128
+    assert second.sync_seconds > 0
     assert not list(tmp_path.iterdir())
 
 

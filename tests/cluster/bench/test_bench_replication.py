@@ -14,8 +14,9 @@ from typing import Any
 import pytest
 import zmq
 
+from cluster.bench.charts import figure
 from cluster.bench.harness import run_bench
-from cluster.bench.page import as_html, as_text, figure
+from cluster.bench.page import as_html, as_text
 from cluster.bench.replication import bare_pipe
 from cluster.bench.replication.contestants import Case, Sample, take_turns
 from cluster.bench.replication.driver import PacedPlan, client_config, load_plan

@@ -6,6 +6,7 @@ import ast
 import json
 import sys
 import zlib
+from dataclasses import replace
 from pathlib import Path
 from types import ModuleType
 from typing import Any
@@ -19,6 +20,7 @@ from cluster.bench.harness import Turns
 from cluster.bench.page import as_text
 from cluster.bench.report import BenchReport, Ratio
 from cluster.bench.wal import bare as wal_bare
+from cluster.bench.wal import fragments, workshop
 from cluster.bench.wal import raw as wal_raw
 from cluster.bench.wal.claims import ARTICLE, WORKSHOP, article_rows, workshop_rows
 from cluster.bench.wal.peers import PEERS, peers
@@ -84,6 +86,40 @@ def test_a_flush_after_each_period_is_a_sync(tmp_path: Path) -> None:
 def test_every_variant_is_a_policy_that_can_be_made(variant: Variant) -> None:
     for batch in (1, 10, 1000):
         assert isinstance(variant.policy_for(WriteCase(10, 1 << 14, batch)), SyncPolicy)
+
+
+def test_a_slow_disk_delays_each_measured_sync_but_not_the_warm_up(tmp_path, monkeypatch) -> None:
+    delays: list[float] = []
+    monkeypatch.setattr("wal.faults.faults.time.sleep", delays.append)
+    variant, _ = workshop.PARTS["method"]["naive, slow syncs"]
+    run(tmp_path / "log", variant, SMALL, SMALL.payloads())
+    assert delays.count(0.004) == SMALL.records
+
+
+def test_the_default_preset_groups_the_workshops_single_appends_by_the_hundred(tmp_path) -> None:
+    variant, shape = workshop.PARTS["method"]["balanced, this disk"]
+    patient = Variant("", f"{variant.policy},gather_us=10000000,prepare=append", variant.giving)
+    sample = run(tmp_path / "log", patient, shape, shape.payloads())
+    assert (sample.writes, sample.syncs) == (10, 10)
+
+
+@pytest.mark.linux
+def test_a_file_with_two_holes_has_three_extents(tmp_path: Path) -> None:
+    with (tmp_path / "file").open("wb") as file:
+        for number in range(3):
+            file.seek(number << 24)
+            file.write(b"x")
+    if (count := fragments.extents(tmp_path / "file")) is None:
+        pytest.skip("this file system does not report extents")
+    assert count == 3
+
+
+@pytest.mark.linux
+def test_files_are_filled_with_and_without_preallocation_and_removed(tmp_path: Path) -> None:
+    rows = fragments.compare(tmp_path, Turns(1), 2 * fragments.BLOCK_BYTES)
+    assert [row["case"] for row in rows] == ["growing", "pre-allocated"]
+    assert all(0 < row["wait_p50_us"] <= row["wait_p99_us"] for row in rows)
+    assert not list(tmp_path.iterdir())
 
 
 def test_variants_have_names_of_their_own() -> None:
@@ -283,7 +319,7 @@ def test_peers_that_are_not_installed_are_named(tmp_path: Path, monkeypatch) -> 
     monkeypatch.setitem(PEERS, "Nobody", ("no_such_module", lambda *_: 0.0))
     told: list[str] = []
     rows = peers(tmp_path, Turns(1, 0), SMALL, lambda *_: 1.0, told.append)
-    assert "Nobody (pip install no_such_module)" in told[-1]
+    assert "Nobody; install raftdeck's extra [engines]" in told[-1]
     assert {(row["case"], row["batch"]) for row in rows} >= {("ours", 1), ("SQLite WAL", 10)}
     assert not [row for row in rows if row["case"] == "Nobody"]
     assert not list(tmp_path.iterdir())
@@ -503,5 +539,19 @@ def test_the_quick_bench_covers_every_section(tmp_path: Path) -> None:
     document = json.loads(done.stdout)
     assert document["schema"] == "raftdeck.bench/1"
     assert document["bench"] == "wal"
-    assert {row["section"] for row in document["rows"]} >= {"case", "policies", "raw", "cwal"}
+    assert {row["section"] for row in document["rows"]} >= {
+        "case",
+        "policies",
+        "raw",
+        "cwal",
+        "method",
+        "tuning",
+        "fragments",
+    }
     assert not list(tmp_path.iterdir())
+
+
+def test_the_pipeline_writes_during_a_sync_and_covers_those_writes_with_the_next(tmp_path):
+    slow = replace(BY_NAME["pipeline"], sync_delay_us=50_000)
+    sample = run(tmp_path / "log", slow, SMALL, SMALL.payloads())
+    assert sample.syncs < 20 <= sample.writes

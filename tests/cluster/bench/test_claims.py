@@ -13,8 +13,9 @@ from msgspec.structs import replace
 
 from cluster.bench.claims.claims import (
     SHIPPED,
+    ClaimVerdict,
     Run,
-    Verdict,
+    Undecided,
     encode_results,
     judge,
     read_results,
@@ -23,6 +24,7 @@ from cluster.bench.claims.claims import (
 from cluster.system.exits import CommandError
 from dashboard.cli.main import main
 from dashboard.cli.measure.claims_run import PROGRAM, Runner, lost_claims, measure_all
+from tests.support.children import child_process
 from tests.support.paths import ROOT
 
 CLAIMS = {claim.name: claim for claim in table().claim}
@@ -89,7 +91,11 @@ def test_a_measured_row_names_its_command_machine_commit_and_date(capfd):
 
 @pytest.mark.parametrize(
     ("ms", "verdict"),
-    [(2.08, Verdict.REPRODUCED), (2.3, Verdict.OUT_OF_REACH), (3.0, Verdict.REFUTED)],
+    [
+        (2.08, ClaimVerdict.REPRODUCED),
+        (2.3, ClaimVerdict.OUT_OF_REACH),
+        (3.0, ClaimVerdict.REFUTED),
+    ],
 )
 def test_figure_and_verdict_follow_the_measurement(ms, verdict):
     rows = [{"who": "plain", "p50_ms": 2.0}, {"who": "idempotent", "p50_ms": ms}]
@@ -100,7 +106,7 @@ def test_figure_and_verdict_follow_the_measurement(ms, verdict):
 def test_a_run_without_rows_gives_no_verdict():
     empty = with_rows([])
     verdicts = {judge(claim, empty).verdict for claim in CLAIMS.values() if claim.run}
-    assert verdicts == {Verdict.NOT_MEASURED}
+    assert verdicts == {ClaimVerdict.NOT_MEASURED}
 
 
 def test_a_missing_peer_leaves_only_its_own_rows_empty(tmp_path, capfd):
@@ -117,8 +123,7 @@ def test_a_failed_or_poorer_run_gives_no_verdict_and_keeps_the_earlier_result(
     tmp_path, capfd, monkeypatch
 ):
     monkeypatch.setitem(table().run, "torn-tail", Run("raftdeck test no-such-scenario"))
-    monkeypatch.setitem(table().run, "wal", Run("raftdeck bench smr-vs-wal --programs"))
-    monkeypatch.setitem(table().run, "cwal", Run("raftdeck bench no-such-bench"))
+    monkeypatch.setitem(table().run, "cwal", Run("raftdeck bench smr-vs-wal --programs"))
     out = tmp_path / "results.json"
     out.write_bytes(SHIPPED.read_bytes())
     words = ["claims", "--run", "cwal", "--out", str(out), "--data", str(tmp_path), "--json"]
@@ -127,7 +132,7 @@ def test_a_failed_or_poorer_run_gives_no_verdict_and_keeps_the_earlier_result(
     rows = json.loads(output)["claims"]
     assert {row["verdict"] for row in rows} == {"not measured"}
     assert "no-such-scenario" in rows[0]["reason"]
-    assert progress.count("keeps the earlier result") == 3
+    assert progress.count("keeps the earlier result") == 2
     assert (out.read_bytes(), list(tmp_path.iterdir())) == (SHIPPED.read_bytes(), [out])
 
 
@@ -191,7 +196,7 @@ def test_a_quick_run_measures_a_document_and_its_results_can_be_shown_again(tmp_
 @pytest.mark.long("scale")
 def test_ctrl_c_ends_the_nodes_and_removes_the_files(tmp_path):
     words = [*PROGRAM, "claims", "--run", "cwal", "--data", str(tmp_path)]
-    with subprocess.Popen(words, stderr=subprocess.PIPE, text=True, process_group=0) as child:
+    with child_process(words, stderr=subprocess.PIPE, text=True, process_group=0) as child:
         assert child.stderr is not None
         next(line for line in child.stderr if re.match(r"\s+[\d.]+ s ", line))  # the first step
         family = psutil.Process(child.pid).children(recursive=True)
@@ -207,3 +212,33 @@ def test_a_verdict_selects_its_rows(capsys):
     output = capsys.readouterr().out
     assert "\n  refuted " in output
     assert "reproduced" not in output
+
+
+def test_no_shipped_verdict_rests_on_a_quick_run():
+    stored = read_results(SHIPPED)
+    assert [name for name in table().run if stored[name].is_quick] == []
+
+
+@pytest.mark.parametrize(
+    "mark", [{"command": "raftdeck bench x --quick"}, {"machine": {"quick": True}}]
+)
+def test_a_quick_run_shows_its_figure_and_gives_no_verdict(mark):
+    rows = [{"who": "plain", "p50_ms": 2.0}, {"who": "idempotent", "p50_ms": 3.0}]
+    finding = judge(CLAIMS["idempotence-is-cheap"], replace(with_rows(rows), **mark))
+    assert (finding.verdict, finding.undecided) == ("out of reach here", "inconclusive")
+    assert "3.00 ms" in finding.figure
+    assert "would mean: refuted" in finding.reason
+
+
+def test_a_quick_run_does_not_replace_a_full_one(tmp_path):
+    runner = shell_runner(tmp_path, """echo '{"rows": [], "ratios": [], "machine": {}}'""")
+    stored = {"x": (full := with_rows([]))}
+    runs, _ = measure_all(runner, {"x": Run("raftdeck bench x", quick="--rounds 1")}, stored, None)
+    assert (runs["x"].is_quick, stored) == (True, {"x": full})
+
+
+@pytest.mark.parametrize("kind", list(Undecided))
+def test_a_row_without_a_verdict_keeps_its_json_value_and_says_why(kind, capfd):
+    assert main(["claims", "--verdict", kind.replace(" ", "-"), "--json"]) == 0
+    found = {(row["verdict"], row["undecided"]) for row in printed(capfd).values()}
+    assert found == {("out of reach here", kind)}

@@ -1,0 +1,45 @@
+"""The single puts of `bench engines`, and its ledger in Go. tests/node/engines/test_in_nodes.py runs the whole bench."""
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+from cluster.bench.engines.run import _build_peers, _store
+from cluster.bench.engines.worker import Worker, key_of
+from node.engines.entries import read_entries
+
+
+def entries_in(directory):
+    """Verify the hash chain. Return the key and size of each put, and whether it ends a batch."""
+    entries = read_entries(directory / "entries")
+    return [(one.key, len(one.key + one.data), is_last) for one, _, is_last in entries]
+
+
+SINGLES = [(key_of(-number), 500, True) for number in (1, 2, 3)]
+
+
+def test_each_single_put_has_a_new_key_and_a_sync_of_its_own(tmp_path, monkeypatch):
+    synced = []
+    monkeypatch.setattr("node.engines.ledger.datasync", synced.append)
+    worker = Worker("ledger", tmp_path / "ledger")
+    worker.insert("3", "500")
+    worker._engine.close()
+    assert entries_in(tmp_path / "ledger") == SINGLES
+    assert len(synced) == 3
+
+
+@pytest.mark.long("scale")
+@pytest.mark.skipif(
+    not (shutil.which("go") and Path("/usr/share/gocode/src/github.com/dgraph-io/badger").exists()),
+    reason="needs Go and Debian's package of BadgerDB",
+)
+def test_the_ledger_in_go_writes_a_chain_that_the_engine_accepts(tmp_path):
+    _build_peers(tmp_path)
+    with _store("ledger-go", tmp_path) as store:
+        store.grow(80)
+        store.insert(3, 500)
+        entries = entries_in(tmp_path / "ledger-go")
+        assert store.child.ask("probe")["heap_mb"] > 0
+    assert [entry[1:] for entry in entries[:100]] == [*99 * [(1024, False)], (1024, True)]
+    assert entries[100:] == SINGLES
