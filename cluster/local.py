@@ -39,6 +39,7 @@ from cluster.faults.typed_verbs import (
 from cluster.knobs.typed import KnobValues
 from cluster.spec import KEEPERS_S, ClusterSpec
 from cluster.supervisor.control import REQUEST_TIMEOUT_S, Control, FrameStream, read_messages
+from cluster.system.arguments import check_has, check_seconds, check_type
 from cluster.system.endpoints import HOST, WHOLE_CLUSTER, Api, Published
 from cluster.system.exits import (
     CommandError,
@@ -68,6 +69,7 @@ from cluster.view.states import ProcessState
 from node.config import lane_endpoint
 from node.exits import NodeExit
 from node.kinds import NO_MESSAGES
+from wal.common.system.clock import monotonic
 
 if TYPE_CHECKING:
     from cluster.client.api import Client
@@ -149,9 +151,15 @@ def _end_supervisor(pid: int, run_dir: str, name: str) -> bool:
 
 
 class LocalCluster(OldNodeVerbs[ActionResult]):
-    """A running cluster of processes. For one thread."""
+    """A running cluster of processes, for one thread. `launch` starts one, and `attach` connects to one.
+
+    `node`, `net`, `disk`, `clock`, `file` and `client` have the faults as methods: `cluster.node.kill("leader")`.
+    """
 
     def __init__(self, run_dir: Path, lifeline: int = -1) -> None:
+        check_type(
+            "run_dir", run_dir, Path, "a Path (use LocalCluster.launch or LocalCluster.attach)"
+        )
         self.run_dir = run_dir
         self._lifeline = lifeline
         self._owned = lifeline >= 0
@@ -203,9 +211,10 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
         return cls(start_supervisor(spec, None, program))
 
     @classmethod
-    def attach(cls, where: str | None = None) -> Self:
-        """Connect to a running cluster (see `find_run_dir`)."""
-        return cls(find_run_dir(where))
+    def attach(cls, where: str | os.PathLike[str] | None = None) -> Self:
+        """Connect to a cluster by its name or data directory, or to the only one that runs. Raises `NoClusterError`."""
+        check_type("where", where, str | os.PathLike | None, "a name or a data directory")
+        return cls(find_run_dir(None if where is None else os.fspath(where)))
 
     def __enter__(self) -> Self:
         return self
@@ -246,11 +255,15 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
         return self._spec
 
     def frame(self) -> view.frames.ClusterFrame:
-        """Return a frame of this moment: all running nodes are asked."""
+        """Return a frame of this moment: all running nodes are asked.
+
+        A node that does not answer within 250 ms has its earlier status in the frame.
+        """
         return view.frames.ClusterFrame.decode(self._control.request("frame", {"fresh": True}))
 
     def last_frame(self, timeout_s: float = REQUEST_TIMEOUT_S) -> view.frames.ClusterFrame:
         """Return the latest status that the supervisor has, at most a second old."""
+        check_seconds("timeout_s", timeout_s)
         return view.frames.ClusterFrame.decode(self._control.request("frame", timeout_s=timeout_s))
 
     def stream(self) -> FrameStream:
@@ -267,6 +280,7 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
 
         Votes and rejections are always recorded. With `watch_s`, all messages are, for that time from now.
         """
+        check_seconds("watch_s", watch_s)
         if self.spec.server:
             raise UnsupportedFaultError(f"messages: {NO_MESSAGES}")
         return read_messages(self._control, 0, watch_s, fresh=True)[0]
@@ -300,13 +314,15 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
         """
         if isinstance(condition, str):
             condition = view.conditions.parse_conditions(condition)
-        deadline = (began := time.monotonic()) + timeout_s
+        check_has("condition", condition, "__call__", 'a function or a text such as "healthy=all"')
+        check_seconds("timeout_s", timeout_s)
+        deadline = (began := monotonic()) + timeout_s
         while not condition(frame := self.frame()):
-            if time.monotonic() > deadline:
+            if monotonic() > deadline:
                 missing = getattr(condition, "missing", None)
                 why = missing(frame) if missing else what or "the condition does not hold"
                 raise WaitTimeoutError(f"not within {timeout_s:g} s: {why}")
-            waited_s = time.monotonic() - began  # a short wait looks more often
+            waited_s = monotonic() - began  # a short wait looks more often
             time.sleep(min(LOOK_S, max(LOOK_S / 5, waited_s / 10)))
         return frame
 
@@ -320,6 +336,7 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
         """
         if timeout_s is None:
             timeout_s = self.spec.start_timeout_ms / 1000 if self.spec.server else READY_TIMEOUT_S
+        check_seconds("timeout_s", timeout_s)
 
         def ready(frame: view.frames.ClusterFrame) -> bool:
             ended = [part for part in frame.nodes if not part.process.state.alive]
@@ -383,9 +400,9 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
     ) -> ActionResult:
         """Apply a verb to nodes or their disks: `act("kill", "leader")`, `act("disk-full", "n2")`.
 
-        `cluster.faults.actions` has the verbs, `cluster.view.selectors` the selectors. `seed` decides random
-        choices. `options` are named as in `cluster.faults.options`. Returns when the verb has
-        taken effect. Raises `CommandError`.
+        This is the untyped form of `cluster.disk.full("n2")`; docs/reference/faults.md has the verbs and selectors.
+        `seed` decides random choices. `options` are named as in `cluster.faults.options`. Returns when the verb
+        has taken effect. Raises `CommandError`.
         """
         args: dict[str, Any] = {"action": verb, "selector": selector}
         if options:
@@ -475,7 +492,7 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
         return addresses_of(self.spec, port)
 
     def etcd_endpoints(self) -> dict[int, str]:
-        """See `api_endpoints`."""
+        """Return "HOST:PORT" of etcd's API for each node. Raises `CommandError`."""
         return self.api_endpoints("etcd")
 
     def kafka_bootstrap(self) -> str:

@@ -36,6 +36,7 @@ from cluster.system.names import NUMBERED, NodeNames
 from cluster.system.paths import SPEC_FILE, check_name
 from node.config import ConfigError, EntryOption, NodeConfig, NodeSettings, policy_from
 from wal.common import extras
+from wal.policy import SyncPolicy
 
 KEEPERS_S: Final = 80.0
 """A node on Ray gets this much longer to start, because its keeper needs a new process of Ray. On a busy host that has
@@ -56,6 +57,14 @@ _OF_GUESTS: Final = ("guests", "latency_ms", "latency_dist", "workload", "worklo
 _OF_SERVERS: Final = ("server", "start_timeout_ms")
 """Stored only for real servers. Earlier releases refuse these keys, and so leave such a directory alone."""
 _FIXED: Final = ("cluster_id", "name", "nodes", "groups", "dlog_groups", "engine", "server")
+_TYPES: Final = (
+    (("name", "cluster_id", "compression", "metrics", "workload"), str, "a text"),
+    (("power_loss", "is_scratch", "strict", "archive", "telemetry", *APIS), bool, "true or false"),
+    (("members", "leaving"), (tuple, list), "a list of node numbers"),
+    (("data_dir",), (str, os.PathLike), "a path"),
+    (("wal",), SyncPolicy, "a SyncPolicy"),
+)
+"""The fields whose other checks do not test the type."""
 _OWN_FILES: Final = frozenset({"LOCK", "supervisor.log", "supervisor.log.1"})
 _ADDRESS = re.compile(r"(?:([A-Za-z0-9.-]{1,253}):)?([0-9]{1,9})")
 _LEFTOVER = re.compile(r"\.CLUSTER\.json\.[0-9]+\.tmp")
@@ -65,7 +74,10 @@ _LEFTOVER = re.compile(r"\.CLUSTER\.json\.[0-9]+\.tmp")
 @takes_old_spec_order
 @dataclass(frozen=True, slots=True)
 class ClusterSpec(NodeSettings):
-    """One cluster: everything that a supervisor needs to know."""
+    """The settings of a cluster. Give all but `name`, `data_dir` and `nodes` by keyword.
+
+    A wrong one raises `UsageError`. Most are also options of `raftdeck up`: docs/reference/settings.md.
+    """
 
     name: str
     data_dir: Path
@@ -105,6 +117,7 @@ class ClusterSpec(NodeSettings):
 
     def __post_init__(self) -> None:
         """Check every field. The first wrong one raises `UsageError`."""
+        self._check_types()
         check_name(self.name)
         _require("nodes", self.nodes, 1, self.nodes_max)
         _require("stop_timeout_ms", self.stop_timeout_ms, 1, STOP_TIMEOUT_MS_MAX)
@@ -135,6 +148,12 @@ class ClusterSpec(NodeSettings):
             self.node_config(1, Path("/"))
         except ConfigError as error:
             raise UsageError(str(error)) from None
+
+    def _check_types(self) -> None:
+        for names, kind, wanted in _TYPES:
+            for name in names:
+                if not isinstance(value := getattr(self, name), kind):
+                    raise UsageError(f"{name}: {value!r:.40} is not {wanted}")
 
     @property
     def node_ids(self) -> tuple[int, ...]:
@@ -311,9 +330,6 @@ def _typed(document: dict[str, Any]) -> dict[str, Any]:
     known = {spec.name for spec in fields(ClusterSpec)} - {"data_dir"} - _IGNORED
     if unknown := sorted(document.keys() - known - _IGNORED):
         raise UsageError(f"unknown key {unknown[0]!r}")
-    for name in ("power_loss", "is_scratch", "strict", "archive", "telemetry", *APIS):
-        if type(document.get(name, False)) is not bool:
-            raise ValueError(f"{name} is true or false")
     typed = {name: value for name, value in document.items() if name in known}
     for name in ("members", "leaving"):
         if name in typed:

@@ -16,6 +16,8 @@ from typing import Final, NamedTuple
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from cluster.analytics.dates import LOCAL_DATE, conversion
+
 
 class Format(NamedTuple):
     """One way to write values. Arrow parses a cell once `grouping` is removed."""
@@ -83,7 +85,7 @@ _LETTER: Final = r"(?u:[^\W\d_])"
 _SYMBOLS: Final = r"(?u:[\W_²³]){0,3}"
 _NUMBER_LIKE: Final = (
     rf"{_SYMBOLS}(?:[A-Z]{{3}} )?\d[\d.,:/{_SPACES}\u2000-\u200aeE+{_MINUS}-]*(?: {_LETTER}{{1,3}})?{_SYMBOLS}"
-    rf"|\d\d?\.?[ -]{_LETTER}{{3,9}}\.?[ -]\d{{2,4}}|{_LETTER}{{3,9}}\.? \d\d?, \d{{4}}"
+    rf"|\d\d?\.?[ -]{_LETTER}{{3,9}}\.?[ -]\d{{2,4}}|{LOCAL_DATE}|\d{{4}}-\d\d-\d\d[T ]\d\d?:.{{2,30}}"
 )
 """Also with a unit or a currency, and dates in local forms."""
 # Arrow is slow to infer the type of a Python value, so scalars are made once.
@@ -164,6 +166,7 @@ class Column:
         self._missing = self._number_like = 0
         self._first_missing = self._obstacle = ""
         """Cells with their lines: an `n/a`, and the one that left no format."""
+        self._conversion = "to_date()"
         self._first = dict.fromkeys(_SIGNS, "")
         """The same for each of `_SIGNS`."""
 
@@ -189,7 +192,8 @@ class Column:
             misfits[form] = at if at >= 0 else _first_invalid(cells, form)
         self._formats = [form for form, at in misfits.items() if at < 0]
         if not self._formats:
-            self._obstacle = example(max(misfits.values()))
+            self._obstacle = example(at := max(misfits.values()))
+            self._conversion = conversion(cells[at].as_py()[:80])
         elif self._formats[0].grouping:
             for sign, pattern in _SIGNS.items():
                 self._first[sign] = self._first[sign] or example(shapes.first(pattern))
@@ -272,7 +276,7 @@ class Column:
             return ""
         return (
             f"is read as text because of {self._obstacle}, so it also sorts as text;"
-            " for numbers or dates, use TRY_CAST, replace() or to_date()"
+            f" for numbers or dates, use TRY_CAST, replace() or {self._conversion}"
         )
 
 

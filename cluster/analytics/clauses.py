@@ -82,6 +82,18 @@ def uses_in(query: str, logs: Collection[str]) -> tuple[str, dict[str, Use]]:
     return rewritten + query[copied:], tables
 
 
+def strings_in(query: str) -> set[str]:
+    """Return the texts that a query has only in single quotes. As tables, they are files and never logs."""
+    try:
+        tokens = _DataFusion().tokenize(query)
+    except TokenError:
+        return set()
+    names = {x.text.lower() for x in tokens if x.token_type in _NAMES}
+    return {
+        x.text for x in tokens if x.token_type is TokenType.STRING and x.text.lower() not in names
+    }
+
+
 def _take_clauses(log: str, tokens: deque[Token]) -> tuple[dict[str, Any], int]:
     """Remove the leading clauses. Return them as fields of `Use`, and where they end in the query."""
     clauses: dict[str, Any] = {}

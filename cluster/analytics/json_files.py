@@ -1,21 +1,29 @@
-"""Copies files of JSON lines into one, so that each field has one type and the engine can read it."""
+"""Copies JSON lines and arrays into one file of lines, in which each field has one type."""
 
 from __future__ import annotations
 
 import contextlib
 import json
+import re
 from collections import Counter, defaultdict
 from collections.abc import Iterator
+from itertools import chain
 from pathlib import Path
-from typing import Any, BinaryIO
+from typing import Any, BinaryIO, Final
 
 import msgspec
 
 from cluster.analytics.catalog import Columns
+from cluster.analytics.dates import LOCAL_DATE, conversion
 from cluster.analytics.fields import EXACT_MAX, is_storable, is_unicode, kinds_in, object_of, typed
 from cluster.analytics.listing import Listing, check_keys
 from cluster.analytics.unpack import unpacked_text
 from cluster.system.text import TextError, lines_of
+
+_DATE: Final = re.compile(LOCAL_DATE)
+_DATE_SAMPLE: Final = 1_000
+"""So many texts of each field are examined."""
+_NEXT: Final = re.compile(r"\S|\Z")
 
 
 def convert_json(paths: Listing, target: Path) -> list[str]:
@@ -35,8 +43,9 @@ def convert_json(paths: Listing, target: Path) -> list[str]:
 def _append(path: Path, keys: dict[str, str], types: _Types, file: BinaryIO) -> list[str]:
     kinds, mixed, disputed = types.kinds, types.nested.mixed(), types.disputed()
     counts, first = Counter[tuple[str, str]](), dict[tuple[str, str], int]()
-    start = file.tell()
+    start, dates = file.tell(), _Dates()
     for number, line, fields in _objects(path):
+        dates.add(fields, number)
         problems = dict.fromkeys(_repeated(line))
         for name, value in fields.items():
             problem = ""
@@ -63,7 +72,31 @@ def _append(path: Path, keys: dict[str, str], types: _Types, file: BinaryIO) -> 
     return [
         f'{path}: the field "{name}" {problem} (lines: {count:,}, first: {first[name, problem]})'
         for (name, problem), count in counts.items()
-    ]
+    ] + [f"{path}: {warning}" for warning in dates.warnings()]
+
+
+class _Dates:
+    """Finds the fields in which at least a third of the texts are dates in a local form."""
+
+    def __init__(self) -> None:
+        self._texts, self._dates = Counter[str](), Counter[str]()
+        self._first: dict[str, tuple[str, int]] = {}
+
+    def add(self, fields: dict[str, Any], line: int) -> None:
+        for name, value in fields.items():
+            if type(value) is str and value and self._texts[name] < _DATE_SAMPLE:
+                self._texts[name] += 1
+                if _DATE.fullmatch(value):
+                    self._dates[name] += 1
+                    self._first.setdefault(name, (value, line))
+
+    def warnings(self) -> list[str]:
+        return [
+            f'the field "{name}" is read as text, so dates such as {value[:40]!r} in line {line} also'
+            f" sort as text; use {conversion(value)}"
+            for name, (value, line) in self._first.items()
+            if 3 * self._dates[name] >= self._texts[name]
+        ]
 
 
 class _Types:
@@ -108,11 +141,44 @@ class _Types:
 
 
 def _objects(path: Path) -> Iterator[tuple[int, str, dict[str, Any]]]:
-    for number, line in lines_of(unpacked_text(path), path):
+    pieces, begin = unpacked_text(path), ""
+    while not begin.strip() and (piece := next(pieces, None)) is not None:
+        begin += piece
+    split = _items_of if begin.lstrip().startswith("[") else lines_of
+    for number, line in split(chain((begin,), pieces), path):
         if (fields := object_of(line)) is None or not all(map(is_unicode, fields)):
-            reason = "it is not a JSON object; write one object on each line (JSON Lines)"
+            reason = "it is not a JSON object; write one object on each line (JSON Lines), or one array of objects"
             raise TextError(path, reason, line=number)
         yield number, line, fields
+
+
+def _items_of(pieces: Iterator[str], path: Path) -> Iterator[tuple[int, str]]:
+    """Yield the first line and the text of each item of an array. The whole text is in memory."""
+    text, decode = "".join(pieces), json.JSONDecoder(strict=False).raw_decode
+
+    def skip_space(place: int) -> int:
+        return next(_NEXT.finditer(text, place)).start()
+
+    at, line, counted = skip_space(text.index("[") + 1), 1, 0
+    try:
+        while not text.startswith("]", at):
+            line, counted = line + text.count("\n", counted, at), at
+            end = decode(text, at)[1]
+            yield line, text[at:end]
+            at = skip_space(end)
+            if text.startswith(",", at):
+                at = skip_space(at + 1)
+            elif not text.startswith("]", at):
+                raise json.JSONDecodeError("Expecting ',' or ']'", text, at)
+        if (at := skip_space(at + 1)) < len(text):
+            raise json.JSONDecodeError("Text follows the array", text, at)
+    except json.JSONDecodeError as error:
+        reason = f"it is not a JSON array: {error.msg} (column {error.colno})"
+        raise TextError(path, reason, line=error.lineno) from None
+    except (ValueError, RecursionError):
+        raise TextError(
+            path, "an item is nested too deeply, or has a huge number", line=line
+        ) from None
 
 
 def _repeated(line: str) -> list[tuple[str, str]]:

@@ -11,7 +11,7 @@ import glob
 import os
 import re
 import tempfile
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterator, Sequence
 from datetime import datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -24,7 +24,7 @@ import pyarrow.parquet as pq
 import tantivy
 
 from cluster.analytics.catalog import DIRECTORY, HIDDEN, Catalog, Columns, Segment, id_of
-from cluster.analytics.clauses import Use, uses_in
+from cluster.analytics.clauses import Use, strings_in, uses_in
 from cluster.analytics.files import Files, quoted, remove_stale
 from cluster.analytics.listing import parquet_files, text_files
 from cluster.analytics.parquet_files import widened_table
@@ -42,8 +42,10 @@ from cluster.analytics.views import state_of
 from cluster.dlog.admin import TIMEOUT_S, Admin
 from cluster.dlog.errors import LogError, QueryError
 from cluster.local import LocalCluster
+from cluster.system.arguments import check_has, check_type
 from cluster.system.closing import Closing
 from node.dlog.catalog import LogSpec
+from wal.arguments import as_unsigned
 from wal.common.system.machine import run_only_when_idle, usable_cpus
 
 if TYPE_CHECKING:
@@ -88,9 +90,14 @@ def _plain_engine(threads: int | None) -> datafusion.SessionContext:
 
 
 def plan(
-    query: str, context: datafusion.SessionContext, files: Files, warnings: list[str]
+    query: str,
+    context: datafusion.SessionContext,
+    files: Files,
+    warnings: list[str],
+    *,
+    only: Container[str] | None = None,
 ) -> datafusion.DataFrame:
-    """Plan a query that only reads. A table that the engine does not know may be a file."""
+    """Plan a query that only reads. An unknown table may be a file; `only` limits that to some names."""
     reading = (
         datafusion.SQLOptions()
         .with_allow_ddl(False)
@@ -103,7 +110,11 @@ def plan(
             return context.sql_with_options(query, reading)
         except Exception as error:  # DataFusion raises plain exceptions
             missing = _NOT_FOUND.search(str(error))
-            if missing is None or missing[1] in tried:
+            if (
+                missing is None
+                or missing[1] in tried
+                or (only is not None and missing[1] not in only)
+            ):
                 raise
         tried.add(name := missing[1])
         context.register_view(quoted(name), _file_table(name, context, files, warnings))
@@ -127,17 +138,25 @@ def _file_table(
 
 
 class Warehouse(Closing):
-    """For one thread. A query sees all records that were committed before it began.
+    """Queries logs with SQL, for one thread. A query sees all records that were committed before it began.
 
     The methods raise `QueryError`, another `ClientError`, or OSError.
     """
 
     def __init__(
-        self, cluster: LocalCluster, *, threads: int | None = None, timeout: float = TIMEOUT_S
+        self,
+        cluster: LocalCluster | None = None,
+        *,
+        threads: int | None = None,
+        timeout: float = TIMEOUT_S,
     ) -> None:
-        """A query runs on so many `threads`; by default on all cores."""
-        self._directory, self._threads = cluster.spec.data_dir / DIRECTORY, threads
-        self._admin = Admin(cluster.endpoints(), timeout)
+        """A query runs on so many `threads`; by default on all cores. Without a cluster, only files are tables."""
+        if cluster is not None:
+            check_has("cluster", cluster, "spec", "a LocalCluster")
+        threads = as_unsigned("threads", threads) if threads else None
+        self._directory = cluster.spec.data_dir / DIRECTORY if cluster else Path()
+        self._threads = threads
+        self._connection = Admin(cluster.endpoints(), timeout) if cluster else None
         self._sources: dict[str, Source] = {}
         self._intact: set[str] = set()
         """The segments whose checksums were right."""
@@ -152,11 +171,21 @@ class Warehouse(Closing):
         """Close the connections. Frames of Polars cannot be collected after this."""
         self._frames.close()
         self._files.close()
-        self._admin.close()
+        if self._connection:
+            self._connection.close()
+
+    @property
+    def _admin(self) -> Admin:
+        if self._connection is None:
+            raise QueryError("logs need a cluster; use Warehouse(cluster)")
+        return self._connection
+
+    def _logs(self) -> dict[str, LogSpec]:
+        return {log.name: log for log in self._admin.logs()} if self._connection else {}
 
     def logs(self) -> list[str]:
         """Return the names of the tables."""
-        return [log.name for log in self._admin.logs()]
+        return list(self._logs())
 
     def sql(self, query: str) -> pa.Table:
         """Return the whole result of a query."""
@@ -166,7 +195,8 @@ class Warehouse(Closing):
     @contextlib.contextmanager
     def stream(self, query: str) -> Iterator[pa.RecordBatchReader]:
         """Yield the result of a query in parts. A query can read files, but it cannot write any."""
-        logs = {log.name: log for log in self._admin.logs()}
+        check_type("query", query, str, "a str")
+        logs = self._logs() if self._connection and not self._reads_only_files(query) else {}
         query, uses = uses_in(query, logs)
         context, self.warnings = _plain_engine(self._threads), []
         with contextlib.ExitStack() as stack:
@@ -187,6 +217,18 @@ class Warehouse(Closing):
                         yield part.to_pyarrow().cast(schema)
 
             yield pa.RecordBatchReader.from_batches(schema, batches())
+
+    def _reads_only_files(self, query: str) -> bool:
+        """Such a query asks no node, so it also works without a quorum."""
+        if not (strings := strings_in(query)):
+            return False
+        try:
+            plan(query, _plain_engine(1), self._files, [], only=strings)
+        except QueryError:
+            raise
+        except Exception:  # DataFusion raises plain exceptions; the real plan reports them
+            return False
+        return True
 
     def frame(self, log: str) -> polars.LazyFrame:
         """Return a log as it is now, for Polars. It also has the hidden columns."""

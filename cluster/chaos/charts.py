@@ -11,7 +11,7 @@ from statistics import fmean
 from typing import Final
 
 from cluster.chaos.evidence import CommandRecord
-from cluster.chaos.judges import Result
+from cluster.chaos.judges import RunResult
 from cluster.chaos.last_reads import is_change
 from cluster.check.history import Status
 from cluster.faults.actions import ACTIONS_BY_NAME
@@ -47,7 +47,7 @@ class Drawing:
 class Charts:
     """Draws one run."""
 
-    def __init__(self, result: Result) -> None:
+    def __init__(self, result: RunResult) -> None:
         self._result = result
         self._evidence = result.evidence
         self._seconds = max(result.evidence.seconds, 0.1)

@@ -24,6 +24,7 @@ from cluster.load.workload import WorkloadError
 from cluster.system.closing import Closing
 from cluster.system.exits import UsageError
 from cluster.view.frames import ClusterFrame
+from wal.common.system.clock import monotonic_ns
 
 
 class Transport(Closing):
@@ -48,7 +49,7 @@ class Clients(Closing):
         self._began_ns = began_ns
         self.prefix = f"test-{secrets.token_hex(4)}/".encode()
         options = replace(options_of(evidence.scenario, evidence.seed), prefix=self.prefix)
-        recorder = recorder_for(options, stream, lambda: time.monotonic_ns() - began_ns)
+        recorder = recorder_for(options, stream, lambda: monotonic_ns() - began_ns)
         try:
             self._workload = WORKLOADS[options.workload](options, recorder)
         except WorkloadError as error:
@@ -62,7 +63,7 @@ class Clients(Closing):
 
     def now(self) -> float:
         """Return the seconds since the run began."""
-        return (time.monotonic_ns() - self._began_ns) / 1e9
+        return (monotonic_ns() - self._began_ns) / 1e9
 
     def start(self, frame: ClusterFrame) -> str:
         """Set up every node, and begin. Return why a node could not be set up; empty if all were."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import random
 import re
 import sys
@@ -18,7 +19,7 @@ from cluster.chaos.client_apis import check_apis
 from cluster.chaos.evidence import REPORT, Evidence, new_directory
 from cluster.chaos.guests.settings import Program, command_of, program_for
 from cluster.chaos.inspector import PRELUDE_MS
-from cluster.chaos.judges import Result
+from cluster.chaos.judges import RunResult
 from cluster.chaos.pool import Borrowed, ClusterPool, can_share
 from cluster.chaos.report import conclude
 from cluster.chaos.run import Run, for_nodes, run_scenario, server_of, spec_of
@@ -28,6 +29,7 @@ from cluster.chaos.servers.settings import take_server
 from cluster.check.verdict import Finding, Verdict
 from cluster.local import LocalCluster
 from cluster.supervisor.children.processes import NodeProgram
+from cluster.system.arguments import check_integer, check_type
 from cluster.system.endpoints import APIS
 from cluster.system.exits import UnsupportedFaultError, UsageError
 from cluster.system.text import printable
@@ -44,7 +46,7 @@ _TITLE: Final = (
 class VerdictError(AssertionError):
     """The verdict of a run is not `pass`. `result` has the verdict and the findings."""
 
-    def __init__(self, result: Result) -> None:
+    def __init__(self, result: RunResult) -> None:
         super().__init__(str(result))
         self.result = result
 
@@ -60,7 +62,7 @@ class Deck:
     name: str = "test"
     seed: int = 1
     """It decides the selectors `random` and `follower`, and every random choice of a fault."""
-    results: list[Result] = field(default_factory=list)
+    results: list[RunResult] = field(default_factory=list)
     pool: ClusterPool | None = field(default=None, kw_only=True)
     """Keeps the cluster of `shared=True` between tests. The pytest plugin has one for each process."""
     real: bool = field(default=False, kw_only=True)
@@ -68,6 +70,12 @@ class Deck:
     _open: dict[Path, Evidence] = field(default_factory=dict, init=False, repr=False)
     """The runs whose `with` block has not ended."""
     _is_skipped: bool = field(default=False, init=False, repr=False)
+
+    def __post_init__(self) -> None:
+        """Raise TypeError for a wrong field."""
+        check_type("out", self.out, str | os.PathLike, "a path")
+        check_type("name", self.name, str, "a str")
+        check_integer("seed", self.seed)
 
     @contextlib.contextmanager
     def cluster(
@@ -157,7 +165,7 @@ class Deck:
         bin: Program | None = None,
         real: bool | None = None,
         server: Program | None = None,
-    ) -> Result:
+    ) -> RunResult:
         """Run a scenario, by its name or file. Raises `VerdictError` if the verdict is not `pass`."""
         __tracebackhide__ = True
         found = load(scenario)
@@ -202,7 +210,12 @@ class Deck:
             shape["server"] = server[0]
             traffic |= KAFKA_PACE if server[1] == "kafka" else {}
         tables = {"cluster": shape, "workload": traffic}
-        scenario = msgspec.convert({"title": _TITLE, "name": self.name, **tables}, Scenario)
+        try:
+            scenario = msgspec.convert({"title": _TITLE, "name": self.name, **tables}, Scenario)
+        except msgspec.ValidationError as error:
+            problem, _, path = str(error).partition(" - at `$.")
+            argument = path.removeprefix("cluster.").rstrip("`").removesuffix(".kind")
+            raise UsageError(f"{argument}: {problem}" if argument else problem) from None
         check(scenario)
         return for_nodes(scenario, program) if workload else scenario
 
@@ -221,7 +234,7 @@ class Deck:
         finally:
             del self._open[directory]
 
-    def _demand(self, result: Result) -> Result:
+    def _demand(self, result: RunResult) -> RunResult:
         __tracebackhide__ = True
         self.results.append(result)
         if result.verdict is not Verdict.PASS:
@@ -240,7 +253,7 @@ def note_skip(deck: Deck) -> None:
     deck._is_skipped = True
 
 
-def cluster_has_passed(result: Result) -> bool:
+def cluster_has_passed(result: RunResult) -> bool:
     """Tell whether all checks have held, apart from the user's test."""
     return all(one.judge == _TEST for one in result.problems)
 

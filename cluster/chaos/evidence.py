@@ -134,6 +134,8 @@ class Evidence:
     client: CommandRecord | None = field(default=None, kw_only=True)
     notes: list[str] = field(default_factory=list, kw_only=True)
     """They are shown with the verdict."""
+    is_attended: bool = field(default=False, kw_only=True)
+    """A person may cause any fault beside the steps, also with `kill`, as in the demo."""
 
     @property
     def names(self) -> NodeNames:

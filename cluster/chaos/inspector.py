@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
@@ -17,6 +16,7 @@ from cluster.local import LocalCluster
 from cluster.supervisor.control import MessageFeed
 from cluster.system.exits import CommandError
 from cluster.view.frames import ClusterFrame
+from wal.common.system.clock import monotonic_ns
 
 RECOVERY_S: Final = 30.0
 """How long a healed cluster may take until all nodes have caught up."""
@@ -52,7 +52,7 @@ class Inspector(ABC):
 
     def now(self) -> float:
         """Return the seconds since the run began."""
-        return (time.monotonic_ns() - self.began_ns) / 1e9
+        return (monotonic_ns() - self.began_ns) / 1e9
 
     def say(self, text: str) -> None:
         """Tell a line with its time."""

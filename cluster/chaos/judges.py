@@ -1,4 +1,4 @@
-"""Judges a run by the files in its directory. `raftdeck test` and `raftdeck check RUN` both use this."""
+"""Judges a run by the files in its directory. `raftdeck test`, `run`, `demo` and `check RUN` use this."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ _EXITS: Final = {
 
 
 @dataclass(slots=True)
-class Result:
+class RunResult:
     """A judged run."""
 
     directory: Path
@@ -188,16 +188,21 @@ class Result:
         }
 
 
-def judge_directory(directory: Path, budget: Budget) -> Result:
+def judge_directory(directory: Path, budget: Budget) -> RunResult:
     """Judge a run. Raises `CommandError` if the directory holds none."""
-    result = Result(directory, read_evidence(directory))
-    evidence = result.evidence
+    return judge_evidence(read_evidence(directory), directory, budget)
+
+
+def judge_evidence(evidence: Evidence, directory: Path, budget: Budget) -> RunResult:
+    """Judge a run whose evidence is in memory. Only a history is read from the directory."""
+    result = RunResult(directory, evidence)
     if evidence.model:
         _judge_history(result, budget)
     findings = result.judgement.findings
-    findings += [_faults_struck(evidence)] if evidence.faults or evidence.left_out else []
+    if evidence.faults or evidence.left_out:
+        findings += _unless_attended(evidence, [_faults_struck(evidence)])
     findings[:] = result.profile.judge_nodes(evidence, result.history, findings)
-    findings += [_no_crash(evidence), *_damage_refused(evidence)]
+    findings += _unless_attended(evidence, [_no_crash(evidence), *_damage_refused(evidence)])
     findings += [*evidence.found, *_limits(result)]
     findings[:] = [excused(evidence, one) for one in findings]
     return result
@@ -208,7 +213,14 @@ def culprits_of(finding: Finding) -> list[str]:
     return [line for line in explanation(finding) if not line.startswith("hint: ")]
 
 
-def _judge_history(result: Result, budget: Budget) -> None:
+def _unless_attended(evidence: Evidence, findings: list[Finding]) -> list[Finding]:
+    """Return the findings that count. A problem that a person may have caused becomes a note."""
+    problems = [x for x in findings if evidence.is_attended and x.verdict is not Verdict.PASS]
+    evidence.notes += [f"not judged, because you may have caused it: {x.reason}" for x in problems]
+    return [one for one in findings if one not in problems]
+
+
+def _judge_history(result: RunResult, budget: Budget) -> None:
     evidence = result.evidence
     try:
         with (result.directory / HISTORY).open("rb") as stream:
@@ -304,7 +316,7 @@ def _damage_refused(evidence: Evidence) -> Iterator[Finding]:
         yield finding_of("damage is refused", wrong, "no node started from damaged files")
 
 
-def _limits(result: Result) -> Iterator[Finding]:
+def _limits(result: RunResult) -> Iterator[Finding]:
     """Judge the `[invariants]` of the scenario. A simulated node has no memory or descriptors to measure."""
     samples, limits = result.evidence.samples, result.evidence.scenario.invariants
     terms = [term for term, _ in result.evidence.leaders]

@@ -20,6 +20,7 @@ from cluster.local import ACT_TIMEOUT_S, LocalCluster
 from cluster.supervisor.control import Control
 from cluster.system.exits import CommandError
 from cluster.view.knobs import Knobs
+from wal.common.system.clock import monotonic
 
 REPORT_S: Final = 0.1
 
@@ -44,7 +45,7 @@ def main(run_dir: Path) -> None:
             report = msgspec.to_builtins({"figures": figures, "audits": audits, "stop": stop})
             answer = control.request("load", report, ACT_TIMEOUT_S)
             knobs = msgspec.convert(answer["knobs"], Knobs)
-            if not (stop := guard.reason_to_stop(knobs, time.monotonic())):
+            if not (stop := guard.reason_to_stop(knobs, monotonic())):
                 load.steer(knobs, answer["epoch"])
                 time.sleep(REPORT_S)
 

@@ -116,8 +116,7 @@ class Player:
                 )
                 return
         yield from self._wait_until_due(scenario.seconds, len(steps) + 1)
-        reason = f"{len(steps) - len(self.evidence.left_out)} of {len(steps)} steps were played as expected"
-        self.evidence.found.append(Finding("steps", Verdict.PASS, reason))
+        self._end(steps)
 
     def play_step(self, step: Step, number: int) -> Generator[None, None, Problem | None]:
         """Play one step now. Return what went wrong, if anything did."""
@@ -164,7 +163,7 @@ class Player:
         duration = self._default_duration(step) if lasts else {}
         seed = Stream(self.evidence.seed, "step", number).below(1 << 32)
         given = {**duration, **verb.implied(options), **options}
-        if isinstance(step, AimedStep) and (leader := self.system.frame().leader()):
+        if isinstance(step, AimedStep) and (leader := self._target(seed)):
             selector = aimed(selector, self.evidence.names(leader))
         result = self.system.act(verb.name, self._named(selector), seed=seed, **given)
         self._names[step.name] = self.evidence.names.join(result.nodes)
@@ -230,6 +229,15 @@ class Player:
     def _planned_steps(self) -> list[Step]:
         """Return all steps, with those that the seed draws."""
         return self.evidence.scenario.steps_of(self.evidence.seed, names=self.evidence.names)
+
+    def _end(self, steps: list[Step]) -> None:
+        """Record that no step has failed."""
+        reason = f"{len(steps) - len(self.evidence.left_out)} of {len(steps)} steps were played as expected"
+        self.evidence.found.append(Finding("steps", Verdict.PASS, reason))
+
+    def _target(self, seed: int) -> int | None:
+        """Return the node that an `AimedStep` strikes, if one is known."""
+        return self.system.frame().leader()
 
     def _facts(self) -> dict[str, object]:
         """Return the facts of a failed step, by which the report finds its messages."""

@@ -9,7 +9,6 @@ from __future__ import annotations
 import contextlib
 import shutil
 import threading
-import time
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -44,6 +43,7 @@ from node.kv.model import (
     Select,
 )
 from node.kv.reserved import Scope
+from wal.common.system.clock import time_ns
 
 
 def can_share(spec: ClusterSpec) -> bool:
@@ -56,7 +56,7 @@ class Borrowed(LocalCluster):
 
     def __init__(self, run_dir: Path) -> None:
         super().__init__(run_dir)
-        self._since_ms = time.time_ns() // 1_000_000
+        self._since_ms = time_ns() // 1_000_000
         self._last_event = max((one.sequence for one in super().events()), default=0)
         self._last_fault = max((one.number for one in super().faults()), default=0)
 

@@ -18,7 +18,7 @@ from cluster.chaos.episodes import (
 )
 from cluster.chaos.evidence import EVIDENCE, REPORT, RESULTS, SIMULATED
 from cluster.chaos.guests.judges import figures as guest_figures
-from cluster.chaos.judges import Result, culprits_of, judge_directory
+from cluster.chaos.judges import RunResult, culprits_of, judge_directory
 from cluster.check.budget import Budget
 from cluster.check.history import Status
 from cluster.check.linearizable.methods import Counterexample
@@ -43,7 +43,7 @@ _FIGURES: Final = (
 """The charts of `Sample.figures`: title, unit, and the legend of each line."""
 
 
-def conclude(directory: Path) -> Result:
+def conclude(directory: Path) -> RunResult:
     """Judge a run and write its verdicts. The data of a run that has passed is deleted."""
     result = judge_directory(directory, Budget())
     text = json.dumps(result.document(), indent=2, default=str)
@@ -54,7 +54,7 @@ def conclude(directory: Path) -> Result:
     return result
 
 
-def page(result: Result) -> str:
+def page(result: RunResult) -> str:
     """Return report.html."""
     evidence, scenario = result.evidence, result.evidence.scenario
     system, nodes = shlex.join(evidence.command) or evidence.system, scenario.cluster.nodes
@@ -114,7 +114,7 @@ def junit(documents: Sequence[Mapping[str, Any]], *, missing: int) -> bytes:
     return re.sub(rb"[\x00-\x08\x0b-\x1f]", b"?", text)  # XML has no control characters
 
 
-def _figures(result: Result) -> dict[str, str]:
+def _figures(result: RunResult) -> dict[str, str]:
     evidence, count = result.evidence, result.history.count
     struck = sum(bool(fault.strikes) for fault in evidence.faults.values())
     figures = {
@@ -141,7 +141,7 @@ def _figures(result: Result) -> dict[str, str]:
     return figures | (guest_figures(result.measures) if result.measures else {})
 
 
-def _checks(result: Result) -> Iterator[dict[str, str]]:
+def _checks(result: RunResult) -> Iterator[dict[str, str]]:
     passed = [one for one in result.judgement.findings if one.verdict is Verdict.PASS]
     passed.sort(key=lambda one: one.judge != COMMAND)
     for one in (*result.problems, *passed):
@@ -150,7 +150,7 @@ def _checks(result: Result) -> Iterator[dict[str, str]]:
         yield {"verdict": one.verdict, "judge": one.judge, "text": text}
 
 
-def _window(result: Result) -> Window | None:
+def _window(result: RunResult) -> Window | None:
     """Show where the history fails. Judges without a counterexample name lines of the history."""
     example = result.judgement.counterexample
     first = result.judgement.findings[0]
@@ -168,7 +168,7 @@ def _window(result: Result) -> Window | None:
     return None if example is None else window(example)
 
 
-def _failure(result: Result, failing: Window | None) -> tuple[float | None, list[Episode]]:
+def _failure(result: RunResult, failing: Window | None) -> tuple[float | None, list[Episode]]:
     """Return the time of the first failure that has one, and the messages around it."""
     failed = [one for one in result.problems if one.verdict is Verdict.FAIL]
     if all(one.judge == COMMAND for one in failed):  # Raft's messages would not explain it
@@ -181,7 +181,7 @@ def _failure(result: Result, failing: Window | None) -> tuple[float | None, list
     return at_s, result.profile.draw_failure(result.evidence, data_dir, failed, at_s, reason)
 
 
-def _left_out(result: Result, drawn: int, elections: int) -> Iterator[str]:
+def _left_out(result: RunResult, drawn: int, elections: int) -> Iterator[str]:
     """Say what the diagrams do not show."""
     evidence = result.evidence
     if drawn < elections:
@@ -194,7 +194,7 @@ def _left_out(result: Result, drawn: int, elections: int) -> Iterator[str]:
         yield "Heartbeats and accepted appends were not recorded."
 
 
-def _charts(result: Result) -> Iterator[tuple[str, Mapping[str, str], Drawing | None]]:
+def _charts(result: RunResult) -> Iterator[tuple[str, Mapping[str, str], Drawing | None]]:
     """Yield the title, the legend (texts by CSS class) and the drawing of each chart."""
     charts = Charts(result)
     # Faults and nodes share the timeline, so the first legend has no drawing of its own.
@@ -217,7 +217,7 @@ def _charts(result: Result) -> Iterator[tuple[str, Mapping[str, str], Drawing | 
         yield "File descriptors", processes, charts.resource("descriptors", "")
 
 
-def _transcript(result: Result) -> list[tuple[float, str, str]]:
+def _transcript(result: RunResult) -> list[tuple[float, str, str]]:
     """Return the time, CSS class and text of a command's lines, with the faults and new leaders between them."""
     evidence, at = result.evidence, result.evidence.at
     if (client := evidence.client) is None:
@@ -236,7 +236,7 @@ def _transcript(result: Result) -> list[tuple[float, str, str]]:
     return sorted((row for row in rows if row[0] <= client.ended_s), key=lambda row: row[0])
 
 
-def _tables(result: Result) -> dict[str, Sequence[Sequence[str]]]:
+def _tables(result: RunResult) -> dict[str, Sequence[Sequence[str]]]:
     """Return the rows of the tables at the end of the page, by title."""
     evidence, at = result.evidence, result.evidence.at
     faults = []

@@ -24,7 +24,7 @@ from cluster.chaos.evidence import HISTORY, Evidence
 from cluster.chaos.guests.overload import ADVICE, KEPT_UP
 from cluster.chaos.guests.settings import Program, command_of, program_for
 from cluster.chaos.inspector import PRELUDE_MS, TICK_S, Inspector
-from cluster.chaos.judges import Result
+from cluster.chaos.judges import RunResult
 from cluster.chaos.player import heal_all
 from cluster.chaos.profiles import profile_of
 from cluster.chaos.report import conclude
@@ -43,6 +43,7 @@ from cluster.system.exits import CommandError, UnfitEnvironmentError, UsageError
 from cluster.system.features import require
 from cluster.system.names import NUMBERED
 from wal import SyncPolicy
+from wal.common.system.clock import monotonic_ns, time_ns
 from wal.common.system.features import lacking, refusal
 
 STRIKE_S: Final = 3.0
@@ -63,7 +64,7 @@ def run_scenario(
     on: str = "",
     bin: Program | None = None,
     log: Collection[str] = (),
-) -> Result:
+) -> RunResult:
     """Play a scenario, write its report into `directory`, and return the verdicts.
 
     Without a `cluster` it starts one, whose nodes may be another `program`, or `on` Ray. With `bin`, they are a
@@ -217,8 +218,8 @@ class Run(Closing):
         self._event = max((event.sequence for event in frame.events), default=0)
         self._looked_ms = frame.unix_ms
         # Both origins are the same instant, so that operations and messages are drawn in their order.
-        evidence.began_unix_ms, rest_ns = divmod(time.time_ns(), 1_000_000)
-        inspector.began_ns = time.monotonic_ns() - rest_ns
+        evidence.began_unix_ms, rest_ns = divmod(time_ns(), 1_000_000)
+        inspector.began_ns = monotonic_ns() - rest_ns
         self._look(cluster)
         self._stopping = threading.Event()
         self._open = contextlib.ExitStack()
@@ -308,7 +309,7 @@ class Run(Closing):
         evidence.save(directory)
         data_dir, logs = self._cluster.spec.data_dir, directory / "logs"
         logs.mkdir(exist_ok=True)
-        for path in data_dir.glob("n*/node.log"):
+        for path in data_dir.glob("n[1-9]*/node.log"):
             with contextlib.suppress(FileNotFoundError):  # a fault of files moves it
                 shutil.copyfile(path, logs / f"{path.parent.name}.log")
         shutil.copyfile(data_dir / "supervisor.log", logs / "supervisor.log")

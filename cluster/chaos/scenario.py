@@ -8,7 +8,7 @@
     do = "node kill leader --for 2s"
     expect = "writes"
 
-`do` is a command of `raftdeck`. docs/how-to/chaos.md explains every key. A file is checked completely before anything
+`do` is a command of `raftdeck`. docs/reference/chaos-tests.md explains every key. A file is checked completely before anything
 runs. It is data: it cannot run code. `cluster.chaos.player` plays the steps.
 """
 

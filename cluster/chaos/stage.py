@@ -30,6 +30,7 @@ from cluster.faults.actions import ActionResult
 from cluster.faults.options import Options
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
+from cluster.system.arguments import check_type
 from cluster.system.exits import (
     CommandError,
     Exit,
@@ -39,6 +40,7 @@ from cluster.system.exits import (
 )
 from cluster.system.text import printable
 from cluster.view.tables import headline
+from wal.common.system.clock import monotonic
 
 TIMEOUT_S: Final = 30.0
 FAULT_S: Final = 600
@@ -53,7 +55,7 @@ class Stage(Player):
         self, cluster: LocalCluster, client: Client, *, waits: bool, fault_s: int | None = FAULT_S
     ) -> None:
         """A fault without `--for` ends after `fault_s`; with None, it lasts until a step ends it."""
-        super().__init__(cluster, Evidence(Scenario("story"), secrets.randbits(32)), time.monotonic)
+        super().__init__(cluster, Evidence(Scenario("story"), secrets.randbits(32)), monotonic)
         self.cluster = cluster
         self.client = client
         self.result = ActionResult("", "", (), {})
@@ -98,6 +100,8 @@ class Stage(Player):
 
     def step(self, *, do: str = "", name: str = "", expect: str = "") -> None:
         """Play one step, with these keys of a scenario's `[[step]]`. Raises `CommandError`."""
+        for keyword, text in {"do": do, "name": name, "expect": expect}.items():
+            check_type(keyword, text or "", str, "a str")
         step = Step(do=do, name=name, expect=expect)
         check_step(step, self._names.keys() - {""})
         self._steps += 1
@@ -115,6 +119,7 @@ class Stage(Player):
 
     def say(self, text: str) -> None:
         """Announce the next step, wait for the presenter, and mark the step in the dashboard's events."""
+        check_type("text", text, str, "a str")
         shown = textwrap.fill(printable(text, keep="\n\t"), 80)
         sys.stdout.write(f"\n{shown}\n")
         if self._waits:
@@ -132,10 +137,10 @@ class Stage(Player):
 
     def write(self, *, timeout_s: float = TIMEOUT_S) -> None:
         """Write a key, and show how long that took."""
-        key, began = f"story/{secrets.token_hex(8)}".encode(), time.monotonic()
+        key, began = f"story/{secrets.token_hex(8)}".encode(), monotonic()
         self.client.put(key, key, timeout_s)
         self._acked.append(key)
-        self.show(f"a write was acknowledged after {(time.monotonic() - began) * 1000:.0f} ms")
+        self.show(f"a write was acknowledged after {(monotonic() - began) * 1000:.0f} ms")
 
     @contextlib.contextmanager
     def refused(self) -> Iterator[None]:

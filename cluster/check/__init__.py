@@ -14,5 +14,5 @@ Start with `judge`: its table JUDGES lists every `--model` and the function that
 * Every check returns a `verdict.Finding`: pass, fail or unknown, with evidence. The exit code of
   `raftdeck check` comes from `Verdict.exit_code`.
 
-docs/how-to/checking.md says what each check proves, and what it cannot prove.
+docs/reference/histories.md says what each check proves, and what it cannot prove.
 """

@@ -14,13 +14,14 @@ from __future__ import annotations
 
 import gc
 import signal
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Final
 
 import psutil
+
+from wal.common.system.clock import monotonic
 
 TIMEOUT_S: Final = 600.0
 MEMORY_MIB: Final = 4096
@@ -48,7 +49,7 @@ class Budget:
 
     seconds: float = TIMEOUT_S
     memory_mib: int = MEMORY_MIB
-    clock: Callable[[], float] = time.monotonic
+    clock: Callable[[], float] = monotonic
     held: Callable[[], int] = field(default_factory=_held_here)
     doing: Callable[[], str] = lambda: "judging"
     """Returns what the command is doing and how far it is. Called only when a limit is exceeded."""

@@ -48,6 +48,12 @@ class HistoryError(Exception):
         self.line = line
 
 
+class Unnamed(str):
+    """Stands for the process of a transaction's event that names none, as in Elle's examples."""
+
+    __slots__ = ()
+
+
 class EventType(Enum):
     """The types of events."""
 
@@ -198,6 +204,8 @@ def build_history(events: Iterable[Event]) -> History:
         if event.process == NEMESIS:
             history.nemesis.append(event)
         elif event.type is EventType.INVOKE:
+            if event.process in open_now and isinstance(event.process, Unnamed):
+                event = event._replace(process=Unnamed(f"event {rank + 1}"))
             left = open_now.get(event.process)
             if left is not None:
                 history.warn(f"line {event.line}: process {event.process} gave up: {left}")
@@ -208,9 +216,11 @@ def build_history(events: Iterable[Event]) -> History:
             open_now[event.process] = operation
             history.operations.append(operation)
         else:
-            began = open_now.pop(event.process, None)
+            began = (
+                None if isinstance(event.process, Unnamed) else open_now.pop(event.process, None)
+            )
             if began is None and event.f == "txn":
-                began = _begun_before(history, event)
+                began = _take_by_steps(open_now, event) or _begun_before(history, event)
             _complete(began, event, rank)
     _check_nemesis(history)
     return history
@@ -235,6 +245,33 @@ def _check_nemesis(history: History) -> None:
             )
         skipped.add(event.line)
     history.warn(f"skipped {skipped.describe('whose process is no client')}")
+
+
+def _take_by_steps(open_now: dict[Hashable, Operation], event: Event) -> Operation | None:
+    """Remove and return the transaction that an event ends, if either of them names no process."""
+    fitting = [x for x in open_now.values() if x.f == event.f and _may_end(event, x)]
+    if len(fitting) > 1:
+        raise HistoryError(
+            event.line,
+            f"this event may end the transaction of line {fitting[0].line} or of line"
+            f" {fitting[1].line}; give every event a 'process'",
+        )
+    return open_now.pop(fitting[0].process) if fitting else None
+
+
+def _may_end(event: Event, operation: Operation) -> bool:
+    unnamed = [isinstance(x.process, Unnamed) for x in (event, operation)]
+    if not any(unnamed) or event.value is None:
+        return all(unnamed)
+    steps = _requested(event.value)
+    has_write = any(len(step) > 2 for step in steps)  # only a write identifies a transaction
+    return steps == _requested(operation.argument) and (all(unnamed) or has_write)
+
+
+def _requested(value: Hashable) -> list[tuple[Hashable, ...]]:
+    """Return the steps of a transaction without the results of its reads."""
+    steps = [x for x in value if isinstance(x, tuple) and x] if isinstance(value, tuple) else []
+    return [x[:2] if str(x[0]).removeprefix(":") in READS else x for x in steps]
 
 
 def _begun_before(history: History, event: Event) -> Operation:

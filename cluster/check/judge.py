@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Final
@@ -28,6 +27,9 @@ from cluster.check.linearizable.methods import Counterexample, Method, check_lin
 from cluster.check.linearizable.models import CounterModel, KvAppendModel, Model, RegisterModel
 from cluster.check.log import check_recorded_log
 from cluster.check.verdict import Finding, Verdict, worst
+from wal.common.system.clock import monotonic
+
+NO_READS: Final = "no read succeeded, so any system would pass; record reads too"
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,11 +64,11 @@ def undecided(reason: str) -> Judgement:
 
 def judge(history: History, model: str, rules: Rules) -> Judgement:
     """Check a history as the data type `model`. Raises HistoryError for an unknown operation."""
-    began = time.monotonic()
+    began = monotonic()
     history = replace(history, operations=list(map(_exact, history.operations)))
     judgement = JUDGES[model](history, rules)
     if len(judgement.findings) == 1:
-        judgement.findings[0].seconds = time.monotonic() - began
+        judgement.findings[0].seconds = monotonic() - began
     return judgement
 
 
@@ -83,7 +85,7 @@ def _shows_state(op: Operation) -> bool:
 
 def _linearizable(model: type[Model]) -> Callable[[History, Rules], Judgement]:
     def run(history: History, rules: Rules) -> Judgement:
-        began = time.monotonic()
+        began = monotonic()
         if model is RegisterModel:
             found = settle_values(split_keys(_in_our_words(history)))
         else:
@@ -95,8 +97,8 @@ def _linearizable(model: type[Model]) -> Callable[[History, Rules], Judgement]:
         is_blind = needs_reads and not any(map(_shows_state, found.operations))
         if is_blind and finding.verdict is Verdict.PASS:
             finding.verdict = Verdict.UNKNOWN
-            finding.reason = "no read succeeded, so any system would pass; record reads too"
-        finding.seconds = time.monotonic() - began
+            finding.reason = NO_READS
+        finding.seconds = monotonic() - began
         return Judgement([finding], counterexample)
 
     return run

@@ -25,6 +25,7 @@ from cluster.check.formats.exports import line_of
 from cluster.check.formats.read_json import HISTORY_SCHEMA
 from cluster.check.history import NEMESIS, Event, EventType
 from cluster.client.types import DefiniteError, GetResult
+from cluster.system.arguments import check_function, check_has
 from node.kv.commands import OutcomeCode
 from node.kv.outcomes import Outcome
 
@@ -43,6 +44,8 @@ class HistoryRecorder:
         *,
         consistency: str | None = None,
     ) -> None:
+        check_has("stream", stream, "write", "an open text file")
+        check_function("clock", clock)
         self._stream = stream
         self._clock = clock
         self._lock = threading.Lock()
@@ -77,18 +80,18 @@ class HistoryRecorder:
 
     def fail(self, process: int, error: str) -> None:
         """Record that an operation certainly did not happen."""
-        self._end(process, EventType.FAIL, self._open[process][2], None, error)
+        self._end(process, EventType.FAIL, self._operation(process)[2], None, error)
 
     def info(self, process: int, error: str) -> None:
         """Record that the outcome of an operation is unknown."""
-        self._end(process, EventType.INFO, self._open[process][2], None, error)
+        self._end(process, EventType.INFO, self._operation(process)[2], None, error)
 
     def answered(self, process: int, answer: Outcome | GetResult | BaseException) -> None:
         """Record the answer of the key-value store; its revision is the position.
 
         A write that ended with ABSENT or CONFLICT changed nothing, so it is recorded as failed.
         """
-        f, _, value = self._open[process]
+        f, _, value = self._operation(process)
         if isinstance(answer, GetResult):
             item = answer.item
             self.ok(process, None if item is None else item.value, answer.revision)
@@ -108,6 +111,13 @@ class HistoryRecorder:
             event = Event(NEMESIS, EventType.INFO, f, value, None, self._clock())
             self._stream.write(line_of(event) + "\n")
 
+    def _operation(self, process: int) -> tuple[str, Hashable, Hashable]:
+        if process not in self._open:
+            raise KeyError(
+                f"process {process!r} has no open operation; use the result of invoke once"
+            )
+        return self._open[process]
+
     def _end(
         self, process: int, type_: EventType, value: Hashable, position: int | None,
         error: str | None = None,
@@ -123,7 +133,7 @@ class HistoryRecorder:
         self, process: int, type_: EventType, value: Hashable, position: int | None = None,
         error: str | None = None,
     ) -> None:  # fmt: skip
-        f, key, _ = self._open[process]
+        f, key, _ = self._operation(process)
         shown = self._names.get(process, process)
         event = Event(shown, type_, f, value, key, self._clock(), position, error)
         self._stream.write(line_of(event) + "\n")

@@ -19,16 +19,16 @@ with what it has applied.
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Self, TypeVar, cast
 
 from cluster.client.bulk import BulkResult, KeyList, OperationList, PutList
-from cluster.client.connections import Endpoints
+from cluster.client.connections import Endpoints, check_endpoints
 from cluster.client.engine import Call, Engine, Subject
 from cluster.client.future import ClientFuture as ClientFuture  # noqa: PLC0414 - users import it from here
 from cluster.client.types import (
+    ArgumentError,
     ClientConfig,
     Completion,
     DefiniteError,
@@ -38,14 +38,17 @@ from cluster.client.types import (
     Range,
     RangeResult,
     ReadMode,
+    check_reader,
     key_after,
 )
+from cluster.system.arguments import check_has, check_seconds, check_type
 from cluster.system.closing import Closing
 from cluster.system.late import LateModule
 from node.kv import commands
 from node.kv.commands import EncodeError, Operation
 from node.kv.outcomes import Outcome
-from node.raft.types import NodeId
+from wal.arguments import wrong_type
+from wal.common.system.clock import monotonic_ns
 
 if TYPE_CHECKING:
     import asyncio
@@ -64,10 +67,26 @@ def _deliver_to_futures(completed: list[tuple[Call, Completion]]) -> None:
         cast("ClientFuture[Any]", call).complete(completion)
 
 
+def _check_settings(endpoints: Endpoints, config: ClientConfig | None) -> None:
+    """The default timeout is checked by the calls that use it, because each may bring its own."""
+    check_endpoints(endpoints)
+    check_type("config", config, ClientConfig | None, "a ClientConfig")
+
+
+def _check_call(subject: Subject, node: int | None, mode: ReadMode | None) -> None:
+    """Refuse here what would end the client's thread, and with it the calls of all other threads."""
+    if not isinstance(subject, Subject):
+        raise ArgumentError(str(wrong_type("subject", "an Operation, a Get or a Range", subject)))
+    if node is not None or mode is not None:
+        check_reader(node, mode)
+
+
 def _deadline(timeout: float) -> int:
+    if type(timeout) is not float:
+        check_seconds("timeout", timeout)
     if not timeout <= TIMEOUT_S_MAX:  # this also refuses nan
         raise ValueError(f"timeout: {timeout} s; the maximum is {TIMEOUT_S_MAX} s (a year)")
-    return time.monotonic_ns() + (int(timeout * 1e9) if timeout > 0 else 0)
+    return monotonic_ns() + (int(timeout * 1e9) if timeout > 0 else 0)
 
 
 def _ranged(query: Range) -> Range:
@@ -93,7 +112,11 @@ def timeout_for(endpoints: Endpoints) -> float:
 
 
 class Client(Closing):
-    """A client for threads. Any number of threads may use it at the same time."""
+    """A client for threads. Any number of threads may use it at the same time.
+
+    `cluster.client()` returns one. Every method takes a `timeout` in seconds; None means the client's default.
+    A retry never applies an operation twice. Operations that are pending at the same time may be applied in any order.
+    """
 
     def __init__(
         self,
@@ -101,6 +124,7 @@ class Client(Closing):
         timeout: float = TIMEOUT_S,
         config: ClientConfig | None = None,
     ) -> None:
+        _check_settings(endpoints, config)
         self._timeout = timeout
         self.endpoints = endpoints
         self._engine = Engine(endpoints, _deliver_to_futures, config)
@@ -132,7 +156,7 @@ class Client(Closing):
         return self.cas_nowait(key, expect, value, timeout).result()
 
     def batch(self, operations: Sequence[Operation], timeout: float | None = None) -> Outcome:
-        """Apply all operations (see `node.kv.commands`) or none. Returns OK or BATCH_ABORTED."""
+        """Apply all operations or none. The functions `put`, `delete` and `cas` make them. Returns OK or BATCH_ABORTED."""
         return self.batch_nowait(operations, timeout).result()
 
     def put_many(
@@ -150,9 +174,12 @@ class Client(Closing):
         timeout: float | None = None,
         *,
         mode: ReadMode | None = None,
-        node: NodeId | None = None,
+        node: int | None = None,
     ) -> GetResult:
-        """Read a key. See the module text for `mode` and `node`."""
+        """Read a key. The read is linearizable, unless `mode` is `LEASE`, `LOCAL` or `stale(seconds)`.
+
+        With `node`, only that node may answer, and without a `mode` it answers with what it has applied.
+        """
         return self.get_nowait(key, timeout, mode=mode, node=node).result()
 
     def get_many(
@@ -161,7 +188,7 @@ class Client(Closing):
         timeout: float | None = None,
         *,
         mode: ReadMode | None = None,
-        node: NodeId | None = None,
+        node: int | None = None,
     ) -> BulkResult[GetResult]:
         """Read many keys: several times faster than one by one. Returns a result for each key.
 
@@ -176,7 +203,7 @@ class Client(Closing):
         timeout: float | None = None,
         *,
         mode: ReadMode | None = None,
-        node: NodeId | None = None,
+        node: int | None = None,
     ) -> RangeResult:
         """Read keys in order. What a mode promises holds within each group."""
         return self.range_nowait(query, timeout, mode=mode, node=node).result()
@@ -187,24 +214,30 @@ class Client(Closing):
         timeout: float | None = None,
         *,
         mode: ReadMode | None = None,
-        node: NodeId | None = None,
+        node: int | None = None,
     ) -> Iterator[KeyValue]:
         """Yield all items of a range, however many there are. A `limit` counts all of them.
 
         The items arrive in pages. Each page is a separate `range` with its own `timeout`, so writes
         in the meantime may be visible or not.
         """
-        start, left = query.start, query.limit
-        while True:
-            page = self.range(Range(start, query.end, left), timeout, mode=mode, node=node)
-            yield from page.items
-            if query.limit:
-                left -= len(page.items)
-            if not page.more or (query.limit and left <= 0):
-                return
-            start = key_after(page.items[-1].key)
-            if not start:
-                return
+        check_has("query", query, "limit", "a Range")
+        check_reader(node, mode)
+
+        def items() -> Iterator[KeyValue]:
+            start, left = query.start, query.limit
+            while True:
+                page = self.range(Range(start, query.end, left), timeout, mode=mode, node=node)
+                yield from page.items
+                if query.limit:
+                    left -= len(page.items)
+                if not page.more or (query.limit and left <= 0):
+                    return
+                start = key_after(page.items[-1].key)
+                if not start:
+                    return
+
+        return items()
 
     def put_nowait(
         self, key: bytes, value: bytes, timeout: float | None = None
@@ -242,7 +275,7 @@ class Client(Closing):
     def submit_many(
         self, operations: Iterable[Operation], timeout: float | None = None
     ) -> ClientFuture[BulkResult[Outcome]]:
-        """Start many operations of any kind (see `node.kv.commands`) with one future."""
+        """Start many operations of any kind with one future."""
         return self.submit(_definite(OperationList, operations), timeout)
 
     def get_nowait(
@@ -251,7 +284,7 @@ class Client(Closing):
         timeout: float | None = None,
         *,
         mode: ReadMode | None = None,
-        node: NodeId | None = None,
+        node: int | None = None,
     ) -> ClientFuture[GetResult]:
         """Start a `get`."""
         return self.submit(Get(key), timeout, node, mode)
@@ -262,7 +295,7 @@ class Client(Closing):
         timeout: float | None = None,
         *,
         mode: ReadMode | None = None,
-        node: NodeId | None = None,
+        node: int | None = None,
     ) -> ClientFuture[BulkResult[GetResult]]:
         """Start many gets with one future. `BulkResult.errors` tells which of them failed."""
         return self.submit(_definite(KeyList, keys), timeout, node, mode)
@@ -273,7 +306,7 @@ class Client(Closing):
         timeout: float | None = None,
         *,
         mode: ReadMode | None = None,
-        node: NodeId | None = None,
+        node: int | None = None,
     ) -> ClientFuture[RangeResult]:
         """Start a `range`."""
         return self.submit(_ranged(query), timeout, node, mode)
@@ -282,10 +315,11 @@ class Client(Closing):
         self,
         subject: Subject,
         timeout: float | None = None,
-        node: NodeId | None = None,
+        node: int | None = None,
         mode: ReadMode | None = None,
     ) -> ClientFuture[Any]:
         """Start any operation or query."""
+        _check_call(subject, node, mode)
         deadline = _deadline(self._timeout if timeout is None else timeout)
         future: ClientFuture[Any] = ClientFuture(subject, deadline, node, mode)
         self._engine.submit(future)
@@ -301,7 +335,7 @@ class _AsyncCall(Call):
         self,
         subject: Subject,
         deadline: int,
-        reader: tuple[NodeId | None, ReadMode | None],
+        reader: tuple[int | None, ReadMode | None],
         future: asyncio.Future[Any],
     ) -> None:
         super().__init__(subject, deadline, *reader)
@@ -333,6 +367,7 @@ class AsyncClient:
         timeout: float = TIMEOUT_S,
         config: ClientConfig | None = None,
     ) -> None:
+        _check_settings(endpoints, config)
         self._timeout = timeout
         self._loop = asyncio.get_running_loop()
         self._engine = self._make_engine(endpoints, config)
@@ -388,7 +423,7 @@ class AsyncClient:
         timeout: float | None = None,
         *,
         mode: ReadMode | None = None,
-        node: NodeId | None = None,
+        node: int | None = None,
     ) -> GetResult:
         """As `Client.get`."""
         return await self.get_nowait(key, timeout, mode=mode, node=node)
@@ -399,7 +434,7 @@ class AsyncClient:
         timeout: float | None = None,
         *,
         mode: ReadMode | None = None,
-        node: NodeId | None = None,
+        node: int | None = None,
     ) -> BulkResult[GetResult]:
         """As `Client.get_many`."""
         return (await self.get_many_nowait(keys, timeout, mode=mode, node=node)).check()
@@ -410,7 +445,7 @@ class AsyncClient:
         timeout: float | None = None,
         *,
         mode: ReadMode | None = None,
-        node: NodeId | None = None,
+        node: int | None = None,
     ) -> RangeResult:
         """As `Client.range`."""
         return await self.range_nowait(query, timeout, mode=mode, node=node)
@@ -455,7 +490,7 @@ class AsyncClient:
         timeout: float | None = None,
         *,
         mode: ReadMode | None = None,
-        node: NodeId | None = None,
+        node: int | None = None,
     ) -> asyncio.Future[GetResult]:
         """Start a `get`."""
         return self.submit(Get(key), timeout, node, mode)
@@ -466,7 +501,7 @@ class AsyncClient:
         timeout: float | None = None,
         *,
         mode: ReadMode | None = None,
-        node: NodeId | None = None,
+        node: int | None = None,
     ) -> asyncio.Future[BulkResult[GetResult]]:
         """As `Client.get_many_nowait`."""
         return self.submit(_definite(KeyList, keys), timeout, node, mode)
@@ -477,7 +512,7 @@ class AsyncClient:
         timeout: float | None = None,
         *,
         mode: ReadMode | None = None,
-        node: NodeId | None = None,
+        node: int | None = None,
     ) -> asyncio.Future[RangeResult]:
         """Start a `range`."""
         return self.submit(_ranged(query), timeout, node, mode)
@@ -486,10 +521,11 @@ class AsyncClient:
         self,
         subject: Subject,
         timeout: float | None = None,
-        node: NodeId | None = None,
+        node: int | None = None,
         mode: ReadMode | None = None,
     ) -> asyncio.Future[Any]:
         """Start any operation or query."""
+        _check_call(subject, node, mode)
         deadline = _deadline(self._timeout if timeout is None else timeout)
         future: asyncio.Future[Any] = self._loop.create_future()
         self._engine.submit(_AsyncCall(subject, deadline, (node, mode), future))

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+import os
 import threading
-import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -14,14 +14,16 @@ import zmq
 from cluster.client.types import (
     DefiniteError,
 )
+from cluster.system.arguments import check_has, check_number, check_type
 from cluster.system.paths import nodes_of
 from node.config import lane_endpoint
 from node.lanes.client_wire import TARGET
 from node.lanes.tcp import connect
 from node.limits import WRITE_DETAILS_BYTES_MAX
 from node.raft.types import Buffer, NodeId
-from node.sockets import Socket, receive_parts, send_parts
+from node.sockets import Socket, receive_parts, send_parts, wait_for_event
 from node.waiter import Waiter
+from wal.common.system.clock import monotonic_ns
 from wal.common.system.waiting import Wake
 
 _RECONNECT_MS: Final = 10
@@ -47,7 +49,11 @@ class Endpoints:
     """Whether a commit takes a second (`up --slow`). Then clients wait longer before they repeat a request."""
 
     def __post_init__(self) -> None:
-        """Raise ValueError if `via` is not one of the nodes."""
+        """Raise TypeError or ValueError for a wrong field."""
+        check_type("cluster_id", self.cluster_id, bytes | bytearray | memoryview, "bytes")
+        check_has("nodes", self.nodes, "items", "a dictionary of addresses")
+        check_number("groups", self.groups)
+        check_type("run_dir", self.run_dir, os.PathLike | str | bytes | int | None, "a path")
         if self.via is not None and self.via not in self.nodes:
             nodes = ", ".join(map(str, self.nodes))
             raise ValueError(f"via: there is no node {self.via!r}; nodes are {nodes}")
@@ -55,6 +61,13 @@ class Endpoints:
     def through(self, node: int) -> Endpoints:
         """Return the same cluster for clients that share the fate of one node: see `via`."""
         return replace(self, via=node)
+
+
+def check_endpoints(endpoints: Endpoints) -> None:
+    """Raise TypeError or ValueError unless a client can use these."""
+    check_has("endpoints", endpoints, "via", "the result of cluster.endpoints()")
+    if len(endpoints.cluster_id) != 16 or not endpoints.nodes or not endpoints.groups > 0:
+        raise ValueError(f"a cluster has an id of 16 bytes, a node and a group, unlike {endpoints}")
 
 
 class Connections:
@@ -94,7 +107,7 @@ class Connections:
 
     def wait(self, deadline: int | None) -> tuple[list[NodeId], list[NodeId]]:
         """Wait, at most until a time (ns). Return the nodes with replies, and those that were lost."""
-        left_s = _WAIT_S_MAX if deadline is None else (deadline - time.monotonic_ns()) / 1e9
+        left_s = _WAIT_S_MAX if deadline is None else (deadline - monotonic_ns()) / 1e9
         ready: list[NodeId] = []
         lost: list[NodeId] = []
         for name in self._waiter.wait(min(_WAIT_S_MAX, max(0, left_s))):
@@ -120,7 +133,7 @@ class Connections:
     def wait_until_connected(self, deadline: int) -> None:
         """Give new sockets the time to connect, at most until a time (ns)."""
         for node, socket in self.sockets.items():
-            socket.poll(max(0, deadline - time.monotonic_ns()) // 1_000_000, zmq.POLLOUT)
+            wait_for_event(socket, max(0, deadline - monotonic_ns()) // 1_000_000, zmq.POLLOUT)
             self.may_have_more(node)
 
     def may_have_more(self, node: NodeId) -> None:

@@ -18,7 +18,6 @@ from __future__ import annotations
 
 import os
 import threading
-import time
 import weakref
 from collections import deque
 from collections.abc import Callable
@@ -43,6 +42,7 @@ from node.kv.commands import Operation
 from node.lanes.client_wire import ReplyOrigin
 from node.raft.types import NodeId
 from node.sockets import receive_parts
+from wal.common.system.clock import monotonic_ns
 
 _HIGH_WATER_MARK: Final = 64
 """Messages per node and direction. A core has at most 4 requests in flight per group."""
@@ -65,12 +65,12 @@ class Call:
         self,
         subject: Subject,
         deadline: int,
-        node: NodeId | None = None,
+        node: int | None = None,
         mode: ReadMode | None = None,
     ) -> None:
         self.subject = subject
         self.deadline = deadline
-        self.node = node
+        self.node = None if node is None else NodeId(node)
         self.mode = mode
 
     def disown(self, error: ClientError) -> None:
@@ -208,7 +208,7 @@ class Engine:
     def _wait(self, deadline: int | None) -> int:
         """Wait until something arrives or the deadline passes. Receive it, and return the time."""
         ready, lost = self._connections.wait(deadline)
-        now = time.monotonic_ns()
+        now = monotonic_ns()
         for node in ready:
             self._receive(node, now)
         for node in lost:
@@ -223,7 +223,7 @@ class Engine:
         self._core.abandon(self._ending)
         self._complete([])
         self._core.close_sessions()
-        now = time.monotonic_ns()
+        now = monotonic_ns()
         until = now + _GOODBYE_NS
         self._send(now)
         while not self._core.idle and now < until:

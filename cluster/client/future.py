@@ -8,7 +8,8 @@ from typing import Generic, TypeVar, cast
 
 from cluster.client.engine import Call, Subject, on_client_thread
 from cluster.client.types import ClientError, Completion, ReadMode, Ticket, WaitInCallbackError
-from node.raft.types import NodeId
+from cluster.system.arguments import check_seconds
+from wal.arguments import wrong_type
 
 T = TypeVar("T")
 
@@ -26,7 +27,7 @@ class ClientFuture(Call, Generic[T]):
         self,
         subject: Subject,
         deadline: int,
-        node: NodeId | None = None,
+        node: int | None = None,
         mode: ReadMode | None = None,
     ) -> None:
         Call.__init__(
@@ -56,6 +57,8 @@ class ClientFuture(Call, Generic[T]):
         On the client's thread a callback must not block. Waiting there for an operation raises
         WaitInCallbackError.
         """
+        if not callable(callback):
+            raise wrong_type("callback", "a function", callback)
         # This needs no lock, because of the order: this method appends the callback and then checks for
         # the completion, while `complete` sets the completion and then takes the callbacks. So at least
         # one of them runs the callback, and only one, since `list.pop` is atomic.
@@ -99,6 +102,8 @@ class ClientFuture(Call, Generic[T]):
                     "a callback must not wait for an operation (the operation continues): start it with"
                     " put_nowait or get_nowait and add a callback to it, or wait in another thread"
                 )
+            if timeout is not None:
+                check_seconds("timeout", timeout)
             ended = threading.Lock()
             ended.acquire()
             self.add_done_callback(lambda _: ended.release())

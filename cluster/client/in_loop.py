@@ -13,7 +13,6 @@ stop coming. The calls of a lone client do not wait.
 from __future__ import annotations
 
 import asyncio
-import time
 from typing import Final
 
 from cluster.client.api import AsyncClient, complete_on_loop
@@ -22,6 +21,7 @@ from cluster.client.engine import Call, Engine
 from cluster.client.types import ClientConfig
 from node.lanes.client_wire import ReplyOrigin
 from node.raft.types import NodeId
+from wal.common.system.clock import monotonic_ns
 
 CROWD: Final = 4
 """With so many open calls, further ones are gathered."""
@@ -109,7 +109,7 @@ class _LoopEngine(Engine):
             if self._timer is not None:
                 self._timer.cancel()
             self._timer_at = due
-            self._timer = self._loop.call_later((due - time.monotonic_ns()) / 1e9, self._ring)
+            self._timer = self._loop.call_later((due - monotonic_ns()) / 1e9, self._ring)
 
     def _ring(self) -> None:
         self._timer = None

@@ -17,14 +17,14 @@ from node.kv.model import (
     ReadEvents,
     ReadPage,
     RefusedError,
-    Result,
     Select,
+    StoreResult,
     Why,
     arranged,
     check_step,
 )
 
-Dialogue = Generator[Read, Result, Result]
+Dialogue = Generator[Read, StoreResult, StoreResult]
 ALL: Final = 1 << 62
 SELECTED_BYTES_MAX: Final = 1 << 30
 """The items of one answer are all in memory, and a message of protobuf has at most 2 GiB."""
@@ -32,7 +32,9 @@ WAIT_MS: Final = 1_000
 """How long a watch lets the node park its read. It leaves a frozen or cut-off node only after this time."""
 
 
-async def read_all(request: Select | Read, ask: Callable[[Read], Awaitable[Result]]) -> Result:
+async def read_all(
+    request: Select | Read, ask: Callable[[Read], Awaitable[StoreResult]]
+) -> StoreResult:
     """Return the complete result of a request. `ask` sends one query. Raises `RefusedError`."""
     queries = dialogue(request)
     try:
@@ -40,7 +42,7 @@ async def read_all(request: Select | Read, ask: Callable[[Read], Awaitable[Resul
         while True:
             query = queries.send((await ask(query)).accepted())
     except StopIteration as end:
-        result: Result = end.value
+        result: StoreResult = end.value
         return result
 
 
@@ -48,7 +50,7 @@ async def changed(
     key: bytes,
     end: bytes,
     revision: int,
-    ask: Callable[[Read], Awaitable[Result]],
+    ask: Callable[[Read], Awaitable[StoreResult]],
     *,
     wait_ms: int = ALL,
 ) -> bool:
@@ -105,7 +107,7 @@ def _select(request: Select) -> Dialogue:
         if size > SELECTED_BYTES_MAX:
             raise RefusedError(Why.RESULT_TOO_LARGE)
     items, more = arranged(request, items)
-    return Result(first.revision, items, count, more)
+    return StoreResult(first.revision, items, count, more)
 
 
 def _whole_revisions(query: ReadEvents) -> Dialogue:
@@ -117,4 +119,4 @@ def _whole_revisions(query: ReadEvents) -> Dialogue:
         events += page.events
     following = page.next_event[0]
     whole = [event for event in events if event.item.mod_revision < following]
-    return Result(page.revision, events=whole, next_event=(following, 0))
+    return StoreResult(page.revision, events=whole, next_event=(following, 0))

@@ -14,20 +14,31 @@ import contextlib
 import math
 import secrets
 import threading
-import time
 from collections.abc import Callable, Coroutine, Iterator
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from typing import Any, SupportsBytes, TypeVar
+
+import msgspec
 
 from cluster.client.api import Client
 from cluster.client.paging import WAIT_MS, changed, read_all
 from cluster.client.types import (
     FOLLOWER,
     LINEARIZABLE,
+    ArgumentError,
     ClientError,
+    DefiniteError,
     ModelQuery,
     ReadMode,
+    check_part,
     prefix_end,
+)
+from cluster.system.arguments import (
+    check_has,
+    check_integer,
+    check_number,
+    check_seconds,
+    check_type,
 )
 from node.kv import commands
 from node.kv.model import (
@@ -41,9 +52,9 @@ from node.kv.model import (
     ReadEvents,
     ReadSummary,
     RefusedError,
-    Result,
     Revoke,
     Select,
+    StoreResult,
     Txn,
     Why,
     Write,
@@ -52,7 +63,8 @@ from node.kv.model import (
     unpack_result,
 )
 from node.kv.reserved import LEASE_IDS, Scope
-from node.raft.types import NodeId
+from node.lanes.client_wire import Status
+from wal.common.system.clock import monotonic
 
 T = TypeVar("T")
 
@@ -65,6 +77,23 @@ def _finished(work: Coroutine[Any, Any, T]) -> T:
         result: T = end.value
         return result
     raise AssertionError("`_ask` blocks the thread, so the coroutine is never suspended")
+
+
+def _check_fields(request: Any, kind: type[ValueError]) -> None:
+    """Raise `kind` with the name of the first field that has a wrong type. This is too slow for every request."""
+    if not isinstance(request, Write | Read | Compare):
+        raise kind(
+            f"a malformed request: {request!r:.60} is no Put, Select, Txn or the like"
+        ) from None
+    for declared in msgspec.structs.fields(request):
+        value = getattr(request, declared.name)
+        for step in value if isinstance(request, Txn) and isinstance(value, list | tuple) else ():
+            _check_fields(step, kind)
+        try:
+            msgspec.msgpack.decode(pack(value), type=declared.type)
+        except (TypeError, OverflowError, msgspec.ValidationError) as error:
+            where = f"{type(request).__name__}.{declared.name}"
+            raise kind(f"a malformed request: {where}: {error}") from None
 
 
 def with_prefix(prefix: bytes) -> tuple[bytes, bytes]:
@@ -88,20 +117,38 @@ class Held:
 
 @dataclass(frozen=True, slots=True)
 class Store:
-    """Any thread may use it. The fields mean what they mean in the methods of `Client`.
+    """etcd's requests, watches, leases and locks on a `Client`. Any thread may use it.
 
+    The fields mean what they mean in the methods of `Client`.
     The methods raise `RefusedError` if the cluster refuses a request, and `ClientError` if it does not answer.
     """
 
     client: Client
     timeout: float | None = None
     mode: ReadMode | None = None
-    node: NodeId | None = None
+    node: int | None = None
     scope: Scope = field(default=Scope.NATIVE, kw_only=True)
     """Only raftdeck itself needs another one, for its own keys and leases."""
 
-    def do(self, request: Write | Read) -> Result:
-        """Send a request of `node.kv.model`. A retry never applies it twice."""
+    def __post_init__(self) -> None:
+        """Raise TypeError for a wrong field. Only reads use `mode` and `node`, and check them."""
+        check_has("client", self.client, "submit", "the result of cluster.client()")
+        if self.timeout is not None:
+            check_seconds("timeout", self.timeout)
+
+    def do(self, request: Write | Read) -> StoreResult:
+        """Send a request. A retry never applies it twice. Raises ValueError if a field has a wrong type."""
+        try:
+            return self._do(request)
+        except RefusedError:
+            raise
+        except (TypeError, ValueError, AttributeError, OverflowError, DefiniteError) as error:
+            if not isinstance(error, DefiniteError) or error.status is Status.BAD_REQUEST:
+                kind = ValueError if isinstance(error, ValueError) else ArgumentError
+                _check_fields(request, kind)
+            raise
+
+    def _do(self, request: Write | Read) -> StoreResult:
         if self.scope is Scope.INTERNAL and isinstance(request, Grant) and not request.lease:
             request = Grant(request.ttl_s, secrets.choice(LEASE_IDS))
         if not isinstance(request, Select | Read):
@@ -109,11 +156,11 @@ class Store:
             return result_of(self.client.submit(operation, self.timeout).result())
         return _finished(read_all(request, self._ask))
 
-    async def _ask(self, query: Read) -> Result:
+    async def _ask(self, query: Read) -> StoreResult:
         answer = self.client.submit(ModelQuery(pack(query)), self.timeout, self.node, self.mode)
         return unpack_result(answer.result())
 
-    def watch(self, key: bytes, end: bytes = b"", revision: int = 0) -> Iterator[Result]:
+    def watch(self, key: bytes, end: bytes = b"", revision: int = 0) -> Iterator[StoreResult]:
         """Return an endless iterator of results, with all `events` from a revision on (0: from now).
 
         A result has only whole revisions. One without events tells the progress: at first, and then
@@ -122,6 +169,9 @@ class Store:
         Raises `RefusedError` (FUTURE) if a linearizable watch finds the map at a lower revision than before:
         the cluster was restored, and will use those revisions again for other changes.
         """
+        check_part("key", key, bytes | bytearray | memoryview, "bytes")
+        check_part("end", end, bytes | bytearray | memoryview, "bytes")
+        check_number("revision", revision)
         now = self.do(ReadSummary())
         is_linearizable = self.mode in (LINEARIZABLE, FOLLOWER) or (self.mode, self.node) == (
             None,
@@ -130,7 +180,7 @@ class Store:
         if 0 < revision < now.oldest:
             raise RefusedError(Why.COMPACTED, now.oldest)
 
-        def follow(revision: int, reader: int) -> Iterator[Result]:
+        def follow(revision: int, reader: int) -> Iterator[StoreResult]:
             result, wait_ms = now, 0
             while True:
                 reached = result.revision if is_linearizable else 0
@@ -182,7 +232,10 @@ class Store:
         The oldest key below `name/` holds the lock. Our key must still exist then: etcd 3.4.3 did not check
         that (jepsen.io/analyses/etcd-3.4.3).
         """
-        key, deadline = b"%s/%x" % (name, lease), time.monotonic() + wait_s
+        check_type("name", name, bytes | bytearray | memoryview | SupportsBytes, "bytes")
+        check_integer("lease", lease)
+        check_seconds("wait_s", wait_s)
+        key, deadline = b"%s/%x" % (name, lease), monotonic() + wait_s
         own = self.do(Txn(then=[Put(key, lease=lease), Select(key)])).results[1].items[0]
         token = own.create_revision
         ahead = Select(*with_prefix(name + b"/"), keys_only=True, created=(0, token))
@@ -194,7 +247,7 @@ class Store:
                 return Held(key, token)
             if key not in queue:
                 raise RefusedError(Why.LEASE_NOT_FOUND)
-            if (left_s := deadline - time.monotonic()) < 0:
+            if (left_s := deadline - monotonic()) < 0:
                 self.do(Delete(key))
                 raise TimeoutError(f"somebody else still holds the lock after {wait_s:g} s")
             wait_ms = math.ceil(1000 * min(left_s, 60))

@@ -7,12 +7,14 @@ difference. A read changes nothing, so a failed read is always definite.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
-from dataclasses import dataclass, field
-from typing import Final, NewType
+from dataclasses import dataclass, field, fields
+from typing import Any, Final, NewType, SupportsFloat
 
 import msgspec
 
+from cluster.system.arguments import check_integer, check_number, check_type
 from node.kv.commands import check_bytes
 from node.kv.model import KeyValue as KeyValue  # noqa: PLC0414 - users import it from here
 from node.kv.outcomes import Outcome
@@ -26,6 +28,7 @@ from node.limits import (
     REQUEST_BYTES_MAX,
 )
 from node.raft.types import Buffer, NodeId
+from wal.arguments import wrong_type
 from wal.common.quantities import MS, read_quantity
 
 Ticket = NewType("Ticket", int)
@@ -54,6 +57,13 @@ class DefiniteError(ClientError):
 
 class IndefiniteError(ClientError):
     """The operation may have been applied, or may still be."""
+
+
+class ArgumentError(DefiniteError, TypeError, ValueError):
+    """A part of a request has a wrong type. The error is definite, as if a node had refused the request."""
+
+    def __init__(self, *args: object) -> None:
+        super().__init__(*args, status=Status.BAD_REQUEST)
 
 
 class WaitInCallbackError(IndefiniteError, RuntimeError):
@@ -114,22 +124,38 @@ class ClientConfig:
     """
 
     def __post_init__(self) -> None:
-        """Check that the node's limits allow these windows."""
-        assert self.requests_in_flight > 0
-        assert 0 < self.request_operations <= ENTRIES_PER_REQUEST_MAX
-        assert self.requests_in_flight * self.request_operations <= REPLIES_PER_SESSION_MAX
-        assert 0 < self.request_bytes <= REQUEST_BYTES_MAX
-        assert 0 < self.request_queries <= QUERIES_PER_REQUEST_MAX
-        assert 0 < self.request_timeout_ns <= self.request_timeout_ns_max
-        assert self.attempts_per_backoff > 0
-        assert 0 < self.backoff_ns_min <= self.backoff_ns_max
+        """Raise ValueError unless the node's limits allow these windows."""
+        for setting in fields(ClientConfig):
+            check_number(setting.name, value := getattr(self, setting.name))
+            if math.isfinite(value):  # a float such as 1e9 would end the client's thread
+                object.__setattr__(self, setting.name, math.ceil(value))
+        limits = {
+            "request_operations": ENTRIES_PER_REQUEST_MAX,
+            "requests_in_flight": REPLIES_PER_SESSION_MAX / (self.request_operations or 1),
+            "request_bytes": REQUEST_BYTES_MAX,
+            "request_queries": QUERIES_PER_REQUEST_MAX,
+            "request_timeout_ns": self.request_timeout_ns_max,
+            "attempts_per_backoff": math.inf,
+            "backoff_ns_min": self.backoff_ns_max,
+        }
+        for name, most in limits.items():
+            if not 0 < (value := getattr(self, name)) <= most:
+                raise ValueError(f"{name} must be above 0 and at most {most:.12g}, not {value}")
 
 
 class ReadMode(msgspec.Struct, frozen=True, cache_hash=True):
-    """What a read promises, and which nodes may answer it: docs/explanation/reads.md. Use one of the names below."""
+    """What a read promises, and which nodes may answer it: docs/explanation/reads.md.
+
+    Use `LINEARIZABLE`, `LEASE`, `FOLLOWER`, `LOCAL` or `stale(seconds)`.
+    """
 
     consistency: Consistency
     max_age_ms: int = 0
+
+    def __post_init__(self) -> None:
+        """Refuse wrong types, as `Get` does."""
+        check_type("consistency", self.consistency, Consistency, "a Consistency")
+        check_integer("max_age_ms", self.max_age_ms)
 
     @property
     def needs_leader(self) -> bool:
@@ -149,9 +175,24 @@ LOCAL: Final = ReadMode(Consistency.LOCAL)
 
 def stale(seconds: float) -> ReadMode:
     """Return the mode in which a follower answers with a state that is at most `seconds` old."""
+    check_number("seconds", seconds)
     if not 0 <= seconds <= READ_AGE_MS_MAX / 1000:  # this also refuses nan
         raise ValueError(f"an age of {seconds} s; the maximum is {READ_AGE_MS_MAX // 1000} s")
     return ReadMode(Consistency.FOLLOWER, int(seconds * 1000))
+
+
+def check_part(name: str, value: object, kind: Any, wanted: str) -> None:
+    """Raise `ArgumentError` unless a part of a request is an instance of `kind`, which `wanted` says in words."""
+    if not isinstance(value, kind):
+        raise ArgumentError(str(wrong_type(name, wanted, value)))
+
+
+def check_reader(node: int | None, mode: ReadMode | None) -> None:
+    """Raise `ArgumentError` for a wrong `node` or `mode` of a read."""
+    if node is not None:
+        check_part("node", node, (int, SupportsFloat), "a number")
+    if mode:
+        check_part("mode", mode, ReadMode, "LINEARIZABLE, LEASE, FOLLOWER, LOCAL or stale(seconds)")
 
 
 def _seconds(text: str) -> float:
@@ -203,7 +244,7 @@ class Range:
 
 
 class ModelQuery(msgspec.Struct, frozen=True):
-    """An encoded query of `node.kv.model`. Its result is encoded too. See `cluster.client.store`."""
+    """An encoded `Read`, as `Store` submits it. Its result is encoded too."""
 
     packed: bytes
 
@@ -213,6 +254,7 @@ Query = Get | Range | ModelQuery
 
 def prefix_end(prefix: bytes) -> bytes:
     """Return the first key after all keys with a prefix; empty if there is none."""
+    check_type("prefix", prefix, bytes | bytearray, "bytes")
     stem = prefix.rstrip(b"\xff")
     return stem[:-1] + bytes([stem[-1] + 1]) if stem else b""
 

@@ -7,18 +7,25 @@ import time
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace as with_fields
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final, SupportsIndex, TypeVar
 
 from msgspec.structs import replace
 
 from cluster.client.api import TIMEOUT_S_MAX, Client
-from cluster.client.connections import Endpoints
-from cluster.client.types import IndefiniteError
+from cluster.client.connections import Endpoints, check_endpoints
+from cluster.client.types import IndefiniteError, check_part
 from cluster.dlog import changes
 from cluster.dlog.errors import FINAL, LogError, error_of
 from cluster.dlog.groups import Groups
 from cluster.dlog.session import Session
 from cluster.dlog.transactions import Transactions
+from cluster.system.arguments import (
+    check_function,
+    check_has,
+    check_integer,
+    check_seconds,
+    check_type,
+)
 from cluster.system.closing import Closing
 from cluster.system.paths import nodes_of
 from node.dlog.catalog import CATALOG_KEY, Catalog, LogSpec
@@ -33,9 +40,9 @@ from node.dlog.messages import (
     Follow,
     Inspect,
     Locate,
+    PartitionReport,
     Place,
     Reply,
-    Report,
     Request,
     Trim,
 )
@@ -44,6 +51,7 @@ from node.dlog.refusals import Problem
 from node.formats import NewerFormatError
 from node.kv.commands import OutcomeCode
 from wal.common.quantities import MS, SECOND
+from wal.common.system.clock import monotonic_ns
 
 R = TypeVar("R", bound=Reply)
 TIMEOUT_S: Final = 10.0
@@ -57,13 +65,16 @@ def new_id() -> int:
 
 
 class Admin(Closing):
-    """Any thread may use it. Partitions are given by their numbers; None means all.
+    """Creates, changes and describes logs. Any thread may use it.
 
+    Partitions are given by their numbers; None means all.
     A method that is given a `LogSpec` in place of a name never acts on a later log of the same name.
     The methods raise `LogError` for a wrong request, and another `ClientError` after `timeout` seconds.
     """
 
     def __init__(self, endpoints: Endpoints, timeout: float = TIMEOUT_S) -> None:
+        check_endpoints(endpoints)
+        check_seconds("timeout", timeout)
         if not 0 < timeout <= TIMEOUT_S_MAX:
             raise ValueError(f"timeout: more than 0 and at most {TIMEOUT_S_MAX} seconds are needed")
         self.timeout = timeout
@@ -83,7 +94,7 @@ class Admin(Closing):
 
     def deadline(self) -> int:
         """Return when work that begins now must end (monotonic ns)."""
-        return time.monotonic_ns() + int(self.timeout * SECOND)
+        return monotonic_ns() + int(self.timeout * SECOND)
 
     def members(self) -> list[int]:
         """Return the nodes of the cluster."""
@@ -106,6 +117,7 @@ class Admin(Closing):
 
     def create(self, /, name: str, partitions: int = 1, **settings: Any) -> LogSpec:
         """Create a log, and wait for its sequencers. The settings are fields of `LogSpec`."""
+        check_integer("partitions", partitions)
         settings.setdefault("replication", self.replication(settings.get("nodes")))
         log = changes.divided(LogSpec(name, **settings), partitions, new_id())
         self.add(log)
@@ -125,6 +137,7 @@ class Admin(Closing):
 
     def replication(self, nodes: Sequence[int] | None = None, **given: Any) -> Replication:
         """Fill in the defaults: three copies if the log has so many `nodes`, and most of them for W."""
+        check_has("nodes", nodes or (), "__len__", "a list of node numbers")
         copies = given.pop("n", min(3, len(nodes or self.members())))
         return Replication(copies, given.pop("w", copies // 2 + 1), **given)
 
@@ -137,6 +150,7 @@ class Admin(Closing):
         retain_bytes: int | None = None,
     ) -> LogSpec:
         """Change settings. Other `nodes` begin a new epoch; old records stay where they are."""
+        check_part("nodes", nodes, Iterable | None, "a list of node numbers")
         given = {
             "nodes": nodes and tuple(nodes),
             "retain_s": retain_s,
@@ -167,7 +181,7 @@ class Admin(Closing):
         parents = [n for n, x in enumerate(log.partitions) if x.id in log.partitions[-1].parents]
         deadline = self.deadline()
         while any(x.oldest for x in self.settled(log, parents).values()):
-            if time.monotonic_ns() > deadline:
+            if monotonic_ns() > deadline:
                 raise IndefiniteError(
                     "the new partitions open when no transaction is open in the old ones"
                 )
@@ -199,7 +213,9 @@ class Admin(Closing):
 
         async def stop(partition: int) -> None:
             """The next sequencer confirms the catalog before it opens an epoch."""
-            if isinstance(report := await loop.ask(node, Inspect(partition), _REMOVAL_NS), Report):
+            if isinstance(
+                report := await loop.ask(node, Inspect(partition), _REMOVAL_NS), PartitionReport
+            ):
                 await loop.ask(node, EndEpoch(partition, report.now.term), _REMOVAL_NS)
 
         await loop.gather(stop(partition.id) for partition in removed.partitions)
@@ -226,6 +242,7 @@ class Admin(Closing):
 
     def update(self, name: str, change: Callable[[LogSpec], LogSpec]) -> LogSpec:
         """Replace a log's settings atomically. `change` is called again if another client comes between."""
+        check_function("change", change)
         changed = self._change(lambda old: changes.with_log(old, change(changes.find(old, name))))
         return changes.find(changed, name)
 
@@ -233,9 +250,9 @@ class Admin(Closing):
 
     def describe(
         self, name: str | LogSpec, partitions: Iterable[int] | None = None
-    ) -> dict[int, Report]:
+    ) -> dict[int, PartitionReport]:
         """Return the state and the epochs of partitions."""
-        return self._ask(self.log(name), partitions, Inspect, Report)
+        return self._ask(self.log(name), partitions, Inspect, PartitionReport)
 
     def offsets(
         self,
@@ -255,11 +272,14 @@ class Admin(Closing):
         self, name: str, time_ms: int, partitions: Iterable[int] | None = None
     ) -> dict[int, int]:
         """Return offsets before which all records are older than a Unix time. Batches count as a whole."""
+        check_part("time_ms", time_ms, SupportsIndex, "an integer")
         found = self._ask(self.log(name), partitions, lambda x: FindTime(x, time_ms), Done)
         return {number: done.offset for number, done in found.items()}
 
     def trim(self, log: str | LogSpec, partition: int, offset: int) -> int:
         """Give up the records below an offset, up to the oldest open transaction. Return the first offset that is left."""
+        check_type("log", log, str | LogSpec, "a name or a LogSpec")
+        check_part("offset", offset, SupportsIndex, "an integer")
         spec = self.log(log) if isinstance(log, str) else log
 
         def ask() -> int:
@@ -281,7 +301,7 @@ class Admin(Closing):
                 f"{name} is not compacted; it needs --compact, or cleanup.policy=compact"
             )
         places = self.settled(log, partitions)
-        reports = self._ask(log, places, Inspect, Report)
+        reports = self._ask(log, places, Inspect, PartitionReport)
         loop, deadline = self.session.router.loop, self.deadline()
 
         async def compact(number: int, node: int) -> None:
@@ -305,7 +325,7 @@ class Admin(Closing):
 
     def seal(
         self, name: str, partitions: Iterable[int] | None = None, *, accept_loss: bool = False
-    ) -> dict[int, Report]:
+    ) -> dict[int, PartitionReport]:
         """Seal the open epochs, and wait for the next ones.
 
         With `accept_loss`, recovery does not wait for removed nodes. Then acknowledged records after the
@@ -314,7 +334,7 @@ class Admin(Closing):
         """
         router, deadline = self.session.router, self.deadline()
 
-        async def renew(before: Report) -> Report:
+        async def renew(before: PartitionReport) -> PartitionReport:
             old = before.now
             open_epoch = old.term if old.phase == "active" else 0
             if old.phase != "active" and before.epochs:
@@ -325,7 +345,7 @@ class Admin(Closing):
                 await router.ask(EndEpoch(old.id, open_epoch, accept_loss), deadline)
                 await router.loop.sleep(20 * MS)
                 reply = await router.ask(Inspect(old.id), deadline)
-                if isinstance(reply, Report):
+                if isinstance(reply, PartitionReport):
                     if reply.now.phase in ("active", "ended") and reply.now.term > open_epoch:
                         await self.groups.pull_back(reply, offsets)
                         return reply
@@ -372,6 +392,7 @@ class Admin(Closing):
         attempt_ns: int = 2 * SECOND,
     ) -> dict[int, R]:
         """Ask the sequencers of several partitions at the same time."""
+        check_type("partitions", numbers, Iterable | None, "a list of numbers")
         deadline = self.deadline()
 
         async def ask(number: int) -> R:

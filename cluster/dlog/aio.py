@@ -6,17 +6,18 @@ They take the arguments of `Admin`, `Producer` and `Consumer`. Whatever may bloc
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
-from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Self, TypeVar
 
 from cluster.dlog.admin import Admin
 from cluster.dlog.consumer import Consumer
 from cluster.dlog.producer import Producer, Receipt
 from cluster.dlog.reader import Entry
 from cluster.dlog.writer import Position
+from cluster.system.arguments import check_seconds
 from cluster.system.closing import Closing
 from node.dlog.records import Record
+from wal.common.system.clock import monotonic
 
 C = TypeVar("C", bound=Closing)
 T = TypeVar("T")
@@ -29,6 +30,13 @@ class _Wrapper(Generic[C]):
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
         self._arguments, self._options = arguments, options
+
+    if not TYPE_CHECKING:  # a type checker would accept every name
+
+        def __getattr__(self, name: str) -> object:
+            if name == "sync":
+                raise AttributeError(f"this {type(self).__name__} is not open; use `async with`")
+            return object.__getattribute__(self, name)
 
     async def __aenter__(self) -> Self:
         self.sync = await asyncio.to_thread(self._kind, *self._arguments, **self._options)
@@ -49,7 +57,7 @@ def _threaded(
 
 
 class AsyncAdmin(_Wrapper[Admin]):
-    """See `Admin`."""
+    """An `Admin` for asyncio. It takes the same arguments, and has these methods as coroutines."""
 
     _kind = Admin
     logs = _threaded(Admin.logs)
@@ -67,7 +75,10 @@ class AsyncAdmin(_Wrapper[Admin]):
 
 
 class AsyncProducer(_Wrapper[Producer]):
-    """See `Producer`. Calls from several tasks share batches. A cancelled call may still write."""
+    """A `Producer` for asyncio, with the same arguments.
+
+    Calls from several tasks share batches. A cancelled call may still write.
+    """
 
     _kind = Producer
     flush = _threaded(Producer.flush)
@@ -99,17 +110,18 @@ class AsyncProducer(_Wrapper[Producer]):
 
 
 class AsyncConsumer(_Wrapper[Consumer]):
-    """See `Consumer`. A cancelled call loses no record."""
+    """A `Consumer` for asyncio, with the same arguments. A cancelled call loses no record."""
 
     _kind = Consumer
 
     async def poll(self, wait_s: float = 1.0) -> list[Entry]:
         """See `Consumer.poll`."""
-        deadline = time.monotonic() + wait_s
+        check_seconds("wait_s", wait_s)
+        deadline = monotonic() + wait_s
         while True:
-            await asyncio.to_thread(self.sync.wait, max(0, deadline - time.monotonic()))
+            await asyncio.to_thread(self.sync.wait, max(0, deadline - monotonic()))
             entries = self.sync.take()
-            if entries or self.sync.has_ended or time.monotonic() >= deadline:
+            if entries or self.sync.has_ended or monotonic() >= deadline:
                 return entries
 
     async def __aiter__(self) -> AsyncIterator[Entry]:

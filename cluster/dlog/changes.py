@@ -10,6 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from cluster.dlog.errors import LogError
+from cluster.system.arguments import check_integer
 from node.dlog.catalog import (
     HASHES,
     NAME_PATTERN,
@@ -50,6 +51,7 @@ def check_same(log: LogSpec, expected: LogSpec) -> None:
 
 def partition_of(log: LogSpec, number: int) -> Partition:
     """Return a partition by its number."""
+    check_integer("partition", number)
     if not 0 <= number < len(log.partitions):
         raise LogError(
             f"{log.name} has no partition {number}; its last one is {len(log.partitions) - 1}"

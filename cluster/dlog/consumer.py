@@ -8,21 +8,23 @@ with Consumer(cluster.endpoints(), "orders", follow=False) as consumer:
 from __future__ import annotations
 
 import threading
-import time
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from functools import partial
-from typing import Literal
+from typing import Literal, SupportsIndex
 
 from cluster.client.connections import Endpoints
+from cluster.client.types import check_part
 from cluster.dlog.admin import TIMEOUT_S, Admin
 from cluster.dlog.changes import partition_of
 from cluster.dlog.errors import GapError, LogError, TrimmedError
 from cluster.dlog.reader import Entry, Reader, entries_of
+from cluster.system.arguments import check_seconds, check_type
 from cluster.system.closing import Closing
 from node.dlog.catalog import LogSpec
 from node.dlog.records import Batch
+from wal.common.system.clock import monotonic
 
 Start = Literal["earliest", "latest"] | Mapping[int, int]
 
@@ -50,10 +52,10 @@ class Consumer(Closing):
         Without `follow`, it ends at the records that the log has now. Without `committed`, it also gets
         the records of open and aborted transactions.
         """
+        check_type("start", start, Iterable, "'earliest', 'latest' or a map of offsets")
+        check_type("partitions", partitions, Iterable | None, "a list of numbers")
         if isinstance(start, str) and start not in ("earliest", "latest"):
             raise ValueError(f"start: {start!r} is not 'earliest', 'latest' or a map of offsets")
-        self._admin = Admin(endpoints, timeout)
-        self._transactions = self._admin.transactions if committed else None
         self._chosen = None if partitions is None else list(partitions)
         self._readers: dict[int, Reader] = {}
         self._reads: dict[int, Future[list[Batch]]] = {}
@@ -67,6 +69,10 @@ class Consumer(Closing):
         self._lock = threading.Lock()
         self.positions: dict[int, int] = {} if isinstance(start, str) else dict(start)
         """For each partition that has begun: the offset after the last record that the caller has got."""
+        for offset in self.positions.values():
+            check_part("each offset of start", offset, SupportsIndex, "an integer")
+        self._admin = Admin(endpoints, timeout)
+        self._transactions = self._admin.transactions if committed else None
         try:
             self._log = self._admin.log(log)
             for number in (*self.positions, *(self._chosen or ())):
@@ -114,15 +120,17 @@ class Consumer(Closing):
         `ClientError` if a partition cannot be read for the time of the timeout; the next call tries again.
         Raises `DivergedError` if a restore of the cluster has taken back records that it has read.
         """
-        deadline = time.monotonic() + wait_s
+        check_seconds("wait_s", wait_s)
+        deadline = monotonic() + wait_s
         while True:
-            self.wait(max(0, deadline - time.monotonic()))
+            self.wait(max(0, deadline - monotonic()))
             entries = self.take()
-            if entries or self.has_ended or time.monotonic() >= deadline:
+            if entries or self.has_ended or monotonic() >= deadline:
                 return entries
 
     def wait(self, wait_s: float) -> None:
         """Do the first half of `poll`. It takes nothing, so another thread may do it."""
+        check_seconds("wait_s", wait_s)
         log = self._admin.log(self._log) if self._is_outdated else None
         with self._lock:
             if log is not None:

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import contextlib
 import threading
-import time
 from collections.abc import Callable
 from typing import Final
 
@@ -27,6 +26,7 @@ from node.kv.commands import OutcomeCode
 from node.kv.model import Compare, Put, Txn
 from node.kv.reserved import Scope
 from node.sockets import Socket
+from wal.common.system.clock import monotonic, time_ns
 from wal.common.system.sockets import temporary_endpoint
 
 LEASE_S: Final = 2
@@ -73,9 +73,7 @@ def serve(client: Client, stop: threading.Event, leased: Callable[[int], object]
                 store.lease(LEASE_S, lost.set) as lease,
             ):
                 number = _lease_number(store, lease, address)
-                ids = Snowflake(
-                    number, SharedMark(client, number), lambda: time.time_ns() // 1_000_000
-                )
+                ids = Snowflake(number, SharedMark(client, number), lambda: time_ns() // 1_000_000)
                 leased(number)
                 while not stop.is_set() and not lost.is_set():
                     if socket.poll(100):
@@ -115,7 +113,7 @@ class Ids(Closing):
         if not 1 <= count <= IDS_MAX:
             raise ValueError(f"count: 1 to {IDS_MAX} are possible")
         for age_s in (LEASE_S, 0, 0):
-            if time.monotonic() - self._looked_at >= age_s:
+            if monotonic() - self._looked_at >= age_s:
                 self._connect()
             for number in rendezvous(key, self._sockets):
                 try:
@@ -131,7 +129,7 @@ class Ids(Closing):
 
     def _connect(self) -> None:
         self._disconnect()
-        self._looked_at = time.monotonic()
+        self._looked_at = monotonic()
         for item in self._client.scan(Range(_LEASED, prefix_end(_LEASED))):
             socket = self._sockets[int(item.key.removeprefix(_LEASED))] = self._context.socket(
                 zmq.REQ

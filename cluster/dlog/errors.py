@@ -32,16 +32,12 @@ class QueryError(LogError):
     """The SQL engine cannot answer the query."""
 
 
-class RefusedError(DefiniteError):
+class LogRefusedError(DefiniteError):
     """A sequencer has refused the request."""
 
     def __init__(self, text: str, problem: Problem) -> None:
         super().__init__(text)
         self.problem = problem
-
-
-LogRefusedError = RefusedError
-"""Its name in `raftdeck`, where `RefusedError` is that of the replicated map."""
 
 
 class AbortedError(DefiniteError):
@@ -67,7 +63,9 @@ class GapError(DefiniteError):
 
     def __init__(self, partition: int, start: int, end: int) -> None:
         super().__init__(f"partition {partition}: offsets {start} to {end - 1} {self.reason}")
-        self.partition, self.start, self.end = partition, start, end
+        self.partition = partition
+        self.start = start
+        self.end = end
 
 
 class TrimmedError(GapError):
@@ -86,7 +84,7 @@ def error_of(failure: Failed, partition: int, *, in_doubt: bool = False) -> Clie
     """Return the error for the last failure of a request to a partition, given by its number."""
     text = f"partition {partition}: {failure}"
     if failure.problem in (*FINAL, Problem.CLOSED, Problem.OUT_OF_ORDER, Problem.UNKNOWN_PRODUCER):
-        return IndefiniteError(text) if in_doubt else RefusedError(text, failure.problem)
+        return IndefiniteError(text) if in_doubt else LogRefusedError(text, failure.problem)
     if failure.problem in (Problem.NOT_SEQUENCER, Problem.UNREACHABLE, Problem.SILENT):
         text = f"partition {partition}: no answer from a sequencer in time; see: raftdeck status"
     return NoQuorumIndefiniteError(text) if in_doubt else NoQuorumDefiniteError(text)

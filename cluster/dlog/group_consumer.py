@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import contextlib
 import secrets
-import time
+import warnings
 from collections.abc import Mapping, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from functools import partial
@@ -25,10 +25,12 @@ from cluster.dlog.consumer import Consumer
 from cluster.dlog.errors import DivergedError, LogError, RebalancedError
 from cluster.dlog.groups import KAFKA, Generation, Offset, Progress, key_of
 from cluster.dlog.reader import Entry
+from cluster.system.arguments import check_has, check_integer, check_seconds, check_type
 from cluster.system.closing import Closing
 from node.dlog.catalog import CATALOG_KEY, Catalog, LogSpec
 from node.kv.model import Put, RefusedError
 from node.kv.reserved import Scope
+from wal.common.system.clock import monotonic
 
 LOOK_S: Final = 0.25
 """After this time at most, a member that reads records reacts to news of members and partitions."""
@@ -63,6 +65,11 @@ class GroupConsumer(Closing):
         timeout: float = TIMEOUT_S,
     ) -> None:
         """`start` counts where the group has no offset. After `session_s`, a dead member loses its share."""
+        check_type("group", group, str, "a str")
+        check_integer("session_s", session_s)
+        if start not in ("earliest", "latest", None):  # releases have accepted any value
+            text = f"start must be 'earliest' or 'latest', not {start!r}; reading from the earliest"
+            warnings.warn(text, stacklevel=2)
         self.generation = 0
         self.partitions: list[int] = []
         """The share of this member in that generation."""
@@ -99,17 +106,18 @@ class GroupConsumer(Closing):
 
     def poll(self, wait_s: float = 1.0) -> list[Entry]:
         """See `Consumer.poll`. After `DivergedError` it continues at the committed offsets."""
-        deadline = time.monotonic() + wait_s
+        check_seconds("wait_s", wait_s)
+        deadline = monotonic() + wait_s
         while True:
-            if time.monotonic() >= self._look_at or any(map(Future.done, self._news.values())):
+            if monotonic() >= self._look_at or any(map(Future.done, self._news.values())):
                 self._look()
-            pause = max(0, min(LOOK_S, min(deadline, self._look_at) - time.monotonic()))
+            pause = max(0, min(LOOK_S, min(deadline, self._look_at) - monotonic()))
             if self._consumer is None or self._consumer.has_ended:
                 wait(self._news.values(), pause, FIRST_COMPLETED)
             elif entries := self._poll(self._consumer, pause):
                 self._polled_in = self._polled_in or (self.generation, self._members)
                 return entries
-            if self.has_ended or time.monotonic() >= deadline:
+            if self.has_ended or monotonic() >= deadline:
                 return []
 
     def _poll(self, consumer: Consumer, wait_s: float) -> list[Entry]:
@@ -129,6 +137,8 @@ class GroupConsumer(Closing):
 
     def commit(self, unprocessed: Sequence[Entry] = ()) -> None:
         """Commit `progress`, but for a rest of the last `poll`. Raises `RebalancedError`, and then rewinds."""
+        for entry in unprocessed:
+            check_has("each of unprocessed", entry, "offset", "an Entry from poll")
         progress = self.progress
         rest = {
             self._log.partitions[x.partition].id: Offset(x.offset) for x in reversed(unprocessed)
@@ -158,7 +168,7 @@ class GroupConsumer(Closing):
 
     def _look(self) -> None:
         """Follow the newest generation."""
-        began, self._look_at = time.monotonic(), 0.0
+        began, self._look_at = monotonic(), 0.0
         self._await_news()
         number, members, log, sharing = self._agree()
         is_new_log = log.partitions[0].id != self._log.partitions[0].id
@@ -172,7 +182,7 @@ class GroupConsumer(Closing):
         if self._consumer is None and self.partitions:
             self._consumer = self._resume()
         if self._consumer is None and self.partitions:  # an open transaction holds the offsets
-            self._look_at = time.monotonic() + LOOK_S
+            self._look_at = monotonic() + LOOK_S
         else:  # a member that was frozen for so long may have lost its share, and has no news yet
             self._look_at = began + self._session_s / 2
         if not self._is_share_final:
@@ -213,7 +223,7 @@ class GroupConsumer(Closing):
             store.do(Put(key_of(self._group, f"members/{name}"), self._log.name.encode(), lease))
         except RefusedError as error:
             raise LogError(f"cannot join the group {self._group}: {error}") from None
-        self._name, self._joined_at = name, time.monotonic()
+        self._name, self._joined_at = name, monotonic()
 
     def _resume(self) -> Consumer | None:
         """Start reading at the committed offsets. None: they may still change."""

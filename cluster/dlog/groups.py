@@ -24,7 +24,7 @@ from cluster.dlog.errors import LogError, RebalancedError
 from cluster.dlog.map import Map, decoded
 from node.dlog import groups as layout
 from node.dlog.catalog import LogSpec
-from node.dlog.messages import Report
+from node.dlog.messages import PartitionReport
 from node.kv.model import OPERATIONS_MAX, Compare, Delete, Put, Step
 
 NAME_BYTES_MAX: Final = 255
@@ -209,7 +209,9 @@ class Groups:
                 same = Compare(key, "value", "=", old.encode())
                 await self._map.change([same], [Put(key, new.encode())])
 
-    async def pull_back(self, report: Report, offsets: Mapping[str, Mapping[int, Offset]]) -> None:
+    async def pull_back(
+        self, report: PartitionReport, offsets: Mapping[str, Mapping[int, Offset]]
+    ) -> None:
         """Move `offsets` that are beyond the end of their epoch back to it. `report` must be newer than they are."""
         partition = report.now.id
         for group, own in offsets.items():

@@ -21,9 +21,9 @@ from node.kv.model import (
     Read,
     ReadSummary,
     RefusedError,
-    Result,
     Select,
     Step,
+    StoreResult,
     Txn,
     Why,
     pack,
@@ -101,7 +101,7 @@ class Map:
         """See `cluster.client.paging.changed`. It needs a client of one group."""
         return await changed(key, end, revision, self._ask, wait_ms=wait_ms)
 
-    async def _ask(self, query: Read) -> Result:
+    async def _ask(self, query: Read) -> StoreResult:
         return unpack_result(await self.do(ModelQuery(pack(query))))
 
     async def swap(self, key: bytes, old: KeyValue | None, value: bytes) -> bool:

@@ -21,11 +21,13 @@ from cluster.dlog.admin import TIMEOUT_S, Admin
 from cluster.dlog.changes import partition_of
 from cluster.dlog.errors import LogError
 from cluster.dlog.writer import BATCH_BYTES, RECORD_OVERHEAD_BYTES, Chunk, LogWriter, Position
+from cluster.system.arguments import check_integer, check_number
 from cluster.system.closing import Closing
 from node.dlog.catalog import LogSpec
 from node.dlog.loop import Later
 from node.dlog.records import RECORD_BYTES_MAX, Record, pack, unpack_records
 from node.limits import MIB
+from wal.arguments import wrong_type
 
 BUFFER_BYTES: Final = 16 * MIB
 _ZERO: Final = Record(None).schema
@@ -78,7 +80,7 @@ class Receipt(NamedTuple):
 
 
 class Producer(Closing):
-    """Records with the same key keep their order, and a retry never writes a record twice.
+    """Writes to a log. Records with the same key keep their order, and a retry never writes a record twice.
 
     A record fails after about `timeout` seconds: with `DefiniteError` if it is not in the log and never will
     be, else with `IndefiniteError`. Sending waits while `buffer_bytes` are not acknowledged.
@@ -94,6 +96,7 @@ class Producer(Closing):
         idempotent: bool = True,
     ) -> None:
         """Without `idempotent`, retries may repeat and reorder records. Raises as `Admin.log` does."""
+        check_number("buffer_bytes", buffer_bytes)
         self.acknowledged = 0
         """How many records."""
         self._admin = Admin(endpoints, timeout)
@@ -103,7 +106,9 @@ class Producer(Closing):
             self._admin.close()
             raise
         # The id only has to be unique among the 1,024 producers that a partition knows.
-        self.writer = LogWriter(self._admin.session.router, spec, idempotent * secrets.randbits(62))
+        self.writer = LogWriter(
+            self._admin.session.router, spec, secrets.randbits(62) if idempotent else 0
+        )
         self._room = buffer_bytes
         self._changed = threading.Condition()
         self._gathering: dict[int | None, _Delivery] = {}
@@ -161,6 +166,7 @@ class Producer(Closing):
 
     def _know(self, partition: int) -> None:
         """Raise `LogError` unless the partition exists. A split may have made it since we looked."""
+        check_integer("partition", partition)
         writer = self.writer
 
         async def learn(log: LogSpec) -> None:
@@ -246,7 +252,10 @@ def _sizes_of(records: list[Record]) -> list[int]:
     """Check records here, because the sequencer would refuse a whole batch. Return their sizes."""
     sizes = []
     for record in records:
-        value, key = record.value, record.key
+        try:
+            value, key = record.value, record.key
+        except AttributeError:
+            raise wrong_type("each of the records", "a Record", record) from None
         is_plain = type(value) is bytes and (key is None or type(key) is bytes)
         if is_plain and record.headers == () and record.time_ms is record.schema is _ZERO:
             sizes.append(RECORD_OVERHEAD_BYTES + len(value or b"") + len(key or b""))

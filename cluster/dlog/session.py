@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import os
 import threading
-import time
 from collections import deque
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
@@ -24,6 +23,7 @@ from node.lanes.client_wire import DlogRequest, Refusal, Status, decode_reply, e
 from node.raft.types import NodeId
 from node.sockets import receive_parts
 from wal.common.quantities import MS
+from wal.common.system.clock import monotonic_ns, time_ns
 
 T = TypeVar("T")
 P = ParamSpec("P")
@@ -87,7 +87,7 @@ class Session:
             client.submit(subject).add_done_callback(answered)
             return later
 
-        return Map(self._loop, submit, lambda: time.time_ns() // MS)
+        return Map(self._loop, submit, lambda: time_ns() // MS)
 
     def run(
         self, work: Callable[P, Coroutine[Any, Any, T]], /, *args: P.args, **kwargs: P.kwargs
@@ -104,7 +104,7 @@ class Session:
 
     def _run(self) -> None:
         try:
-            self._connections.wait_until_connected(time.monotonic_ns() + _CONNECT_NS)
+            self._connections.wait_until_connected(monotonic_ns() + _CONNECT_NS)
             while not self._closed:
                 self._turn()
         finally:
@@ -123,7 +123,7 @@ class Session:
         for node in ready:
             while parts := receive_parts(connections.sockets[node]):
                 self._receive(node, parts)
-        now = time.monotonic_ns()
+        now = monotonic_ns()
         if now >= connections.members_at:
             lost += connections.follow_members(now) or ()
         for node in lost:

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import contextlib
 import secrets
-import time
 from collections.abc import Collection, Iterable, Iterator
 from functools import partial
 from typing import Any, Final
@@ -22,9 +21,11 @@ from cluster.dlog.errors import AbortedError, FencedError, LogError
 from cluster.dlog.group_consumer import GroupConsumer
 from cluster.dlog.groups import Progress
 from cluster.dlog.producer import Producer, Receipt
+from cluster.system.arguments import check_has, check_seconds, check_type
 from cluster.system.closing import Closing
 from node.dlog.catalog import LogSpec
 from node.dlog.records import Marker, Record
+from wal.common.system.clock import monotonic
 
 RESTART_S_MIN: Final = 0.1
 """No cluster stops and starts in this time. A younger transaction is in no copy of the data directory, so its
@@ -32,16 +33,21 @@ commit saves the write and the round trip that look for a restore."""
 
 
 class TransactionalProducer(Closing):
-    """For one thread. A new producer with the same `name` fences this one, and aborts its transaction."""
+    """Writes to several logs and commits a consumer's offsets, all or nothing. For one thread.
+
+    A new producer with the same `name` fences this one, and aborts its transaction.
+    """
 
     def __init__(
         self, endpoints: Endpoints, name: str, *, expire_s: float = 10.0, timeout: float = TIMEOUT_S
     ) -> None:
         """A transaction is aborted after `expire_s`. If the producer dies, consumers wait so long."""
+        check_type("name", name, str, "a str")
+        check_seconds("expire_s", expire_s)
+        self._name, self._expire_ms = name, round(1000 * expire_s)
         self._admin = Admin(endpoints, timeout)
         self._run = self._admin.session.run
         self._transactions = self._admin.transactions.owned_by(secrets.token_hex(8))
-        self._name, self._expire_ms = name, round(1000 * expire_s)
         self._producers: dict[str, Producer] = {}
         self._number = self._sent = 0
         self._has_failed = False
@@ -63,9 +69,11 @@ class TransactionalProducer(Closing):
         After `IndefiniteError` it may have committed; after all other errors it has not. After `FencedError`
         the producer is useless. After any error, the consumer goes back to the committed offsets.
         """
+        if consumer is not None:
+            check_has("consumer", consumer, "note_commit", "a GroupConsumer")
         if self._number:
             raise LogError("a transaction is open already")
-        began_s = time.monotonic()
+        began_s = monotonic()
         try:
             self._begin()
             yield
@@ -101,6 +109,7 @@ class TransactionalProducer(Closing):
         self, log: str | LogSpec, records: Iterable[Record], partition: int | None = None
     ) -> Receipt:
         """See `Producer.send_many`. Raises `LogError` outside of a transaction."""
+        check_type("log", log, str | LogSpec, "a name or a LogSpec")
         if not self._number:
             raise LogError("no transaction is open; use: with producer.transaction()")
         name = log if isinstance(log, str) else log.name
@@ -141,7 +150,7 @@ class TransactionalProducer(Closing):
             if sum(producer.acknowledged for producer in self._producers.values()) != self._sent:
                 raise AbortedError("a record of the transaction has failed")
             written: dict[int, int] = {}
-            if time.monotonic() - began_s >= RESTART_S_MIN:
+            if monotonic() - began_s >= RESTART_S_MIN:
                 for producer in self._producers.values():
                     written |= producer.writer.written
             if written or consumer is not None:

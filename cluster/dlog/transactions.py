@@ -83,6 +83,13 @@ class State(msgspec.Struct, frozen=True, omit_defaults=True):
     """How many numbers below `number` no transaction had."""
     owner: str = ""
     """The random name of the producer that has the id. For Kafka's clients, that of the cluster's timeline."""
+    sweep_ms: int = 0
+    """If set, a transaction expires only at multiples of this time, as if a periodic search had to find it."""
+
+    @property
+    def lifetime_ms(self) -> int:
+        """How long after its beginning the transaction expires."""
+        return self.timeout_ms + -(self.began_ms + self.timeout_ms) % (self.sweep_ms or 1)
 
     @property
     def count(self) -> int:
@@ -153,7 +160,9 @@ class Transactions:
 
     # ---- for the producer -----------------------------------------------------------------
 
-    async def start(self, name: str, timeout_ms: int, epoch: int = 0) -> Holder:
+    async def start(
+        self, name: str, timeout_ms: int, epoch: int = 0, *, sweep_ms: int = 0
+    ) -> Holder:
         """Take a transactional id. This fences its last holder, and aborts its open transaction.
 
         A holder that starts again gives its `epoch`. Then `FencedError` tells that it was replaced.
@@ -171,7 +180,8 @@ class Transactions:
                 raise _fenced(name, epoch, old)
             following = max(old.epoch + 1, _epoch_at(self._map.wall_ms()))
             new = replace(old, name=name, epoch=following, resumable=epoch, timeout_ms=timeout_ms)
-            if await self._decide(producer, revision, replace(new, owner=self._owner), "abort"):
+            new = replace(new, owner=self._owner, sweep_ms=sweep_ms)
+            if await self._decide(producer, revision, new, "abort"):
                 return Holder(producer, new.epoch)
 
     async def forget_outcome(self, holder: Holder) -> None:
@@ -305,9 +315,12 @@ class Transactions:
         )
         return True
 
-    async def supersede(self, progress: Progress) -> None:
-        """Before a plain commit: keep the open transactions from overwriting it with their older offsets."""
-        group = progress.group
+    async def supersede(self, progress: Progress) -> bool:
+        """Before a plain commit: keep the open transactions from overwriting it with their older offsets.
+
+        Return whether there were any. In that case the offsets are committed already.
+        """
+        group, is_committed = progress.group, False
         for producer in await Groups(self._map).stagers(group, progress.offsets):
             while True:
                 revision, state = await self._load(producer)
@@ -318,9 +331,11 @@ class Transactions:
                 # The same write commits the newer offsets, so a failure cannot lose both.
                 state = replace(state, offsets=state.offsets | {group: kept})
                 if await self._store(producer, revision, state, progress.guards, progress.puts):
+                    is_committed = True
                     break
                 if not await self._map.change(progress.guards, []):
                     raise progress.refusal()
+        return is_committed
 
     async def stable_offsets(
         self, group: str, partitions: Collection[int]
@@ -362,7 +377,7 @@ class Transactions:
             seen = seen if number == state.number else now
             self._first_seen[producer] = state.number, seen
             age_ms = max(age_ms, (now - seen) // MS)
-        return age_ms >= state.timeout_ms
+        return age_ms >= state.lifetime_ms
 
     async def _time_out(self, producer: int, revision: int, state: State) -> bool:
         fenced = replace(state, epoch=state.epoch + 1, resumable=state.epoch)

@@ -11,7 +11,6 @@ from __future__ import annotations
 import heapq
 import secrets
 import threading
-import time
 from collections import Counter
 from collections.abc import Mapping
 from concurrent.futures import Future
@@ -20,6 +19,7 @@ from typing import Any, Final, Self
 
 import msgspec
 
+from cluster.system.arguments import check_has, check_number, check_seconds, check_type
 from node.config import lane_path
 from node.guest.streams import Stream, Streams
 from node.guest.wire import (
@@ -30,6 +30,7 @@ from node.guest.wire import (
     guest_name,
     is_client,
 )
+from wal.common.system.clock import monotonic
 
 Body = dict[str, Any]
 
@@ -43,7 +44,10 @@ class NodeDownError(ConnectionError):
 
 
 class GuestClient:
-    """Any thread may call it. Its own thread completes the futures."""
+    """Sends requests to a user's program, without retries. `LocalCluster.guest_client` returns one.
+
+    Any thread may call it. Its own thread completes the futures.
+    """
 
     def __init__(self, run_dir: Path, nodes: int) -> None:
         self.name = f"c{secrets.randbelow(10**9) + 10**6}"
@@ -75,6 +79,10 @@ class GuestClient:
         The future has the reply's body, also that of an error. It fails with `NodeDownError`, or with
         `TimeoutError`, after which the request may still take effect.
         """
+        check_number("node", node)
+        check_has("body", body, "keys", "a dictionary")
+        check_type("name", name or "", str, "a str")
+        check_seconds("timeout_s", timeout_s)
         name = name or self.name
         if not 0 <= node <= self._nodes:
             raise ValueError(f"there is no node {node}; the cluster has 1 to {self._nodes}")
@@ -99,7 +107,7 @@ class GuestClient:
                 return future
             self._open[key] = future
             late = f"{dest} did not answer within {timeout_s:g} s"
-            heapq.heappush(self._deadlines, (time.monotonic() + timeout_s, key, late))
+            heapq.heappush(self._deadlines, (monotonic() + timeout_s, key, late))
         return future
 
     def call(
@@ -140,7 +148,7 @@ class GuestClient:
             events = self._streams.wait(_LOOK_S)
             with self._lock:
                 self._streams.dispatch(events)
-                now, is_closed = time.monotonic(), self._is_closed
+                now, is_closed = monotonic(), self._is_closed
                 if now >= look_at:
                     look_at = now + _LOOK_S
                     self._connect()

@@ -41,7 +41,7 @@ PUT_TIMEOUT_S: Final = 30.0
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
+class DemoPlan:
     """How much to write: `rounds` times the input, spread over `seconds`.
 
     Below 1 round, only the beginning of the input is written. With 0 seconds, it is written at full
@@ -82,16 +82,16 @@ def _small_puts() -> Workload:
     return Workload("small puts", 1, 1, read)
 
 
-def plan_rounds(workload: Workload, seconds: float) -> Plan:
+def plan_rounds(workload: Workload, seconds: float) -> DemoPlan:
     """Fill the time at a moderate rate: with whole rounds of a small input, or a part of a large one."""
     share = min(1.0, seconds / FULL_S)
     by_items = share * ITEMS_TARGET / workload.items
     by_bytes = share * BYTES_TARGET / max(1, workload.value_bytes)
     rounds = min(by_items, by_bytes)
-    return Plan(workload, math.floor(rounds) if rounds >= 1 else rounds, seconds)
+    return DemoPlan(workload, math.floor(rounds) if rounds >= 1 else rounds, seconds)
 
 
-def plan_slowly(workload: Workload | None, seconds: float) -> Plan:
+def plan_slowly(workload: Workload | None, seconds: float) -> DemoPlan:
     """Fill the time with single puts. Without an input they are k1 = 1, k2 = 2, and so on."""
     puts = math.ceil(seconds * SLOW_PER_S)
     if workload is None:
@@ -100,7 +100,7 @@ def plan_slowly(workload: Workload | None, seconds: float) -> Plan:
         workload = Workload("numbers", len(items), size, lambda _round: iter(items))
     rounds = min(puts / workload.items, plan_rounds(workload, seconds).rounds)
     rounds = math.floor(rounds) if rounds >= 1 else rounds
-    return Plan(workload, rounds, seconds, more_per_s=SLOW_PER_S)
+    return DemoPlan(workload, rounds, seconds, more_per_s=SLOW_PER_S)
 
 
 @dataclass(slots=True)
@@ -126,7 +126,7 @@ class DemoWriter(AckTimes):
     complete when `finish` has returned True.
     """
 
-    def __init__(self, client: Client, plan: Plan) -> None:
+    def __init__(self, client: Client, plan: DemoPlan) -> None:
         """Write with `client`, which the caller closes."""
         super().__init__()
         self.plan = plan

@@ -1,6 +1,6 @@
 """Checks whether this machine can run clusters: one check per question, each with a measured answer.
 
-A check returns a `Finding`: fit, unusual (works, but a figure or a habit will differ) or unfit
+A check returns a `Diagnosis`: fit, unusual (works, but a figure or a habit will differ) or unfit
 (`raftdeck up` would fail), with what was found and what to do. Nothing is guessed from a version
 where it can be tried.
 """
@@ -34,6 +34,7 @@ from wal.common import extras
 from wal.common.system.features import lacking
 from wal.common.system.machine import usable_cpus
 from wal.common.system.orphans import kernel_ends_orphans
+from wal.common.system.pidfd import pidfd_open, pidfd_send_signal
 from wal.common.system.sockets import temporary_directory
 from wal.common.system.sync import datasync, sync
 from wal.common.system.waiting import readable
@@ -53,7 +54,7 @@ Verdict = Literal["fit", "unusual", "unfit"]
 
 
 @dataclass(frozen=True, slots=True)
-class Finding:
+class Diagnosis:
     """The result of one check of the machine."""
 
     name: str
@@ -66,40 +67,40 @@ class Finding:
         return asdict(self)
 
 
-def examine(data_dir: Path) -> list[Finding]:
+def examine(data_dir: Path) -> list[Diagnosis]:
     """Run every check. A check that fails unexpectedly counts as unfit, with its error."""
     findings = []
     for name, check in CHECKS.items():
         try:
             findings.append(check(name, data_dir))
         except (OSError, ValueError, ImportError, AttributeError, CommandError) as error:
-            findings.append(Finding(name, "unfit", f"{type(error).__name__}: {error}"))
+            findings.append(Diagnosis(name, "unfit", f"{type(error).__name__}: {error}"))
     return findings
 
 
-def _python(name: str, _: Path) -> Finding:
+def _python(name: str, _: Path) -> Diagnosis:
     found = f"{platform.python_implementation()} {platform.python_version()} ({sys.executable})"
     if sys.version_info < PYTHON_MIN:
-        return Finding(name, "unfit", found, "install Python 3.11 or newer")
+        return Diagnosis(name, "unfit", found, "install Python 3.11 or newer")
     usual = platform.python_implementation() == "CPython"
-    return Finding(name, "fit" if usual else "unusual", found)
+    return Diagnosis(name, "fit" if usual else "unusual", found)
 
 
-def _platform(name: str, _: Path) -> Finding:
+def _platform(name: str, _: Path) -> Diagnosis:
     found = f"{platform.system()} {platform.release()} {platform.machine()}"
     if sys.platform == "linux":
-        return Finding(name, "fit", found)
-    return Finding(name, "unusual", found, "raftdeck is tested on Linux only")
+        return Diagnosis(name, "fit", found)
+    return Diagnosis(name, "unusual", found, "raftdeck is tested on Linux only")
 
 
-def _features(name: str, _: Path) -> Finding:
+def _features(name: str, _: Path) -> Diagnosis:
     if missing := lacking():
         found = f"not on this system: {', '.join(missing)}"
-        return Finding(name, "unusual", found, "use Linux for these, for example in a container")
-    return Finding(name, "fit", "all work on this system")
+        return Diagnosis(name, "unusual", found, "use Linux for these, for example in a container")
+    return Diagnosis(name, "fit", "all work on this system")
 
 
-def _packages(name: str, _: Path) -> Finding:
+def _packages(name: str, _: Path) -> Diagnosis:
     """Start a child as nodes are started, and ask where it finds the four packages."""
     program = (
         "import importlib.util, json, sys; print(json.dumps({n: (s.origin if (s :="
@@ -117,25 +118,25 @@ def _packages(name: str, _: Path) -> Finding:
     return judge_packages(name, root, json.loads(answer.stdout))
 
 
-def judge_packages(name: str, root: Path, origins: Mapping[str, str | None]) -> Finding:
+def judge_packages(name: str, root: Path, origins: Mapping[str, str | None]) -> Diagnosis:
     """Compare the places of the packages with the place of this one."""
     for package, origin in origins.items():
         if origin is None:
-            return Finding(
+            return Diagnosis(
                 name, "unfit", f"package {package!r} is not found", "install raftdeck again"
             )
         if Path(origin).resolve().parent.parent != root:
-            return Finding(
+            return Diagnosis(
                 name,
                 "unfit",
                 f"package {package!r} comes from {origin}, not from {root}",
                 "another distribution uses that name: install raftdeck in an environment of its"
                 " own (pipx, uv tool), and look at PYTHONPATH",
             )
-    return Finding(name, "fit", f"all four from {root}")
+    return Diagnosis(name, "fit", f"all four from {root}")
 
 
-def _libraries(name: str, _: Path) -> Finding:
+def _libraries(name: str, _: Path) -> Diagnosis:
     import msgpack
     import psutil
     import zmq
@@ -145,14 +146,16 @@ def _libraries(name: str, _: Path) -> Finding:
         f" {'.'.join(map(str, msgpack.version))}, psutil {psutil.__version__}"
     )
     if not zmq.has("ipc"):
-        return Finding(name, "unfit", f"{found}; no ipc transport", "install another pyzmq wheel")
-    return Finding(name, "fit", found)
+        return Diagnosis(name, "unfit", f"{found}; no ipc transport", "install another pyzmq wheel")
+    return Diagnosis(name, "fit", found)
 
 
-def _versions(name: str, _: Path) -> Finding:
+def _versions(name: str, _: Path) -> Diagnosis:
     """Compare the installed libraries with raftdeck's bounds. An extra that is not installed is no fault."""
     if not (declared := extras.declared()):
-        return Finding(name, "unusual", "unknown: raftdeck is not installed", "install it with pip")
+        return Diagnosis(
+            name, "unusual", "unknown: raftdeck is not installed", "install it with pip"
+        )
     wrong: dict[str, str] = {}
     for extra in declared:
         try:
@@ -161,15 +164,15 @@ def _versions(name: str, _: Path) -> Finding:
             if extra == extras.CORE or not error.is_missing:
                 wrong[extra] = str(error)
     if not wrong:
-        return Finding(name, "fit", "all installed libraries have supported versions")
+        return Diagnosis(name, "fit", "all installed libraries have supported versions")
     found, _separator, remedies = zip(
         *(text.rpartition("; ") for text in wrong.values()), strict=True
     )
     verdict: Verdict = "unfit" if extras.CORE in wrong else "unusual"
-    return Finding(name, verdict, "; ".join(dict.fromkeys(found)), "; ".join(remedies))
+    return Diagnosis(name, verdict, "; ".join(dict.fromkeys(found)), "; ".join(remedies))
 
 
-def _ipc(name: str, _: Path) -> Finding:
+def _ipc(name: str, _: Path) -> Diagnosis:
     """Send a message over an ipc socket in a private directory."""
     import zmq
 
@@ -184,29 +187,41 @@ def _ipc(name: str, _: Path) -> Finding:
         there.connect(f"ipc://{directory}/s")
         there.send(b"")
         if not here.poll(2000):
-            return Finding(name, "unfit", "a message over an ipc socket did not arrive")
-    return Finding(name, "fit", "a message arrived over an ipc socket")
+            return Diagnosis(name, "unfit", "a message over an ipc socket did not arrive")
+    return Diagnosis(name, "fit", "a message arrived over an ipc socket")
 
 
-def _prctl(name: str, _: Path) -> Finding:
+def _pidfd(name: str, _: Path) -> Diagnosis:
+    try:
+        descriptor = pidfd_open(os.getpid())
+        try:
+            pidfd_send_signal(descriptor, 0)  # signal 0 only checks, and sends nothing
+        finally:
+            os.close(descriptor)
+    except OSError as error:
+        return Diagnosis(name, "unusual", f"{error.strerror}; raftdeck works without them")
+    return Diagnosis(name, "fit", "pidfd_open and pidfd_send_signal work")
+
+
+def _prctl(name: str, _: Path) -> Diagnosis:
     if kernel_ends_orphans():
-        return Finding(name, "fit", "PR_SET_PDEATHSIG is available")
-    return Finding(
+        return Diagnosis(name, "fit", "PR_SET_PDEATHSIG is available")
+    return Diagnosis(
         name, "unusual", "no PR_SET_PDEATHSIG; a watchdog ends orphans", "expect slower starts"
     )
 
 
-def _lifeline(name: str, _: Path) -> Finding:
+def _lifeline(name: str, _: Path) -> Diagnosis:
     read_end, write_end = os.pipe()
     os.close(write_end)
     ready = readable([read_end], 1)
     os.close(read_end)
     if not ready:
-        return Finding(name, "unfit", "the end of a pipe is not noticed")
-    return Finding(name, "fit", "the end of a pipe is noticed")
+        return Diagnosis(name, "unfit", "the end of a pipe is not noticed")
+    return Diagnosis(name, "fit", "the end of a pipe is noticed")
 
 
-def _checksum(name: str, _: Path) -> Finding:
+def _checksum(name: str, _: Path) -> Diagnosis:
     from wal import checksum
 
     active = checksum.active()
@@ -215,11 +230,11 @@ def _checksum(name: str, _: Path) -> Finding:
     elapsed_ns = time.perf_counter_ns() - started
     found = f"{active}, {(1 << 20) / elapsed_ns:.2f} GB/s"
     if "crcmod" in active:
-        return Finding(name, "unusual", found, "install crc32c: it is 50 times as fast")
-    return Finding(name, "fit", found)
+        return Diagnosis(name, "unusual", found, "install crc32c: it is 50 times as fast")
+    return Diagnosis(name, "fit", found)
 
 
-def _file_system(name: str, data_dir: Path) -> Finding:
+def _file_system(name: str, data_dir: Path) -> Diagnosis:
     import psutil
 
     place = _existing(data_dir)
@@ -229,17 +244,17 @@ def _file_system(name: str, data_dir: Path) -> Finding:
     free = psutil.disk_usage(str(place)).free
     found = f"{kind} at {place}, {free / 1e9:.1f} GB free"
     if not os.access(place, os.W_OK | os.X_OK):
-        return Finding(name, "unfit", f"{found}; not writable", "give --data another directory")
+        return Diagnosis(name, "unfit", f"{found}; not writable", "give --data another directory")
     if kind in _MEMORY:
-        return Finding(name, "unusual", found, "fsync does nothing in memory: use a disk's")
+        return Diagnosis(name, "unusual", found, "fsync does nothing in memory: use a disk's")
     if kind in _NETWORK:
-        return Finding(name, "unusual", found, "locks and fsync differ over a network")
+        return Diagnosis(name, "unusual", found, "locks and fsync differ over a network")
     if free < FREE_BYTES_MIN:
-        return Finding(name, "unusual", found, "5 nodes need about 0.7 GB to begin with")
-    return Finding(name, "fit", found)
+        return Diagnosis(name, "unusual", found, "5 nodes need about 0.7 GB to begin with")
+    return Diagnosis(name, "fit", found)
 
 
-def _fsync(name: str, data_dir: Path) -> Finding:
+def _fsync(name: str, data_dir: Path) -> Diagnosis:
     """Overwrite 4 KiB and sync, as the log does in a recycled segment."""
     times_ms = []
     with tempfile.TemporaryFile(dir=_existing(data_dir)) as file:
@@ -254,11 +269,11 @@ def _fsync(name: str, data_dir: Path) -> Finding:
     median, worst = statistics.median(times_ms), max(times_ms)
     found = f"4 KiB write and sync: median {median:.3f} ms, slowest of {len(times_ms)} {worst:.1f}"
     if median > FSYNC_MS_UNUSUAL:
-        return Finding(name, "unusual", f"{found} ms", "raise --heartbeat-ms and --election-ms-*")
-    return Finding(name, "fit", f"{found} ms")
+        return Diagnosis(name, "unusual", f"{found} ms", "raise --heartbeat-ms and --election-ms-*")
+    return Diagnosis(name, "fit", f"{found} ms")
 
 
-def _log_policies(name: str, data_dir: Path) -> Finding:
+def _log_policies(name: str, data_dir: Path) -> Diagnosis:
     """Try what a log's policy may need from the file system."""
     from wal import OsFilesystem
     from wal.policy import CAPABILITIES
@@ -269,33 +284,35 @@ def _log_policies(name: str, data_dir: Path) -> Finding:
     found = ", ".join(each for each in CAPABILITIES if each in present) or "none"
     if missing:
         remedy = "policies that ask for these do without; raftdeck bench wal says what that costs"
-        return Finding(name, "unusual", f"{found}; without {', '.join(missing)}", remedy)
-    return Finding(name, "fit", found)
+        return Diagnosis(name, "unusual", f"{found}; without {', '.join(missing)}", remedy)
+    return Diagnosis(name, "fit", found)
 
 
-def _run_directory(name: str, _: Path) -> Finding:
+def _run_directory(name: str, _: Path) -> Diagnosis:
     root = run_root()
     if root.exists():
         make_private(root)
     run_dir = run_dir_of("x" * 32)
     length = len(os.fsencode(control_path(run_dir)))
     check_socket_paths(run_dir, 15)
-    return Finding(name, "fit", f"{root}; the longest name gives a socket path of {length} bytes")
+    return Diagnosis(name, "fit", f"{root}; the longest name gives a socket path of {length} bytes")
 
 
-def _leftovers(name: str, _: Path) -> Finding:
+def _leftovers(name: str, _: Path) -> Diagnosis:
     dead = [run.name for run in list_runs() if run.leftover]
     if dead:
-        return Finding(name, "unusual", f"left over: {', '.join(dead)}", "raftdeck ls removes them")
-    return Finding(name, "fit", "none")
+        return Diagnosis(
+            name, "unusual", f"left over: {', '.join(dead)}", "raftdeck ls removes them"
+        )
+    return Diagnosis(name, "fit", "none")
 
 
-def _processors(name: str, _: Path) -> Finding:
+def _processors(name: str, _: Path) -> Diagnosis:
     usable = usable_cpus()
     found = f"{usable} usable of {os.cpu_count()}"
     if usable < 2:  # the leader and one follower work at the same time
-        return Finding(name, "unusual", found, "expect slower elections and lower rates")
-    return Finding(name, "fit", found)
+        return Diagnosis(name, "unusual", found, "expect slower elections and lower rates")
+    return Diagnosis(name, "fit", found)
 
 
 def _existing(path: Path) -> Path:
@@ -303,7 +320,7 @@ def _existing(path: Path) -> Path:
     return next(place for place in (path, *path.parents) if place.is_dir())
 
 
-CHECKS: Final[dict[str, Callable[[str, Path], Finding]]] = {
+CHECKS: Final[dict[str, Callable[[str, Path], Diagnosis]]] = {
     "python": _python,
     "platform": _platform,
     "features": _features,
@@ -311,6 +328,7 @@ CHECKS: Final[dict[str, Callable[[str, Path], Finding]]] = {
     "libraries": _libraries,
     "versions": _versions,
     "ipc": _ipc,
+    "pidfd": _pidfd,
     "prctl": _prctl,
     "lifeline": _lifeline,
     "checksum": _checksum,
@@ -323,7 +341,7 @@ CHECKS: Final[dict[str, Callable[[str, Path], Finding]]] = {
 }
 
 
-def document(findings: Iterable[Finding]) -> dict[str, Any]:
+def document(findings: Iterable[Diagnosis]) -> dict[str, Any]:
     """Return the JSON document of `raftdeck doctor --json`."""
     found = list(findings)
     return {

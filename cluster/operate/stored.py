@@ -22,6 +22,7 @@ from cluster.system.exits import CommandError, NoClusterError, UnfitEnvironmentE
 from cluster.system.known import known_clusters
 from cluster.system.paths import (
     DATA_LOCK_FILE,
+    DEMO_RUN_DIR,
     SPEC_FILE,
     FileLock,
     Holder,
@@ -32,7 +33,7 @@ from cluster.system.paths import (
 _NODE: Final = re.compile(r"n([1-9][0-9]{0,9})", re.ASCII)
 _MADE: Final = re.compile(
     r"archive|log-ends|message-counts|intact|cluster\.key|hosts\.json|recording|CLUSTER\.json|supervisor\.log(\.1)?|\..*\.tmp"
-    r"|timeline(\.stamp)?|ports\.json"
+    rf"|timeline(\.stamp)?|ports\.json|{DEMO_RUN_DIR}"
 )
 """The names that raftdeck creates in a data directory, besides its lock and its nodes' directories."""
 
@@ -170,6 +171,8 @@ def _remove(data_dir: Path) -> Removed:
     counts = [document.get("nodes"), document.get("last_node")]  # some nodes may have left
     last = max((count for count in counts if type(count) is int), default=0)
     ours = {name for name in names if _is_node(name, last) or _MADE.fullmatch(name)}
+    if (link := data_dir / "n0").is_symlink() and _is_node(str(link.readlink()), last):
+        ours.add(link.name)
     freed = 0
     for name in sorted(ours, key=lambda name: (name == SPEC_FILE, name)):
         path = data_dir / name

@@ -12,6 +12,7 @@ from cluster.system.exits import OperationFailedError, WaitTimeoutError
 from cluster.view.frames import ClusterFrame
 from cluster.view.servers import why_not_ready
 from node.console import shortened
+from wal.common.system.clock import monotonic
 
 LINES_MAX: Final = 30
 """In Go and Java, the reason of a crash stands above a stack or a usage text."""
@@ -28,7 +29,7 @@ def await_servers(
     spec: ClusterSpec, look: Callable[[], ClusterFrame], timeout_s: float, spare: int
 ) -> ClusterFrame:
     """Wait until all servers are ready, except for `spare` dead ones. Raises `CommandError`."""
-    deadline = time.monotonic() + timeout_s
+    deadline = monotonic() + timeout_s
     while True:
         frame = look()
         ended = [part.node for part in frame.nodes if not part.process.state.alive]
@@ -36,7 +37,7 @@ def await_servers(
             raise start_error(spec, ended[0])
         if (late := why_not_ready(frame)) is None:
             return frame
-        if time.monotonic() > deadline:
+        if monotonic() > deadline:
             text = f"not within {timeout_s:g} s: {late[1]}"
             raise WaitTimeoutError(f"{text}\n{last_lines(spec, late[0])}")
         time.sleep(_LOOK_S)

@@ -17,7 +17,7 @@ from typing import Any, Final
 import msgspec
 
 from cluster.chaos.evidence import HISTORY, SAMPLE_S, SIMULATED, Evidence
-from cluster.chaos.judges import Result
+from cluster.chaos.judges import RunResult
 from cluster.chaos.player import STEP_TIMEOUT_S, Player
 from cluster.chaos.report import conclude
 from cluster.chaos.scenario import Scenario, ScenarioCluster, Traffic, parse_command
@@ -57,7 +57,7 @@ RATE: Final = 60
 
 def simulate_scenario(
     scenario: Scenario, seed: int, directory: Path, tell: Callable[[str], None] = lambda _: None
-) -> Result:
+) -> RunResult:
     """Do what `cluster.chaos.run.run_scenario` does, in the simulator. Raises OSError."""
     Evidence(scenario, seed, SIMULATED).save_recipe(directory)
     as_run = msgspec.structs.replace(scenario, workload=Traffic("cas", RATE / 2))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import time
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
@@ -14,12 +13,15 @@ import msgspec
 import zmq
 
 from cluster import view
+from cluster.system.arguments import check_seconds
 from cluster.system.closing import Closing, close_if_forgotten
 from cluster.system.exits import CommandError, NoClusterError, UnfitEnvironmentError, UsageError
 from cluster.system.names import NUMBERED
 from cluster.system.paths import FileLock, control_path, frames_path
 from node.config import lane_path
 from node.lanes.admin import MESSAGE_BYTES_MAX, Malformed, decode_reply, encode_request
+from node.sockets import wait_for_event
+from wal.common.system.clock import monotonic
 
 REQUEST_TIMEOUT_S = 10.0
 LOOK_INTERVAL_S = 0.25
@@ -59,7 +61,7 @@ class Control(Closing):
         """Send one request and return its payload."""
         self.refuse_fork()
         self._number += 1
-        deadline = time.monotonic() + timeout_s
+        deadline = monotonic() + timeout_s
         self._wait(zmq.POLLOUT, deadline, verb)
         try:
             request = encode_request(self._number, verb, args)
@@ -93,12 +95,14 @@ class Control(Closing):
 
     def _wait(self, flag: int, deadline: float, verb: str) -> None:
         while True:
-            remaining = deadline - time.monotonic()
-            if self._socket.poll(int(max(0, min(remaining, LOOK_INTERVAL_S)) * 1000), flag):
+            remaining = deadline - monotonic()
+            if wait_for_event(
+                self._socket, int(max(0, min(remaining, LOOK_INTERVAL_S)) * 1000), flag
+            ):
                 return
             if not FileLock.is_held(self._run_dir):
                 # The last answer may have arrived between the two checks.
-                if self._socket.poll(LAST_WORDS_MS, flag):
+                if wait_for_event(self._socket, LAST_WORDS_MS, flag):
                     return
                 raise NoClusterError(f"{self._name}: its supervisor is gone; see: raftdeck ls")
             if remaining <= 0 and self._is_shut():
@@ -166,8 +170,9 @@ class FrameStream:
 
     def newest(self, timeout_s: float) -> view.frames.ClusterFrame | None:
         """Wait for a frame and return the newest one; None after the timeout."""
+        check_seconds("timeout_s", timeout_s)
         _refuse_fork(self._pid)
-        if not self._socket.poll(int(timeout_s * 1000)):
+        if not wait_for_event(self._socket, int(timeout_s * 1000)):
             return None
         parts: list[bytes] = []
         with contextlib.suppress(zmq.Again):

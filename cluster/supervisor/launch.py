@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 from cluster.spec import ClusterSpec, load_spec, require_extra
 from cluster.supervisor.children.child import cause_in
 from cluster.supervisor.children.environment import module_environment
+from cluster.system.arguments import check_has, check_type
 from cluster.system.exits import (
     CommandError,
     UnfitEnvironmentError,
@@ -41,6 +42,9 @@ def start_supervisor(spec: ClusterSpec, lifeline: int | None, program: NodeProgr
 
     A data directory that holds a cluster keeps its id, so that clients find the same cluster.
     """
+    check_type("spec", spec, ClusterSpec, "a ClusterSpec")
+    if program is not None:
+        check_has("program", program, "is_guest", "a NodeProgram (see NodeProgram.of_guest)")
     if program is None and (spec.entry_module != "node" or spec.entry_paths or spec.entry_options):
         from cluster.supervisor.children.processes import NodeProgram
 
@@ -56,7 +60,8 @@ def start_supervisor(spec: ClusterSpec, lifeline: int | None, program: NodeProgr
         remedy = f"{spec.kind.start_advice}, or start another cluster with --name"
         raise UsageError(f"cluster {spec.name!r} runs {spec.kind.title}; {remedy}")
     require_extras(spec)
-    assert program is None or not spec.on, "a special node runs only on this machine"
+    if program is not None and spec.on:
+        raise UsageError("on: a special node runs only on this machine")
     if (found := load_spec(spec.data_dir)) is not None:
         spec = replace(spec, cluster_id=found.cluster_id)
     run_dir = run_dir_of(spec.name)

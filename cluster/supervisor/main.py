@@ -219,6 +219,18 @@ class Supervisor:
         for node in self._spec.node_ids:
             put_back(self._spec.node_dir(node))
             self._operations.begin(node)
+        if self._spec.names.zero and not self._spec.on:
+            self._link_name(self._spec.names.zero)
+
+    def _link_name(self, node: int) -> None:
+        """Let the name that commands print for a node lead to its directory."""
+        link = self._spec.data_dir / self._spec.names(node)
+        try:
+            if link.is_symlink():
+                link.unlink()
+            link.symlink_to(self._spec.node_dir(node).name)
+        except OSError as error:
+            say(f"cannot make the link {link}: {error.strerror}")
 
     def watch(self, signals: int, *lifelines: int) -> None:
         """Wait for the pipe of `catch_signals`, and stop the cluster when a lifeline reaches end of file."""

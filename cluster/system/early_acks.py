@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import os
 import struct
-import time
 from collections.abc import Iterable
 from itertools import count
 from pathlib import Path
@@ -22,6 +21,7 @@ from cluster.system.names import NUMBERED
 from node.dlog.producers import ProducerState
 from node.dlog.records import SEQUENCES
 from wal.common.quantities import MS
+from wal.common.system.clock import time_ns
 
 _WORD: Final = struct.Struct("<Q")
 _SLOT: Final = struct.Struct("<7Q")
@@ -63,7 +63,7 @@ class Slot:
     def acknowledge(self, records: int) -> None:
         """Note that a response confirms the first so many records."""
         self._acknowledged = max(self._acknowledged, records)
-        self.write(unix_ms=time.time_ns() // MS, acknowledged=self._acknowledged)
+        self.write(unix_ms=time_ns() // MS, acknowledged=self._acknowledged)
 
 
 class EarlyAcks:

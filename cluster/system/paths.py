@@ -35,6 +35,7 @@ from typing import Final
 
 from cluster.system.exits import UnfitEnvironmentError, UsageError
 from node.config import LANES, lane_path
+from wal.common.system.clock import monotonic
 from wal.common.system.sockets import SOCKET_PATH_BYTES_MAX, temporary_directory
 
 DEFAULT_NAME: Final = "deck"
@@ -44,6 +45,8 @@ LOCK_FILE: Final = "supervisor.lock"
 """In the run directory. It names the process that holds the directory."""
 LAYOUT_FILE: Final = "ports.json"
 """Only a cluster of real servers has it (`cluster.servers.layout`)."""
+DEMO_RUN_DIR: Final = "demo-run"
+"""In the data directory of a demo: its evidence and its report."""
 SPEC_FILE: Final = "CLUSTER.json"
 DATA_LOCK_FILE: Final = "LOCK"
 """In the data directory. While it is locked, the data is in use."""
@@ -167,9 +170,9 @@ class FileLock:
 
         `patience_s` is for readers: `read_holder` locks the file for microseconds.
         """
-        deadline = time.monotonic() + patience_s
+        deadline = monotonic() + patience_s
         while not self._try(holder):
-            if time.monotonic() > deadline:
+            if monotonic() > deadline:
                 return False
             time.sleep(0.01)
         return True

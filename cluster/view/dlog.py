@@ -9,7 +9,7 @@ from cluster.view.frames import ClusterFrame
 from node.dlog.catalog import CATALOG_KEY
 from node.dlog.host import names
 from node.dlog.records import Nodes
-from node.dlog.status import DlogSnapshot, GroupSnapshot, PartitionSnapshot
+from node.dlog.status import ConsumerGroupSnapshot, DlogSnapshot, PartitionSnapshot
 
 _PHASES: Final = {
     "electing": "it has no sequencer",
@@ -41,7 +41,7 @@ def partitions(frame: ClusterFrame) -> list[PartitionSnapshot]:
 class Lag(NamedTuple):
     """How far a consumer group is behind, in the partitions in which it has committed an offset."""
 
-    group: GroupSnapshot
+    group: ConsumerGroupSnapshot
     logs: tuple[str, ...]
     offsets: int | None
     """None if it has committed nothing, or if the end of a partition is unknown."""

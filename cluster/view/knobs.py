@@ -13,7 +13,7 @@ AUDITED: Final = "audited"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Knobs:
-    """The value of each knob. The table of knobs explains them."""
+    """The value of each knob. docs/reference/knobs.md explains them."""
 
     load: bool = False
     rate: float = 0

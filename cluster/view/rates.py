@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from itertools import pairwise
 from typing import Final, NamedTuple
 
 from cluster.view.frames import NodeRates
@@ -11,7 +12,7 @@ from node.status.metrics import LaneSnapshot, NodeSnapshot, WritesSnapshot
 
 RATE_WINDOW_S: Final = 1.0
 NEW_S: Final = 3.0
-"""Up to this uptime, the mean since the start may stand for the last second."""
+"""If a first report has at most this uptime, its counts are spread over the time since the start."""
 GAP_S: Final = 0.05
 """If two snapshots are closer than this, only one is kept. An operation polls every 5 ms."""
 HISTORY_MAX: Final = 32
@@ -37,25 +38,28 @@ def remember(history: deque[Seen], seen: Seen) -> None:
 
 
 def rates_of(history: Sequence[Seen]) -> NodeRates | None:
-    """Return the rates between the newest snapshot and one that is older by the window; None if unknown.
+    """Return the rates in the window that ends with the newest snapshot; None if unknown.
 
-    A window shorter than half of the wanted one is not used, because counts over 10 ms vary too much.
+    The counters at its start are interpolated, so that late answers do not change the size of a burst.
+    A history shorter than half of the window is not used, because counts over 10 ms vary too much.
     A new process is compared with its start, because it may catch up before its second report.
     """
-    first, newest = history[0], history[-1]
-    new = newest.snapshot
+    first, (now_s, new) = history[0], history[-1]
     if new.server is not None:
         return _of_server([seen.snapshot for seen in history])
-    working_s = max(new.uptime_ns / 1e9, newest.at_s - first.at_s)
-    older = [seen for seen in history if seen.at_s <= newest.at_s - RATE_WINDOW_S / 2]
-    if older and working_s >= RATE_WINDOW_S:
-        start = min(older, key=lambda seen: abs(newest.at_s - seen.at_s - RATE_WINDOW_S))
-        return _rates(start.snapshot, new, newest.at_s - start.at_s)
-    if working_s > NEW_S:
-        return None
-    # Counters begin at 0. The applied index does not, so it counts from the first report.
-    zero = NodeSnapshot(new.node, new.incarnation, new.pid, 0, first.snapshot.groups)
-    return _rates(zero, new, max(working_s, RATE_WINDOW_S))
+    start_s = now_s - RATE_WINDOW_S
+    if first.at_s > start_s:
+        uptime_s = first.snapshot.uptime_ns / 1e9
+        if uptime_s > NEW_S:
+            elapsed = now_s - first.at_s
+            is_enough = elapsed >= RATE_WINDOW_S / 2
+            return _rates(first.snapshot, first.snapshot, 0, new, elapsed) if is_enough else None
+        # Counters begin at 0. The applied index does not, so it counts from the first report.
+        zero = NodeSnapshot(new.node, new.incarnation, new.pid, 0, first.snapshot.groups)
+        history = Seen(min(first.at_s - uptime_s, start_s), zero), first
+    before, after = next(pair for pair in pairwise(history) if pair[1].at_s > start_s)
+    share = (start_s - before.at_s) / (after.at_s - before.at_s)
+    return _rates(before.snapshot, after.snapshot, share, new, RATE_WINDOW_S)
 
 
 def _of_server(history: Sequence[NodeSnapshot]) -> NodeRates | None:
@@ -79,29 +83,43 @@ def _of_server(history: Sequence[NodeSnapshot]) -> NodeRates | None:
     )
 
 
-def _rates(old: NodeSnapshot, new: NodeSnapshot, elapsed: float) -> NodeRates:
-    fsyncs = new.wal.fsyncs - old.wal.fsyncs
-    entries = new.wal.entries - old.wal.entries
+def _rates(
+    before: NodeSnapshot, after: NodeSnapshot, share: float, new: NodeSnapshot, elapsed: float
+) -> NodeRates:
+    """The window begins at `share` of the way from `before` to `after`."""
+
+    def growth(count: Callable[[NodeSnapshot], int]) -> float:
+        old = count(before)
+        return count(new) - old - share * (count(after) - old)
+
+    def rate(count: Callable[[NodeSnapshot], int]) -> float:
+        return _eighths(growth(count) / elapsed)
+
     writes = user_bytes = file_bytes = None
-    if (after := new.writes) is not None:
-        before = old.writes or WritesSnapshot(file_bytes=0)
-        writes = _eighths((after.acked - before.acked) / elapsed)
-        user_bytes = _eighths((after.user_bytes - before.user_bytes) / elapsed)
-        if min(before.file_bytes, after.file_bytes) >= 0:
-            file_bytes = _eighths((after.file_bytes - before.file_bytes) / elapsed)
+    if new.writes is not None:
+        writes = rate(lambda x: _writes(x).acked)
+        user_bytes = rate(lambda x: _writes(x).user_bytes)
+        if all(_writes(x).file_bytes >= 0 for x in (before, after, new)):
+            file_bytes = rate(lambda x: _writes(x).file_bytes)
+    fsyncs, entries = growth(lambda x: x.wal.fsyncs), growth(lambda x: x.wal.entries)
+    fsyncs_per_s = _eighths(fsyncs / elapsed)
     return NodeRates(
-        fsyncs_per_s=_eighths(fsyncs / elapsed),
-        entries_per_fsync=_eighths(entries / fsyncs) if fsyncs else None,
-        wal_bytes_per_s=_eighths((new.wal.bytes_written - old.wal.bytes_written) / elapsed),
-        applied_per_s=_eighths((_applied(new) - _applied(old)) / elapsed),
-        acks_per_s=_eighths((new.traffic.acks - old.traffic.acks) / elapsed),
-        received_bytes_per_s=_eighths((_received(new) - _received(old)) / elapsed),
-        sent_bytes_per_s=_eighths((_sent(new) - _sent(old)) / elapsed),
+        fsyncs_per_s=fsyncs_per_s,
+        entries_per_fsync=_eighths(entries / fsyncs) if fsyncs_per_s else None,
+        wal_bytes_per_s=rate(lambda x: x.wal.bytes_written),
+        applied_per_s=rate(_applied),
+        acks_per_s=rate(lambda x: x.traffic.acks),
+        received_bytes_per_s=rate(_received),
+        sent_bytes_per_s=rate(_sent),
         writes_per_s=writes,
         user_bytes_per_s=user_bytes,
         file_bytes_per_s=file_bytes,
-        dlog_bytes_per_s=_eighths((_dlog_bytes(new) - _dlog_bytes(old)) / elapsed),
+        dlog_bytes_per_s=rate(_dlog_bytes),
     )
+
+
+def _writes(snapshot: NodeSnapshot) -> WritesSnapshot:
+    return snapshot.writes or WritesSnapshot(file_bytes=0)
 
 
 def _eighths(value: float) -> float:

@@ -102,9 +102,32 @@ def test_the_hint_fits_environments_without_pip(tmp_path: Path, monkeypatch):
     assert command_for("schemas")[:-1] == ["pip", "--python", sys.executable, "install"]
     monkeypatch.setattr(shutil, "which", lambda name: name)
     assert command_for("schemas")[:-1] == ["uv", "pip", "install", "--python", sys.executable]
-    (tmp_path / "pipx_metadata.json").touch()
-    monkeypatch.setattr(sys, "prefix", str(tmp_path))
-    assert command_for("schemas")[:-1] == ["pipx", "inject", tmp_path.name]
+
+
+@pytest.mark.parametrize(
+    ("place", "mark", "command"),
+    [
+        ("pipx/venvs/deck", "pipx_metadata.json", "pipx inject deck avro>=1"),
+        (".cache/pipx/1f0c", "pipx_metadata.json", "pipx run --spec {} raftdeck"),
+        (".cache/uv/archive-v0/1f0c", "pyvenv.cfg", "uvx --from {} raftdeck"),
+        ("uv/tools/raftdeck", "uv-receipt.toml", "uv tool install {}"),
+    ],
+)
+def test_the_hint_names_the_tool_that_owns_the_environment(
+    place, mark, command, tmp_path, monkeypatch
+):
+    (record := tmp_path / place / "raftdeck-1.dist-info").mkdir(parents=True)
+    (record.parent / mark).touch()
+    extras = {"schemas": "avro>=1", "had": "click", "unused": "no-such-package"}
+    lines = (f'Requires-Dist: {needed}; extra == "{x}"\n' for x, needed in extras.items())
+    (record / "METADATA").write_text("".join(lines))
+    (record / "direct_url.json").write_text(
+        '{"url": "file:///deck", "vcs_info": {"vcs": "git", "requested_revision": "v1"}}'
+    )
+    monkeypatch.syspath_prepend(record.parent)
+    monkeypatch.setattr(sys, "prefix", str(record.parent))
+    wanted = "'raftdeck[had,schemas] @ git+file:///deck@v1'"
+    assert command_for("schemas") == shlex.split(command.format(wanted))
 
 
 def test_the_hint_names_a_checkout_that_is_not_installed(monkeypatch):

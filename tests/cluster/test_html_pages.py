@@ -9,7 +9,8 @@ from html.parser import HTMLParser
 
 import pytest
 
-from cluster.bench.page import Chart, Section, as_html, as_text
+from cluster.bench.charts import Chart
+from cluster.bench.page import Section, as_html, as_text
 from cluster.bench.report import BenchReport, judge
 from cluster.chaos.evidence import HISTORY, REPORT, Evidence, Sample
 from cluster.chaos.report import conclude

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import threading
-import time
 from collections.abc import Callable
 from concurrent.futures import Future
 from typing import Any, Final
@@ -25,6 +24,7 @@ from cluster.chaos.workloads.requests import Append, CreateLog, Poll, ReadLog
 from cluster.client.types import ClientError, DefiniteError, IndefiniteError
 from cluster.dlog.admin import Admin
 from cluster.local import LocalCluster
+from wal.common.system.clock import monotonic
 
 TIMEOUT_MS: Final = 2_000
 """For a request. The library's default of 30 s would outlast most scenarios."""
@@ -153,7 +153,7 @@ class KafkaTransport(Transport):
     def _read_from_brokers(self) -> Rows:
         """Read up to the high watermarks. The stable offsets can lag behind an acknowledged commit."""
         every = [TopicPartition(self._topic, number) for number in range(self._partitions)]
-        records, deadline = [], time.monotonic() + STALL_S
+        records, deadline = [], monotonic() + STALL_S
         try:
             with KafkaConsumer(bootstrap_servers=self._servers) as consumer:
                 ends = consumer.end_offsets(every)
@@ -166,8 +166,8 @@ class KafkaTransport(Transport):
                 while any(consumer.position(each) < ends[each] for each in every):
                     if polled := [x for some in consumer.poll(100).values() for x in some]:
                         records += polled
-                        deadline = time.monotonic() + STALL_S
-                    elif time.monotonic() > deadline:
+                        deadline = monotonic() + STALL_S
+                    elif monotonic() > deadline:
                         raise DefiniteError("a Kafka consumer did not reach the end of the log")
         except KafkaError as error:
             raise DefiniteError(repr(error)) from None

@@ -13,8 +13,9 @@ from cluster.dlog.admin import Admin
 from cluster.dlog.router import Router
 from cluster.local import LocalCluster
 from cluster.system.early_acks import Counts, read_early_acks, records_written
-from node.dlog.messages import Ends, Follow, Inspect, ListProducers, ProducerList, Report
+from node.dlog.messages import Ends, Follow, Inspect, ListProducers, PartitionReport, ProducerList
 from wal.common.quantities import SECOND
+from wal.common.system.clock import monotonic_ns
 
 ACKS: Final = "acks=1"
 """The name of the check."""
@@ -38,7 +39,7 @@ def count_lost(cluster: LocalCluster, since_unix_ms: int) -> Finding | None:
         for log in admin.logs() if missing else ():
             names |= {x.id: f"{log.name}/{number}" for number, x in enumerate(log.partitions)}
         router, deadline = admin.session.router, admin.deadline()
-        while time.monotonic_ns() < deadline and any(
+        while monotonic_ns() < deadline and any(
             count is None and x.partition in names for x, count in missing.items()
         ):
             time.sleep(_LOOK_S)
@@ -66,7 +67,7 @@ async def _missing(router: Router, counts: Counts, deadline: int) -> int | None:
     # A sequencer that is cut off cannot confirm its term.
     ends = await router.ask(Follow(partition, confirm=True), deadline)
     report = await router.ask(Inspect(partition), deadline)
-    if not (isinstance(ends, Ends) and isinstance(report, Report)):
+    if not (isinstance(ends, Ends) and isinstance(report, PartitionReport)):
         return None
     if report.now.lag:  # the batches in flight may be the missing ones
         last = report.now.released + report.now.lag - 1

@@ -1,4 +1,4 @@
-"""Reads the keys of each replica back, for `cluster.check.replicas` and for the judges of the demo."""
+"""Reads the keys of each replica back, for `cluster.check.replicas` and for `audit`."""
 
 from __future__ import annotations
 

@@ -29,7 +29,7 @@ from cluster.client.store import Store
 from cluster.client.types import FOLLOWER, LOCAL, Range
 from cluster.dlog.admin import Admin
 from cluster.dlog.consumer import Consumer
-from cluster.dlog.percolator.client import Percolator, Snapshot
+from cluster.dlog.percolator.client import Percolator, PercolatorTransaction
 from cluster.dlog.producer import Producer
 from cluster.dlog.reader import Entry
 from cluster.local import LocalCluster
@@ -79,7 +79,7 @@ class StoreTransport(Transport):
     ) -> None:
         self._endpoints = cluster.endpoints()
         self._gateway = gateway
-        self._transactions: dict[int, tuple[Snapshot, contextlib.ExitStack]] = {}
+        self._transactions: dict[int, tuple[PercolatorTransaction, contextlib.ExitStack]] = {}
         """By client. Closing the stack commits."""
         with contextlib.ExitStack() as opening:
             self._leader = opening.enter_context(cluster.client())

@@ -56,7 +56,10 @@ def judge_faults(
     idle = [x for x in faults if x not in struck and x.number not in evidence.optional]
     is_random = scenario.nemesis.faults or scenario.mix or any(x.optional for x in scenario.step)
     needed = [x for x in struck if x.number in evidence.optional or not scenario.nemesis.faults]
-    if missed:
+    worked_s = record.ended_s - record.connected_s
+    if missed and worked_s > missed[-1].at:
+        problem = f"before `{missed[0].do}`, which earlier steps had delayed; let it work longer"
+    elif missed:
         problem = (
             f"before `{missed[0].do}`; let it work for more than {missed[-1].at:g} s,"
             " or shorten the scenario with --seconds"
@@ -69,5 +72,5 @@ def judge_faults(
         counts = Counter(ACTIONS_BY_NAME[fault.action].command for fault in struck)
         met = ", ".join(f"{command} ({count})" for command, count in counts.items())
         return Finding(UNDER_FAULTS, Verdict.PASS, f"the command met {met or 'no fault'}")
-    ended = f"the command ended {record.ended_s - record.connected_s:.1f} s after it connected"
+    ended = f"the command ended {worked_s:.1f} s after it connected"
     return Finding(UNDER_FAULTS, Verdict.UNKNOWN, f"{ended}, {problem}")

@@ -25,6 +25,7 @@ import psutil
 
 from cluster.chaos.command.orders import ENDING_SIGNALS, RELEASE, Ending, Start, Stop
 from wal.common.system.family import Family
+from wal.common.system.machine import raise_descriptor_limit
 from wal.common.system.orphans import (
     GroupGuard,
     adopt_orphans,
@@ -65,6 +66,7 @@ class _Keeper:
         except OSError as error:
             advice = "; check its #! line" * (error.errno in (errno.ENOENT, errno.ENOEXEC))
             return Ending(time.time(), problem=f"could not start: {error.strerror}{advice}")
+        raise_descriptor_limit()  # each guard takes two; the command keeps the user's limit
         deadline, problem = time.monotonic() + order.limit_s, ""
         while (code := reap_children().get(child.pid)) is None:
             if self._kill_at is None and time.monotonic() > deadline:
@@ -72,10 +74,16 @@ class _Keeper:
                 self._stop(Stop(signal.SIGTERM))
             if self._kill_at is not None and time.monotonic() > self._kill_at:
                 self._family.kill()
-            self._guard.guard(self._family.groups() - {order.group, os.getpgrp()})
+            self._guard_family(order.group)
             self._listen()
         child.returncode = code
         return Ending(time.time(), code, problem)
+
+    def _guard_family(self, shared_group: int) -> None:
+        """On a terminal, the command shares its group with raftdeck's caller, so each process is guarded singly."""
+        groups = self._family.groups() - {shared_group, os.getpgrp()}
+        pids = self._family.attached() if shared_group else set()
+        self._guard.guard(groups, pids)
 
     def _end_the_rest(self) -> list[str]:
         self._kill_at = self._kill_at or time.monotonic() + _LINGER_S

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Generator, Iterator
 from dataclasses import dataclass
 from typing import Final
@@ -12,6 +13,10 @@ from cluster.chaos.evidence import SAMPLE_S
 from cluster.chaos.nemesis import draw_turns
 from cluster.chaos.player import Player
 from cluster.chaos.scenario import AimedStep, Nemesis, Step, parse_command
+from cluster.system.exits import CommandError
+from cluster.view import dlog, kafka
+from cluster.view.selectors import select
+from wal.faults.draws import Stream
 
 _REPAIRS: Final = ("heal", "start", "resume")
 
@@ -38,6 +43,16 @@ class CommandPlayer(Player):
             shape = (AimedStep, AimedStep, Step)[turn // len(kinds) % 3]
             steps.append(shape(at=at, do=line, optional=True))
         return sorted(steps, key=lambda step: step.at)
+
+    def _target(self, seed: int) -> int | None:
+        """Prefer the leader of a partition, because Kafka's clients hardly notice the loss of a controller."""
+        frame = self.system.frame()
+        names = [f"{x.log}/{x.number}" for x in dlog.partitions(frame)]
+        names += [f"{x.topic}/{x.number}" for x in kafka.partitions(frame) if not x.is_internal]
+        if names:
+            with contextlib.suppress(CommandError):  # it has no leader now
+                return select(f"leader:{Stream(seed, 'target').pick(names)}", frame).nodes[0]
+        return frame.leader()
 
     def _wait_until_due(self, at: float, number: int) -> Iterator[None]:
         """The pause of a nemesis counts from the recovery, because a JVM may need all of it to restart."""

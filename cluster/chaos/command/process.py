@@ -11,6 +11,7 @@ import os
 import signal
 import subprocess
 import sys
+import termios
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from multiprocessing import Pipe
@@ -20,7 +21,7 @@ from typing import Final
 import psutil
 
 from cluster.chaos.command.orders import ENDING_SIGNALS, RELEASE, Ending, Start, Stop
-from cluster.chaos.command.streams import Streams
+from cluster.chaos.command.streams import STDOUT, Streams
 from cluster.supervisor.children.environment import module_environment
 from cluster.system.closing import Closing
 from wal.common.system.family import Family
@@ -57,7 +58,7 @@ class CommandProcess(Closing):
     ) -> Iterator[None]:
         """Start the command. After the block, none of its processes is left. For the main thread."""
         group = 0 if _foreground_group() is None else os.getpgrp()
-        with contextlib.ExitStack() as handlers:
+        with contextlib.ExitStack() as handlers, _terminal_restored():
             for number in ENDING_SIGNALS:
                 if signal.getsignal(number) is not signal.SIG_IGN:  # as under `nohup`
                     handlers.callback(signal.signal, number, signal.signal(number, self._pass_on))
@@ -103,6 +104,25 @@ class CommandProcess(Closing):
     def _send(self, order: object) -> None:
         with contextlib.suppress(OSError):  # `wait` reports a dead keeper
             self._channel.send(order)
+
+
+@contextlib.contextmanager
+def _terminal_restored() -> Iterator[None]:
+    """A command that is killed cannot leave raw mode.
+
+    In the background the modes belong to another job, and in a pipeline perhaps to a pager.
+    """
+    if _foreground_group() != os.getpgrp() or not os.isatty(STDOUT):
+        yield
+        return
+    with open(os.ctermid(), "rb", 0) as terminal:
+        modes = termios.tcgetattr(terminal)
+        try:
+            yield
+        finally:
+            with contextlib.suppress(termios.error):  # the terminal has hung up
+                if _foreground_group() == os.getpgrp():
+                    termios.tcsetattr(terminal, termios.TCSANOW, modes)
 
 
 def _foreground_group() -> int | None:

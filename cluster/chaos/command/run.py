@@ -18,14 +18,14 @@ from cluster.chaos.command.streams import STDOUT, Streams
 from cluster.chaos.command.transcript import OUTPUT, Transcript
 from cluster.chaos.evidence import EVIDENCE, REPORT, CommandRecord, Evidence
 from cluster.chaos.inspector import TICK_S
-from cluster.chaos.judges import Result
+from cluster.chaos.judges import RunResult
 from cluster.chaos.player import heal_all
 from cluster.chaos.report import conclude
 from cluster.chaos.run import Run
 from cluster.check.verdict import Finding, Verdict
 from cluster.local import LocalCluster
 from cluster.system.endpoints import FirstClient
-from cluster.system.exits import CommandError
+from cluster.system.exits import CommandError, UnfitEnvironmentError
 from cluster.system.paths import run_dir_of
 
 _VARIABLES: Final = {"etcd": "ETCD_ENDPOINTS", "kafka": "KAFKA_BOOTSTRAP_SERVERS"}
@@ -33,7 +33,7 @@ _VARIABLES: Final = {"etcd": "ETCD_ENDPOINTS", "kafka": "KAFKA_BOOTSTRAP_SERVERS
 
 def run_command(
     plan: Plan, seed: int, directory: Path, tell: Callable[[str], None], *, stdout: int = STDOUT
-) -> Result:
+) -> RunResult:
     """Run the command beside a new cluster, and write the report into `directory`. For the main thread.
 
     Raises `CommandError` if the cluster does not start, and KeyboardInterrupt after a signal.
@@ -55,14 +55,26 @@ def run_command(
                     cluster, evidence, run.now, tell=tell, failover_s=plan.failover_s
                 )
                 try:
-                    _Execution(plan, cluster, player).run(process, streams)
+                    _Execution(plan, cluster, player).run(process, streams, directory)
                     run.finish()
                 except CommandError as error:
                     evidence.found.append(Finding("the cluster", Verdict.UNKNOWN, str(error)))
         except KeyboardInterrupt:
             _leave_only_the_report(directory, tell)
             raise
+        except OSError:
+            _check_directory(directory)
+            raise
         return conclude(directory)
+
+
+def _check_directory(directory: Path) -> None:
+    """`mvn clean` and `git clean` can remove the cluster's data, which makes the run meaningless."""
+    if not (directory / OUTPUT).exists():
+        raise UnfitEnvironmentError(
+            f"{directory} was removed during the run, with the cluster's data;"
+            " choose an --out that the command does not clean"
+        )
 
 
 def _leave_only_the_report(directory: Path, tell: Callable[[str], None]) -> None:
@@ -84,13 +96,14 @@ class _Execution:
         found = found or {"RAFTDECK_ENDPOINTS": cluster.server_endpoints()}
         self._addresses = {name: ",".join(nodes.values()) for name, nodes in found.items()}
 
-    def run(self, process: CommandProcess, streams: Streams) -> None:
+    def run(self, process: CommandProcess, streams: Streams, directory: Path) -> None:
         """Run the command, and add the findings on it. Raises `CommandError` or KeyboardInterrupt."""
         self._first_client.expect()
         steps, is_over = self._play(), False
         try:
             with process.running(self._plan.command, self._environment(), self._plan.limit_s):
                 while (ending := process.wait(TICK_S)) is None:
+                    _check_directory(directory)
                     if not process.is_interrupted:
                         next(steps, None)
                 is_over = not process.is_interrupted

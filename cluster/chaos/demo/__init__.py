@@ -1,5 +1,6 @@
-"""`raftdeck demo`: writes real data to a real cluster while faults strike, then reads everything back.
+"""`raftdeck demo`: a scenario with captions, which writes real data and then reads everything back.
 
-`writer` writes the input and remembers what was acknowledged. `tour` causes the faults. `conduct` joins them
-in a `cluster.chaos.run.Run`, `judges` compares the replicas with the answers, and `report` presents the result.
+`tour.toml` is the scenario. `conduct` plays it in a `Run`, and the judge and the report are those of every
+scenario. The demo adds a player that waits for a person (`tour`), a load that is too large for a history
+(`cluster.load.demo` and `waves`), the `inspector` that reads this load back, and a `summary` for the terminal.
 """

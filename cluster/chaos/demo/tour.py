@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import secrets
 import time
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Callable, Generator, Iterator, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
@@ -16,6 +16,7 @@ from typing import Final
 from cluster.chaos.evidence import Evidence
 from cluster.chaos.player import STEP_TIMEOUT_S, Player, Problem
 from cluster.chaos.scenario import Command, Scenario, Step, load, parse_command
+from cluster.check.verdict import Finding, Verdict
 from cluster.faults.actions import ActionResult
 from cluster.faults.options import Options
 from cluster.load.demo import DemoWriter
@@ -53,7 +54,19 @@ def step_label(step: Step, number: int, count: int) -> str:
     return f"{number}/{count} {verb.name} {selector}"
 
 
-class Tour(Player):
+def check_steps(events: Sequence[TourEvent]) -> list[Finding]:
+    """Return the findings on the steps. One without a proof or a later write has shown nothing."""
+    doubtful = {
+        "every fault took effect": [x.kind for x in events if not x.proof],
+        "writes went on after every fault": [x.kind for x in events if x.next_write_ms is None],
+    }
+    return [
+        Finding(name, Verdict.UNKNOWN if kinds else Verdict.PASS, ", ".join(kinds))
+        for name, kinds in doubtful.items()
+    ]
+
+
+class TourPlayer(Player):
     """Plays a scenario while `writer` writes. A missing write is recorded, and does not end the tour."""
 
     def __init__(
@@ -63,10 +76,12 @@ class Tour(Player):
         say: Say,
         scenario: Scenario,
         countdown: Countdown | None = None,
+        *,
+        evidence: Evidence | None = None,
     ) -> None:
         """Start the clock. `say` prints one line. `countdown` lets a person decide when a step begins."""
         started = time.monotonic()
-        evidence = Evidence(scenario, secrets.randbits(32))
+        evidence = evidence or Evidence(scenario, secrets.randbits(32))
         super().__init__(cluster, evidence, lambda: time.monotonic() - started, tell=say)
         self.faults: list[TourEvent] = []
         self.write_timeout_s = STEP_TIMEOUT_S
@@ -94,7 +109,7 @@ class Tour(Player):
             acked = f"{effect} · {self._writer.acked:,} acked"
             self._cluster.mark(f"{event.kind} {event.target}: measured", acked)
         state = f" {_STATES[event.kind].value}, says the kernel" if event.proof else ": NOT PROVED"
-        self.tell(f"  {event.target}{state}; {effect}")
+        self._announce(f"  {event.target}{state}; {effect}")
         return None
 
     def _wait_until_due(self, at: float, number: int) -> Iterator[None]:
@@ -115,7 +130,11 @@ class Tour(Player):
         raise error
 
     def _announce(self, text: str) -> None:
+        self.evidence.story.append((round(self.now(), 3), text))
         self.tell(text)
+
+    def _end(self, steps: list[Step]) -> None:
+        """Record nothing: the tour also goes on after a step that failed. See `check_steps`."""
 
     def _report(self, command: Command, result: ActionResult) -> None:
         self._acted_at.append(time.monotonic())  # earlier writes may have reached the old leader

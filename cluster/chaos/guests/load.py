@@ -8,7 +8,6 @@ from __future__ import annotations
 import contextlib
 import os
 import sys
-import time
 from pathlib import Path
 from typing import Final
 
@@ -21,6 +20,7 @@ from cluster.chaos.scenario import Scenario
 from cluster.local import LocalCluster
 from cluster.supervisor.control import report_start
 from cluster.system.exits import CommandError
+from wal.common.system.clock import monotonic_ns
 from wal.common.system.processes import Process
 
 LOOK_S: Final = 0.5
@@ -40,7 +40,7 @@ def main(run_dir: Path, supervisor_pid: int) -> None:
         evidence = Evidence(scenario, spec.seed)
         with (
             GuestTransport(run_dir, spec.nodes) as transport,
-            Clients(evidence, transport, history, time.monotonic_ns()) as clients,
+            Clients(evidence, transport, history, monotonic_ns()) as clients,
         ):
             problem = clients.start(cluster.last_frame())
             pace = f"{spec.workload_rate} operations/s"

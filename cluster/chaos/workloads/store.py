@@ -185,7 +185,7 @@ class StoreWorkload(Workload):
 
 def ask(request: Put | Batch | model.Txn) -> Routine[Outcome]:
     """Send a change that is a single request."""
-    reply: Outcome | model.Result = yield request
+    reply: Outcome | model.StoreResult = yield request
     if isinstance(reply, Outcome):
         return reply
     return Outcome(OutcomeCode.OK if reply.succeeded else OutcomeCode.CONFLICT, reply.revision)

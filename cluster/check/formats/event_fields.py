@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from cluster.check.formats.extra_fields import KNOWN, ExtraFields
 from cluster.check.formats.values import Keyword, freeze
-from cluster.check.history import NEMESIS, Event, EventType, HistoryError
+from cluster.check.history import NEMESIS, Event, EventType, HistoryError, Unnamed
 
 TRANSACTION: Final = "txn"
 """The `f` of a transaction, also if the event has none."""
@@ -30,7 +30,7 @@ def event_of(fields: Mapping[Any, Any], line: int, extras: ExtraFields | None = 
     if "type" not in fields or ("process" not in fields and f != TRANSACTION):
         missing = "type" if "type" not in fields else "process"
         raise HistoryError(line, f"an event without {missing!r}; it needs process, type and f")
-    process = process_of(fields.get("process", f"line {line}"))
+    process = process_of(fields["process"]) if "process" in fields else Unnamed(f"line {line}")
     type_ = event_type(fields["type"], line)
     if isinstance(f, Keyword) and "/" in f:
         f = Keyword(f.rpartition("/")[2])

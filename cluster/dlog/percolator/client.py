@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import logging
+import math
 import secrets
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -17,11 +18,12 @@ from cluster.client.connections import Endpoints
 from cluster.dlog.percolator.timestamps import Source, Timestamps
 from cluster.dlog.percolator.transaction import TTL_MS, Transaction
 from cluster.dlog.session import Session
+from cluster.system.arguments import check_number
 from cluster.system.closing import Closing
 
 
 @dataclass(frozen=True, slots=True)
-class Snapshot:
+class PercolatorTransaction:
     """What a transaction sees: the keys at its start, and its own writes."""
 
     _session: Session
@@ -45,7 +47,10 @@ def _warn_of_switch(ahead_ms: int) -> None:
 
 
 class Percolator(Closing):
-    """Each source of timestamps has keys of its own, because their timestamps cannot be compared."""
+    """Runs transactions with snapshot isolation, from any thread: docs/explanation/transactions.md.
+
+    Each source of timestamps has keys of its own, because their timestamps cannot be compared.
+    """
 
     def __init__(
         self,
@@ -56,7 +61,11 @@ class Percolator(Closing):
         ttl_ms: int = TTL_MS,
         timeout: float = TIMEOUT_S,
     ) -> None:
-        """See `Timestamps` and `Transaction`. `timeout` is in seconds, for each request."""
+        """`skew_ms` bounds the error of the clocks, locks expire after `ttl_ms`, and `timeout` is for each request."""
+        check_number("skew_ms", skew_ms)
+        check_number("ttl_ms", ttl_ms)
+        # A float in a lock would make its key unreadable. The bound stands for math.inf.
+        ttl_ms = math.ceil(min(ttl_ms, 2**53))
         with contextlib.ExitStack() as stack:
             client = stack.enter_context(Client(endpoints, timeout))
             self._session = Session(endpoints)
@@ -72,12 +81,12 @@ class Percolator(Closing):
         self._open.close()
 
     @contextlib.contextmanager
-    def transaction(self) -> Iterator[Snapshot]:
+    def transaction(self) -> Iterator[PercolatorTransaction]:
         """Commit at the end of the block, unless it raises.
 
         `AbortedError` tells of a conflict: try again. After `IndefiniteError` it may have committed.
         """
         transaction = Transaction(self._map, self._timestamps, secrets.randbits(62), self._ttl_ms)
         self._session.run(transaction.begin)
-        yield Snapshot(self._session, transaction)
+        yield PercolatorTransaction(self._session, transaction)
         self._session.run(transaction.commit)

@@ -61,9 +61,7 @@ class Forwarder:
 
     def has_leader(self) -> bool:
         """Tell whether the node knows a leader. Its replies may tell of a new one before a frame does."""
-        origin = self._client.last_origin(self._node)
-        if origin is not None and origin.leader and origin.term > self._term:
-            self._follow(origin.term, origin.leader)
+        self._newest_term()
         return self._has_leader.is_set()
 
     async def propose(self, operation: Operation) -> Outcome:
@@ -104,11 +102,17 @@ class Forwarder:
 
     async def read(self, reading: Awaitable[T]) -> T:
         """Return the result of a linearizable read, unless it has needed a new leader."""
-        self.has_leader()
-        term, result = self._term, await reading
-        if self.has_leader() and self._term != term:
+        term, result = self._newest_term(), await reading
+        if self._newest_term() != term:
             raise CallError(StatusCode.UNAVAILABLE, "leader changed")
         return result
+
+    def _newest_term(self) -> int:
+        """Follow the leader that the node's last reply names, if it is new. Return the term of the last leader."""
+        origin = self._client.last_origin(self._node)
+        if origin is not None and origin.leader and origin.term > self._term:
+            self._follow(origin.term, origin.leader)
+        return self._term
 
     def _follow(self, term: int, leader: NodeId) -> None:
         self._term, self._leader = term, leader

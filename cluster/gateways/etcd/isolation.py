@@ -33,7 +33,7 @@ def user_query(query: model.Read) -> model.Read:
     return model.ReadUserPage(*astuple(query)) if isinstance(query, model.ReadPage) else query
 
 
-def user_result(result: model.Result) -> model.Result:
+def user_result(result: model.StoreResult) -> model.StoreResult:
     """Return the result of a query without the events and leases of raftdeck."""
     if result.events:
         return replace(result, events=[x for x in result.events if not is_reserved(x.item.key)])

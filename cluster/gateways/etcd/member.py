@@ -26,8 +26,8 @@ from node.kv.model import (
     Read,
     ReadSummary,
     RefusedError,
-    Result,
     Select,
+    StoreResult,
     TimeToLive,
     Why,
     Write,
@@ -136,7 +136,7 @@ class Member:
         ids = {"cluster_id": self._cluster_id, "member_id": self.node}
         return {**ids, "revision": revision, "raft_term": self._term}
 
-    async def write(self, request: Write) -> Result:
+    async def write(self, request: Write) -> StoreResult:
         """Apply a request, at most once."""
         operation = user_write(request)
         if self.forwarder is None:
@@ -149,14 +149,14 @@ class Member:
         self.revision = max(self.revision, outcome.revision)
         return result_of(outcome)
 
-    async def ask_about_lease(self, request: KeepAlive | TimeToLive) -> Result:
+    async def ask_about_lease(self, request: KeepAlive | TimeToLive) -> StoreResult:
         """Renew or describe a lease. A missing lease is no error."""
         try:
             return await self.write(request)
         except RefusedError as error:
             if error.why is not Why.LEASE_NOT_FOUND:
                 raise
-            return Result(self.revision, lease=request.lease, left_s=-1)
+            return StoreResult(self.revision, lease=request.lease, left_s=-1)
         except (ClientError, TimeoutError):
             if self.has_leader:
                 raise
@@ -166,13 +166,13 @@ class Member:
         """Run a linearizable read in place of a request that etcd sends through its log."""
         return await (self.forwarder.as_proposal(read) if self.forwarder else read())
 
-    async def read(self, request: Select | Read, mode: ReadMode = FOLLOWER) -> Result:
+    async def read(self, request: Select | Read, mode: ReadMode = FOLLOWER) -> StoreResult:
         """Read from the node: linearizably, or with `LOCAL` from what it has applied."""
         if mode is FOLLOWER and self.forwarder:
             return await self.forwarder.read(self._read(request, mode))
         return await self._read(request, mode)
 
-    async def _read(self, request: Select | Read, mode: ReadMode) -> Result:
+    async def _read(self, request: Select | Read, mode: ReadMode) -> StoreResult:
         if mode is FOLLOWER:
             await self._leader()
         return await read_all(request, lambda query: self._ask(query, mode))
@@ -181,6 +181,6 @@ class Member:
         if not self._has_leader.is_set():
             await asyncio.wait_for(self._has_leader.wait(), self._timeout_s)
 
-    async def _ask(self, query: Read, mode: ReadMode) -> Result:
+    async def _ask(self, query: Read, mode: ReadMode) -> StoreResult:
         subject = ModelQuery(pack(user_query(query)))
         return user_result(unpack_result(await self._client.submit(subject, None, self.node, mode)))

@@ -11,12 +11,12 @@ from cluster.client.paging import ALL
 from node.kv.model import (
     Compare,
     Delete,
-    Event,
     Item,
+    KeyEvent,
     Put,
-    Result,
     Select,
     Step,
+    StoreResult,
     Txn,
     Why,
     arranged,
@@ -120,7 +120,7 @@ def is_serializable(txn: Any) -> bool:
     return all(op.request_range.serializable for op in (*txn.success, *txn.failure))
 
 
-def response_of(sent: Any, result: Result) -> Fields:
+def response_of(sent: Any, result: StoreResult) -> Fields:
     """Return the response to a request that `step_of` has translated, without its header."""
     items, more = result.items, result.more
     match type(sent).__name__:
@@ -136,20 +136,20 @@ def response_of(sent: Any, result: Result) -> Fields:
     return {"succeeded": result.succeeded, "responses": list(inner)}
 
 
-def _inner(op: Any, result: Result) -> Fields:
+def _inner(op: Any, result: StoreResult) -> Fields:
     kind = op.WhichOneof("request")
     header = {} if kind == "request_txn" else {"revision": result.revision}
     fields = {"header": header, **response_of(getattr(op, kind), result)}
     return {kind.replace("request", "response"): fields}
 
 
-def event_of(event: Event, *, with_previous: bool) -> Fields:
+def event_of(event: KeyEvent, *, with_previous: bool) -> Fields:
     """Return an event of a watch."""
     previous = _key_value(event.previous) if with_previous and event.previous else None
     return {"type": event_type(event), "kv": _key_value(event.item), "prev_kv": previous}
 
 
-def event_type(event: Event) -> int:
+def event_type(event: KeyEvent) -> int:
     """Return 0 for a put and 1 for a delete. The filters of a watch have the same numbers."""
     return int(not event.item.version)
 

@@ -11,13 +11,13 @@ from msgspec.structs import replace
 from cluster.client.paging import SELECTED_BYTES_MAX
 from cluster.client.types import LOCAL, ReadMode
 from cluster.gateways.etcd.member import Member
-from node.kv.model import ReadSummary, RefusedError, Result, Select, Txn, Why, check_step
+from node.kv.model import ReadSummary, RefusedError, Select, StoreResult, Txn, Why, check_step
 
 ATTEMPTS: Final = 3
 """A compaction can overtake the reads. After so many attempts, the transaction goes through the log."""
 
 
-async def read_txn(member: Member, txn: Txn, mode: ReadMode) -> Result:
+async def read_txn(member: Member, txn: Txn, mode: ReadMode) -> StoreResult:
     """Return the result of a transaction whose steps are all `Select`. Raises what `Member` raises."""
     check_step(txn)
     for _ in range(ATTEMPTS):
@@ -30,7 +30,7 @@ async def read_txn(member: Member, txn: Txn, mode: ReadMode) -> Result:
     return await member.write(txn)
 
 
-async def _read_at(member: Member, txn: Txn, revision: int) -> Result:
+async def _read_at(member: Member, txn: Txn, revision: int) -> StoreResult:
     ranges = [Select(one.key, one.end, keys_only=one.field != "value") for one in txn.compares]
     succeeded = all(
         all(map(compare.holds_for, found.items)) if found.items else compare.holds_for(None)
@@ -41,13 +41,15 @@ async def _read_at(member: Member, txn: Txn, revision: int) -> Result:
     steps = [one for one in (txn.then if succeeded else txn.otherwise) if isinstance(one, Select)]
     if any(step.revision > revision for step in steps):
         raise RefusedError(Why.FUTURE)
-    return Result(revision, succeeded=succeeded, results=await _select(member, steps, revision))
+    return StoreResult(
+        revision, succeeded=succeeded, results=await _select(member, steps, revision)
+    )
 
 
-async def _select(member: Member, steps: Sequence[Select], revision: int) -> list[Result]:
+async def _select(member: Member, steps: Sequence[Select], revision: int) -> list[StoreResult]:
     """Read single keys all at once, but ranges one by one, because each of them can be large."""
 
-    async def read(step: Select) -> Result:
+    async def read(step: Select) -> StoreResult:
         pinned = step if step.revision > 0 else replace(step, revision=revision)
         return replace(await member.read(pinned, LOCAL), revision=revision)
 

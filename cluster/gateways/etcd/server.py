@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import importlib
 import os
 from pathlib import Path
 from typing import Any, Final
@@ -20,7 +19,8 @@ from cluster.gateways.etcd.loopback import Loopback
 from cluster.gateways.etcd.member import Member
 from cluster.gateways.etcd.protos import ELECTION, HEALTH, LOCK
 from cluster.gateways.etcd.services import Services
-from cluster.gateways.etcd.splice import Deferred, ProtocolFactory, Switch
+from cluster.gateways.etcd.site import Site
+from cluster.gateways.etcd.splice import Switch
 from cluster.gateways.faults import PortFaults
 from cluster.spec import ClusterSpec
 from cluster.view.frames import ClusterFrame
@@ -56,13 +56,12 @@ class EtcdServer:
         calls.add(LOCK, contests)
         calls.add(ELECTION, contests)
         apply_faults(faults, calls, self._services.watches, member)
-        self._own, self._run_dir = own, run_dir
-        self._http: ProtocolFactory | None = None
+        site = Site(calls, own, member.node, run_dir)
         self._grpc_path = str(run_dir / f"n{member.node}.grpc")  # gRPC replaces a stale socket
         self._grpc: Any = None
         # A node starts with an old or empty state. Like etcd, its port is silent until it has caught up.
         self._ready = asyncio.create_task(member.catch_up())
-        self._door = Door(faults, lambda: Switch(self._grpc_path, self._http_protocol, self._ready))
+        self._door = Door(faults, lambda: Switch(self._grpc_path, site.protocol, self._ready))
         self._watching = asyncio.create_task(self._services.watches.run())
 
     def see(self, frame: ClusterFrame) -> None:
@@ -79,14 +78,3 @@ class EtcdServer:
         self._grpc.add_insecure_port(f"unix:{quote(os.fsencode(self._grpc_path))}")
         await self._grpc.start()
         await self._door.open(port)
-
-    def _http_protocol(self) -> asyncio.Protocol:
-        return self._http() if self._http else Deferred(self._load_http)
-
-    async def _load_http(self) -> ProtocolFactory:
-        """Load aiohttp for the first HTTP client. That takes longer than all other imports of a port."""
-        site = await asyncio.to_thread(importlib.import_module, "cluster.gateways.etcd.site")
-        if self._http is None:
-            calls, node = self._services.calls, self._member.node
-            self._http = site.Site(calls, self._own, node, self._run_dir).protocol
-        return self._http

@@ -37,7 +37,7 @@ from cluster.system.endpoints import HOST, Published
 from cluster.view.voters import groups_with
 from node.config import lane_path
 from node.kv import model
-from node.kv.model import ReadPage, ReadSummary, Result, Select
+from node.kv.model import ReadPage, ReadSummary, Select, StoreResult
 from wal.checksum import crc32c
 
 T = TypeVar("T")
@@ -138,7 +138,7 @@ class Services:
 
     async def LeaseKeepAlive(self, requests: Any, send: Send) -> None:
         """Renew leases. Each renewal is a write, so many are under way at once."""
-        renewals: asyncio.Queue[asyncio.Task[Result] | None] = asyncio.Queue(RENEWALS_MAX)
+        renewals: asyncio.Queue[asyncio.Task[StoreResult] | None] = asyncio.Queue(RENEWALS_MAX)
 
         async def listen() -> None:
             async for request in requests:
@@ -276,7 +276,7 @@ class Services:
         alarms = [{"memberID": one.member, "alarm": one.kind} for one in found]
         return pb.AlarmResponse(header=self._header(result), alarms=alarms)
 
-    def _alarms(self, summary: Result) -> list[model.Alarm]:
+    def _alarms(self, summary: StoreResult) -> list[model.Alarm]:
         """Return the raised alarms, and NOSPACE for each node while its disk is full."""
         nodes = self._member.frame.nodes
         full = [part.node for part in nodes if part.snapshot and part.snapshot.wal.disk_full]
@@ -293,7 +293,7 @@ class Services:
         summary, crc = await self._checksum(0)
         return pb.HashResponse(header=self._header(summary), hash=crc)
 
-    async def _checksum(self, revision: int) -> tuple[Result, int]:
+    async def _checksum(self, revision: int) -> tuple[StoreResult, int]:
         summary = await self._member.read(ReadSummary(), self._own_mode())
         key, crc = b"\0", 0
         while key:
@@ -338,7 +338,7 @@ class Services:
         """Return the mode of the reads that a member of etcd answers from its own state."""
         return LOCAL if self._realistic else self._member.freshest
 
-    def _header(self, result: Result) -> Fields:
+    def _header(self, result: StoreResult) -> Fields:
         return self._member.header(result.revision)
 
     async def _with_cluster(self, work: Callable[[LocalCluster], T]) -> T:

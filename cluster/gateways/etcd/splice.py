@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import traceback
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from typing import Any, Final
 
 PREFACE: Final = b"PRI * HTTP/2.0"
@@ -12,13 +11,13 @@ PREFACE: Final = b"PRI * HTTP/2.0"
 EARLY_BYTES_MAX: Final = 64 << 10
 """A server that is not ready reads so much of each connection, so that it notices a client that gives up."""
 
-ProtocolFactory = Callable[[], asyncio.Protocol]
-
 
 class Switch(asyncio.Protocol):
     """Reads the first bytes of a connection, and then gives it to the protocol that they belong to."""
 
-    def __init__(self, grpc_path: str, http: ProtocolFactory, ready: asyncio.Future[None]) -> None:
+    def __init__(
+        self, grpc_path: str, http: Callable[[], asyncio.Protocol], ready: asyncio.Future[None]
+    ) -> None:
         """`grpc_path` is the unix socket of the gRPC server. `http` makes a protocol for all that is not HTTP/2.
 
         Neither gets the connection before `ready` is done.
@@ -54,44 +53,9 @@ class Switch(asyncio.Protocol):
         if PREFACE.startswith(self._first):
             return
         protocol = _Front(self._grpc_path) if self._first.startswith(PREFACE) else self._http()
-        _hand_over(self._transport, protocol, self._first)
-
-
-class Deferred(asyncio.Protocol):
-    """Holds a connection until the code of its protocol is loaded."""
-
-    def __init__(self, load: Callable[[], Awaitable[ProtocolFactory]]) -> None:
-        self._load = load
-        self._transport: Any = None
-        self._early = b""
-        self._loading: asyncio.Task[None] | None = None
-
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Stop reading, and begin to load."""
-        self._transport = transport
-        self._transport.pause_reading()
-        self._loading = asyncio.create_task(self._serve())
-
-    def data_received(self, data: bytes) -> None:
-        """Keep the bytes that were already read."""
-        self._early += data
-
-    async def _serve(self) -> None:
-        try:
-            make_protocol = await self._load()
-        except Exception:  # for example, no file descriptor is left; the next client tries again
-            self._transport.abort()
-            traceback.print_exc()
-            return
-        if not self._transport.is_closing():
-            self._transport.resume_reading()
-            _hand_over(self._transport, make_protocol(), self._early)
-
-
-def _hand_over(transport: asyncio.Transport, protocol: asyncio.Protocol, received: bytes) -> None:
-    transport.set_protocol(protocol)
-    protocol.connection_made(transport)
-    protocol.data_received(received)
+        self._transport.set_protocol(protocol)
+        protocol.connection_made(self._transport)
+        protocol.data_received(self._first)
 
 
 class _Copier(asyncio.Protocol):

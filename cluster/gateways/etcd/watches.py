@@ -37,11 +37,11 @@ from cluster.gateways.etcd.messages import event_of, event_type
 from node.kv.history import event_bytes
 from node.kv.model import (
     TO_THE_END,
-    Event,
+    KeyEvent,
     ReadEvents,
     ReadSummary,
     RefusedError,
-    Result,
+    StoreResult,
     Why,
     upper_bound,
 )
@@ -85,7 +85,7 @@ class _Watch:
     def takes_events(self) -> bool:
         return self.stream.has_room.is_set() and not self.held_by
 
-    def revisions_in(self, events: Sequence[Event]) -> list[list[Event]]:
+    def revisions_in(self, events: Sequence[KeyEvent]) -> list[list[KeyEvent]]:
         """Return the new events of its range, by revision."""
         own = (
             x
@@ -154,7 +154,7 @@ class Stream:
             cancel_reason=reason,
         )
 
-    def deliver(self, watch: _Watch, events: Sequence[Event], through: int, newest: int) -> None:
+    def deliver(self, watch: _Watch, events: Sequence[KeyEvent], through: int, newest: int) -> None:
         """Send a watch its share of all events up to revision `through`. The node has the revision `newest`."""
         if through < watch.revision - 1:
             return
@@ -179,7 +179,7 @@ class Stream:
             watch.told_s = now
             self._send(through, watch.id)
 
-    def _send_events(self, watch: _Watch, revisions: list[list[Event]], revision: int) -> None:
+    def _send_events(self, watch: _Watch, revisions: list[list[KeyEvent]], revision: int) -> None:
         request = watch.request
         events = [x for same in revisions for x in same if event_type(x) not in request.filters]
         if not events:
@@ -338,7 +338,7 @@ class Watches:
             else:
                 result = await self._member.read(query, LOCAL)
         except RefusedError as error:
-            result = Result(0, refused=error.why, oldest=error.oldest)
+            result = StoreResult(0, refused=error.why, oldest=error.oldest)
         if watches is None:
             watches = [x for x in self.open() if x.is_synced and _is_served(x, query)]
         through = result.next_event[0] - 1
@@ -356,12 +356,12 @@ class Watches:
             else:  # the watch starts in the future
                 watch.is_synced = True
 
-    async def _read_backlog(self, query: ReadEvents, watches: list[_Watch]) -> Result:
+    async def _read_backlog(self, query: ReadEvents, watches: list[_Watch]) -> StoreResult:
         """Read until each watch has a full message, or all events. A compaction ends them without a grace time."""
         summary = await self._member.read(ReadSummary(), LOCAL)
         if query.revision < summary.oldest:
             raise RefusedError(Why.COMPACTED, summary.oldest)
-        events: list[Event] = []
+        events: list[KeyEvent] = []
         size, found = 0, dict.fromkeys(watches, 0)
         while True:
             page = await self._member.read(query, LOCAL)
@@ -374,7 +374,7 @@ class Watches:
                 return replace(page, events=events)
 
 
-def _fragments(events: list[Event], bytes_max: int) -> Iterator[list[Event]]:
+def _fragments(events: list[KeyEvent], bytes_max: int) -> Iterator[list[KeyEvent]]:
     """Cut events into parts. Only a part with a single event may exceed the limit."""
     start = size = 0
     for index, event in enumerate(events):

@@ -212,14 +212,17 @@ class _Backlog:
         is_cut_off = sessions is not None and brokers.node in sessions.silent
         return waited >= (_CUT_OFF_NS if is_cut_off else _STALL_NS)
 
-    async def _count_offsets(self) -> None:
-        """Give all batches offsets. The node's checkpoint has the records of earlier leaders."""
+    async def _released(self) -> int | None:
+        """Return the end that the node knows, with markers and the records of earlier leaders. None if it hangs."""
         place = await self._loop.ask(self._port.brokers.node, m.Locate(self._partition, 0), SECOND)
         if isinstance(place, m.Failed) and place.problem in (Problem.SILENT, Problem.UNREACHABLE):
-            return  # the broker itself hangs
-        if not self._is_stalled():
+            return None
+        return place.released if isinstance(place, m.Place) else 0
+
+    async def _count_offsets(self) -> None:
+        """Give all batches offsets."""
+        if (released := await self._released()) is None or not self._is_stalled():
             return
-        released = place.released if isinstance(place, m.Place) else 0
         unsure = sum(self._others.values())
         fresh = list(takewhile(lambda x: x.offset is None, reversed(self._waiting)))
         if fresh and (first := fresh[-1]).may_be_stored:
@@ -237,7 +240,8 @@ class _Backlog:
     # ---- storing --------------------------------------------------------------------------
 
     async def _run(self) -> None:
-        pause = MS
+        released, pause = await self._released(), MS
+        self.end = max(self.end, released or 0)  # others may have written since the last batch
         while self._numbered or self._waiting:
             if await self._loop.until(lambda: self._waiting, self.changed, _TICK_NS):
                 if await self._send(self._waiting[0]):

@@ -42,8 +42,8 @@ class Commits:
                 shared = seat.map_until_rebalance(errors.UnknownMemberIdError)
                 if seat.group.members or self._groups.natives(progress.group):
                     raise CodeError(errors.UnknownMemberIdError)
-            self._run(self._admin.transactions.through(shared).supersede, progress)
-            self._run(stored_groups.Groups(shared).commit, progress)
+            if not self._run(self._admin.transactions.through(shared).supersede, progress):
+                self._run(stored_groups.Groups(shared).commit, progress)
 
         generation = request.generation_id_or_member_epoch
         caller = Caller(request.member_id, request.group_instance_id, generation)
@@ -102,9 +102,12 @@ class Commits:
         self._topics.brokers.require(checked(group))
         self._topics.refresh()  # another broker may have replaced a topic
 
-    def fetch(self, request: Any) -> Fields:
+    def fetch(self, request: Any, *, is_librdkafka: bool = False) -> Fields:
         """Answer OffsetFetch. From version 8 on, it has several groups."""
-        fetch = partial(self._fetch, require_stable=request.require_stable)
+        # After NOT_COORDINATOR, librdkafka never reads the partitions (its issue 5586). Without sessions,
+        # coordinators move far more often than Kafka's. So any broker answers it, from the replicated map.
+        any_group = is_librdkafka and not self._topics.spec.realistic
+        fetch = partial(self._fetch, require_stable=request.require_stable, any_group=any_group)
         if request.version >= 8:
             groups = [
                 {"group_id": x.group_id, "topics": []} | status_of(partial(fetch, x))
@@ -125,8 +128,12 @@ class Commits:
         ]
         return answer | {"topics": topics}
 
-    def _fetch(self, request: Any, *, require_stable: bool) -> Fields:
-        self._prepare(group := request.group_id)
+    def _fetch(self, request: Any, *, require_stable: bool, any_group: bool) -> Fields:
+        group = checked(request.group_id)
+        if any_group:
+            self._topics.refresh()
+        else:
+            self._prepare(group)
         logs = {log.name: log.partitions for log in self._topics.logs}
         if request.topics is None:
             wanted = {name: range(len(partitions)) for name, partitions in logs.items()}

@@ -16,7 +16,7 @@ from kafka import errors
 
 from cluster.client.types import ClientError
 from cluster.dlog.admin import Admin
-from cluster.dlog.errors import DataLossError, DivergedError, RefusedError, TrimmedError
+from cluster.dlog.errors import DataLossError, DivergedError, LogRefusedError, TrimmedError
 from cluster.gateways.kafka import configs
 from cluster.gateways.kafka.backlog import Backlogs
 from cluster.gateways.kafka.cursor import Cursor
@@ -279,7 +279,7 @@ def code_of_read(error: ClientError) -> int:
         return int(errors.CorruptRecordError.errno)
     if isinstance(error, TrimmedError | DivergedError):
         return int(errors.OffsetOutOfRangeError.errno)
-    if isinstance(error, RefusedError) and error.problem is Problem.REMOVED:
+    if isinstance(error, LogRefusedError) and error.problem is Problem.REMOVED:
         return int(errors.UnknownTopicOrPartitionError.errno)
     retry = errors.NotLeaderForPartitionError
     return code_of(error, wrong=retry, later=retry)

@@ -22,7 +22,16 @@ from cluster.gateways.kafka.wire import CodeError
 from cluster.view.brokers import Roles
 from node.dlog.catalog import LogSpec
 from node.dlog.loop import Later
-from node.dlog.messages import WAIT_MS_MAX, Ends, Failed, Follow, Inspect, Reply, Report, Request
+from node.dlog.messages import (
+    WAIT_MS_MAX,
+    Ends,
+    Failed,
+    Follow,
+    Inspect,
+    PartitionReport,
+    Reply,
+    Request,
+)
 from node.dlog.refusals import Problem
 from wal.common.quantities import MS, SECOND
 
@@ -96,7 +105,7 @@ class Leaders:
         router = self._session.router
         router.sequencers.pop(partition, None)
         reply = await router.ask(Inspect(partition), router.loop.now, _HINT_NS)
-        if not isinstance(reply, Report):
+        if not isinstance(reply, PartitionReport):
             return None
         roles = self._topics.roles(partition)
         leader = roles.leader if roles else reply.now.sequencer

@@ -19,7 +19,7 @@ from cluster.gateways.kafka.wire import CodeError, Fields, code_of
 from cluster.system.endpoints import HOST
 from cluster.view.brokers import NO_LEADER, Roles
 from node.dlog.catalog import PARTITIONS_MAX, LogSpec
-from node.dlog.messages import Inspect, Reply, Report
+from node.dlog.messages import Inspect, PartitionReport, Reply
 from node.dlog.quorums import Placement
 from node.dlog.records import Nodes
 from node.dlog.status import PartitionSnapshot
@@ -204,13 +204,13 @@ class Metadata:
         router.sequencers.pop(partition, None)  # ask all nodes: the last leader may be frozen
         for timeout in _TIMEOUTS_NS:
             reply = await router.ask(Inspect(partition), router.loop.now + timeout, timeout)
-            if isinstance(reply, Report):
+            if isinstance(reply, PartitionReport):
                 self._learn(partition, reply)
                 return reply.now
         return None
 
     def _learn(self, partition: int, reply: Reply) -> None:
         if (
-            isinstance(reply, Report) and reply.epochs
+            isinstance(reply, PartitionReport) and reply.epochs
         ):  # until the new epoch is open, this is the one before
             self._replicas[partition] = reply.epochs[-1].number, reply.now.nodes

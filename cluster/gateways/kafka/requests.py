@@ -111,7 +111,12 @@ class Connection:
             _Api(c.HeartbeatRequest, 0, 4, groups.heartbeat),
             _Api(c.LeaveGroupRequest, 0, 5, groups.leave),
             _Api(c.OffsetCommitRequest, 1, 9, dated(commits.commit)),
-            _Api(c.OffsetFetchRequest, 1, 9, commits.fetch),
+            _Api(
+                c.OffsetFetchRequest,
+                1,
+                9,
+                lambda x: commits.fetch(x, is_librdkafka=self._is_librdkafka),
+            ),
             _Api(c.OffsetDeleteRequest, 0, 0, dated(commits.delete)),
             _Api(a.ListGroupsRequest, 0, 5, groups.listing),
             _Api(a.DescribeGroupsRequest, 0, 5, groups.describe),

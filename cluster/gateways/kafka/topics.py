@@ -26,7 +26,7 @@ from cluster.spec import ClusterSpec
 from cluster.view.brokers import BrokerSessions, Roles
 from node.dlog.catalog import CATALOG_KEY, FORMAT, PARTITIONS_MAX, Catalog, LogSpec
 from node.dlog.loop import Signal
-from node.dlog.messages import EndEpoch, Inspect, Report
+from node.dlog.messages import EndEpoch, Inspect, PartitionReport
 from node.dlog.quorums import COPIES_MAX
 from node.dlog.records import Nodes
 from node.raft.transfer import preferred_node
@@ -167,7 +167,9 @@ class Topics:
         async def renew(partition: int) -> None:
             router.sequencers.pop(partition, None)
             deadline = router.loop.now + SECOND
-            if isinstance(report := await router.ask(Inspect(partition), deadline), Report):
+            if isinstance(
+                report := await router.ask(Inspect(partition), deadline), PartitionReport
+            ):
                 await router.ask(EndEpoch(partition, report.now.term, drain=True), deadline)
 
         await router.loop.gather(map(renew, gained.values()))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import secrets
 from collections.abc import Callable
 from functools import partial
-from typing import Any
+from typing import Any, Final
 
 from kafka import errors
 
@@ -23,6 +23,9 @@ from cluster.gateways.kafka.tenures import LOADING, Tenures
 from cluster.gateways.kafka.topics import Topics
 from cluster.gateways.kafka.wire import CodeError, Fields, code_of, fields_of, holder_of
 from cluster.system.timeline import timeline_of
+
+SWEEP_MS: Final = 10_000
+"""Kafka's `transaction.abort.timed.out.transaction.cleanup.interval.ms`. A late commit succeeds until the next sweep."""
 
 
 class Transactions:
@@ -42,6 +45,7 @@ class Transactions:
         self._transactions = admin.transactions.owned_by(timeline_of(topics.spec.data_dir))
         self._topics, self._commits = topics, commits
         self._is_realistic = topics.spec.realistic
+        self._sweep_ms = SWEEP_MS if self._is_realistic and not topics.spec.failover_ms else 0
 
     def _answer(
         self,
@@ -86,7 +90,9 @@ class Transactions:
             except CodeError:
                 raise CodeError(errors.InvalidProducerEpochError) from None
             try:
-                holder = self._run(transactions.start, name, timeout_ms, epoch)
+                holder = self._run(
+                    transactions.start, name, timeout_ms, epoch, sweep_ms=self._sweep_ms
+                )
             except LogError as error:
                 raise CodeError(errors.InvalidRequestError, str(error)) from None
             if before is not None and before.phase != "ended":

@@ -83,7 +83,7 @@ def _behind(place: LogStart, log: GroupLog) -> list[BatchRef]:
     """Return the batches of a log that continue a snapshot which ends at `place`.
 
     There are none if the log does not have the last entry of the snapshot: then the node died while it took
-    over a snapshot of another node, which was about to replace this log (`Follower.install`).
+    over a snapshot of another node, which was about to replace this log (`Core.install`).
     """
     ends = {(batch.last_index, batch.term) for batch in log.batches}
     if place.index > log.released_index and (place.index, place.term) not in ends:

@@ -47,7 +47,7 @@ from cluster.supervisor.control import Control
 from cluster.system.closing import Closing
 from cluster.system.exits import CommandError, UnavailableError
 from node.dlog.epochs import PartitionState
-from node.dlog.messages import WAIT_MS_MAX, Failed, Follow, Inspect, Report
+from node.dlog.messages import WAIT_MS_MAX, Failed, Follow, Inspect, PartitionReport
 from node.dlog.refusals import Problem
 from node.kv.chunks import SnapshotTotals
 from node.storage.hold import hold_files
@@ -165,8 +165,8 @@ class _Nodes(Closing):
         wait_ms = min(WAIT_MS_MAX, int(1000 * self._timeout_s))
         for partition in partitions:
             reply = run(router.ask, Inspect(partition), time.monotonic_ns() + SECOND, wait_ms * MS)
-            node = reply.now.sequencer if isinstance(reply, Report) else 0
-            if isinstance(reply, Report) and reply.now.phase in ("active", "ended"):
+            node = reply.now.sequencer if isinstance(reply, PartitionReport) else 0
+            if isinstance(reply, PartitionReport) and reply.now.phase in ("active", "ended"):
                 confirm = Follow(partition, wait_ms=wait_ms, confirm=True)
                 reply = run(router.ask, confirm, time.monotonic_ns(), wait_ms * MS)
             if not isinstance(reply, Failed):

@@ -38,6 +38,7 @@ _LEAK: Final = (
 _SPARED: Final = (
     "kills and power cuts were left out while the program had stored nothing; --nemesis forces them"
 )
+_SLOW_START: Final = "a process took too long to start, so its seed ran again"
 _CONTEXT_BYTES: Final = 70
 
 
@@ -105,7 +106,8 @@ def checked(profile: GuestProfile, seed: int, say: Callable[[str], object]) -> G
         if first.failure is not None and first.failure.kind in ("hang", "protocol"):
             return profile
         reused = run_guest(plan, processes)
-    if (fresh := profile.run_fresh(plan)).digest == reused.digest:
+    fresh = profile.run_fresh(plan)
+    if fresh.digest == reused.digest or fresh.has_slow_start or reused.has_slow_start:
         return profile
     if (parted := parting(plan, fresh, profile.run_fresh(plan))) or not reused.resets:
         say(f"warning: {parted or _ONE_OF_THREE}")
@@ -150,7 +152,13 @@ def confirmed(profile: GuestProfile, plan: GuestPlan, run: GuestOutcome) -> Gues
     second = profile.run_fresh(plan)
     if second.digest == run.digest:
         return second
-    parted = parting(plan, second, profile.run_fresh(plan))
+    third = profile.run_fresh(plan)
+    started = [each for each in (run, second, third) if not each.has_slow_start]
+    if len(started) < 2:
+        return second if second.has_slow_start else third
+    if len({each.digest for each in started}) == 1:
+        return replace(started[-1], warnings=[*started[-1].warnings, _SLOW_START])
+    parted = parting(plan, second, third)
     if not parted and run.resets:
         return replace(second, warnings=[*second.warnings, _LEAK])
     text = f"{run.failure.text}\nThis cannot be repeated, because {parted or _ONE_OF_THREE}"

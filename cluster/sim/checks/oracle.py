@@ -226,7 +226,9 @@ def _check_answer(op: Op, replay: Replay) -> None:
 
 def _check_lease_answer(op: Op, replay: Replay, outcome: Outcome) -> None:
     """A request about a lease is in the log once, and has the answer of the replay."""
-    result = model.unpack_result(outcome.detail) if outcome.detail else model.Result(op.revision)
+    result = (
+        model.unpack_result(outcome.detail) if outcome.detail else model.StoreResult(op.revision)
+    )
     expected = [replay.lease_answers[name] for name in op.names if name in replay.lease_answers]
     if expected != [(outcome.revision, result.lease, result.refused)]:
         raise OracleError(f"{op}: answered {result}; the committed log means {expected}")

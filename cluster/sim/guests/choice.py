@@ -1,11 +1,15 @@
-"""Chooses between a program's own support for virtual time and an adapter, by sending it one `init`."""
+"""Chooses between a program's own support for virtual time and an adapter, by sending it one `init`.
+
+A program opts in if it sends `done` within the time limit of a step. Waiting that long would delay every command
+for all other programs. So after a short wait, the adapter lets the limit pass on virtual time.
+"""
 
 from __future__ import annotations
 
 import contextlib
 import math
 import tempfile
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Final
 
@@ -17,8 +21,12 @@ from node.guest.addresses import INIT_CLIENT, INIT_ID
 from node.guest.program import Command
 from node.guest.wire import MistakeError
 
-OPT_IN_S: Final = 2.0
-"""Real time between a program's first message and its `done`. Most programs write both at once."""
+OPT_IN_S: Final = 0.3
+"""The short wait between a program's first message and its `done`. Most programs write both at once."""
+_PROBE: Final = {"RAFTDECK_PROBE": "1"}
+"""With it, an adapter leaves `now` and `seed` in `init`, and puts `_PROBE_ID` into its own `done`."""
+_PROBE_ID: Final = -1
+_TICK: Final = b'{"src":"raftdeck","dest":"n1","body":{"type":"tick"},"id":0,"now":%d}\n'
 _INIT: Final = (
     b'{"src":"%b","dest":"n1","body":{"type":"init","msg_id":%d,"node_id":"n1",'
     b'"node_ids":["n0","n1","n2"],"seed":1},"id":0,"now":0}\n' % (INIT_CLIENT.encode(), INIT_ID)
@@ -30,7 +38,7 @@ def adapted(command: Command, say: Callable[[str], object]) -> Command:
     for name, adapter in ADAPTERS.items():
         if adapter.wrap(command.arguments) is not None:
             wrapped = AdaptedCommand(**asdict(command), adapter=name)
-            if adapter.is_optional and not _needs_adapter(command, wrapped):
+            if adapter.is_optional and not _needs_adapter(command, wrapped, say):
                 break
             say(f"the program runs on virtual time through the adapter for {name}")
             for warning in adapter.warnings(command.arguments):
@@ -39,23 +47,55 @@ def adapted(command: Command, say: Callable[[str], object]) -> Command:
     return command
 
 
-def _needs_adapter(command: Command, wrapped: AdaptedCommand) -> bool:
+def _needs_adapter(command: Command, wrapped: Command, say: Callable[[str], object]) -> bool:
     """A program that fails both ways gets no adapter, so that the run reports its own mistake."""
     try:
-        _answers_init(command, OPT_IN_S)
-    except NotOptedInError:
-        return True
+        if _sends_done(command, OPT_IN_S):
+            return False
+        if _never_sends_done(wrapped):
+            return True
+        say(
+            f"waiting up to {command.init_timeout_s:g} s to see whether the program opts in by itself"
+        )
+        return not _sends_done(command, math.inf)
     except MistakeError as mistake:
         # A strict parser rejects the fields `now` and `seed`, which an adapter removes.
-        with contextlib.suppress(MistakeError):
-            return mistake.kind in ("crash", "init") and _answers_init(wrapped, math.inf)
+        return mistake.kind in ("crash", "init") and _answers_init(wrapped)
+
+
+def _sends_done(command: Command, opt_in_s: float) -> bool:
+    with contextlib.suppress(NotOptedInError), _started(command, opt_in_s) as process:
+        process.step(_INIT)
+        return True
     return False
 
 
-def _answers_init(command: Command, opt_in_s: float) -> bool:
+def _never_sends_done(wrapped: Command) -> bool:
+    """Return False also if the adapter cannot run the program until the time limit."""
+    with (
+        contextlib.suppress(MistakeError, NotOptedInError),
+        _started(wrapped, variables=_PROBE) as process,
+    ):
+        _, done = process.step(_INIT)
+        while done.msg_id == _PROBE_ID:
+            if done.wake is None or done.wake > 1000 * wrapped.init_timeout_s:
+                return True
+            _, done = process.step(_TICK % done.wake)
+    return False
+
+
+def _answers_init(wrapped: Command) -> bool:
+    with contextlib.suppress(MistakeError), _started(wrapped) as process:
+        return bool(process.step(_INIT)[0])
+    return False
+
+
+@contextlib.contextmanager
+def _started(
+    command: Command, opt_in_s: float = math.inf, variables: Mapping[str, str] | None = None
+) -> Iterator[Process]:
     with (
         tempfile.TemporaryDirectory(prefix="raftdeck-sim-") as files,
-        contextlib.closing(Process(command, Path(files), opt_in_s)) as process,
+        contextlib.closing(Process(command, Path(files), opt_in_s, variables=variables)) as process,
     ):
-        messages, _ = process.step(_INIT)
-    return bool(messages)
+        yield process

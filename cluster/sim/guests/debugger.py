@@ -37,9 +37,12 @@ class DebuggedProcesses(Processes):
         threading.Thread(target=_copy_stdin, args=[os.open(pipe, os.O_WRONLY)], daemon=True).start()
 
     def close(self) -> None:
-        """See `Processes`."""
+        """See `Processes`. Raises KeyboardInterrupt if the user has quit pdb, which is no crash of the node."""
+        has_quit = Path(self._root.name, "quit").exists()
         super().close()
         self._keyboard.close()
+        if has_quit:
+            raise KeyboardInterrupt
 
     def _start(self, node: int) -> Process:
         variables = {"PYTHONBREAKPOINT": os.environ.get("PYTHONBREAKPOINT", f"{_HOOK}.stop")}

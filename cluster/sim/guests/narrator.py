@@ -28,6 +28,7 @@ from wal.common.quantities import MS
 
 LATE_NS: Final = 50 * MS
 """Without a fault, no message takes so long."""
+_DYING_NS: Final = 5 * MS
 _QUOTE_MAX: Final = 100
 _TYPES_MAX: Final = 4
 _OF_ONE_STEP: Final = ("no crash", "hang", "protocol")
@@ -124,8 +125,14 @@ class Narrator:
             and run.failure.kind in _OF_ONE_STEP
             and isinstance(last := run.journal[-1], Step)
         ):
-            cause = f"{last.cause.src}'s {quote(last.cause)}" if last.cause else "a tick"
-            self._say(last, Weight.ODD, "end", f"gets {cause}", *filter(None, [last.cause]))
+            self._last_step(last, run)
+
+    def _last_step(self, last: Step, run: GuestOutcome) -> None:
+        """Say what the failed node got. After a panic, Go sleeps for some ms, and so exits on a tick."""
+        steps = (x for x in run.journal if isinstance(x, Step) and x.node == last.node)
+        recent = [x.cause for x in steps if x.cause and last.at_ns - x.at_ns < _DYING_NS][-1:]
+        causes = ["a tick"] * (last.cause is None) + [f"{x.src}'s {quote(x)}" for x in recent]
+        self._say(last, Weight.ODD, "end", f"gets {', just after '.join(causes)}", *recent)
 
     def _note(self, note: Note) -> None:
         if (fault := note.fault) is None:

@@ -135,7 +135,7 @@ class GuestNode:
 
     def blame(self, mistake: MistakeError) -> NoReturn:
         """End the run with a mistake of this node, in the words of a run on real time."""
-        lines = self._stderr.decode(errors="replace").splitlines()[-STDERR_LINES:]
+        lines = self._stderr.decode(errors="replace").expandtabs(4).splitlines()[-STDERR_LINES:]
         stderr = tuple(map(printable, lines))
         self._run.blame(Mistake(self.node, 0, mistake.kind, f"{self.name} {mistake}", stderr))
 
@@ -186,6 +186,7 @@ class GuestNode:
             outcome.digest = zlib.crc32(process.output, zlib.crc32(line, outcome.digest))
             self._send_all(messages, cause, step)
         except MistakeError as mistake:
+            outcome.has_slow_start = not process.has_stepped and mistake.kind in ("init", "silent")
             self.blame(mistake)
         if not self.up:
             return

@@ -91,3 +91,5 @@ class GuestOutcome:
     """The requests that were sent, and that `GuestPlan.skipped` can leave out."""
     journal: list[Step | Note] = field(default_factory=list, repr=False)
     exercised: Exercised = field(default_factory=Exercised)
+    has_slow_start: bool = False
+    """Whether it failed because a new process did not finish its first step in time."""

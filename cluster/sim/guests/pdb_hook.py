@@ -7,6 +7,7 @@ import io
 import os
 import pdb
 import sys
+from typing import NoReturn
 
 
 class _Keyboard(io.StringIO):
@@ -19,7 +20,16 @@ class _Keyboard(io.StringIO):
             return pipe.readline().decode(errors="replace") or "continue\n"
 
 
+class _Debugger(pdb.Pdb):
+    def do_quit(self, arg: str) -> NoReturn:
+        """End the replay."""
+        io.FileIO(os.path.join(os.path.dirname(__file__), "quit"), "w").close()
+        os._exit(0)
+
+    do_q = do_exit = do_quit
+
+
 def stop(*_: object, **__: object) -> None:
     """Open pdb in the caller. Its usual stdin and stdout carry the messages."""
     frame = inspect.currentframe()
-    pdb.Pdb(stdin=_Keyboard(), stdout=sys.stderr, nosigint=True).set_trace(frame and frame.f_back)
+    _Debugger(stdin=_Keyboard(), stdout=sys.stderr, nosigint=True).set_trace(frame and frame.f_back)

@@ -9,7 +9,8 @@ a change in a node's status, and then hit that node. A seed has one of these sty
     stale        a node's requests leave in time, and then all its messages are late, so replies come terms later
     backlog      many requests and a few long faults, so a node falls behind by more than one message holds
     laggard      a node is away while the others change their leader, so it returns several terms behind
-    diverged     the same with so many requests that a deposed leader's own entries fill more than one message
+    diverged     the same with so many requests that a deposed leader's own entries fill more than one message;
+                 in half of these, leaders change three times while copies of the first one's messages are under way
     restarts     many short crashes, often of all nodes and with slow disks
     lease        only with clock drift: a leader is cut off while its clock is slow and the others are fast
 
@@ -266,6 +267,8 @@ def _faults(
     stream = Stream(seed, "style")
     if style == "stale" and FaultKind.LATE in kinds:
         return list(_late_replies(seed, until_ns, stretch))
+    if style == "diverged" and FaultKind.CUT in kinds and Stream(seed, "comeback").chance(500):
+        return list(_comeback(seed, kinds, stretch))
     own = {
         "succession": _successions,
         "laggard": _laggards,
@@ -358,6 +361,22 @@ def _laggards(
     while (at_ns := at_ns + stream.between(gap_ms // 2, gap_ms) * unit_ns) < until_ns:
         duration_ms = 5 if kind in DEATHS else stream.between(400, 800)
         yield GuestFault(0, at_ns, kind, "leader", duration_ms * unit_ns)
+
+
+def _comeback(seed: int, kinds: Sequence[FaultKind], stretch: int) -> Iterator[GuestFault]:
+    """Yield cuts after which the first leader may lead again, and must repair the second one's long log.
+
+    The refusal of a late copy then sends it far back, to entries that end before the logs diverge.
+    """
+    stream, unit_ns = Stream(seed, "comeback times"), MS * stretch
+    at_ns = stream.between(1500, 2500) * unit_ns
+    if FaultKind.DUPLICATE in kinds:
+        yield GuestFault(0, 0, FaultKind.DUPLICATE, "all", at_ns, 700, types=ALL_TYPES - 1)
+    long_cut = stream.between(1000, 1400), stream.between(3200, 3600)
+    for after_ms, duration_ms in ((0, 650), long_cut, (3000, 650)):
+        yield GuestFault(
+            0, at_ns + after_ms * unit_ns, FaultKind.CUT, "leader", duration_ms * unit_ns
+        )
 
 
 def _restarts(

@@ -4,7 +4,7 @@
     ← any messages
     ← {"src": "n1", "dest": "raftdeck", "body": {"type": "done", "wake": 450, "reset": true}}
 
-Only one process works at a time, so the load of the machine cannot change a run. Real time only limits a step
+Only one process works at a time, so the load of the machine cannot change a run. A `Stopwatch` limits a step
 that never ends. A start costs as much as hundreds of steps, so a process that offers `reset` serves many lives.
 """
 
@@ -17,15 +17,14 @@ import shlex
 import shutil
 import signal
 import tempfile
-import time
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Annotated, Final, Self
 
 import msgspec
-import psutil
 
 from cluster.sim.guests.adapters.runtimes import ADAPTERS, REFUSAL, AdaptedCommand
+from cluster.sim.guests.stopwatch import Stopwatch
 from cluster.supervisor.children.processes import INIT_TIMEOUT_S, guest_command
 from cluster.system.exits import UsageError
 from cluster.system.text import printable
@@ -107,11 +106,9 @@ class Process:
         """The end of what it wrote there, since the caller last emptied this."""
         self._command, self._reader, self._guard = command, LineReader(), GroupGuard()
         self._adapter = ADAPTERS[command.adapter] if isinstance(command, AdaptedCommand) else None
-        self._cpu_s = math.inf
         self.on_stderr: Callable[[bytes], None] = lambda _: None
         self._is_open = True
         self._unsent = b""
-        self._waited_s = self._looked_s = 0.0
         # Without it, Python orders a set of strings differently in each process.
         environment = {"PYTHONHASHSEED": "0"} | environment_of(command, files)
         # pdb would read the messages as its commands.
@@ -129,6 +126,7 @@ class Process:
             self._child = spawn(command, environment, (stdin, stdout, stderr), self._guard)
             self._ending = ending.pop_all()
         self.pid = self._child.pid
+        self._stopwatch = Stopwatch(self.pid)
         os.set_blocking(self._stdin, False)
         self._poll = poller()
         self._poll.register(self._stderr, READABLE)
@@ -136,7 +134,8 @@ class Process:
 
     def step(self, line: bytes) -> tuple[list[tuple[Envelope, Head]], Done]:
         """Give it a line, and return what it sends. Raises `MistakeError` and `NotOptedInError`."""
-        self.is_busy, self._waited_s, self._cpu_s = True, 0.0, math.inf
+        self.is_busy = True
+        self._stopwatch.restart()
         self.output.clear()
         self._write(line)
         messages: list[tuple[Envelope, Head]] = []
@@ -214,33 +213,25 @@ class Process:
             "`raftdeck test` runs it on real time."
         )
 
-    def _spins(self) -> bool:
-        adapter, is_long = self._adapter, self._waited_s > 4 * _LOOK_MS / 1000
-        if not (is_long and adapter):
+    def _has_time(self, messages: int) -> bool:
+        watch, limit_s = self._stopwatch, self._command.init_timeout_s
+        watch.update()
+        if not messages or self._reader.rest:
+            self._silent_s = watch.elapsed_s
+        if self._adapter and watch.computed_s > _BUSY_SHARE * limit_s:
             return False
-        try:
-            first = psutil.Process(self._child.pid)
-            used_s = sum(sum(one.cpu_times()[:2]) for one in (first, *first.children()))
-        except psutil.Error:
-            return False
-        self._cpu_s = min(self._cpu_s, used_s)
-        return used_s - self._cpu_s > _BUSY_SHARE * self._command.init_timeout_s
+        return watch.elapsed_s < min(limit_s, self._silent_s + self._opt_in_s)
 
     def _check(self, messages: int) -> None:
-        """Raise if the step cannot end. Time in which the simulator itself stood still does not count."""
+        """Raise if the step cannot end."""
         if self._reader.is_overrun:
             raise overrun(self._reader)
         if (code := self._child.poll()) is not None:
             self._read()
             raise self._refusal() or ended(code)
-        before, self._looked_s = self._looked_s, time.monotonic()
-        self._waited_s += min(self._looked_s - before, 2 * _LOOK_MS / 1000)
         is_endless = messages > SENT_MAX or len(self.output) > _OUTPUT_BYTES_MAX
         is_cut_off = self._reader.rest or not self._is_open
-        if not messages:
-            self._silent_s = self._waited_s
-        limit_s = min(self._command.init_timeout_s, self._silent_s + self._opt_in_s)
-        if self._waited_s < limit_s and not is_endless and not self._spins():
+        if not is_endless and self._has_time(messages):
             return
         if self._adapter and not (is_endless or is_cut_off):
             raise MistakeError(

@@ -116,7 +116,7 @@ def _logged(step: Step, logs: Collection[str]) -> Iterator[str]:
     if "net-recv" in logs:
         yield f"← {step.cause.src} {body(step.cause)}" if step.cause else "← tick"
     if "stderr" in logs:
-        yield from (f"stderr: {line}" for line in step.stderr.splitlines())
+        yield from (f"stderr: {line}" for line in step.stderr.expandtabs(4).splitlines())
     if "net-send" in logs:
         for sent in step.sent:
             yield f"→ {sent.dest} {body(sent)}" + f" [{sent.dropped}]" * bool(sent.dropped)

@@ -25,7 +25,7 @@ from node.dlog import messages
 from node.dlog.catalog import CATALOG_KEY, Catalog, LogSpec
 from node.dlog.copysets import with_substitutes
 from node.dlog.loop import Later, Loop
-from node.dlog.messages import Describe, EndEpoch, Failed, Inspect, Place, Report, Trim
+from node.dlog.messages import Describe, EndEpoch, Failed, Inspect, PartitionReport, Place, Trim
 from node.dlog.records import Head, Record
 from node.dlog.refusals import Problem
 from node.dlog.service import Dlog
@@ -248,7 +248,7 @@ class LogUsers:
                 : log.replication.n + (not log.sequencer_stores)
             ]
             await self._publish(replace(log, nodes=tuple(nodes)))
-        elif isinstance(report := await router.ask(Inspect(number), deadline), Report):
+        elif isinstance(report := await router.ask(Inspect(number), deadline), PartitionReport):
             if what == "seal":
                 await router.ask(EndEpoch(number, report.now.term), deadline)
             elif what == "trim":

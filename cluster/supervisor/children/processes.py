@@ -30,6 +30,7 @@ from cluster.supervisor.children.guest_home import GuestHome
 from cluster.supervisor.children.home import Home, LocalHome
 from cluster.supervisor.children.starter import Starter
 from cluster.supervisor.children.wasm import is_wasm, wasm_command
+from cluster.system.arguments import check_seconds
 from cluster.system.exits import UsageError
 from cluster.view.frames import Cause, ProcessState, ProcessTruth
 from node.config import EntryOption, NodeConfig
@@ -66,6 +67,9 @@ def guest_command(command: Sequence[str | os.PathLike[str]], init_timeout_s: flo
             remedy = f"give the arguments separately: --bin {first} -- {rest}"
         raise UsageError(f"--bin {name}: {problem}; {remedy}")
     if not (os.access(path, os.X_OK) or is_wasm(path)):
+        if name.endswith(".go"):
+            build = f"GOOS=wasip1 GOARCH=wasm go build -o node.wasm {shlex.quote(name)}"
+            raise UsageError(f"--bin {name}: is source code; give --bin node.wasm after: {build}")
         raise UsageError(f"--bin {name}: is not executable; run: chmod +x {shlex.quote(name)}")
     whole = (str(Path(path).absolute()), *arguments)
     return Command(whole, os.getcwd(), os.environ.get("PYTHONPATH"), init_timeout_s)
@@ -111,6 +115,7 @@ class NodeProgram:
         cls, command: Sequence[str | os.PathLike[str]], *, init_timeout_s: float = INIT_TIMEOUT_S
     ) -> NodeProgram:
         """Return a user's program with its arguments, to run in the current directory. Raises `UsageError`."""
+        check_seconds("init_timeout_s", init_timeout_s)
         guest = guest_command(command, init_timeout_s)
         if arguments := wasm_command(guest.arguments):
             guest = msgspec.structs.replace(guest, arguments=arguments)
@@ -126,7 +131,7 @@ class NodeProgram:
     ) -> NodeProgram:
         """Return a real server: "etcd", "kafka", the path of either, or a recipe. Raises `CommandError`.
 
-        `args` are further flags, and `properties` further lines of its configuration.
+        `args` are further flags, as a list or in one string, and `properties` further lines of its configuration.
         """
         from cluster.servers.find import find_server
 

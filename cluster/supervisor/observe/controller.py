@@ -12,6 +12,8 @@ from typing import Final
 from cluster.view.brokers import Absence, BrokerSessions
 from cluster.view.frames import ClusterFrame, FaultTruth, ProcessState
 
+HEARTBEAT_MS: Final = 2_000
+"""Kafka's `broker.heartbeat.interval.ms`."""
 REBALANCE_S: Final = 300.0
 """Kafka's `leader.imbalance.check.interval.seconds`. After so long with all brokers, each gets its roles back."""
 
@@ -42,10 +44,11 @@ def _stalls_writes(fault: FaultTruth) -> bool:
 class Controller:
     """Times are monotonic seconds."""
 
-    def __init__(self, session_ms: int) -> None:
+    def __init__(self, session_ms: int, *, heartbeat_ms: int = 0) -> None:
+        """A session counts from the broker's last heartbeat. Without heartbeats, it counts from the failure."""
         self.moved: dict[int, dict[int, int]] = {}
         """By the number of a fault: the leader that it gives each partition."""
-        self._session_s = session_ms / 1000
+        self._session_s, self._heartbeat_s = session_ms / 1000, heartbeat_ms / 1000
         self._brokers: dict[int, _Broker] = {}
         self._changes = 0
         self._rebalance_at = 0.0
@@ -60,7 +63,7 @@ class Controller:
             self._fence(node)
         else:
             broker.is_new, broker.is_dead = False, True
-            broker.expires_at = broker.expires_at or now + self._session_s
+            broker.expires_at = broker.expires_at or self._end_of_session(now)
 
     def marked(self, frame: ClusterFrame, now: float) -> ClusterFrame:
         """Renew and end sessions. Return the frame with them."""
@@ -75,7 +78,7 @@ class Controller:
             if broker.is_fenced or (node in heard and not broker.is_dead):
                 broker.expires_at = None
             elif broker.expires_at is None:
-                broker.expires_at = now + self._session_s
+                broker.expires_at = self._end_of_session(now)
             elif now >= broker.expires_at:
                 self._fence(node)
         self._register(heard, now)
@@ -88,6 +91,10 @@ class Controller:
             stalled=tuple(node for x in frame.faults if _stalls_writes(x) for node in x.nodes),
         )
         return replace(frame, brokers=sessions)
+
+    def _end_of_session(self, failed_at: float) -> float:
+        since_heartbeat_s = failed_at % self._heartbeat_s if self._heartbeat_s else 0
+        return failed_at - since_heartbeat_s + self._session_s
 
     def _heard(self, frame: ClusterFrame) -> set[int]:
         heard, following = set(frame.connected()), frame.following()

@@ -15,7 +15,7 @@ import msgspec
 from cluster.supervisor.arguments import integer
 from cluster.supervisor.children.processes import NodeProcess
 from cluster.system.exits import UsageError
-from cluster.system.names import NodeNames
+from cluster.system.names import NUMBERED, NodeNames
 from cluster.view.frames import FaultTruth, ProcessState
 from cluster.view.message_log import REPORT_TIMEOUT_US, Describe, MessageLog
 from cluster.view.raft_messages import describe as describe_raft
@@ -62,7 +62,7 @@ class MessageCollector:
             return
         self.log.take(node, report, self._offset_ns - self._processes[node].home.clock_ahead_ns)
 
-    def ended(self, process: NodeProcess, names: NodeNames) -> None:
+    def ended(self, process: NodeProcess, names: NodeNames = NUMBERED) -> None:
         """Note that a process has ended. Only a clean stop reports the last notes."""
         node, state = process.node, process.state
         how = "crashed" if state is ProcessState.CRASHED else f"was {state.value}"

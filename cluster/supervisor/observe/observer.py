@@ -21,7 +21,7 @@ import msgspec
 from cluster.spec import ClusterSpec
 from cluster.supervisor.children.processes import NodeProcess
 from cluster.supervisor.events import EventLog
-from cluster.supervisor.observe.controller import Controller
+from cluster.supervisor.observe.controller import HEARTBEAT_MS, Controller
 from cluster.supervisor.observe.status_view import StatusView
 from cluster.supervisor.observe.vacancies import Vacancies
 from cluster.view.frames import (
@@ -78,7 +78,8 @@ class Observer:
         self._states: dict[int, ProcessState] = {}
         self._vacancies = Vacancies(spec.names)
         self._progress = ProgressWatch()
-        self.controller = Controller(spec.broker_session_ms)
+        heartbeat_ms = 0 if spec.failover_ms else HEARTBEAT_MS
+        self.controller = Controller(spec.broker_session_ms, heartbeat_ms=heartbeat_ms)
         self._sequence = 0
         self._looked_s = 0.0
         self.recording: bool | None = None

@@ -16,7 +16,7 @@ from cluster.analytics.catalog import Columns, View
 from cluster.analytics.clauses import Use, moment_of, uses_in
 from cluster.analytics.windows import Operator, Result, State
 from cluster.dlog.errors import LogError
-from dashboard.presenter.sql import chart_lines
+from dashboard.presenter.pages.sql import chart_lines
 from node.dlog.records import Batch, Head, Origin, Record, Totals, pack
 
 COLUMNS: Columns = {"n": "int", "x": "float", "s": "text", "b": "bool"}

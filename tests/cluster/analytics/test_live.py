@@ -30,7 +30,7 @@ from cluster.client.store import with_prefix
 from cluster.client.types import ClientError
 from cluster.dlog.errors import QueryError
 from dashboard.cli.main import main
-from dashboard.presenter.sql import sql_page
+from dashboard.presenter.pages.sql import sql_page
 from dashboard.presenter.text import plain
 from dashboard.presenter.view import FIRST_QUERY, Size
 from dashboard.presenter.view import View as Screen

@@ -6,8 +6,12 @@ import bz2
 import contextlib
 import gzip
 import io
+import json
 import lzma
 import random
+import re
+import subprocess
+import sys
 from datetime import date, datetime
 from decimal import Decimal
 
@@ -18,9 +22,12 @@ import pytest
 
 from cluster.analytics import csv_files
 from cluster.analytics.files import Files
-from cluster.analytics.warehouse import plan
+from cluster.analytics.warehouse import Warehouse, plan
 from cluster.dlog.errors import QueryError
+from cluster.local import LocalCluster
+from cluster.spec import ClusterSpec
 from dashboard.cli.streams.sql_output import RAW_CSV, write_result
+from tests.support.homes import fresh_home
 
 MENU = {"dish": ["Crème", "Soup"], "price": [1250.75, -8.5]}
 CLEAN = "dish,price\nCrème,1250.75\nSoup,-8.5\n"
@@ -263,6 +270,10 @@ def test_the_rest_of_a_file_decides_an_ambiguous_number(read):
         ("price\n8,50\n9,50\n", "a.csv", "line 2: .*quotes"),
         (f'{CLEAN}Tea,"1\nPie,2\n', "a.csv", "line 4: a quoted cell"),
         (" \n", "a.csv", "it is empty"),
+        ("[ ]", "a.json", "it is empty"),
+        ('[{"a": 1},\n2]', "a.json", "line 2: it is not a JSON object"),
+        ('[{"a": 1},\n{"a": 2}', "a.json", "line 2: it is not a JSON array"),
+        ('[{"a": 1}]\n[{"a": 2}]', "a.json", "line 2: .*Text follows the array"),
         ('{"a": 1}\n{"a": \n', "a.json", "line 2: it is not a JSON object"),
     ],
 )
@@ -424,3 +435,65 @@ def test_no_escape_sequence_reaches_a_terminal(form):
     text = "".join(written(form, pa.table({"\x1b[2Ja": ["\x1b]0;é\x07\x9b"]}), is_terminal=True))
     assert "é" in text
     assert text.isprintable()
+
+
+@pytest.mark.parametrize("indent", [None, 2])
+def test_a_json_array_is_a_table(read, indent):
+    rows = [{"dish": dish, "price": price} for dish, price in zip(*MENU.values(), strict=True)]
+    assert read(f"\n {json.dumps(rows, indent=indent)}".encode("utf-16"), "a.json") == (MENU, "")
+
+
+def test_dates_that_stay_text_get_a_warning_and_other_texts_get_none(read):
+    dates = [
+        "Jan 1 2000", "Sept. 3rd, 2001", "Jan-01-2000", "01JAN2000", "Jan 2000", "Jan-00", "2000-Jan-01",
+        "1. März 2000", "1 de enero de 2000", "1/2/2000 3:04 PM", "Sat, 01 Jan 2000 10:00:00 GMT",
+        "Sat Jan  1 10:00:00 UTC 2000", "10/Oct/2000:13:55:36 -0700", "2000年1月2日", "Q1 2000",
+    ]  # fmt: skip
+    texts = [*dates, "May", "Route 66", "Windows 2000", "12 Main Street", "2000-01-02"]
+    row = {f"c{at}": text for at, text in enumerate(texts)}
+    files = {"a.json": json.dumps(row), "a.csv": f"{';'.join(row)}\n{';'.join(texts)}"}
+    for name, content in files.items():
+        assert [row[x] for x in re.findall(r'"(c\d+)"', read(content, name)[1])] == dates
+
+
+@pytest.mark.parametrize("day", ["Jan 2 2000", "2-JAN-2000", "Sun, January 2, 2000 10:30"])
+def test_the_warning_for_a_date_has_the_call_that_reads_it(read, day):
+    call = re.search(r"to_\w+\(….*", read(f"day;n\n{day};1")[1])[0].replace("…", f"'{day}'")
+    assert query(f"SELECT CAST({call} AS DATE) AS day")[0] == {"day": [date(2000, 1, 2)]}
+
+
+@pytest.mark.process
+@pytest.mark.long("extended")
+@pytest.mark.parametrize(
+    ("text", "code", "said"),
+    [
+        ("dish FROM 'a.csv'", 0, "Soup"),
+        ("x FROM 'a.csv'", 2, "dish"),
+        ("1 FROM log", 5, "no cluster"),
+    ],
+)
+def test_only_a_query_of_a_log_needs_a_cluster(tmp_path, text, code, said):
+    (tmp_path / "a.csv").write_text(CLEAN)
+    with fresh_home():
+        command = [sys.executable, "-m", "raftdeck", "sql", f"SELECT {text}"]
+        done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert (done.returncode, said in done.stdout + done.stderr) == (code, True)
+
+
+@pytest.mark.process
+@pytest.mark.long("extended")
+def test_a_query_of_a_file_needs_no_quorum(tmp_path):
+    (tmp_path / "a.csv").write_text(CLEAN)
+    with fresh_home(), LocalCluster.launch(ClusterSpec("files", tmp_path / "data", 1)) as cluster:
+        cluster.wait_ready()
+        cluster.node.kill("all")
+        with Warehouse(cluster) as warehouse:
+            assert warehouse.sql(f"SELECT * FROM '{tmp_path}/a.csv'").to_pydict() == MENU
+
+
+def test_a_warehouse_without_a_cluster_has_files_and_no_logs(tmp_path):
+    (tmp_path / "a.csv").write_text(CLEAN)
+    with Warehouse() as warehouse:
+        assert warehouse.sql(f"SELECT * FROM '{tmp_path}/a.csv'").to_pydict() == MENU
+        with pytest.raises(QueryError, match="logs need a cluster"):
+            warehouse.frame("orders")

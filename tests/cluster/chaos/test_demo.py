@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import hashlib
+import os
+import signal
 import threading
 import time
 from collections import Counter
@@ -15,13 +17,16 @@ from typing import Any, cast
 
 import pytest
 
+from cluster.chaos.built_in.audit import SourceAudit, StoreAudit, check_audit, verify
 from cluster.chaos.demo.conduct import Demo
-from cluster.chaos.demo.judges import Findings, View, judge_demo, verify
-from cluster.chaos.demo.report import NodeTotals, Report
-from cluster.chaos.demo.tour import Tour, TourEvent, load_tour
+from cluster.chaos.demo.inspector import NodeTotals
+from cluster.chaos.demo.summary import DemoSummary
+from cluster.chaos.demo.tour import TourEvent, TourPlayer, check_steps, load_tour
 from cluster.chaos.demo.waves import KEYS, step_at
+from cluster.chaos.judges import judge_directory
 from cluster.chaos.player import heal_all
 from cluster.chaos.scenario import Scenario, Step
+from cluster.check.budget import Budget
 from cluster.client.api import Client
 from cluster.client.types import KeyValue, RangeResult
 from cluster.faults.actions import ActionResult
@@ -30,8 +35,8 @@ from cluster.load.demo import (
     FULL_S,
     ITEMS_TARGET,
     Acknowledged,
+    DemoPlan,
     DemoWriter,
-    Plan,
     plan_rounds,
     plan_slowly,
 )
@@ -104,7 +109,7 @@ GOOD = items((b"a", b"1"), (b"b", b"2"), (b"c", b"3"))
 ACKED = Acknowledged({item.key: digest(item.value) for item in GOOD}, {b"maybe": digest(b"x")})
 
 
-def findings_for(state: list[KeyValue]) -> Findings:
+def findings_for(state: list[KeyValue]) -> StoreAudit:
     client = PagedClient({None: GOOD, 1: GOOD, 2: state})
     return verify(cast("Client", client), (1, 2), ACKED, lambda _: None)
 
@@ -165,10 +170,10 @@ def test_a_put_without_an_answer_may_be_there_or_not() -> None:
     assert findings_for([*GOOD, *items((b"maybe", b"other"))]).phantoms == {b"maybe"}
 
 
-def report(found: Findings, *faults: TourEvent, acked=ACKED) -> Report:
-    plan = Plan(workload(3, 3), 1, 10.0)
+def report(found: StoreAudit, *faults: TourEvent, acked=ACKED) -> DemoSummary:
+    plan = DemoPlan(workload(3, 3), 1, 10.0)
     totals = (NodeTotals(1, 2, 10, 30, 5_000_000),)
-    return Report(
+    return DemoSummary(
         plan,
         2,
         10.0,
@@ -178,7 +183,7 @@ def report(found: Findings, *faults: TourEvent, acked=ACKED) -> Report:
         totals,
         {1: 1, 2: 2},
         Path("/data"),
-        judge_demo(found, acked, faults),
+        [*check_audit(found, acked), *check_steps(faults)],
     )
 
 
@@ -209,8 +214,8 @@ def test_a_lost_put_fails_and_an_unproved_fault_is_unknown_never_a_pass() -> Non
 
 
 def test_nothing_acknowledged_is_unknown() -> None:
-    view = View("leader", 0, 0, (), (), (), "")
-    empty = report(Findings((view,)), KILL, acked=Acknowledged())
+    view = SourceAudit("leader", 0, 0, (), (), (), "")
+    empty = report(StoreAudit((view,)), KILL, acked=Acknowledged())
     assert empty.verdict == "unknown"
 
 
@@ -256,8 +261,8 @@ class Bench:
 KILL_LEADER = Scenario("T", step=(Step(say="why", do="node kill leader", expect="writes"),))
 
 
-def played(bench: Any, scenario: Scenario, say=print, countdown=None) -> Tour:
-    tour = Tour(bench, bench, say, scenario.lasting(0), countdown)
+def played(bench: Any, scenario: Scenario, say=print, countdown=None) -> TourPlayer:
+    tour = TourPlayer(bench, bench, say, scenario.lasting(0), countdown)
     list(tour.play())
     return tour
 
@@ -296,7 +301,7 @@ def test_the_tour_goes_on_after_a_missing_write_and_resumes_only_its_own_node() 
 def test_a_presenter_gets_each_caption_with_the_time_since_the_step_before() -> None:
     bench: Any = Bench(writes=[False, True])
     asked = []
-    list(Tour(bench, bench, print, load_tour(2), lambda *given: asked.append(given)).play())
+    list(TourPlayer(bench, bench, print, load_tour(2), lambda *given: asked.append(given)).play())
     assert [(text.partition(":")[0], seconds) for text, seconds in asked] == [
         ("step 1/2", 10), ("step 2/2", 0), ("the end", 15),
     ]  # fmt: skip
@@ -325,7 +330,7 @@ def test_a_caption_fits_a_small_screen(nodes: int) -> None:
 def test_a_writer_goes_on_after_its_input_until_it_is_told_to_finish() -> None:
     """The last fault of a tour must meet writes, however long the tour took."""
     client: Any = FakeClient()
-    writer = DemoWriter(client, Plan(replace(synthetic(10, 10), overwrites=False), 1, 0.0))
+    writer = DemoWriter(client, DemoPlan(replace(synthetic(10, 10), overwrites=False), 1, 0.0))
     writer.start()
     assert writer.wait_for_acks(10, 20)
     assert writer.wait_for_ack_after(time.monotonic(), 20) is not None
@@ -337,20 +342,21 @@ def test_a_writer_goes_on_after_its_input_until_it_is_told_to_finish() -> None:
 
 
 @pytest.mark.process
-def test_a_paused_tour_keeps_only_the_samples_in_which_the_leaders_change(home, monkeypatch):
+def test_a_long_tour_keeps_only_the_samples_in_which_a_node_changes(home, monkeypatch):
+    monkeypatch.setattr("cluster.chaos.demo.inspector.CHARTED_SAMPLES", 1)
     with (
         LocalCluster.launch(ClusterSpec("paused", home / "data", 1)) as cluster,
         closing(Demo(cluster, plan_rounds(synthetic(1, 1), 1.0), print)) as demo,
     ):
         cluster.wait_ready()
-        looks, see = [], demo.see
-        monkeypatch.setattr(demo, "see", lambda *given: looks.append(see(*given)))
+        looks, see = [], demo.inspector.see
+        monkeypatch.setattr(demo.inspector, "see", lambda *given: looks.append(see(*given)))
         monkeypatch.setattr(demo.writer, "start", lambda: None)
         demo.play(1.0)
         until(lambda: len(looks) >= 3)
         cluster.node.restart("n1")
         until(lambda: len(demo.evidence.leaders) >= 2)
-    kept = [sample.leaders for sample in demo.evidence.samples]
+    kept = [(sample.leaders, sample.states) for sample in demo.evidence.samples]
     assert all(one != two for one, two in pairwise(kept)), kept
     assert len(demo.evidence.leaders) >= 2
 
@@ -360,15 +366,15 @@ def test_a_paused_tour_keeps_only_the_samples_in_which_the_leaders_change(home, 
 def test_the_demo_keeps_watching_after_a_late_answer_of_the_supervisor(tmp_path):
     looks = []
 
-    class Interrupted(Demo):
-        def listen(self, feed):
-            looks.append(feed)
-            raise UnfitEnvironmentError("the supervisor did not answer")
+    def listen(feed):
+        looks.append(feed)
+        raise UnfitEnvironmentError("the supervisor did not answer")
 
     with (
         LocalCluster.launch(ClusterSpec("late", tmp_path, 1)) as cluster,
-        closing(Interrupted(cluster, plan_rounds(synthetic(1, 1), 1.0), print)) as demo,
+        closing(Demo(cluster, plan_rounds(synthetic(1, 1), 1.0), print)) as demo,
     ):
+        demo.inspector.listen = listen
         demo.play(1.0)
         until(lambda: len(looks) > 1, 20)
         demo.writer.finish(60)
@@ -390,3 +396,99 @@ def test_a_person_may_cause_a_fault_before_the_tour_begins(home, verb, nodes):
         heal_all(cluster)
         until(lambda: demo.writer.acked)
         assert not demo.finish().findings.lost
+
+
+@pytest.fixture
+def writing_demo(home):
+    with (
+        LocalCluster.launch(ClusterSpec("judged", home / "data", 1)) as cluster,
+        closing(Demo(cluster, DemoPlan(synthetic(1, 1), 1, 0.0), print)) as demo,
+    ):
+        cluster.wait_ready()
+        demo.play(7_200)  # longer than a stored scenario may be
+        until(lambda: demo.writer.acked)
+        yield demo
+
+
+@pytest.mark.process
+@pytest.mark.long("extended")
+def test_a_lost_put_fails_the_demo_and_its_stored_run(writing_demo, home):
+    writing_demo.writer.acknowledged.digests[b"never stored"] = digest(b"")
+    assert writing_demo.finish().verdict == "fail"
+    directory = home / "data" / "demo-run"
+    problems = {one.judge: one.reason for one in judge_directory(directory, Budget()).problems}
+    assert problems == {"nothing acknowledged is lost": "1: never stored"}
+    assert "never stored" in (directory / "report.html").read_text()
+
+
+@pytest.mark.process
+@pytest.mark.long("extended")
+@pytest.mark.parametrize(("is_attended", "verdict"), [(True, "pass"), (False, "fail")])
+def test_a_kill_from_outside_is_only_a_note_if_a_person_attends(writing_demo, is_attended, verdict):
+    cluster, evidence = writing_demo.cluster, writing_demo.evidence
+    evidence.is_attended &= is_attended
+    os.kill(cluster.frame().node(1).process.pid, signal.SIGKILL)
+    until(lambda: any(event.kind == "crashed" for event in evidence.events))
+    heal_all(cluster)
+    summary = writing_demo.finish()
+    assert summary.verdict == verdict
+    assert any(line.startswith("note") and "n1" in line for line in summary.lines()) == is_attended
+
+
+@pytest.mark.process
+@pytest.mark.long("extended")
+def test_a_program_for_the_demo_that_was_an_inspector_runs(writing_demo):
+    from cluster.chaos.demo.judges import judge_demo
+    from cluster.chaos.demo.report import Report
+
+    said = []
+    writing_demo.tell = said.append
+    done = writing_demo.finish()
+    assert isinstance(done, Report)
+    assert said[0].startswith("writing ends")
+    assert writing_demo.now() > done.seconds
+    assert done.checks[:8] == judge_demo(done.findings, done.acknowledged, done.faults)
+
+
+@pytest.mark.process
+@pytest.mark.long("extended")
+def test_the_run_calls_the_overrides_of_a_subclass(home):
+    called = set()
+
+    class Own(Demo):
+        recovery_s, sample_s = 77, 0.05
+
+        def see(self, cluster, frame):
+            super().see(cluster, frame)
+            called.add("see")
+
+        def listen(self, feed):
+            called.add("listen")
+
+        def check(self, recovery):
+            Demo.check(self, recovery)
+            called.add("check")
+
+    with (
+        LocalCluster.launch(ClusterSpec("own", home / "data", 1)) as cluster,
+        closing(Own(cluster, DemoPlan(synthetic(1, 1), 1, 0.0), print)) as demo,
+    ):
+        cluster.wait_ready()
+        demo.play(1.0)
+        until(lambda: demo.writer.acked)
+        summary = demo.finish()
+    assert called == {"see", "listen", "check"}
+    assert (summary.verdict, len(summary.totals)) == ("pass", 1)
+    assert (demo.inspector.recovery_s, demo.inspector.sample_s) == (77, 0.05)
+
+
+@pytest.mark.process
+@pytest.mark.long("extended")
+@pytest.mark.parametrize(("name", "verdict"), [("faults.json", "fail"), ("report.html", "pass")])
+def test_a_demo_that_cannot_write_its_report_keeps_its_verdict(writing_demo, home, name, verdict):
+    (home / "data" / "demo-run" / name).mkdir(parents=True)
+    if verdict == "fail":
+        writing_demo.writer.acknowledged.digests[b"never stored"] = digest(b"")
+    summary = writing_demo.finish()
+    assert summary.verdict == verdict
+    assert any(note.startswith("no report") for note in summary.notes)

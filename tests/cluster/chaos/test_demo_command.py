@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from cluster.recording.reader import Recording
+from tests.support.children import child_process
 from tests.support.commands import RAFTDECK, call_raftdeck
 from tests.support.demo import processes_of, small_input
 from tests.support.waiting import until
@@ -49,6 +50,13 @@ def test_the_demo_loses_nothing_and_says_so_in_one_document(tmp_path: Path, home
     assert len(told) == 7, "what each step did to the writes, and the verdict, are in the recording"
     assert all("next write acked in" in event.effect for event in told[:6])
     assert told[-1].effect.startswith(f"PASS: {document['ops']['acked']:,} acked, 0 lost")
+    report = data / "demo-run" / "report.html"
+    assert f"report: {report}" in done.stderr
+    assert "kill -9 of the leader" in report.read_text()
+    assert {"no crash", "one leader per term"} <= {check["name"] for check in document["checks"]}
+    assert call_raftdeck("check", report.parent).returncode == 0
+    assert call_raftdeck("rm", data, "--yes").returncode == 0
+    assert not data.exists()
 
 
 @pytest.mark.long("extended")
@@ -58,9 +66,7 @@ def test_ctrl_c_ends_the_demo_and_its_cluster_and_removes_its_data(
     data = home / "data"
     command = [*RAFTDECK, "demo", "--seconds", "60", "-n", "3", "--data", str(data)]
     command += ["--input", str(small_input(tmp_path))]
-    with subprocess.Popen(
-        command, stderr=subprocess.PIPE, stdout=subprocess.PIPE, text=True
-    ) as demo:
+    with child_process(command, stderr=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as demo:
         assert demo.stderr is not None
         lines = []
         for line in demo.stderr:

@@ -31,8 +31,8 @@ from cluster.dlog.errors import LogError, TrimmedError
 from cluster.system.exits import CommandError
 from cluster.view import dlog
 from dashboard.cli.main import main
-from dashboard.presenter.dlog import dlog_page
 from dashboard.presenter.history import History
+from dashboard.presenter.pages.dlog.page import dlog_page
 from dashboard.presenter.text import plain
 from dashboard.presenter.view import Picture, Size, View
 from node.dlog.ids import TWITTER, IdError

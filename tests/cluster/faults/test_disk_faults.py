@@ -16,9 +16,9 @@ from typing import Any
 
 import pytest
 
-from cluster.chaos.demo.judges import Findings, verify
+from cluster.chaos.built_in.audit import StoreAudit, verify
 from cluster.client.api import Client
-from cluster.load.demo import DemoWriter, Plan
+from cluster.load.demo import DemoPlan, DemoWriter
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from cluster.supervisor.children.processes import NodeProgram
@@ -66,7 +66,7 @@ class Load:
     def events(self, kind: str) -> list[str]:
         return [f"{e.text}: {e.effect}" for e in self.cluster.events() if e.kind == kind]
 
-    def findings(self) -> Findings:
+    def findings(self) -> StoreAudit:
         """Stop writing, wait until all replicas are alike, and compare."""
         assert self.writer.finish(WAIT_S), "puts stayed unanswered"
         self.cluster.wait_for(lambda frame: len(frame.caught_up()) == NODES, WAIT_S)
@@ -91,7 +91,7 @@ def loaded(tmp_path: Path, program: NodeProgram | None = None, **changes: Any) -
         cluster = stack.enter_context(LocalCluster.launch(spec, program))
         cluster.wait_ready(WAIT_S)
         client = stack.enter_context(Client(cluster.endpoints(), WAIT_S))
-        writer = DemoWriter(client, Plan(endless_lines(tmp_path), 1_000_000, 0.0))
+        writer = DemoWriter(client, DemoPlan(endless_lines(tmp_path), 1_000_000, 0.0))
         writer.start()
         stack.callback(writer.finish, 0.1)
         yield Load(cluster, client, writer)

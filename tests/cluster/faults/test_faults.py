@@ -12,7 +12,7 @@ from cluster import ClusterSpec, LocalCluster
 from cluster.chaos.scenario import parse_command
 from cluster.faults.actions import ACTIONS
 from cluster.system.exits import CommandError
-from dashboard.presenter.links import link_cell
+from dashboard.presenter.pages.links import link_cell
 
 pytestmark = pytest.mark.process
 

@@ -15,7 +15,7 @@ from cluster.chaos.scenario import load
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.view.logs import log_text
 from cluster.view.messages import merged
-from dashboard.presenter.sequence import lines_of
+from dashboard.presenter.pages.messages.sequence import lines_of
 from tests.planted.chaos_table import ROOT
 from tests.support.suites import EXTENDED
 

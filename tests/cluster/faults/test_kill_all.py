@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from cluster.chaos.demo.judges import verify
+from cluster.chaos.built_in.audit import verify
 from cluster.client.api import Client
-from cluster.load.demo import DemoWriter, Plan
+from cluster.load.demo import DemoPlan, DemoWriter
 from cluster.load.workload import Workload
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
@@ -42,7 +42,7 @@ def run_rounds(cluster: LocalCluster, workload: Workload, rounds: int) -> None:
     """Write at full speed; per round, kill everybody after some acks and start everybody again."""
     terms: dict[int, int] = {}
     with Client(cluster.endpoints(), ACK_TIMEOUT_S) as client:
-        writer = DemoWriter(client, Plan(workload, 1_000_000, 0.0))
+        writer = DemoWriter(client, DemoPlan(workload, 1_000_000, 0.0))
         writer.start()
         for _ in range(rounds):
             target = writer.acked + ACKS_PER_ROUND

@@ -75,6 +75,10 @@ def test_verbs_take_both_names_and_show_that_of_the_program(node, tmp_path, caps
         cluster.wait_for(lambda frame: frame.leader() == 3, 60)
         cluster.wait_ready(60)
         assert re.findall(r"^n\d", run("status"), re.MULTILINE) == ["n0", "n1", "n2"]
+        leader = run("leader").split()[0]
+        assert (spec.data_dir / leader / "node.log").samefile(spec.node_dir(3) / "node.log")
+        leaders = json.loads(run("leader show --all --json"))
+        assert leaders["counts"][leaders["names"][leader]] == sum(leaders["counts"].values()) == 1
         assert_own_names(run("net hold all"))
         with cluster.guest_client() as client:
             client.submit(3, {"type": "echo"}, timeout_s=60).result()
@@ -92,3 +96,5 @@ def test_verbs_take_both_names_and_show_that_of_the_program(node, tmp_path, caps
         assert json.loads(run("node start n0 --json"))["states"] == {"n3": "running"}
         assert_own_names(run("file wipe n0", code=1))  # it has stored nothing
         assert_own_names("\n".join(f"{one.text} {one.effect}" for one in cluster.frame().events))
+    run("rm --yes")
+    assert not spec.data_dir.exists()

@@ -22,9 +22,12 @@ def logs(frame):
     return [node.snapshot.wal for node in frame.nodes]
 
 
-def settled(cluster):
+def settled(cluster, revision=0):
+    """A frame has the earlier status of a node that answers late, so agreement alone may precede a write."""
+
     def is_stored(frame):
-        rows = [group for node in frame.nodes if node.snapshot for group in node.snapshot.groups]
+        statuses = [node.snapshot for node in frame.nodes if node.snapshot]
+        rows = [group for x in statuses if x.map.revision >= revision for group in x.groups]
         return (
             len(rows) == 3 and len({n for x in rows for n in (x.last, x.durable, x.applied)}) == 1
         )
@@ -34,8 +37,8 @@ def settled(cluster):
 
 def write(cluster, prefix, count):
     with Client(cluster.endpoints(), WAIT_S) as client:
-        client.put_many([(b"%s%d" % (prefix, number), b"v") for number in range(count)])
-    return settled(cluster)
+        outcomes = client.put_many([(b"%s%d" % (prefix, number), b"v") for number in range(count)])
+    return settled(cluster, max(outcome.revision for outcome in outcomes))
 
 
 def kept(cluster, *keys):

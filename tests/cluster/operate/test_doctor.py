@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from cluster.operate import doctor
-from cluster.operate.doctor import CHECKS, Finding, document, examine, judge_packages
+from cluster.operate.doctor import CHECKS, Diagnosis, document, examine, judge_packages
 from cluster.system.paths import LOCK_FILE, make_private, run_dir_of, run_root
 from dashboard.cli.main import main
 from wal.common import extras
@@ -115,13 +115,13 @@ def test_a_check_that_breaks_is_unfit_and_says_how(tmp_path, monkeypatch):
 
     monkeypatch.setitem(doctor.CHECKS, "ipc", broken)
     [found] = [f for f in examine(tmp_path) if f.name == "ipc"]
-    assert found == Finding("ipc", "unfit", "OSError: [Errno 38] Function not implemented")
+    assert found == Diagnosis("ipc", "unfit", "OSError: [Errno 38] Function not implemented")
 
 
 def test_the_verb_exits_with_4_on_an_unfit_machine(home, tmp_path, monkeypatch, capsys):
     assert main(["doctor", "--data", str(tmp_path), "--json"]) == 0
     assert json.loads(capsys.readouterr().out)["schema"] == "raftdeck.doctor/1"
-    unfit = Finding("prctl", "unfit", "not there", "another kernel")
+    unfit = Diagnosis("prctl", "unfit", "not there", "another kernel")
     monkeypatch.setitem(doctor.CHECKS, "prctl", lambda name, data_dir: unfit)
     assert main(["doctor", "--data", str(tmp_path)]) == 4
     captured = capsys.readouterr()

@@ -28,6 +28,7 @@ from cluster.recording.writer import Recorder, delete_runs
 from cluster.system.exits import CommandError, Exit
 from cluster.view.frames import EVENTS_MAX, Event
 from cluster.view.messages import MessageRecord
+from tests.support.children import child_process
 from tests.support.waiting import wait_until
 
 HEADER = RunHeader("0" * 32, "deck", 1, 99, 1_000)
@@ -246,7 +247,7 @@ while True:
 
 
 def test_a_killed_recorder_leaves_a_whole_file_and_the_next_one_goes_on(begin, tmp_path, place):
-    with subprocess.Popen(
+    with child_process(
         [sys.executable, "-c", ENDLESS, str(place)], stdout=subprocess.PIPE
     ) as writer:
         assert writer.stdout is not None

@@ -1,15 +1,19 @@
 """How a real Kafka is found, and what selectors, conditions and the screen make of its status."""
 
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
+from cluster.chaos.command.player import CommandPlayer
+from cluster.chaos.evidence import Evidence
+from cluster.chaos.scenario import AimedStep, Scenario
 from cluster.servers.find import MissingServerError, find_server
 from cluster.system.exits import CommandError
 from cluster.view import kafka
 from cluster.view.conditions import parse_conditions
 from cluster.view.selectors import select
-from dashboard.presenter.kafka import partitions_box
+from dashboard.presenter.pages.dlog.kafka import partitions_box
 from dashboard.presenter.screen import screen_text
 from dashboard.presenter.view import Size
 from node.status.server import (
@@ -51,6 +55,23 @@ def test_all_are_healthy_only_with_all_replicas_in_sync(row):
     frame = brokers(broker(1, row), broker(2, row, role="leader"), broker(3, row))
     assert parse_conditions("healthy=all")(frame) == (row is OLD)
     assert parse_conditions(f"caughtup={len(row.in_sync)}")(frame)
+
+
+@pytest.mark.parametrize(
+    ("row", "victim"),
+    [(NEW, "n3"), (replace(NEW, leader=0), "n2"), (replace(NEW, topic=GROUPS_TOPIC), "n2")],
+)
+def test_a_commands_nemesis_aims_at_the_leader_of_its_topic_or_else_the_controller(row, victim):
+    frame, struck = brokers(broker(1, row), broker(2, row, role="leader"), broker(3, row)), []
+
+    def act(verb, selector, **options):
+        struck.append(selector)
+        return SimpleNamespace(nodes=(), fault=1)
+
+    system = SimpleNamespace(frame=lambda: frame, act=act)
+    player = CommandPlayer(system, Evidence(Scenario(""), 1), lambda: 0, failover_s=1)
+    list(player.play_step(AimedStep(do="node kill n1"), 1))
+    assert struck == [victim]
 
 
 def test_a_dead_broker_keeps_its_partition_until_kafka_moves_it():

@@ -131,3 +131,10 @@ def test_no_hint_starts_a_stopped_cluster_without_its_program(home, kind):
     (place := default_data_dir("mine")).mkdir(parents=True)
     (place / SPEC_FILE).write_text(ClusterSpec("mine", place, **kind).to_json())
     assert how_to_begin() == "begin: raftdeck up -n 3"
+
+
+def test_flags_in_one_string_are_split_into_words(tmp_path):
+    (recipe := tmp_path / "flags.toml").write_text(
+        'ports = ["client"]\n[[run]]\ncommand = "sh {args}"'
+    )
+    assert NodeProgram.of_server(recipe, "--one 'a b'").server.args == ("--one", "a b")

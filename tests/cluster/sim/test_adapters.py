@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import shutil
+import subprocess
 import sys
 from dataclasses import replace
 from pathlib import Path
@@ -131,6 +132,7 @@ def test_a_global_that_cannot_be_removed_gives_each_life_a_new_process():
         ("x.py", "import socket\nsocket.socket().bind(('127.0.0.1', 0))", "a socket"),
         ("x.py", "import subprocess\nsubprocess.run('true')", "another process"),
         ("x.py", "import threading\nthreading.Thread().start()", "need gevent"),
+        ("x.py", "\nimport uvloop", "event loop of asyncio"),
         ("x.js", "\nwhile (Date.now());", "busy loop"),
         ("x.js", "\nrequire('net').createServer().listen(0, '127.0.0.1');", "a socket"),
         ("x.mjs", "import { execSync } from 'child_process';\nexecSync('true');", "process"),
@@ -173,7 +175,7 @@ def test_the_adapter_goes_between_the_users_interpreter_and_script(line, expecte
     Path("node").write_text(f"{line}\n")
     words = ("node",) if line.startswith("#!") else tuple(line.split())
     found = ADAPTERS["Python"].wrap(words) or ADAPTERS["Node.js"].wrap(words)
-    adapter = r"[^\0]*python\.py\0[^\0]*|--require\0[^\0]*"
+    adapter = r"[^\0]*__main__\.py\0[^\0]*|--require\0[^\0]*"
     assert (found and re.sub(adapter, "@", "\0".join(found)).replace("\0", " ")) == expected
 
 
@@ -211,3 +213,88 @@ def test_a_sleep_of_a_minute_takes_a_minute_of_virtual_time():
     failure = run_source("x.py", "import time\ntime.sleep(60)\nraise SystemExit(4)").failure
     assert "exited with code 4" in failure.text
     assert failure.at_ns == 60 * SECOND
+
+
+@guard
+@pytest.mark.parametrize(
+    ("suffix", "source"),
+    [
+        (
+            "py",
+            "import time\nif 'now' in input(): print(FIRST); time.sleep(2.5); print(DONE)\ninput()",
+        ),
+        ("py", "import os\ninput(); print(FIRST); os.system('sleep 2.5'); print(DONE); input()"),
+        (
+            "js",
+            (
+                "process.stdin.on('data', (line) => { console.log(FIRST);"
+                " if (line.includes('now')) setTimeout(console.log, 2500, DONE); });"
+            ),
+        ),
+    ],
+    ids=["sleep", "refused", "timer"],
+)
+def test_a_late_first_done_from_an_imported_module_still_opts_in(suffix, source, monkeypatch):
+    monkeypatch.setenv("PYTHONUNBUFFERED", "1")
+    done = '{"src":"n1","dest":"raftdeck","body":{"type":"done"}}'
+    first = '{"src":"n1","dest":"n0","body":{"type":"hello"}}'
+    Path(f"y.{suffix}").write_text(source.replace("FIRST", repr(first)).replace("DONE", repr(done)))
+    Path(name := f"x.{suffix}").write_text("import y" if suffix == "py" else "require('./y')")
+    command = command_for([interpreter(name), name], 60)
+    assert adapted(command, print) is command
+
+
+@guard
+def test_asyncio_in_a_second_thread_is_refused():
+    source = "import asyncio, threading\ndef run(): asyncio.run(asyncio.sleep(1))\n"
+    with pytest.raises(RefusedError, match="two threads"):
+        run_source("x.py", f"{source}threading.Thread(target=run).start()\nrun()")
+
+
+@guard
+def test_a_script_is_the_main_module_in_each_life():
+    Path("x.js").write_text(f"#!/usr/bin/env node\nif (require.main === module) {{{ECHO_JS}}}")
+    assert assert_repeats(under_adapter("x.js"), short("echo", 1)) == 1
+
+
+@guard
+def test_a_program_that_can_do_without_uvloop_runs():
+    optional = "try: import uvloop\nexcept ImportError: raise SystemExit(4)"
+    assert "exited with code 4" in run_source("x.py", optional).failure.text
+
+
+@guard
+def test_a_set_of_futures_has_a_fixed_order():
+    source = """
+import asyncio
+async def main():
+    assert isinstance(asyncio.current_task(), asyncio.Future)
+    futures = [asyncio.Future() for _ in range(20)]
+    return list(set(futures)) == futures
+raise SystemExit(4 if asyncio.run(main()) else 5)"""
+    assert "exited with code 4" in run_source("x.py", source).failure.text
+
+
+@slow
+@pytest.mark.parametrize("name", ["python3.9", "python3.14"])
+def test_the_oldest_and_the_newest_python_run_under_the_adapter(name, monkeypatch):
+    python = shutil.which(name)
+    if not python or subprocess.call([python, "-c", "import gevent"]):
+        pytest.skip(f"not installed: {name} with gevent")
+    monkeypatch.setitem(globals(), "interpreter", lambda _: python)
+    assert_repeats(under_adapter(NODES / "ordinary/threads.py"), short("g-set"))
+    test_a_set_of_futures_has_a_fixed_order()
+    chain = (
+        "import os\nfrom threading import Timer\nTimer(1, Timer(1, os._exit, [4]).start).start()"
+    )
+    run = run_source("x.py", chain)
+    assert "exited with code 4" in run.failure.text
+    assert run.steps == 3
+
+
+@guard
+def test_a_program_may_name_its_modules_like_those_of_the_adapter():
+    for name in ("cluster", "scheduler"):
+        Path(f"{name}.py").write_text("code = 2")
+    source = "import cluster, scheduler\nraise SystemExit(cluster.code + scheduler.code)"
+    assert "exited with code 4" in run_source("x.py", source).failure.text

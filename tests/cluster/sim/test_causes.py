@@ -107,6 +107,16 @@ def test_a_story_quotes_a_duplicate_that_changes_a_log():
     assert "after a second copy of n2's propose" in short_story(plan_with("lin-kv", []), run)[-2]
 
 
+def test_a_crash_that_takes_a_moment_is_told_with_its_message():
+    panic = r"import time; time.sleep(0.002); sys.exit('\tmain.go:15')"
+    Path("dies.py").write_text(STOPS.replace('"init"', '"echo"').replace("breakpoint()", panic))
+    story = call_raftdeck(
+        "sim", "replay", "1", *ONE, "--bin", sys.executable, "--", "dies.py"
+    ).stdout
+    assert "n0 gets a tick, just after c1's echo" in story
+    assert "    main.go:15" in story
+
+
 def test_a_step_under_a_debugger_has_no_time_limit(capsys):
     late = ["sh", "-c", 'sleep 0.3; exec "$@"', "sh", *VOTER, "no retry"]
     with DebuggedProcesses(command_for(late, 0.01), None) as processes:
@@ -122,6 +132,15 @@ def test_a_breakpoint_under_the_adapter_opens_pdb():
         story, shown = replay.communicate('p body["node_ids"]\ncontinue\n')
     assert "(Pdb) ['n0']" in shown
     assert story.endswith("every check held\n")
+
+
+def test_quitting_pdb_ends_the_replay_without_a_verdict():
+    Path("stops.py").write_text(STOPS)
+    with started(
+        "replay", "1", *ONE, "--debugger", "--bin", sys.executable, "--", "stops.py"
+    ) as replay:
+        story, _ = replay.communicate("q\n")
+    assert (story, replay.returncode) == ("", Exit.INTERRUPTED)
 
 
 def test_a_replay_waits_for_enter_and_names_the_process():

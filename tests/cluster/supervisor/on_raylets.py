@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -30,6 +31,9 @@ from node.lanes.tcp import Addresses
 from node.raft.types import NodeId
 from tests.cluster.supervisor.namespaces import HEAD
 from tests.cluster.supervisor.raylets import Raylets
+from tests.repo.pages import steps_of
+from tests.support.paths import ROOT
+from tests.support.reader import pattern_of
 from tests.support.waiting import has_ended, wait_until
 from wal import SyncPolicy
 
@@ -102,6 +106,16 @@ def test_a_host_dies_and_its_nodes_come_back_elsewhere_by_a_snapshot(raylets, tm
             assert item.value == value
     assert list(raylets.disk(HOSTS[2]).glob("raftdeck/hosted/*/n6/wal/*.wal"))
     assert not list((tmp_path / "far").glob("n*/wal"))
+
+
+def test_the_first_task_of_the_guide_prints_what_the_page_shows(raylets) -> None:
+    page = (ROOT / "docs/how-to/hosts.md").read_text("utf-8")
+    task = [x for x in steps_of(page.split("\n## ")[1]) if x.line.startswith("raftdeck ")]
+    assert task
+    for command in task:
+        printed = run(*command.bare.split()[1:]).rstrip() + "\n"  # a piped value has no newline
+        if command.output:
+            assert re.fullmatch(pattern_of(list(command.output)), printed), printed
 
 
 def test_two_cuts_of_12_s_end_no_node(raylets, tmp_path) -> None:

@@ -41,6 +41,7 @@ class Raylets(Closing):
         self.environment = without_outside_calls(directory) | {
             "RAY_ADDRESS": f"{HEAD}:{self._port}",
             "RAY_AUTH_TOKEN": secrets.token_hex(32),
+            "RAY_worker_niceness": "0",  # with the default of 15, other tests starve the nodes
         }
 
     def disk(self, host: str) -> Path:

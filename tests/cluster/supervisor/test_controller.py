@@ -35,6 +35,17 @@ def test_a_silent_broker_leads_until_its_session_ends_and_again_after_a_rebalanc
     assert roles_at(controller, 311) == (2, (2, 3))
 
 
+@pytest.mark.parametrize(("failed_at", "fenced_at"), [(2, 11), (3.9, 11), (4.1, 13)])
+@pytest.mark.parametrize("state", ["killed", "frozen"])
+def test_a_session_counts_from_the_last_heartbeat(state, failed_at, fenced_at):
+    controller = Controller(9_000, heartbeat_ms=2_000)
+    frame_at(controller, 0)
+    if state == "killed":
+        controller.ended(2, ProcessState.KILLED, failed_at)
+    times = failed_at, fenced_at - 0.1, fenced_at
+    assert [roles_at(controller, now, n2=state)[0] for now in times] == [2, 2, 3]
+
+
 def test_a_short_freeze_changes_nothing(controller):
     before = frame_at(controller, 1).brokers
     assert frame_at(controller, 2, n2="frozen").brokers.silent == (2,)

@@ -15,7 +15,7 @@ from cluster.view.frames import ClusterFrame, Obstacle
 from cluster.view.progress import ProgressWatch
 from cluster.view.signs import standings
 from cluster.view.tables import status_table
-from dashboard.presenter.header import quorum_spans
+from dashboard.presenter.chrome.header import quorum_spans
 from node.dlog.status import DlogSnapshot, PartitionSnapshot
 from node.status.metrics import LinkSnapshot, PeerSnapshot, WalSnapshot
 from tests.support.frames import frame_of, node_frame

@@ -56,3 +56,21 @@ def test_the_traffic_of_a_node_leaves_out_the_polling_of_its_status() -> None:
     rates = rates_of([seen(1), seen(2)])
     assert rates is not None
     assert (rates.received_bytes_per_s, rates.sent_bytes_per_s) == (120, 240)
+
+
+@pytest.mark.parametrize(
+    "uptimes",
+    [
+        pytest.param((0.4, 0.7, 1.1, 1.2, 1.5), id="a slow start"),
+        pytest.param((2.8, 3.1, 3.4, 3.9), id="a very slow start"),
+        pytest.param((9.0, 9.5, 10.0, 10.3, 10.8, 11.3), id="late answers"),
+    ],
+)
+def test_the_peak_rate_is_the_size_of_a_burst_whenever_the_reports_come(uptimes) -> None:
+    def seen(at_s: float) -> Seen:
+        wal = WalSnapshot(bytes_written=1_000 if at_s >= uptimes[-3] else 0)
+        return Seen(at_s, NodeSnapshot(1, 2, 4711, int(at_s * 1e9), wal=wal))
+
+    history = [seen(at_s) for at_s in uptimes]
+    rates = [rates_of(history[: n + 1]) for n in range(len(history))]
+    assert max(x.wal_bytes_per_s for x in rates if x) == 1_000

@@ -14,7 +14,7 @@ from cluster.chaos.workloads.store import GENERATION, ask
 from cluster.check.recorder import HistoryRecorder
 from cluster.client.types import ClientError, prefix_end
 from node.kv import model
-from node.kv.model import Event
+from node.kv.model import KeyEvent
 
 KEPT_REVISIONS: Final = 150
 """What the workload `watch` leaves when it compacts. A slow watcher may be twice as far behind."""
@@ -60,7 +60,7 @@ class Watched(Register):
         start = self._key(which) if which else self.options.prefix
         process = self._recorder.invoke("read", which, (first, which or None))
         try:
-            result: model.Result = yield model.ReadEvents(start, prefix_end(start), first)
+            result: model.StoreResult = yield model.ReadEvents(start, prefix_end(start), first)
         except (ClientError, model.RefusedError) as error:
             self._recorder.fail(process, str(error))
             if isinstance(error, model.RefusedError):
@@ -70,7 +70,7 @@ class Watched(Register):
         self._recorder.ok(process, (following - 1, tuple(map(self._event, result.events))))
         return following > result.revision
 
-    def _event(self, event: Event) -> Hashable:
+    def _event(self, event: KeyEvent) -> Hashable:
         items = event.item, event.previous
         values = (self._name(item.value) if item and item.version else None for item in items)
         return event.item.mod_revision, int(event.item.key[len(self.options.prefix) : -1]), *values

@@ -21,6 +21,7 @@ const POLLS_MAX = 200_000; // in one step; a busy loop needs about a second for 
 const LIVES_MAX = 200; // of one process, because Node.js never frees an ES module
 const DELAY_MAX = 2 ** 31 - 1;
 const CHUNK_BYTES = 64 << 10;
+const IS_PROBE = "RAFTDECK_PROBE" in process.env; // see choice.py
 
 const { readSync, writeSync } = fs;
 const { setImmediate } = timers;
@@ -93,7 +94,8 @@ function flush(last = "") {
 
 /** End this step, and wait for the next. Return its message if that is a new `init`. */
 function nextStep(wake) {
-  const body = `{"type":"done","wake":${wake},"reset":${canReset}}`;
+  const mark = IS_PROBE ? ',"msg_id":-1' : "";
+  const body = `{"type":"done","wake":${wake},"reset":${canReset}${mark}}`;
   flush(`{"src":"${life.name}","dest":"raftdeck","body":${body}}\n`);
   const line = readLine();
   if (line.includes('"node_ids"')) {
@@ -436,7 +438,9 @@ const MODULE_HOOKS = String.raw`
     return sources.get(plain);
   }`;
 
-function beginLife({ now, body: { seed, ...body }, ...envelope }) {
+function beginLife(init) {
+  const { now, ...envelope } = init;
+  const { seed, ...body } = init.body;
   const key = crypto.createHash("sha256").update(String(seed)).digest();
   const stdin = new Readable({ read() {} });
   life = {
@@ -452,7 +456,7 @@ function beginLife({ now, body: { seed, ...body }, ...envelope }) {
     cipher: crypto.createCipheriv("aes-256-ctr", key, Buffer.alloc(16)),
     entropy: Buffer.alloc(0),
     stdin: Object.assign(stdin, { fd: 0, ref: () => stdin, unref: () => stdin }),
-    input: Buffer.from(`${JSON.stringify({ ...envelope, body })}\n`),
+    input: Buffer.from(`${JSON.stringify(IS_PROBE ? init : { ...envelope, body })}\n`),
     output: "",
   };
   lives[0] += 1;
@@ -464,17 +468,36 @@ function reset(init) {
   if (hasRequiredEsModule()) {
     refuse("it loads an ES module with require() after init; load it at the start, or import it");
   }
+  const script = process.mainModule;
   restoreGlobals();
   for (const path of Object.keys(require.cache)) delete require.cache[path];
   if (lives[0] === 1) {
     Module.register(`data:text/javascript,${encodeURIComponent(MODULE_HOOKS)}`, { data: lives });
   }
   beginLife(init);
-  Module.runMain();
+  if (script) runCommonJs(script);
+  else import(require("url").pathToFileURL(require.resolve(entry)).href);
+}
+
+const entry = process.argv[1];
+
+// A plain require() would make `require.main === module` false.
+function runCommonJs(script) {
+  const vm = require("vm");
+  const { filename, path } = script;
+  process.mainModule = require.cache[filename] = script;
+  Object.assign(script, { exports: {}, children: [] });
+  const run = vm.compileFunction(
+    require("fs").readFileSync(filename, "utf8"),
+    ["exports", "require", "module", "__filename", "__dirname"],
+    { filename, importModuleDynamically: vm.constants.USE_MAIN_CONTEXT_DEFAULT_LOADER },
+  );
+  run.call(script.exports, script.exports, Module.createRequire(filename), script, filename, path);
 }
 
 function main() {
   process.env.UV_THREADPOOL_SIZE = "1"; // file operations then finish in the order of their calls
+  canReset &&= Boolean(require("vm").constants) && !/\.[cm]?ts$/.test(entry);
   canReset &&= !process.execArgv
     .slice(2)
     .some((x) => /^(-r|--require|--import|--.*loader)/.test(x));

@@ -77,7 +77,7 @@ def _python(arguments: Words) -> Words | None:
         at += 2 if rest[at].endswith(("W", "X")) else 1
     if at >= len(rest) or (rest[at].startswith("-") and rest[at] != "-m"):
         return None
-    adapter = str(_HERE / "python.py"), sysconfig.get_path("platlib")
+    adapter = str(_HERE / "python" / "__main__.py"), sysconfig.get_path("platlib")
     return *interpreter, *rest[:at], *adapter, *rest[at:]
 
 

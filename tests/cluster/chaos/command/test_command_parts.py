@@ -11,7 +11,7 @@ from cluster.chaos.command.plan import Plan, completed, scenario_for
 from cluster.chaos.command.transcript import Transcript
 from cluster.chaos.evidence import CommandRecord, Evidence
 from cluster.chaos.nemesis import draw_turns
-from cluster.chaos.scenario import Nemesis, Scenario, parse_command
+from cluster.chaos.scenario import Nemesis, Scenario, Step, parse_command
 from cluster.view.frames import FaultTruth
 from tests.support.commands import call_raftdeck
 
@@ -86,6 +86,14 @@ def test_only_faults_that_struck_while_the_command_ran_count(nemesis, faults, ve
     record = CommandRecord(["true"], connected_s=1, ended_s=5)
     evidence = Evidence(Scenario("", nemesis=Nemesis(nemesis)), 1, optional=[1, 2], client=record)
     assert judge_faults(evidence, faults, []).verdict == verdict
+
+
+@pytest.mark.parametrize(("at", "advice"), [(9, "for more than 9 s"), (2, "longer")])
+def test_a_command_that_missed_a_step_is_never_advised_to_work_less(at, advice):
+    record = CommandRecord(["true"], connected_s=1, ended_s=5)
+    missed = [Step(at=at, do="node kill n1")]
+    finding = judge_faults(Evidence(Scenario(""), 1, client=record), [], missed)
+    assert f"let it work {advice}" in finding.reason
 
 
 @pytest.mark.parametrize("size", [1, 3, 10_000])

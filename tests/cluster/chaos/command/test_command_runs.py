@@ -5,10 +5,12 @@ import os
 import signal
 import subprocess
 import sys
+import termios
 from contextlib import closing, contextmanager
 from pathlib import Path
 from xml.etree import ElementTree
 
+import psutil
 import pytest
 
 from tests.support.commands import RAFTDECK, call_raftdeck, run_raftdeck
@@ -217,6 +219,33 @@ def test_sigkill_of_the_process_group_leaves_no_process_and_no_directory(home, m
 
 
 @extended
+@pytest.mark.linux
+def test_sigkill_of_raftdeck_and_the_keeper_on_a_terminal_leaves_no_grandchild(home):
+    text = """
+daemonize()
+if os.fork():
+    raftdeck("node pause n1")
+    print(f"keeper {os.getppid()}.")
+time.sleep(600)
+"""
+    shell = "sh", "-c", '"$@"; echo spared; read line', "sh"  # it shares their process group
+    with closing(Terminal([*shell, *RAFTDECK, "run", *SMALL, *program(text)])) as terminal:
+        keeper = psutil.Process(int(terminal.await_text(r"keeper (\d+)\.")[1]))
+        (raftdeck := keeper.parent()).suspend()
+        keeper.kill()
+        raftdeck.kill()
+        terminal.await_text("spared")
+        until(lambda: processes_naming(str(home)) == [terminal.process.pid])
+
+
+@extended
+def test_a_command_that_cleans_the_directory_of_its_run_is_told_to_use_another():
+    done = run(*SMALL, "--out", "target", "sh", "-c", "mv target gone; sleep 600")
+    assert done.returncode == 4, done.stderr
+    assert "choose an --out that the command does not clean" in done.stderr
+
+
+@extended
 def test_sigterm_reaches_the_program_while_the_cluster_still_serves():
     text = """
 signal.signal(signal.SIGTERM, lambda *_: sys.exit(print(connect())))
@@ -234,11 +263,13 @@ while True:
 
 
 @extended
-def test_the_program_has_the_terminal_and_gets_each_ctrl_c_once():
+def test_the_program_borrows_the_terminal_and_gets_each_ctrl_c_once():
     text = """
 signal.signal(signal.SIGINT, lambda *_: os.write(1, b"interrupt!"))
 print(os.get_terminal_size().columns, input("dish? ").upper())
-print(input().upper())
+word = input()
+os.system("stty -echo -icanon")
+print(word.upper())
 time.sleep(600)
 """
     with closing(Terminal([*RAFTDECK, "run", *SMALL, *program(text)])) as terminal:
@@ -249,6 +280,7 @@ time.sleep(600)
         assert terminal.raw.count(b"interrupt!") == 1
         terminal.press("\x03")
         assert terminal.ends() == 130
+        assert termios.tcgetattr(terminal.slave) == terminal.attributes
     assert "120 SOUP" in stored("report.html").read_text()
 
 

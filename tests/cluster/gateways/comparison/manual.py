@@ -12,5 +12,6 @@ def assert_manual_lists_known(system):
     assert system.version in section, f"the list must name version {system.version}"
     wrong = items ^ {row.manual for row in system.known if row.passes_wrongly}
     assert not wrong, f"only in the manual, or only in the table: {wrong}"
+    page += (ROOT / f"docs/reference/{system.api}-api.md").read_text("utf-8")
     absent = [row.manual for row in system.known if row.manual not in " ".join(page.split())]
     assert not absent, f"not in the manual: {absent}"

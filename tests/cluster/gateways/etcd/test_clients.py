@@ -43,6 +43,7 @@ from node.kv.model import (
     pack,
     unpack_result,
 )
+from tests.support.children import child_process
 from tests.support.hand import PATIENT
 
 pytestmark = pytest.mark.process
@@ -328,7 +329,7 @@ def test_etcdctl_loses_no_write_and_no_event_while_the_leader_dies_every_5_s(raf
 
     def watch(line):
         process, events = recorder.invoke("read", 0, (1, None)), []
-        with subprocess.Popen(line, stdout=subprocess.PIPE) as ctl:
+        with child_process(line, stdout=subprocess.PIPE) as ctl:
             for event in (one for text in ctl.stdout or () for one in json.loads(text)["Events"]):
                 texts = (
                     event["kv"]["key"],

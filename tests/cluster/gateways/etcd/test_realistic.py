@@ -21,8 +21,8 @@ from node.lanes.client_wire import ReplyOrigin, Status
 WAIT_S = 60
 
 
-def frame_of(leader=1, present=(1, 2, 3), voters=(1, 2, 3)):
-    part = SimpleNamespace(group=lambda: SimpleNamespace(term=1, leader=leader))
+def frame_of(leader=1, present=(1, 2, 3), voters=(1, 2, 3), term=1):
+    part = SimpleNamespace(group=lambda: SimpleNamespace(term=term, leader=leader))
     return SimpleNamespace(node=lambda _: part, present=lambda: present, voters=lambda: voters)
 
 
@@ -92,6 +92,17 @@ def test_only_the_read_that_spans_an_election_fails():
 
     client = Failover()
     assert client.run(story) == "done"
+
+
+def test_a_late_frame_from_the_election_does_not_hide_the_change_of_leader():
+    async def reading(forwarder):
+        await client.submit(None, 0, 2)
+        assert forwarder.has_leader()  # as another call would ask
+        forwarder.see(frame_of(leader=0, term=2))
+
+    client = Failover()
+    with pytest.raises(CallError, match="leader changed"):
+        client.run(lambda forwarder: forwarder.read(reading(forwarder)))
 
 
 @pytest.mark.parametrize(

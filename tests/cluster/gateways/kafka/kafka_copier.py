@@ -5,17 +5,25 @@ python -m tests.cluster.gateways.kafka.kafka_copier LIBRARY SERVERS NAME
 
 from __future__ import annotations
 
+import faulthandler
 import signal
 import sys
+import time
 
 import confluent_kafka as confluent
 import kafka
 
 TIMEOUT_MS = 6_000
+NO_NEW_BOOTSTRAP = {"metadata.recovery.strategy": "none"}
+"""After a new bootstrap, librdkafka's threads for the discarded brokers spin, and a producer may wait for one for ever."""
 
 
 def with_confluent(servers, name):
-    common = {"bootstrap.servers": servers, "log_level": 2}
+    def tell(*words):
+        print(time.strftime("%T"), name, *words, file=sys.stderr, flush=True)
+
+    faulthandler.dump_traceback_later(90)  # a failed test shows where it waited
+    common = {"bootstrap.servers": servers, "log_level": 2} | NO_NEW_BOOTSTRAP
     consumer = confluent.Consumer(
         common | {"group.id": "copy", "auto.offset.reset": "earliest", "enable.auto.commit": False}
         | {"session.timeout.ms": TIMEOUT_MS, "heartbeat.interval.ms": 500}
@@ -24,16 +32,24 @@ def with_confluent(servers, name):
     )  # fmt: skip
     # A timeout fences the producer. So only the copier that will be killed has a short one.
     short = {"transaction.timeout.ms": TIMEOUT_MS} if name == "dies" else {}
-    # After a new bootstrap, librdkafka waits for ever for the group's coordinator, which it has discarded.
-    recovery = {"metadata.recovery.strategy": "none"}
-    producer = confluent.Producer(common | {"transactional.id": name} | short | recovery)
+    producer = confluent.Producer(common | {"transactional.id": name} | short)
     producer.init_transactions()
     messages: list = []
-    consumer.subscribe(["in"], on_revoke=lambda *_: messages.clear())
+    callbacks = {
+        "on_assign": lambda _, own: tell("has the partitions", [x.partition for x in own]),
+        "on_revoke": lambda *_: messages.clear(),
+    }
+    consumer.subscribe(["in"], **callbacks)
     while True:
         messages.clear()
-        while len(messages) < 50 and (message := consumer.poll(0.01)):
-            messages += [] if message.error() else [message]
+        while len(messages) < 50 and (message := consumer.poll(0.01)) is not None:
+            if not (problem := message.error()):
+                messages.append(message)
+                continue
+            tell(problem)
+            if "committed offsets" in problem.str():  # it asks again only for a new assignment
+                consumer.unsubscribe()
+                consumer.subscribe(["in"], **callbacks)
         if not messages:
             continue
         producer.begin_transaction()
@@ -48,6 +64,7 @@ def with_confluent(servers, name):
         except confluent.KafkaException as error:
             if error.args[0].fatal():
                 raise
+            tell("aborts:", error)
             retried(producer.abort_transaction)  # such as after a rebalance
             starts = {message.partition(): message.offset() for message in reversed(messages)}
             for each in starts.items():

@@ -110,12 +110,28 @@ def test_the_offsets_of_a_lost_batch_stay_empty_before_an_acknowledged_one(desk)
     assert stored_at(desk) == {1: 2}
 
 
+def write_past_the_port(desk, number):
+    payload = pack([Record(b"%d" % number)])
+    foreign = Append(0, Origin(), crc32c(payload), payload)
+    desk.run_until(desk.submit(lambda: desk.sequencer.append(foreign)).done)
+
+
+@pytest.mark.parametrize("others", [1, 3])
+def test_a_batch_in_doubt_does_not_get_an_offset_that_an_earlier_record_has(desk, others):
+    assert offset_of(desk, 0) == 0
+    assert stored_at(desk) == {0: 0}
+    for _ in range(others):
+        write_past_the_port(desk, 1)
+    desk.answers = False
+    assert offset_of(desk, 2) == 1 + others
+    desk.answers = True
+    assert stored_at(desk)[2] == 1 + others
+
+
 def test_an_acknowledged_batch_is_lost_if_another_writer_takes_its_offset(desk, tmp_path):
     desk.refusal = Problem.NOT_READY
     assert offset_of(desk, 0) == 0
-    payload = pack([Record(b"1")])
-    foreign = Append(0, Origin(), crc32c(payload), payload)
-    desk.run_until(desk.submit(lambda: desk.sequencer.append(foreign)).done)
+    write_past_the_port(desk, 1)
     desk.refusal = None
     assert stored_at(desk) == {1: 0}
     assert [(x.taken, x.stored) for x in read_early_acks(tmp_path)] == [(1, 0)]

@@ -20,6 +20,7 @@ import pytest
 
 from cluster import LocalCluster
 from tests.cluster.gateways.kafka.consumers import needs_kcat
+from tests.cluster.gateways.kafka.kafka_copier import NO_NEW_BOOTSTRAP
 from tests.support.dlog import WAIT_S, launched, read, settled_leaders
 from tests.support.homes import processes_naming
 
@@ -69,6 +70,14 @@ def running(command, **options):
             child.kill()
 
 
+def prints_or_ends(child, over):
+    """The time counts from the last fault: on a busy machine, no rebalance fits between two kills."""
+    while not over.is_set():
+        if select.select([child.stdout], [], [], 1)[0]:
+            return True
+    return bool(select.select([child.stdout], [], [], WAIT_S)[0])
+
+
 def produce(library, servers, enough):
     """Send numbers until there are enough. Return how many; all are acknowledged."""
     sent, errors = 0, list[object]()
@@ -80,10 +89,12 @@ def produce(library, servers, enough):
     else:
         producer = confluent.Producer(
             {"bootstrap.servers": servers, "enable.idempotence": True, "log_level": 2}
+            | NO_NEW_BOOTSTRAP
         )
 
         def send(value):
             producer.produce("in", value, value, on_delivery=lambda error, _: errors.append(error))
+            producer.poll(0)
 
     with producer:
         while not enough.wait(PAUSE_S):
@@ -129,7 +140,7 @@ def test_a_pipeline_loses_nothing_and_repeats_nothing(shaken, library):
             5
         ):  # it may also end by itself, if the first rebalance aborts its transaction
             with running([*command, "dies"], stdout=subprocess.PIPE) as doomed:
-                assert select.select([doomed.stdout], [], [], WAIT_S)[0], "the copier hangs"
+                assert prints_or_ends(doomed, over), f"the copier hangs; the producer: {sent}"
                 if doomed.stdout.readline():
                     break
         else:

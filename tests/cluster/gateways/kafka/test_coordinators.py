@@ -4,6 +4,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
+import confluent_kafka as confluent
 import pytest
 from kafka.protocol import admin as a
 from kafka.protocol import consumer as c
@@ -11,7 +12,7 @@ from kafka.protocol import producer as p
 
 from cluster.faults.kafka_codes import KAFKA_ERRORS
 from tests.cluster.gateways.kafka.raw import ask, ask_at, coordinator_of
-from tests.support.dlog import WAIT_S, launched
+from tests.support.dlog import WAIT_S, launched, numbered, write
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.long("kafka")]
@@ -78,6 +79,24 @@ def test_a_dead_member_and_its_transaction_expire_while_the_coordinator_keeps_mo
         cluster.node.heal()
 
 
+def test_librdkafka_gets_its_offsets_from_a_former_coordinator(home):
+    """After NOT_COORDINATOR it would never read the partition (its issue 5586)."""
+    with launched(home, kafka=True, kafka_port=0) as (cluster, admin):
+        admin.create("log")
+        write(admin, numbered(0, 2))
+        first = coordinator_of(cluster, "x", ALL)
+        cluster.node.stop(first)
+        second = coordinator_of(cluster, "x", [x for x in ALL if x != first])
+        settings = {"bootstrap.servers": cluster.api_endpoints("kafka")[second], "group.id": "x"}
+        with confluent.Consumer(settings | {"enable.auto.commit": False}) as consumer:
+            consumer.commit(offsets=[confluent.TopicPartition("log", 0, 1)], asynchronous=False)
+            cluster.node.start(first)
+            cluster.wait_ready(WAIT_S)
+            assert coordinator_of(cluster, "x", ALL) == first
+            consumer.assign([confluent.TopicPartition("log", 0)])
+            assert consumer.poll(WAIT_S).value() == b"1"
+
+
 def test_a_realistic_coordinator_delays_a_new_group_and_times_out_with_kafkas_codes(home):
     with launched(home, **REALISTIC) as (cluster, admin), ThreadPoolExecutor(5) as threads:
         admin.create("log")
@@ -111,6 +130,20 @@ def test_a_realistic_coordinator_delays_a_new_group_and_times_out_with_kafkas_co
         "REQUEST_TIMED_OUT",
     )
     assert codes == [0, *(KAFKA_ERRORS[x] for x in names)]
+
+
+def test_a_realistic_coordinator_takes_a_late_commit_until_its_next_sweep(home):
+    with launched(home, 1, kafka=True, kafka_port=0, realistic=True) as (cluster, _):
+        broker = partial(ask, cluster, 1)
+        overdue = {"duration_filter": 1, "state_filters": [], "producer_id_filters": []}
+
+        def commits_late():
+            holder = holder_at(broker, timeout_ms=1)
+            assert broker(p.AddOffsetsToTxnRequest, 4, group_id="x", **holder).error_code == 0
+            until(lambda: broker(a.ListTransactionsRequest, 1, **overdue).transaction_states)
+            return broker(p.EndTxnRequest, 4, committed=True, **holder).error_code == 0
+
+        assert any(commits_late() for _ in range(5))  # a sweep may meet one of them
 
 
 def test_a_transactional_id_is_busy_until_an_offline_partition_has_its_marker(home):

@@ -16,8 +16,8 @@ from kafka.protocol import producer as p
 from cluster import GroupConsumer
 from cluster.gateways.kafka.wire import built
 from cluster.view import dlog
-from dashboard.presenter.dlog import dlog_page
 from dashboard.presenter.history import History
+from dashboard.presenter.pages.dlog.page import dlog_page
 from dashboard.presenter.text import plain
 from dashboard.presenter.view import Picture, Size, View
 from tests.cluster.gateways.kafka.consumers import consumer_of, values_of

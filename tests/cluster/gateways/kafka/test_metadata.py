@@ -10,7 +10,7 @@ from cluster.gateways.kafka.metadata import Metadata
 from node.dlog.catalog import LogSpec
 from node.dlog.epochs import Epoch
 from node.dlog.loop import Loop
-from node.dlog.messages import Report
+from node.dlog.messages import PartitionReport
 from node.dlog.quorums import Placement, Replication
 from node.dlog.status import PartitionSnapshot
 
@@ -55,7 +55,7 @@ def report(nodes, term=1):
     """Epoch 1 has these nodes."""
     row = PartitionSnapshot(0, "log", 0, "active", term, sequencer=2, nodes=nodes)
     epochs = (Epoch(1, 2, Placement(Replication(), nodes), 0),) if nodes else ()
-    return Report(row, epochs, (1, 2, 3), {})
+    return PartitionReport(row, epochs, (1, 2, 3), {})
 
 
 def shown(answer):

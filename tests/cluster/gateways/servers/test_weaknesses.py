@@ -8,7 +8,7 @@ from tests.repo.pages import steps_of
 from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.process
-STALE, VALKEY, LOST = steps_of((ROOT / "docs/how-to/server-weaknesses.md").read_text("utf-8"))
+STALE, _, VALKEY, LOST = steps_of((ROOT / "docs/how-to/server-weaknesses.md").read_text("utf-8"))
 FIVE_TIMES = [
     pytest.param(turn, marks=pytest.mark.long("server-scenarios" if turn else "servers"))
     for turn in range(5)

@@ -144,22 +144,28 @@ def pending(stage):
 
 
 def errors_during(stage, node, probes, change):
-    """Repeat each probe in a thread of its own, and return the kinds of its errors."""
-    done = threading.Event()
+    """Repeat the probes during a change, and return the kinds of errors of each.
 
-    def repeat(probe):
-        answers = []
-        while not done.wait(0.02):
-            answers.append(stage.ask(node, probe))
-        return sorted({answer for answer in answers if isinstance(answer, str)})
+    A call does not wait for the one before. That one may have been replicated just before the leader failed: then it
+    succeeds after the election, and no call would have met the dead leader.
+    """
+    done, calls = threading.Event(), {probe: [] for probe in probes}
 
-    with ThreadPoolExecutor(len(probes)) as pool:
-        errors = pool.map(repeat, probes)
+    def repeat():
+        while not done.wait(0.2):
+            for probe in probes:
+                calls[probe].append(pool.submit(stage.ask, node, probe))
+
+    with ThreadPoolExecutor(40 * len(probes)) as pool:  # a call times out after 35 rounds
+        repeating = pool.submit(repeat)
         try:
             change()
         finally:
             done.set()
-        return zip(probes, errors, strict=True)
+            repeating.result()
+    for probe in probes:
+        answers = (call.result() for call in calls[probe])
+        yield probe, sorted({answer for answer in answers if isinstance(answer, str)})
 
 
 @staged

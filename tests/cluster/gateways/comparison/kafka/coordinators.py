@@ -1,7 +1,9 @@
 """Stories about groups and transactions in a healthy cluster. Node 1 is the coordinator."""
 
+import time
+
 from tests.cluster.gateways.comparison.kafka import calls as c
-from tests.cluster.gateways.comparison.kafka.client import GROUP, TRANSACTION, has, succeeds
+from tests.cluster.gateways.comparison.kafka.client import GROUP, TRANSACTION, field, has, succeeds
 
 
 def _as_member(member, topic):
@@ -234,6 +236,28 @@ def random_transactions(k):
                 k.end(label, holder, outcome)
         k.compare_all(label, *visible(topic, group))
         k.compare(f"{label}, unstable", c.committed(group))
+
+
+def _is_overdue(described):
+    age_ms = 1000 * time.time() - field(described, "transaction_start_time_ms")
+    return age_ms > field(described, "transaction_timeout_ms")
+
+
+def late(k):
+    """Only a periodic sweep aborts a transaction after its timeout. So most late commits succeed."""
+    topic, name = k.topic("late-commit"), k.name_at("late", TRANSACTION)
+    for _ in range(5):
+        answer = k.wait(1, c.init(c.Producer(name)).but(transaction_timeout_ms=100))
+        holder = c.Producer(name, answer["producer_id"], answer["producer_epoch"])
+        k.wait(1, c.add_partitions(holder, topic))
+        k.wait(1, c.describe_transaction(name), _is_overdue)
+        if succeeds(k.ask(1, c.end(holder))):
+            break
+    k.compare(
+        "outcome",
+        c.describe_transaction(name),
+        until=lambda x: "Complete" in field(x, "transaction_state"),
+    )
 
 
 def expired(k):

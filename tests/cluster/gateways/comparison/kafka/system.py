@@ -40,7 +40,7 @@ EPISODES = {
         coordinators.transactions,
         coordinators.random_transactions,
     ),
-    "offline": _episode(coordinators.expired, faults.offline),
+    "offline": _episode(coordinators.late, coordinators.expired, faults.offline),
     "lagging": _episode(faults.slow, faults.lagging),
     "short-cut": _episode(faults.short_cut),
     "long-cut": _episode(faults.long_cut),

@@ -1,4 +1,4 @@
-"""Compares each replica with what the demo's writer was told. Its puts are too many for a history.
+"""Compares each replica with what a `DemoWriter` was told. Its puts are too many for a history.
 
 An acknowledged put is *lost* if its key is missing or has another value on the leader or on any replica. A
 key is *duplicated* if its version is not 1, because every key was put once. A key that nobody wrote is a
@@ -8,22 +8,22 @@ key is *duplicated* if its version is not 1, because every key was put once. A k
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
 from cluster.chaos.built_in.replicas import read_replica
-from cluster.chaos.demo.tour import TourEvent
 from cluster.check.verdict import Finding, Verdict
 from cluster.client.api import Client
 from cluster.load.demo import Acknowledged
+from cluster.system.names import NUMBERED
 from node.raft.types import NodeId
 
 EXAMPLES_MAX: Final = 5
 
 
 @dataclass(frozen=True, slots=True)
-class View:
+class SourceAudit:
     """The data of one source, compared with what was acknowledged."""
 
     source: str
@@ -38,10 +38,10 @@ class View:
 
 
 @dataclass(frozen=True, slots=True)
-class Findings:
+class StoreAudit:
     """All sources: the leader first, then each replica."""
 
-    views: tuple[View, ...]
+    views: tuple[SourceAudit, ...]
 
     @property
     def lost(self) -> set[bytes]:
@@ -69,17 +69,17 @@ def verify(
     nodes: tuple[int, ...],
     acknowledged: Acknowledged,
     progress: Callable[[str], None],
-) -> Findings:
+) -> StoreAudit:
     """Read all keys from the leader (linearizable), and the applied state of each node."""
     views = []
     for node in (None, *nodes):
-        source = "leader" if node is None else f"n{node}"
+        source = "leader" if node is None else NUMBERED(node)
         progress(source)
         views.append(_look(client, source, node, acknowledged))
-    return Findings(tuple(views))
+    return StoreAudit(tuple(views))
 
 
-def _look(client: Client, source: str, node: int | None, acknowledged: Acknowledged) -> View:
+def _look(client: Client, source: str, node: int | None, acknowledged: Acknowledged) -> SourceAudit:
     missing = dict.fromkeys([*acknowledged.digests, *acknowledged.overwrites_acked])
     damaged: list[bytes] = []
     duplicated: list[bytes] = []
@@ -104,7 +104,7 @@ def _look(client: Client, source: str, node: int | None, acknowledged: Acknowled
                 damaged.append(key)
         elif acknowledged.unknown.get(key) != digest:
             phantoms.append(key)
-    return View(
+    return SourceAudit(
         source,
         keys,
         value_bytes,
@@ -115,10 +115,8 @@ def _look(client: Client, source: str, node: int | None, acknowledged: Acknowled
     )
 
 
-def judge_demo(found: Findings, acked: Acknowledged, faults: Sequence[TourEvent]) -> list[Finding]:
-    """Return the findings on the data and on the steps of the tour."""
-    unproved = [fault.kind for fault in faults if not fault.proof]
-    silent = [fault.kind for fault in faults if fault.next_write_ms is None]
+def check_audit(found: StoreAudit, acked: Acknowledged) -> list[Finding]:
+    """Return the findings on the data. Programs find them by these names in `demo --json`."""
     return [
         Finding("something was acknowledged", _held(acked.digests, Verdict.UNKNOWN), f"{len(acked.digests)} puts"),
         Finding("nothing acknowledged is lost", _held(not found.lost), _examples(found.lost)),
@@ -126,8 +124,6 @@ def judge_demo(found: Findings, acked: Acknowledged, faults: Sequence[TourEvent]
         Finding("nothing appears that nobody wrote", _held(not found.phantoms), _examples(found.phantoms)),
         Finding("all replicas hold the same", _held(found.replicas_equal), f"{len(found.views)} views"),
         Finding("no put was refused", _held(not acked.refused), _examples(set(acked.refused))),
-        Finding("every fault took effect", _held(not unproved, Verdict.UNKNOWN), ", ".join(unproved)),
-        Finding("writes went on after every fault", _held(not silent, Verdict.UNKNOWN), ", ".join(silent)),
     ]  # fmt: skip
 
 

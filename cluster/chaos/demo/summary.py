@@ -1,4 +1,4 @@
-"""The result of a demo, as a JSON document (`raftdeck.test/1`) and as text."""
+"""What `raftdeck demo` prints at its end, as text or as JSON: the judged checks, and the demo's own figures."""
 
 from __future__ import annotations
 
@@ -7,46 +7,34 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.chaos.demo.judges import Findings
+from cluster.chaos.built_in.audit import StoreAudit
+from cluster.chaos.demo.inspector import NodeTotals
 from cluster.chaos.demo.tour import TourEvent
 from cluster.chaos.judges import TEST_SCHEMA
 from cluster.check.verdict import Finding, Verdict, worst
-from cluster.load.demo import Acknowledged, Plan
+from cluster.load.demo import Acknowledged, DemoPlan
+from cluster.system.text import printable
 
 _MB: Final = 1_000_000
 
 
 @dataclass(frozen=True, slots=True)
-class NodeTotals:
-    """The log of one node over all its lives in this run."""
-
-    node: int
-    lives: int
-    fsyncs: int
-    entries: int
-    bytes_written: int
-
-    @property
-    def entries_per_fsync(self) -> float | None:
-        """Entries per fsync (group commit); None before the first fsync."""
-        return self.entries / self.fsyncs if self.fsyncs else None
-
-
-@dataclass(frozen=True, slots=True)
-class Report:
+class DemoSummary:
     """A finished run."""
 
-    plan: Plan
+    plan: DemoPlan
     nodes: int
     seconds: float
     """From the first put to the last answer."""
     acknowledged: Acknowledged
     faults: tuple[TourEvent, ...]
-    findings: Findings
+    findings: StoreAudit
     totals: tuple[NodeTotals, ...]
     leaders: dict[int, int]
     data_dir: Path
     checks: Sequence[Finding]
+    notes: Sequence[str] = ()
+    """Both come from `cluster.chaos.judges`."""
 
     @property
     def verdict(self) -> Verdict:
@@ -76,6 +64,7 @@ class Report:
             "scenario": "demo",
             "verdict": self.verdict,
             "checks": [{"name": one.judge, "verdict": one.verdict, "detail": one.reason} for one in self.checks],
+            "notes": list(self.notes),
             "faults": [asdict(fault) for fault in self.faults],
             "ops": {
                 "acked": len(acked.digests),
@@ -103,7 +92,7 @@ class Report:
         }  # fmt: skip
 
     def lines(self) -> Iterator[str]:
-        """Yield the report as text."""
+        """Yield the summary as text."""
         acked, found = self.acknowledged, self.findings
         workload = self.plan.workload
         yield f"input        {workload.name}: {workload.items:,} items, {workload.value_bytes / _MB:,.1f} MB"
@@ -131,6 +120,8 @@ class Report:
         yield "read back    " + ", ".join(
             f"{view.source} {view.keys:,} keys" for view in found.views
         )
+        for note in self.notes:
+            yield f"note         {printable(note)}"
         for check in self.checks:
             if check.verdict is not Verdict.PASS:
                 yield f"{check.verdict.upper():<13}{check.judge}: {check.reason}"

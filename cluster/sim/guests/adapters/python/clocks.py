@@ -1,0 +1,46 @@
+"""Replaces the functions that tell the time or sleep."""
+
+from __future__ import annotations
+
+import time
+from typing import Any, Final
+
+from cluster.sim.guests.adapters.python.lockstep import MS, lockstep
+from cluster.sim.guests.adapters.python.patching import Function, patch, stand_in
+from cluster.sim.guests.adapters.python.scheduler import scheduler
+
+EPOCH_NS: Final = 1_700_000_000_000 * MS
+UPTIME_NS: Final = 1_000_000 * MS
+
+
+def replace_clocks() -> None:
+    """Put the modules time and datetime on virtual time."""
+    import datetime as dt
+
+    def sleep(seconds: float) -> None:
+        if seconds < 0:
+            raise ValueError("sleep length must be non-negative")
+        scheduler.wait(None, seconds)
+
+    def now(cls: Any, tz: dt.tzinfo | None = None) -> Any:
+        return cls.fromtimestamp(time.time(), tz)
+
+    def utcnow(cls: Any) -> Any:
+        return now(cls, dt.timezone(dt.timedelta())).replace(tzinfo=None)
+
+    strftime, clock = time.strftime, lockstep.read_clock
+    patch(dt, datetime=stand_in(dt.datetime, now=classmethod(now), utcnow=classmethod(utcnow)))
+    functions: dict[str, Function] = {
+        "sleep": sleep,
+        "strftime": lambda form, at=None: strftime(form, at or time.localtime()),
+        "clock_gettime": lambda kind: time.clock_gettime_ns(kind) / 1e9,
+        "clock_gettime_ns": lambda kind: clock() + (UPTIME_NS if kind else EPOCH_NS),
+    }
+    for name in ("time", "monotonic", "perf_counter", "process_time"):
+        start_ns = EPOCH_NS if name == "time" else UPTIME_NS
+        functions[name] = lambda start_ns=start_ns: (start_ns + clock()) / 1e9
+        functions[f"{name}_ns"] = lambda start_ns=start_ns: start_ns + clock()
+    for name in ("gmtime", "localtime", "ctime"):
+        real = getattr(time, name)
+        functions[name] = lambda at=None, real=real: real(time.time() if at is None else at)
+    patch(time, **functions)

@@ -1,0 +1,87 @@
+"""Starts the program. Each life is a fork of a process that has never run it."""
+
+from __future__ import annotations
+
+import atexit
+import gc
+import importlib
+import io
+import os
+import signal
+import sys
+import types
+
+from cluster.sim.guests.adapters.python.clocks import replace_clocks
+from cluster.sim.guests.adapters.python.files import replace_files
+from cluster.sim.guests.adapters.python.lockstep import lockstep
+from cluster.sim.guests.adapters.python.patching import Function
+from cluster.sim.guests.adapters.python.randomness import replace_randomness
+from cluster.sim.guests.adapters.python.refusals import OtherLoopError, refuse, watch_program
+from cluster.sim.guests.adapters.python.threads import (
+    join_threads,
+    replace_asyncio,
+    replace_threads,
+)
+
+
+def load_program() -> Function:
+    """Set `sys.argv` and `sys.path` as the interpreter would, and return the function that runs the program."""
+    import runpy
+
+    path = sys.argv[0]
+    if sys.path[0] == os.path.dirname(os.path.realpath(__file__)):
+        sys.path[0] = os.getcwd() if path == "-m" else os.path.dirname(os.path.realpath(path))
+    if path == "-m":
+        module = sys.argv.pop(1)
+        return lambda: runpy.run_module(module, run_name="__main__", alter_sys=True)
+    if not path.endswith(".py"):
+        return lambda: runpy.run_path(path, run_name="__main__")
+    with open(path, "rb") as file:
+        code = compile(file.read(), os.path.abspath(path), "exec", dont_inherit=True)
+    program = sys.modules["__main__"] = types.ModuleType("__main__")
+    program.__file__ = code.co_filename
+    return lambda: exec(code, vars(program))  # noqa: S102 - it is the user's program
+
+
+def fork_lives() -> int:
+    """Fork at each `init`, and return its seed in the child. The parent ends as its last child did."""
+    line, code = lockstep.lines.readline(), 0
+    gc.collect()
+    while line:
+        reader, writer = os.pipe()
+        gc.freeze()
+        if not (child := os.fork()):
+            return lockstep.begin(line, writer)
+        os.close(writer)
+        with io.FileIO(reader) as pipe:
+            line = pipe.readall()
+        code = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
+    if code < 0:
+        signal.raise_signal(-code)
+    os._exit(code)
+
+
+def main() -> None:
+    """Prepare the standard library once, and run the program in each life."""
+    _, packages, *sys.argv = sys.argv
+    for name in ("random", "selectors", "threading", "queue"):  # a .pth file may have imported them
+        sys.modules.pop(name, None)
+    lockstep.take_stdin()
+    replace_clocks()
+    replace_files()
+    seed = replace_randomness()
+    replace_threads(packages)
+    replace_asyncio()
+    for name in ("concurrent.futures.thread", "dataclasses", "pathlib", "secrets"):
+        importlib.import_module(name)
+    program = load_program()
+    seed(fork_lives())
+    watch_program()
+    try:
+        program()
+        join_threads()
+    except OtherLoopError as error:
+        refuse(str(error), error.location)
+    except Exception:
+        atexit.register(os._exit, 1)  # errors of gevent's shutdown would bury the traceback
+        raise

@@ -1,0 +1,91 @@
+"""Speaks the simulator's protocol on behalf of the program."""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+from os import write
+from signal import setitimer
+from typing import Final
+
+from cluster.sim.guests.adapters.python.refusals import BUSY, LONG_STEP_S, refuse
+
+MS: Final = 1_000_000
+POLLS_MAX: Final = 100_000  # in one step; a busy loop needs about a second for them
+CHUNK_BYTES: Final = 64 << 10
+_IS_PROBE: Final = "RAFTDECK_PROBE" in os.environ  # see choice.py
+DONE: Final = b'{"src":"%b","dest":"raftdeck","body":{"type":"done","wake":%b,"reset":true' + (
+    b',"msg_id":-1}}\n' if _IS_PROBE else b"}}\n"
+)
+
+
+class Lockstep:
+    """The exchange with the simulator: the program's input, output and time."""
+
+    def __init__(self) -> None:
+        self.inbox, self.outbox = bytearray(), bytearray()
+        self.now_ms = self.clock_ns = self._polls = 0
+        self._name, self._parent, self._phase_ns = b"", -1, 0
+
+    def take_stdin(self) -> None:
+        """Keep the simulator's lines from the program."""
+        self.lines = os.fdopen(os.dup(0), "rb")
+        os.dup2(os.pipe()[0], 0)  # the program's stdin is a pipe, but its data is in `inbox`
+
+    def begin(self, line: bytes, parent: int) -> int:
+        """Take an `init`, and return its seed. The next `init` goes to the pipe `parent`."""
+        init = json.loads(line)
+        seed: int = init["body"].pop("seed")
+        self._name, self._parent, self._phase_ns = init["dest"].encode(), parent, seed % (MS // 2)
+        self.now_ms = init.pop("now")
+        self.clock_ns = self.now_ms * MS + self._phase_ns
+        self.inbox += (
+            line if _IS_PROBE else json.dumps(init, separators=(",", ":")).encode() + b"\n"
+        )
+        return seed
+
+    def read_clock(self) -> int:
+        """Return the time in ns. A reading takes 1 µs, because programs use timestamps as unique ids."""
+        self._polls += 1
+        if self._polls > POLLS_MAX:
+            refuse(BUSY)
+        if self.clock_ns < (self.now_ms + 2) * MS:
+            self.clock_ns += 1000
+        return self.clock_ns
+
+    def send(self, chunk: bytes) -> int:
+        """Collect output, so that the simulator wakes only once in a step."""
+        self.outbox += chunk
+        if len(self.outbox) > CHUNK_BYTES:
+            self.flush()
+        return len(chunk)
+
+    def flush(self, last: bytes = b"") -> None:
+        """Write all complete lines, and then `last`."""
+        end = self.outbox.rfind(b"\n") + 1
+        rest = self.outbox[:end] + last
+        del self.outbox[:end]
+        while rest:
+            try:
+                del rest[: write(1, rest)]
+            except BlockingIOError:
+                os.set_blocking(1, True)
+
+    def next_step(self, wake_ms: int | None) -> None:
+        """End this step, and wait for the next. A new `init` ends the process."""
+        self.flush(DONE % (self._name, b"null" if wake_ms is None else b"%d" % wake_ms))
+        line = self.lines.readline()
+        body = json.loads(line)["body"] if b'"node_ids"' in line else {}
+        if not line or (body.get("type") == "init" and "seed" in body):
+            write(self._parent, line)
+            os._exit(0)
+        message, _, now = line.rpartition(b',"now":')
+        self.now_ms, self._polls = int(now[:-2]), 0
+        setitimer(signal.ITIMER_PROF, LONG_STEP_S)
+        self.clock_ns = max(self.clock_ns, self.now_ms * MS + self._phase_ns)
+        if not message.startswith(b'{"src":"raftdeck"'):
+            self.inbox += message + b"}\n"
+
+
+lockstep: Final = Lockstep()

@@ -1,0 +1,55 @@
+"""A user's test may freeze the time with freezegun. raftdeck's timeouts and timestamps keep following the real time."""
+
+import re
+import time
+
+import pytest
+from freezegun import freeze_time
+
+from cluster import Admin, Consumer, GroupConsumer, Store, TransactionalProducer
+from cluster.chaos.deck import Deck
+from cluster.client.types import NoQuorumError
+from cluster.system.exits import WaitTimeoutError
+from tests.support.paths import ROOT
+from wal.common.system import clock
+
+IN_THE_USERS_PROCESS = (
+    "cluster/chaos/*.py cluster/chaos/built_in/*.py cluster/chaos/guests/*.py cluster/chaos/servers/*.py"
+    " cluster/check/**/*.py cluster/client/*.py cluster/dlog/**/*.py cluster/guest/*.py cluster/local.py"
+    " cluster/servers/*.py cluster/supervisor/control.py cluster/supervisor/launch.py cluster/system/*.py wal/**/*.py"
+)
+
+
+def test_the_clocks_are_those_that_other_processes_read():
+    for name in ("monotonic", "monotonic_ns", "time_ns"):
+        assert getattr(time, name)() <= getattr(clock, name)() <= getattr(time, name)()
+
+
+def test_code_in_the_users_process_reads_no_clock_that_can_be_frozen():
+    paths = [path for pattern in IN_THE_USERS_PROCESS.split() for path in ROOT.glob(pattern)]
+    reads = re.compile(r"\btime\.(monotonic|time)(_ns)?\(")
+    found = [str(path) for path in paths if reads.search(path.read_text("utf-8"))]
+    assert paths
+    assert not found, "use wal.common.system.clock"
+
+
+@pytest.mark.process
+@pytest.mark.long("extended")
+@pytest.mark.parametrize("day", ["2001-01-01", "2101-01-01"])
+def test_waits_end_and_a_run_passes_while_the_time_is_frozen(home, day):
+    with freeze_time(day), Deck(home).cluster(1) as cluster, cluster.client() as client:
+        with pytest.raises(WaitTimeoutError):
+            cluster.wait_for("down=all", 0.05)
+        store, endpoints = Store(client), cluster.endpoints()
+        with store.lock(b"a"), pytest.raises(TimeoutError), store.lock(b"a", wait_s=0.05):
+            pytest.fail("two holders")
+        with Admin(endpoints) as admin:
+            admin.create("orders")
+        with Consumer(endpoints, "orders") as one, GroupConsumer(endpoints, "orders", "g") as other:
+            assert one.poll(0.05) == other.poll(0.05) == []
+            with TransactionalProducer(endpoints, "p") as producer, producer.transaction():
+                producer.send("orders", b"pizza")
+            assert [entry.value for entry in one.poll(60)] == [b"pizza"]
+        cluster.node.kill(1)
+        with pytest.raises(NoQuorumError):
+            client.get(b"a", timeout=0.2)
